@@ -39,17 +39,19 @@ pub use internals::*;
 #[doc(hidden)]
 pub use annulus_client as client;
 #[doc(hidden)]
-pub use annulus_core::{message, protocol, space, types};
+pub use annulus_core::{space, types};
+#[doc(hidden)]
+pub use annulus_protocol::{codec as protocol, message};
 
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use annulus_cli::main;
 #[cfg(feature = "engine")]
 pub use annulus_core::config::{Durability, Eviction};
-#[cfg(feature = "tls")]
-pub use annulus_core::tls::{IdentityError, TlsOptions};
 #[cfg(feature = "engine")]
 pub use annulus_engine::{Change, Engine, EngineBuilder, EngineError, Entries, WriteBatch};
+#[cfg(feature = "tls")]
+pub use annulus_protocol::tls::{IdentityError, TlsOptions};
 #[cfg(feature = "node")]
 pub use annulus_server::{EmbeddedNode, NodeBuilder};
 #[cfg(feature = "node")]

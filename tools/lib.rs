@@ -14,7 +14,7 @@ pub mod table;
 pub mod targets;
 
 use annulus_client::arguments::values::{OutOfBounds, Size};
-use annulus_core::protocol::FrameLimits;
+use annulus_protocol::codec::FrameLimits;
 use clap::ValueEnum;
 use serde::Serialize;
 

@@ -6,7 +6,7 @@
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::time::Duration;
 
-use annulus_core::message::address::Address;
+use annulus_protocol::message::address::Address;
 
 use crate::load::dialect::{element, push_command};
 use crate::socket::BlockingSocket;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_client::open_socket;
-use annulus_core::message::address::Address;
-use annulus_core::tls::TlsOptions;
+use annulus_protocol::message::address::Address;
+use annulus_protocol::tls::TlsOptions;
 use mio::{Interest, Registry, Token};
 use rustls::{ClientConnection, StreamOwned};
 

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use annulus_client::arguments::address::TargetAddress;
 use annulus_client::arguments::credentials::{self, TlsTarget};
-use annulus_core::message::address::Address;
-use annulus_core::tls::TlsOptions;
+use annulus_protocol::message::address::Address;
+use annulus_protocol::tls::TlsOptions;
 use clap::Args;
 
 /// Options about logging in.

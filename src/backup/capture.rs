@@ -11,11 +11,11 @@ use super::change::{BackupError, Change, Sink, Torn};
 use super::commands::{Commands, checked};
 use annulus_client::{ClientOptions, CommandClient, CommandReply, Error};
 use annulus_command::rdb::DOUBLED_BYTES_MAX;
-use annulus_core::message::Refusal;
-use annulus_core::message::address::Address;
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::space::Space;
 use annulus_core::types::WallTime;
+use annulus_protocol::message::Refusal;
+use annulus_protocol::message::address::Address;
 
 /// A follower that is further behind leaves the backup to its primary.
 const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(2);

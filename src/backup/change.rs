@@ -7,10 +7,10 @@ use std::ops::ControlFlow;
 
 use super::file::KeyFileError;
 use annulus_client::Error;
-use annulus_core::message::peer::Cell;
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::space::Spaces;
 use annulus_core::types::Stamp;
+use annulus_protocol::message::peer::Cell;
 
 /// The state of a stored key, or of whole databases.
 #[derive(Clone, Copy)]

@@ -12,9 +12,9 @@ use annulus_client::{ClientOptions, ClusterClient, CommandClient, CommandReply, 
 use annulus_command::dump::TOO_LARGE;
 use annulus_command::error::WRONG_TYPE;
 use annulus_core::config::client::{PAUSE_MAX, PAUSE_MIN};
-use annulus_core::message::Refusal;
-use annulus_core::message::address::Address;
 use annulus_core::space::Space;
+use annulus_protocol::message::Refusal;
+use annulus_protocol::message::address::Address;
 
 /// How often a command without a known outcome is repeated.
 pub(crate) const REPETITIONS_MAX: u32 = 5;

@@ -10,7 +10,7 @@ use std::io;
 use serde::{Deserialize, Serialize};
 
 use super::libraries::SavedLibrary;
-use annulus_core::message::topology::UserRules;
+use annulus_protocol::message::topology::UserRules;
 use annulus_store::Generation;
 use annulus_store::durability::{CellFileError, CellFileReader, CellFileWriter, DiskFile};
 

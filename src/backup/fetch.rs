@@ -10,8 +10,8 @@ use super::saved_key::{LONG_BYTES, SavedKey};
 use annulus_client::Error;
 use annulus_command::dump::blocks::{BLOCK_BYTES, BLOCKS_MAX, Digest};
 use annulus_core::config::client::SENT_AT_ONCE_BYTES_MAX;
-use annulus_core::message::Refusal;
 use annulus_core::space::Space;
+use annulus_protocol::message::Refusal;
 
 /// How often all blocks of a value are compared before it counts as changing too fast.
 const PASSES_MAX: u32 = 100;

@@ -22,7 +22,7 @@ use super::layers::{Layers, Unmet};
 use super::source::AllKeys;
 use annulus_client::ClusterClient;
 use annulus_core::config::durability::PAGE_BYTES;
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::types::Stamp;
 use annulus_store::durability::{CellFileError, CellFileReader, CellFileWriter, Manifest, NO_SEGMENT, Part};
 use annulus_store::{Generation, Records};

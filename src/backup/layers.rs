@@ -10,9 +10,9 @@ use ring::digest::{SHA256, digest};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::saved_key::{LONG_BYTES, SavedKey};
-use annulus_core::message::peer::{Cell, Content};
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::types::Version;
+use annulus_protocol::message::peer::{Cell, Content};
 use annulus_store::durability::{CellFileError, CellFileReader, DiskFile};
 
 /// What stands for a key in memory.

@@ -9,8 +9,8 @@ use super::commands::{Commands, Sent};
 use super::restore::Existing;
 use annulus_client::{ClusterClient, CommandReply, Error};
 use annulus_command::functions::{FunctionError, LibraryHeader, open_libraries};
-use annulus_core::message::Refusal;
 use annulus_core::space::Space;
+use annulus_protocol::message::Refusal;
 
 /// The source of a library or a script. It need not be UTF-8, so JSON has each byte as the character with that number.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -8,8 +8,8 @@ use std::thread;
 use std::time::Duration;
 
 use annulus_client::{ClientOptions, ClusterClient, CommandClient, CommandReply};
-use annulus_core::message::address::Address;
-use annulus_core::message::description::{Cluster, ClusterNode};
+use annulus_protocol::message::address::Address;
+use annulus_protocol::message::description::{Cluster, ClusterNode};
 
 /// An address that does not answer in this time counts as out of reach.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

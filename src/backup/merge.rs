@@ -14,13 +14,12 @@ use std::collections::hash_map::Entry;
 use super::libraries::SavedLibrary;
 use super::saved_key::SavedKey;
 use annulus_command::functions::is_source_key;
-use annulus_core::message::peer::{Cell, Content, Rank};
-use annulus_core::message::topology::{Flush, NodeState, Topology};
-use annulus_core::ring::Ring;
 use annulus_core::space::{Space, Spaces};
-use annulus_core::types::ValueType;
-use annulus_core::types::{KeyHash, NodeNumber, WallTime};
+use annulus_core::types::{KeyHash, NodeNumber, ValueType, WallTime};
 use annulus_program::transaction::step::settle::Records;
+use annulus_protocol::message::peer::{Cell, Content, Rank};
+use annulus_protocol::message::topology::{Flush, NodeState, Topology};
+use annulus_protocol::ring::Ring;
 
 /// What a node of a cluster knew about that cluster.
 #[derive(Clone, Debug)]

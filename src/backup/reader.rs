@@ -13,9 +13,9 @@ use super::layers::Unmet;
 use super::saved_key::{LONG_BYTES, SavedKey};
 use annulus_client::{ClusterClient, Error, Operations, is_absent};
 use annulus_core::config::client::PAGE_KEYS;
-use annulus_core::message::peer::{Cell, Content};
-use annulus_core::message::{Reply, Request};
 use annulus_core::space::{Space, Spaces};
+use annulus_protocol::message::peer::{Cell, Content};
+use annulus_protocol::message::{Reply, Request};
 
 /// The beginnings of so many strings take at most 16 MiB.
 const STRINGS_AT_ONCE: usize = (16 << 20) / LONG_BYTES;

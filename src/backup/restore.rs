@@ -8,10 +8,10 @@ use std::ops::ControlFlow;
 use super::commands::{Commands, REPETITIONS_MAX, is_of_collection};
 use super::saved_key::SavedKey;
 use annulus_client::{ClusterClient, Error, Operations, is_absent};
-use annulus_core::message::{Condition, ExpiryChange, Refusal, Request};
-use annulus_core::protocol::Field;
 use annulus_core::space::Space;
 use annulus_core::types::WallTime;
+use annulus_protocol::codec::Field;
+use annulus_protocol::message::{Condition, ExpiryChange, Refusal, Request};
 use annulus_value::hash::times::Outlook;
 
 /// Number of keys that are sent together.

@@ -5,9 +5,9 @@
 use std::borrow::Cow;
 
 use annulus_command::keyspace::held::{is_position, with_true_times};
-use annulus_core::message::peer::{Cell, Content};
 use annulus_core::types::{ValueType, Version, WallTime};
 use annulus_program::transaction::step::settle::Records;
+use annulus_protocol::message::peer::{Cell, Content};
 
 /// Values of this length and longer are requested one at a time.
 pub(crate) const LONG_BYTES: usize = 64 << 10;

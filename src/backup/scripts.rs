@@ -11,9 +11,9 @@ use super::commands::Commands;
 use super::libraries::SavedLibrary;
 use super::members::{Members, at_once};
 use annulus_client::{ClusterClient, CommandReply, Error};
-use annulus_core::message::Refusal;
-use annulus_core::message::description::Cluster;
 use annulus_core::space::Space;
+use annulus_protocol::message::Refusal;
+use annulus_protocol::message::description::Cluster;
 
 /// A node that is still storing a script is asked so often, with this pause.
 const TRIES_MAX: usize = 10;

@@ -14,10 +14,10 @@ use super::ring::RingCopy;
 use super::saved_key::SavedKey;
 use super::spool::Spool;
 use annulus_client::{Client, ClusterClient, Operations};
-use annulus_core::message::address::Address;
-use annulus_core::message::description::Cluster;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::WallTime;
+use annulus_protocol::message::address::Address;
+use annulus_protocol::message::description::Cluster;
 
 /// The keys of a backup, which can be read once.
 pub enum AllKeys {

@@ -12,7 +12,7 @@ use super::change::{BackupError, Change, Sink};
 use super::draft::FileDraft;
 use super::layers::id_of;
 use annulus_core::config::durability::PAGE_BYTES;
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
 use annulus_store::Records;
 use annulus_store::durability::DiskFile;

@@ -11,8 +11,8 @@ use super::saved_key::SavedKey;
 use annulus_client::Error;
 use annulus_command::dump::payload::{TRAILER_BYTES, seal};
 use annulus_core::config::VALUE_BYTES_MAX_DEFAULT;
-use annulus_core::message::Refusal;
 use annulus_core::space::Space;
+use annulus_protocol::message::Refusal;
 
 /// A payload up to this length fits into a request, whatever the limit of values is.
 const SHORT_BYTES: usize = 60 << 10;

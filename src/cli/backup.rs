@@ -31,9 +31,9 @@ use annulus_backup::{
     back_up_changes, directory_of, is_incremental, read_libraries, read_scripts, remove_abandoned,
 };
 use annulus_client::{ClusterClient, Error, Operations};
-use annulus_core::message::Refusal;
-use annulus_core::message::address::Address;
 use annulus_core::types::Level;
+use annulus_protocol::message::Refusal;
+use annulus_protocol::message::address::Address;
 use annulus_store::durability::DiskFile;
 pub(crate) use destination::Destination;
 pub(crate) use progress::Progress;

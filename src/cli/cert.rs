@@ -15,8 +15,8 @@ use serde_json::json;
 use super::clock::since_1970;
 use super::options::input;
 use super::output::{CliError, print};
-use annulus_core::message::topology::Name;
-use annulus_core::tls::authority::{Authority, Holder, Validity};
+use annulus_protocol::message::topology::Name;
+use annulus_protocol::tls::authority::{Authority, Holder, Validity};
 
 /// Commands for certificates.
 #[derive(Subcommand, Debug)]

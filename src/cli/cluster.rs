@@ -24,13 +24,12 @@ use clap::Subcommand;
 use serde_json::json;
 
 use super::database::Database;
-use super::output::CliError;
-use super::output::{EXIT_NO, print};
+use super::output::{CliError, EXIT_NO, print};
 use super::target::Target;
 use annulus_client::arguments::values::in_words;
-use annulus_core::message::description::{Cluster, ClusterNode};
-use annulus_core::message::settings::{ARGUMENT_HELP, ClusterRow};
-use annulus_core::placement::Placement;
+use annulus_protocol::message::description::{Cluster, ClusterNode};
+use annulus_protocol::message::settings::{ARGUMENT_HELP, ClusterRow};
+use annulus_protocol::placement::Placement;
 
 use changes::RingOptions;
 use operator::Operator;

@@ -9,15 +9,14 @@ use clap::Args;
 use serde_json::json;
 
 use super::clock::{self, time_of_day};
-use super::output::CliError;
-use super::output::write;
+use super::output::{CliError, write};
 use annulus_client::local::{LocalAddresses, Nodes, Plan, ask, free_addresses, workers_each};
 use annulus_client::{Client, ClientOptions, Operations};
 use annulus_core::config::local::{DEMO_NODES, DEMO_WITHIN};
-use annulus_core::message::OperationStats;
-use annulus_core::message::description::{Cluster, ClusterNode};
-use annulus_core::message::topology::ClusterLayout;
 use annulus_core::types::Level;
+use annulus_protocol::message::OperationStats;
+use annulus_protocol::message::description::{Cluster, ClusterNode};
+use annulus_protocol::message::topology::ClusterLayout;
 
 /// Keys, values, and the node that each is written through.
 const PEOPLE: [(&str, &str, usize); 5] = [

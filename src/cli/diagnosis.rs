@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::options::files::invisible;
 use annulus_client::{Client, ClientOptions, Error, open_socket};
-use annulus_core::message::Refusal;
-use annulus_core::message::address::Address;
+use annulus_protocol::message::Refusal;
+use annulus_protocol::message::address::Address;
 
 /// How long to wait for a program's first reply.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
@@ -119,7 +119,7 @@ fn unreachable(address: Address, timeout: Duration, error: &io::Error) -> String
 /// Which side has refused a handshake of TLS, and why; `None` if the other side does not speak TLS.
 fn refusal_of_tls(error: &io::Error) -> Option<String> {
     let error: &rustls::Error = error.get_ref()?.downcast_ref()?;
-    let reason = annulus_core::tls::reason(error);
+    let reason = annulus_protocol::tls::reason(error);
     match error {
         rustls::Error::InvalidMessage(_) => None,
         rustls::Error::InvalidCertificate(_) => {

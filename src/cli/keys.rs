@@ -10,15 +10,14 @@ use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
 use super::database::Database;
-use super::output::CliError;
-use super::output::{EXIT_NO, bytes_as_json, escaped, print, write};
+use super::output::{CliError, EXIT_NO, bytes_as_json, escaped, print, write};
 use super::target::Target;
 use annulus_backup::{Commands, is_of_collection};
 use annulus_client::arguments::values::{Milliseconds, whole_number};
 use annulus_client::{ClusterClient, ConditionalWrite, Error, Operations};
 use annulus_core::config::VALUE_BYTES_MAX_BOUND;
-use annulus_core::message::{Condition, ExpiryChange};
 use annulus_core::types::{Level, Version};
+use annulus_protocol::message::{Condition, ExpiryChange};
 
 /// Options of requests for a key.
 #[derive(Args, Debug)]

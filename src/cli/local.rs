@@ -16,14 +16,13 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use super::clock::pause;
 use super::cluster::status;
 use super::options::OptionsError;
-use super::output::CliError;
-use super::output::print;
+use super::output::{CliError, print};
 use annulus_client::arguments::values::Microseconds;
 use annulus_client::local::{LocalAddresses, Nodes, Plan, Proxy, workers_each};
 use annulus_core::config::local::TICK_INTERVAL;
 use annulus_core::config::mirror::MEMBERS_MAX;
-use annulus_core::message::description::Cluster;
-use annulus_core::message::topology::{ClusterLayout, ModeSetting, Settings};
+use annulus_protocol::message::description::Cluster;
+use annulus_protocol::message::topology::{ClusterLayout, ModeSetting, Settings};
 
 /// Options of the `local` command.
 #[derive(Args, Debug)]

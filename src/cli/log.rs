@@ -21,8 +21,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use super::options::LogFormat;
-use annulus_core::config::LogLevel;
 use annulus_machine::log_queue::AUDIT_OF_CHANGE;
+use annulus_protocol::config::LogLevel;
 use annulus_server::log_level;
 use queue::Priority;
 

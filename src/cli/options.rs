@@ -25,23 +25,25 @@ use serde::Serialize;
 use annulus_client::arguments::credentials::unusable;
 pub(crate) use annulus_client::arguments::input;
 use annulus_client::arguments::values::{self, Microseconds, Named, Size, Whole};
-use annulus_core::config::settings::{NODE_ROWS, aliases_of};
 use annulus_core::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use annulus_core::config::{
-    ClusterConfig, Config, CoordinatorConfig, DEAD_BYTES_MAX_LEAST, Durability, Eviction, HugePages,
-    LISTEN_DEFAULT, Limits, LogLevel, MEMORY_BYTES_MAX_LEAST, PEER_LISTEN_DEFAULT, SPIN_US_MAX, ShardCount,
-    StoreConfig, UNIX_PERMISSIONS_DEFAULT, UnixConfig, VALUE_BYTES_MAX_BOUND, VALUE_BYTES_MAX_DEFAULT,
-    VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT,
+    CoordinatorConfig, DEAD_BYTES_MAX_LEAST, Durability, Eviction, HugePages, LISTEN_DEFAULT,
+    MEMORY_BYTES_MAX_LEAST, PEER_LISTEN_DEFAULT, SPIN_US_MAX, ShardCount, StoreConfig, VALUE_BYTES_MAX_BOUND,
+    VALUE_BYTES_MAX_DEFAULT, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT,
 };
-use annulus_core::message::address::SocketPath;
-use annulus_core::message::endpoint::Endpoint;
-use annulus_core::message::notification::EventClasses;
-use annulus_core::message::settings::row::{SettingRow, Unit};
-use annulus_core::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
-use annulus_core::message::topology::{ClusterLayout, Name, Setting, Settings, UserTable};
-use annulus_core::tls::{ClientCertificates, Identity};
+use annulus_core::notification::EventClasses;
 use annulus_core::types::WORKERS_MAX;
 use annulus_machine::memory;
+use annulus_protocol::config::settings::{NODE_ROWS, aliases_of};
+use annulus_protocol::config::{
+    ClusterConfig, Config, Limits, LogLevel, UNIX_PERMISSIONS_DEFAULT, UnixConfig,
+};
+use annulus_protocol::message::address::SocketPath;
+use annulus_protocol::message::endpoint::Endpoint;
+use annulus_protocol::message::settings::row::{SettingRow, Unit};
+use annulus_protocol::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
+use annulus_protocol::message::topology::{ClusterLayout, Name, Setting, Settings, UserTable};
+use annulus_protocol::tls::{ClientCertificates, Identity};
 
 pub use error::OptionsError;
 

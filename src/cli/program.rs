@@ -20,10 +20,11 @@ use signal_hook::iterator::{Handle, Signals};
 use super::options::renewal::Renewal;
 use super::{Cli, CliError, Command, Configuration, log, wants_json};
 use annulus_client::arguments::values::with_home_in_paths;
+use annulus_core::config::HugePages;
 use annulus_core::config::process::{RENEWAL_INTERVAL, other_descriptors};
-use annulus_core::config::{Config, HugePages};
-use annulus_core::message::topology::Denial;
 use annulus_machine::clock::pause;
+use annulus_protocol::config::Config;
+use annulus_protocol::message::topology::Denial;
 use annulus_server::{
     BeginError, OldValues, RunningNode, StartError, Stopper, raise_open_files_for, set_log_level,
 };

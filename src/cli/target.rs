@@ -16,10 +16,10 @@ use annulus_client::arguments::values::Seconds;
 use annulus_client::{Client, ClientOptions, ClusterClient, CommandClient, Error};
 use annulus_command::users::DEFAULT_USER;
 use annulus_core::config::{LISTEN_DEFAULT, Password, VALUE_BYTES_MAX_BOUND};
-use annulus_core::message::address::Address;
-use annulus_core::message::description::Cluster;
-use annulus_core::message::settings::{CLUSTER_ROWS, ClusterRow, ModeSetting};
-use annulus_core::protocol::FrameLimits;
+use annulus_protocol::codec::FrameLimits;
+use annulus_protocol::message::address::Address;
+use annulus_protocol::message::description::Cluster;
+use annulus_protocol::message::settings::{CLUSTER_ROWS, ClusterRow, ModeSetting};
 
 /// Which nodes to ask, and how.
 #[derive(Args, Debug, Clone)]

@@ -17,11 +17,11 @@ use std::time::Instant;
 
 use super::{Answers, Client, ClientOptions, Error, Operations, refusal_or_reply, resolve, unix_address};
 use annulus_core::config::client::{KNOWLEDGE_LASTS, PAUSE_MAX, PAUSE_MIN, UNUSED_MAX};
-use annulus_core::message::address::Address;
-use annulus_core::message::description::{Cluster, ClusterNode};
-use annulus_core::message::{Refusal, Reply, Request};
-use annulus_core::placement::Placement;
 use annulus_core::types::{Level, NodeNumber};
+use annulus_protocol::message::address::Address;
+use annulus_protocol::message::description::{Cluster, ClusterNode};
+use annulus_protocol::message::{Refusal, Reply, Request};
+use annulus_protocol::placement::Placement;
 
 /// The cached state of the cluster.
 #[derive(Debug)]

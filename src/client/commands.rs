@@ -11,9 +11,9 @@ use std::time::Duration;
 use super::connection::open_stream;
 use super::stream::Stream;
 use super::{ClientOptions, Error};
-use annulus_core::message::Refusal;
-use annulus_core::message::address::Address;
-use annulus_core::protocol::resp::reply::{END, array_head, bulk_head};
+use annulus_protocol::codec::resp::reply::{END, array_head, bulk_head};
+use annulus_protocol::message::Refusal;
+use annulus_protocol::message::address::Address;
 
 /// Maximum length of a reply without a declared length.
 const LINE_BYTES_MAX: u64 = 64 << 10;

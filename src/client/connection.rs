@@ -11,14 +11,14 @@ use std::thread;
 use super::stream::{Stream, open_socket};
 use super::{ClientOptions, Error};
 use annulus_core::config::client::{CHUNK_BYTES, SENT_AT_ONCE_BYTES_MAX};
-use annulus_core::message::address::Address;
-use annulus_core::message::{Refusal, RequestId};
-use annulus_core::protocol::FrameLimits;
-use annulus_core::protocol::client::decode_response;
-use annulus_core::protocol::frame::{Split, split_frame};
-use annulus_core::protocol::preamble::{
+use annulus_protocol::codec::FrameLimits;
+use annulus_protocol::codec::client::decode_response;
+use annulus_protocol::codec::frame::{Split, split_frame};
+use annulus_protocol::codec::preamble::{
     Greeting, PREAMBLE_BYTES, Preamble, decode_greeting, encode_preamble,
 };
+use annulus_protocol::message::address::Address;
+use annulus_protocol::message::{Refusal, RequestId};
 
 /// When so much of a frame has arrived, it gets room for the rest, because a buffer that doubles leaves copies behind.
 const LONG_FRAME_BYTES: usize = 4 << 20;

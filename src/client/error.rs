@@ -6,9 +6,9 @@
 use std::io;
 use std::net::SocketAddr;
 
-use annulus_core::message::Refusal;
-use annulus_core::message::address::Address;
-use annulus_core::protocol::{Field, ProtocolError};
+use annulus_protocol::codec::{Field, ProtocolError};
+use annulus_protocol::message::Refusal;
+use annulus_protocol::message::address::Address;
 
 /// Why a request has failed.
 #[derive(Debug, thiserror::Error)]

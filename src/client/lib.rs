@@ -63,14 +63,14 @@ pub use scan::Scan;
 #[doc(hidden)]
 pub use stream::open_socket;
 
-use annulus_core::message::address::{Address, SocketPath};
-use annulus_core::message::{Envelope, Hidden, Outcome, Reply, Request, RequestId};
-use annulus_core::protocol::client::encode_request;
-use annulus_core::protocol::frame::REQUEST_OVERHEAD_BYTES_MAX;
-use annulus_core::protocol::{Fault, Field, FrameLimits, ProtocolError};
-#[cfg(feature = "tls")]
-use annulus_core::tls::TlsOptions;
 use annulus_core::types::{Level, Version, WallTime};
+use annulus_protocol::codec::client::encode_request;
+use annulus_protocol::codec::frame::REQUEST_OVERHEAD_BYTES_MAX;
+use annulus_protocol::codec::{Fault, Field, FrameLimits, ProtocolError};
+use annulus_protocol::message::address::{Address, SocketPath};
+use annulus_protocol::message::{Envelope, Hidden, Outcome, Reply, Request, RequestId};
+#[cfg(feature = "tls")]
+use annulus_protocol::tls::TlsOptions;
 use connection::{Connection, Places};
 
 /// Options of a client. Their `Debug` output does not contain the password.
@@ -155,7 +155,7 @@ pub type Conditional = ConditionalWrite;
 
 /// The location of keys in a cluster.
 #[deprecated(note = "`annulus::ClusterClient` sends each request to a replica of its key")]
-pub type Placement = annulus_core::placement::Placement;
+pub type Placement = annulus_protocol::placement::Placement;
 
 /// The content of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -27,8 +27,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::{Client, ClientOptions, Operations};
 use annulus_core::config::local::{LOG_LINES_SHOWN, OPENS_WITHIN, PAUSE, STOPS_WITHIN};
 use annulus_core::config::mirror::MEMBERS_MAX;
-use annulus_core::message::description::Cluster;
-use annulus_core::message::topology::ClusterLayout;
+use annulus_protocol::message::description::Cluster;
+use annulus_protocol::message::topology::ClusterLayout;
 
 pub use proxy::{Proxy, relay};
 pub use small_disk::SmallDisk;

@@ -3,10 +3,10 @@
 //! Invariant: each is a typed form of [`Operations::call`].
 
 use super::{ConditionalWrite, Entry, Error, Scan, wrong_kind};
-use annulus_core::message::description::Cluster;
-use annulus_core::message::{Condition, ExpiryChange, Refusal, Reply, Request, Stats};
-use annulus_core::protocol::{Fault, Field, ProtocolError};
 use annulus_core::types::Version;
+use annulus_protocol::codec::{Fault, Field, ProtocolError};
+use annulus_protocol::message::description::Cluster;
+use annulus_protocol::message::{Condition, ExpiryChange, Refusal, Reply, Request, Stats};
 
 /// Typed requests of the native protocol.
 pub trait Operations {

@@ -7,10 +7,10 @@ use std::fmt;
 
 use super::connection::{Places, place_items};
 use super::{Client, Error, refusal_or_reply};
-use annulus_core::message::{Envelope, Outcome, Reply, Request, RequestId};
-use annulus_core::protocol::client::{RequestBatchWriter, decode_response, encode_request};
-use annulus_core::protocol::frame::{Split, split_frame};
-use annulus_core::protocol::{Field, FrameLimits};
+use annulus_protocol::codec::client::{RequestBatchWriter, decode_response, encode_request};
+use annulus_protocol::codec::frame::{Split, split_frame};
+use annulus_protocol::codec::{Field, FrameLimits};
+use annulus_protocol::message::{Envelope, Outcome, Reply, Request, RequestId};
 
 /// Requests that are sent together and answered individually.
 pub struct Pipeline<'c> {

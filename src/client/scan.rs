@@ -5,8 +5,8 @@
 
 use super::{Error, Operations, wrong_kind};
 use annulus_core::config::client::PAGE_KEYS;
-use annulus_core::message::{Reply, Request};
 use annulus_core::space::Space;
+use annulus_protocol::message::{Reply, Request};
 
 /// An iterator over keys. An error ends it.
 #[derive(Debug)]

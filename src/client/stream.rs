@@ -14,9 +14,9 @@ use rustls::ClientConnection;
 
 #[cfg(feature = "tls")]
 use annulus_core::config::client::CHUNK_BYTES;
-use annulus_core::message::address::{Address, SocketPath};
+use annulus_protocol::message::address::{Address, SocketPath};
 #[cfg(feature = "tls")]
-use annulus_core::tls::TlsOptions;
+use annulus_protocol::tls::TlsOptions;
 
 /// Opens a blocking socket. A Unix socket gets the type of a TCP stream too, because only its addresses differ.
 ///

@@ -7,14 +7,13 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use super::*;
-use annulus_core::message::OperationStats;
-use annulus_core::message::{Condition, ExpiryChange, Refusal, Stats};
-use annulus_core::protocol::client::{
+use annulus_core::types::{Stamp, WriterId};
+use annulus_protocol::codec::client::{
     BatchWriter, decode_request, encode_page_head, encode_page_key, encode_response,
 };
-use annulus_core::protocol::frame::{Split, split_frame};
-use annulus_core::protocol::preamble::{Greeting, decode_preamble, encode_greeting};
-use annulus_core::types::{Stamp, WriterId};
+use annulus_protocol::codec::frame::{Split, split_frame};
+use annulus_protocol::codec::preamble::{Greeting, decode_preamble, encode_greeting};
+use annulus_protocol::message::{Condition, ExpiryChange, OperationStats, Refusal, Stats};
 
 const VERSION: Version = Version { stamp: Stamp(5), writer: WriterId(1) };
 

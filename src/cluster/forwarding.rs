@@ -11,9 +11,11 @@ use bytes::Bytes;
 use slab::Slab;
 
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::peer::{OperationId, Proposal, ProposalOutcome, ReplicaResponse, ReplicaResult};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp, WORKERS_MAX};
+use annulus_protocol::message::peer::{
+    OperationId, Proposal, ProposalOutcome, ReplicaResponse, ReplicaResult,
+};
 
 /// A message from one worker to another.
 #[derive(Debug)]
@@ -223,7 +225,7 @@ impl OwnedProposal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::message::peer::Proposed;
+    use annulus_protocol::message::peer::Proposed;
 
     const SENT_AT: Timestamp = Timestamp(5_000_000);
 

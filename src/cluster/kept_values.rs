@@ -6,10 +6,10 @@
 //! there is nothing else. Values that belong to an earlier process than the last one are a restored old copy, and
 //! are not used.
 
-use annulus_core::message::control::LogPosition;
-use annulus_core::message::topology::{NodeState, Predecessor};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::ProcessId;
+use annulus_protocol::message::control::LogPosition;
+use annulus_protocol::message::topology::{NodeState, Predecessor};
 
 /// Number of processes that are remembered as having loaded the values.
 const LOADED_MAX: usize = 4;

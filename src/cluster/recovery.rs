@@ -23,10 +23,10 @@ use std::time::Duration;
 use crate::view::RoutingView;
 use annulus_core::config::streaming::TURNS_PER_TIMEOUT;
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::peer::{Fetch, OperationId};
-use annulus_core::ring::Ring;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Timestamp, Token, WallTime};
+use annulus_protocol::message::peer::{Fetch, OperationId};
+use annulus_protocol::ring::Ring;
 
 /// The progress of a source.
 #[derive(Clone, Copy, Debug)]
@@ -319,8 +319,8 @@ fn salvaged(view: &RoutingView) -> Vec<NodeNumber> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::ring::{Member, Ring};
     use annulus_core::types::Zone;
+    use annulus_protocol::ring::{Member, Ring};
     use std::num::NonZeroUsize;
     use std::sync::Arc;
 

@@ -10,12 +10,12 @@ use std::time::Duration;
 pub use annulus_core::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
 use annulus_core::config::CLOCK_AHEAD_MAX;
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::peer::{
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Epoch, Version, WallTime};
+use annulus_protocol::message::peer::{
     Cell, Content, OperationId, Promise, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult,
     ReplicaTask, Room,
 };
-use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::types::{Epoch, Version, WallTime};
 
 /// The answer to a request to accept a cell of `version`, and to promise the next ballot.
 fn answer<'a>(
@@ -23,7 +23,8 @@ fn answer<'a>(
     version: Version,
     next: Option<Version>,
 ) -> ReplicaResult<'a> {
-    accepted.map_or_else(Full::result, |accepted| accepted.result(version, next))
+    accepted
+        .map_or_else(ReplicaResult::of_full, |accepted| ReplicaResult::of_accepted(accepted, version, next))
 }
 
 /// The answer of a replica that has promised `ballot`, with its value if that is wanted `whole`.
@@ -105,21 +106,21 @@ impl Replica {
             }
             ReplicaTask::Write(cell) => match cells.merge(request.key, cell, Source::Client, now) {
                 Ok(Merged::Stored { existed }) => ReplicaResult::Applied { existed },
-                Ok(Merged::Newer(by) | Merged::Bound(by)) => by.result(cell.version),
-                Err(full) => full.result(),
+                Ok(Merged::Newer(by) | Merged::Bound(by)) => ReplicaResult::of_superseded(by, cell.version),
+                Err(full) => ReplicaResult::of_full(full),
             },
             ReplicaTask::Repair(cell) => {
                 match cells.merge(request.key, cell, source_of_repair(request.operation), now) {
                     Ok(Merged::Stored { existed }) => ReplicaResult::Applied { existed },
-                    Ok(Merged::Newer(by)) => by.result(cell.version),
+                    Ok(Merged::Newer(by)) => ReplicaResult::of_superseded(by, cell.version),
                     Ok(Merged::Bound(_)) => ReplicaResult::Refused(ReplicaRefusal::Promised),
-                    Err(full) => full.result(),
+                    Err(full) => ReplicaResult::of_full(full),
                 }
             }
             ReplicaTask::Prepare { ballot, whole } => {
                 return cells.prepare(request.key, ballot, |found| {
                     let result = found.map_or_else(
-                        |by| by.result(ballot),
+                        |by| ReplicaResult::of_superseded(by, ballot),
                         |(cell, room)| promised(cell, room, ballot, whole),
                     );
                     reply(ReplicaResponse { operation, result })
@@ -221,8 +222,8 @@ const fn source_of_repair(operation: OperationId) -> Source {
 mod tests {
     use super::*;
     use annulus_core::invariant::violated;
-    use annulus_core::message::peer::{Content, OperationId, Rank, Supersession};
     use annulus_core::types::{Stamp, WriterId};
+    use annulus_protocol::message::peer::{Content, OperationId, Rank, Supersession};
 
     fn bounded_at(clock_bound: WallTime) -> Replica {
         let drift_max = Duration::from_millis(500);

@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 
 use crate::view::RoutingView;
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::peer::{Kind, Rank};
-use annulus_core::ring::Ring;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{CURSOR_SHIFT, Epoch, NodeNumber, Token, Version, WallTime};
+use annulus_protocol::message::peer::{Kind, Rank};
+use annulus_protocol::ring::Ring;
 
 /// A key as one node reports it.
 #[derive(Clone, Debug)]
@@ -219,8 +219,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use annulus_core::ring::Member;
     use annulus_core::types::{Stamp, Version, WriterId, Zone};
+    use annulus_protocol::ring::Member;
 
     const NOW: WallTime = WallTime(1_000);
 

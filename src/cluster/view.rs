@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use crate::anti_entropy::answer::ComparedCells;
 use crate::replica::Cells;
-use annulus_core::message::peer::ReplicaRequest;
-use annulus_core::message::topology::ProtocolVersions;
-use annulus_core::ring::{Ring, lacks, pairs};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{Epoch, NodeNumber, Token, Version, WallTime};
+use annulus_protocol::message::peer::ReplicaRequest;
+use annulus_protocol::message::topology::ProtocolVersions;
+use annulus_protocol::ring::{Ring, lacks, pairs};
 
 /// The cluster as one node sees it.
 #[derive(Clone, Debug)]
@@ -275,8 +275,8 @@ mod tests {
     use std::num::NonZeroUsize;
 
     use super::*;
-    use annulus_core::ring::Member;
     use annulus_core::types::Zone;
+    use annulus_protocol::ring::Member;
 
     #[test]
     fn a_former_owner_sends_nothing_though_it_is_to_own_the_key_again() {

@@ -2,7 +2,7 @@
 
 use crate::error::CommandError;
 use crate::string;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// An argument that the arity guarantees.
 #[inline(always)]

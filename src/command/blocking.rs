@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::role::{Blocking, Role};
 use crate::spec::Spec;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::{KeyHash, ValueType};
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// What a client waits for at a key. The waiters of one lane compete for the same elements, except in `Stream`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]

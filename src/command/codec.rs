@@ -116,8 +116,8 @@ mod tests {
     use super::*;
     use crate::string::comparison::Comparison;
     use crate::update::{ExpiryRule, SetReply};
-    use annulus_core::message::{Condition, ExpiryChange};
     use annulus_core::types::{Stamp, Version, WallTime, WriterId};
+    use annulus_protocol::message::{Condition, ExpiryChange};
 
     fn updates() -> Vec<Update<'static>> {
         let version = Version { stamp: Stamp(7), writer: WriterId(9) };

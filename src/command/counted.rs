@@ -2,7 +2,7 @@
 //! protocol.
 
 use crate::spec::{COMMANDS, Flags, NodeCommand, Subject};
-use annulus_core::message::Request;
+use annulus_protocol::message::Request;
 
 /// The requests of the native protocol, as named in metrics.
 const NATIVE: [&str; 14] = [

@@ -18,11 +18,11 @@ use annulus_core::cells::change::{CellAction, ChangeInput, Evaluated};
 use annulus_core::config::KEY_BYTES_MAX;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::config::work::CHANGES_PER_ROUND_MAX;
-use annulus_core::message::peer::{Content, Kind};
 use annulus_core::patch::{Draft, PATCHED_BYTES_ABOVE, View};
-use annulus_core::protocol::resp::RespVersion;
 use annulus_core::space::Space;
 use annulus_core::types::{Version, WallTime};
+use annulus_protocol::codec::resp::RespVersion;
+use annulus_protocol::message::peer::{Content, Kind};
 use annulus_value::mutation::{Current, Mutation, NewValue, Rejection};
 
 /// Encodes the update of one key that a RESP request contains, as it is sent to the proposer; `None` if the request
@@ -222,10 +222,10 @@ mod tests {
     use super::*;
     use crate::Update;
     use crate::update::{ExpiryRule, SetReply};
-    use annulus_core::message::peer::Cell;
-    use annulus_core::message::{Condition, ExpiryChange, Request};
     use annulus_core::patch::Edits;
     use annulus_core::types::{Stamp, ValueType, WriterId};
+    use annulus_protocol::message::peer::Cell;
+    use annulus_protocol::message::{Condition, ExpiryChange, Request};
 
     const VERSION: Version = Version { stamp: Stamp(70 << 16), writer: WriterId(9) };
     const BEFORE: Version = Version { stamp: Stamp(60 << 16), writer: WriterId(3) };

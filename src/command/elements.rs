@@ -2,7 +2,7 @@
 
 use crate::error::CommandError;
 use crate::spec::Spec;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// Options, numbers and ids are no longer than this, and pass whatever the limit of elements is.
 const OPTION_BYTES_MAX: usize = 64;

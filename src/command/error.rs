@@ -12,12 +12,12 @@ use annulus_core::config::work::{
     CLIENT_NAME_BYTES_MAX, NAME_PATTERN_BYTES_MAX, NAMES_MAX, QUOTED_BYTES_MAX, QUOTED_OPTION_BYTES_MAX,
     WORD_BYTES_MAX,
 };
-use annulus_core::message::Refusal;
-use annulus_core::message::failure::{Cause, Failure};
-use annulus_core::message::topology::Denial;
-use annulus_core::metrics::ErrorKind;
-use annulus_core::protocol::ProtocolError;
 use annulus_core::types::Version;
+use annulus_protocol::codec::ProtocolError;
+use annulus_protocol::message::Refusal;
+use annulus_protocol::message::failure::{Cause, Failure};
+use annulus_protocol::message::topology::Denial;
+use annulus_protocol::metrics::ErrorKind;
 use annulus_value::demand::OutOfMemory;
 use annulus_value::glob::Pattern;
 use annulus_value::mutation::Rejection;

@@ -6,7 +6,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use annulus_core::message::notification::{EventClasses, KeyEvent};
+use annulus_core::notification::{EventClasses, KeyEvent};
 
 /// Whether a key existed before its first change that has no events yet, and whether it exists after the last one.
 #[derive(Clone, Copy)]

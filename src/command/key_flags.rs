@@ -4,7 +4,7 @@
 //! nothing: the rules of users follow [`KeyAccess`].
 
 use crate::spec::{KeyAccess, Spec, Subject};
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// Commands of collections that only add to the key that they write.
 const INSERTING: &str = "\

@@ -2,8 +2,8 @@
 
 use crate::error::{CommandError, WrongWord};
 use crate::spec::{CommandId, Spec, Subject, entry, find};
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::Level;
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// The command after AT.
 pub struct Leveled<'a> {

@@ -57,7 +57,7 @@ mod update_events;
 pub mod users;
 pub mod words;
 
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 
 pub use error::{CommandError, ScanEnd};
 pub use keyspace::scan::Scan;

@@ -11,10 +11,10 @@ use crate::string::versions;
 use crate::users::actions::Action;
 use crate::users::categories::{Categories, has_subcommands};
 use annulus_core::config::monitor::{ARGUMENT_BYTES_MAX, LINE_BYTES_MAX};
-use annulus_core::message::address::Address;
-use annulus_core::message::{Condition, ExpiryChange, Request};
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::address::Address;
+use annulus_protocol::message::{Condition, ExpiryChange, Request};
 
 const REDACTED: &[u8] = b"(redacted)";
 

@@ -11,11 +11,11 @@ use crate::reply::Reply;
 use crate::string::bits::Operator;
 use crate::string::subsequence::Subsequence;
 use annulus_core::config::work::BYTES_PER_STEP;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::message::{Condition, ExpiryChange};
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::notification::KeyEvent;
 use annulus_core::space::Space;
 use annulus_core::types::WallTime;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::{Condition, ExpiryChange};
 use annulus_value::mutation::{Mutation, NewValue};
 
 /// The commands that are atomic across keys.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::CommandError;
 use crate::parse::{Bounds, Parsed, parse};
 use crate::spec::{Subject, entry, find};
-use annulus_core::protocol::resp::request::{self, Argument, Arguments};
+use annulus_protocol::codec::resp::request::{self, Argument, Arguments};
 
 /// A command with its arguments.
 pub struct OwnedCommand {

@@ -4,12 +4,11 @@
 //! it guarantees can be indexed. Relative expiry times are converted into absolute ones here, once.
 
 use crate::error::CommandError;
-use crate::string;
-use crate::{Command, MultiKey, PerKey, Read, Update};
+use crate::{Command, MultiKey, PerKey, Read, Update, string};
 use annulus_core::config::work::KEYS_LOCKED_MAX;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
 use annulus_core::types::WallTime;
+use annulus_protocol::codec::resp::request::Arguments;
 
 pub use crate::argument::integer;
 pub(crate) use crate::argument::word;

@@ -2,7 +2,7 @@
 
 use crate::error::DAMAGED;
 use annulus_core::config::program::{LOADED_SCRIPTS_MAX, PASSES_MAX, TIME_MAX_IN_CLUSTER};
-use annulus_core::metrics::ErrorKind;
+use annulus_protocol::metrics::ErrorKind;
 
 /// Why a program, or a command in it, failed. The texts that Valkey has too are the same as there.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

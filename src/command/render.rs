@@ -7,13 +7,13 @@
 
 use crate::error::CommandError;
 use crate::reply::Reply;
-use annulus_core::message::{self, Outcome, Refusal, RequestId};
-use annulus_core::metrics::ErrorKind;
-use annulus_core::protocol::client::{
+use annulus_core::types::{Version, WallTime};
+use annulus_protocol::codec::client::{
     encode_absent, encode_refused, encode_response, encode_value, encode_value_head, encode_written,
 };
-use annulus_core::protocol::resp::{RespVersion, reply};
-use annulus_core::types::{Version, WallTime};
+use annulus_protocol::codec::resp::{RespVersion, reply};
+use annulus_protocol::message::{self, Outcome, Refusal, RequestId};
+use annulus_protocol::metrics::ErrorKind;
 use annulus_value::mutation::Current;
 
 /// The protocol of a client.

@@ -4,9 +4,9 @@ use crate::keyspace::scan::KeyFilter;
 use crate::update::{ExpiryRule, SetReply};
 use crate::{Command, Read, Scan, Update};
 use annulus_core::config::turn;
-use annulus_core::message::{ExpiryChange, Request};
 use annulus_core::space::Space;
 use annulus_core::types::WallTime;
+use annulus_protocol::message::{ExpiryChange, Request};
 
 impl<'a> Command<'a> {
     /// The command of a request at the time `now`; `None` if the request concerns no key, or is a batch.

@@ -2,8 +2,8 @@
 //! [table](super::spec), so that no code has to recognize a command by its name.
 
 use crate::CommandError;
-use annulus_core::message::peer::Subscription;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::peer::Subscription;
 
 /// A property of a command's arguments, whose number was checked.
 type Test = fn(&Arguments<'_>) -> bool;

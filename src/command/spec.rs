@@ -6,19 +6,18 @@
 use std::num::{NonZeroU8, NonZeroUsize};
 
 use crate::collections::Run;
-use crate::dump;
 use crate::keyspace::{parse as keyspace, scan};
 use crate::parse::Parser;
 use crate::program_error::ProgramError;
 use crate::role::{Blocking, ChannelUse, OtherDatabases, Role};
-use crate::sorted_set::geo;
+use crate::sorted_set::{self, geo};
 use crate::string::{fields, parse as string, parse_integer};
 use crate::users::categories::{Categories, has_subcommands};
-use crate::{hash, hyperloglog, list, set, sort, sorted_set, stream};
+use crate::{dump, hash, hyperloglog, list, set, sort, stream};
 use annulus_core::config::work;
-use annulus_core::message::peer::Subscription;
-use annulus_core::message::topology::ProtocolVersions;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::peer::Subscription;
+use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_value::demand::Purpose;
 
 /// The index of a command in the table.

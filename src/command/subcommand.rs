@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use crate::error::{CommandError, WrongWord, small_letters};
 use crate::users::categories::has_categories;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// The subcommands of a command.
 pub struct Subcommands<T: 'static> {
@@ -65,7 +65,7 @@ impl<T> Arities for Subcommands<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::protocol::resp::request;
+    use annulus_protocol::codec::resp::request;
 
     #[test]
     fn a_subcommand_is_found_in_every_case_and_takes_what_its_row_says() {

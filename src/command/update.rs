@@ -14,9 +14,9 @@ use crate::reply::Reply;
 use crate::string::comparison::Comparison;
 use crate::string::{self, bits, float};
 use annulus_core::config::work::{BYTES_PER_STEP, STEPS_PER_ADDED_BYTE};
-use annulus_core::message::{Condition, ExpiryChange};
 use annulus_core::patch::View;
 use annulus_core::types::WallTime;
+use annulus_protocol::message::{Condition, ExpiryChange};
 use annulus_value::mutation::{Current, Mutation, NewValue, Rejection};
 
 /// A change of one key.

@@ -7,9 +7,9 @@
 
 use crate::string::bits;
 use crate::update::Update;
-use annulus_core::message::ExpiryChange;
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_core::patch::View;
+use annulus_protocol::message::ExpiryChange;
 use annulus_value::mutation::{Current, Mutation};
 
 /// The events of one update, in their order.

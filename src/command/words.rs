@@ -4,8 +4,8 @@
 
 use crate::spec::Spec;
 use annulus_core::config::program::KEPT_BYTES_MAX;
-use annulus_core::protocol::resp::request::{Argument, Arguments};
 use annulus_core::space::Space;
+use annulus_protocol::codec::resp::request::{Argument, Arguments};
 
 /// The arguments of a request, beginning with the name of its command.
 #[derive(Default, Debug)]

@@ -12,9 +12,9 @@ use crate::asking::Wanted;
 use crate::core::Core;
 use annulus_core::config::control::{ABSENCE_CHECK_INTERVAL, ABSENCE_RETRY_PAUSE};
 use annulus_core::config::mirror::MEMBERS_KEPT;
-use annulus_core::message::topology::{MirrorChange, Node, Topology, TopologyChange};
-use annulus_core::topology::rules::RingChange;
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::message::topology::{MirrorChange, Node, Topology, TopologyChange};
+use annulus_protocol::topology::rules::RingChange;
 use annulus_shared::cluster::events::audit::AuditedChange;
 use annulus_shared::description::survey::Surveying;
 
@@ -105,8 +105,8 @@ impl Absences {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::message::topology::Mirror;
-    use annulus_core::topology::examples::{join, join_request, topology};
+    use annulus_protocol::message::topology::Mirror;
+    use annulus_protocol::topology::examples::{join, join_request, topology};
 
     const LIMIT: Duration = Duration::from_secs(60);
 

@@ -15,9 +15,9 @@ use crate::waiting::WaitLog;
 use annulus_cluster::kept_values::KeptValues;
 use annulus_cluster::topology::ChangeStatus;
 use annulus_core::config::control::ASK_PAUSE;
-use annulus_core::message::control::ControlMessage;
-use annulus_core::message::topology::{JoinRequest, TopologyChange};
 use annulus_core::types::Timestamp;
+use annulus_protocol::message::control::ControlMessage;
+use annulus_protocol::message::topology::{JoinRequest, TopologyChange};
 
 /// The request of this process.
 pub(super) struct Admission {

@@ -20,10 +20,10 @@ use annulus_command::error::{CommandError, NotAsked};
 use annulus_core::config::control::{
     ASK_PAUSE, LAST_REQUEST_BEFORE, ORDER_TIMEOUT, REQUESTERS_MAX, WANTED_MAX,
 };
-use annulus_core::message::control::ControlMessage;
-use annulus_core::message::topology::{Denial, TopologyChange};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
+use annulus_protocol::message::control::ControlMessage;
+use annulus_protocol::message::topology::{Denial, TopologyChange};
 use annulus_shared::Shared;
 use annulus_shared::messages::{Requester, ToWorker};
 use annulus_shared::users::registry::UserTask;

@@ -19,11 +19,11 @@ use annulus_core::config::control::{
     WAIT_LOGGED_MIN,
 };
 use annulus_core::config::durability::VERSION_AHEAD_MIN;
-use annulus_core::message::consensus::Metadata;
-use annulus_core::message::topology::Denial;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Stamp, Timestamp, WallTime};
 use annulus_machine::clock::Clock;
+use annulus_protocol::message::consensus::Metadata;
+use annulus_protocol::message::topology::Denial;
 use annulus_shared::Shared;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::cluster::events::ClusterEvent;

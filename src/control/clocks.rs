@@ -16,10 +16,10 @@ use annulus_cluster::topology::Leadership;
 use annulus_core::config::control::{
     CLOCK_CHECK_INTERVAL, CLOCK_INTERVAL, CLOCK_WAIT_MAX, WAIT_LOG_INTERVAL, WAIT_LOGGED_MIN,
 };
-use annulus_core::message::control::{ClockMessage, ControlMessage};
-use annulus_core::message::topology::{NodeState, TopologyChange};
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::Link;
+use annulus_protocol::message::control::{ClockMessage, ControlMessage};
+use annulus_protocol::message::topology::{NodeState, TopologyChange};
 
 /// The state of the exchange.
 #[derive(Default)]

@@ -15,10 +15,10 @@ use annulus_core::config::anti_entropy::{
     FULL_WITHIN_SECONDS, GROWTH_WINDOW, NEEDS_HOLD_FOR, NEEDS_INTERVAL, PATIENCE,
 };
 use annulus_core::config::topology::LEAVE_LASTS_MIN;
-use annulus_core::message::control::{ControlMessage, Needs};
-use annulus_core::message::topology::NodeState;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::message::control::{ControlMessage, Needs};
+use annulus_protocol::message::topology::NodeState;
 use annulus_store::Store;
 
 /// What this node knows about its own need for room and that of others.

@@ -18,13 +18,13 @@ use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setfla
 
 use annulus_cluster::topology::PersistentStateError;
 use annulus_core::config::durability::RESERVE_BYTES_LEAST;
-use annulus_core::message::consensus::Metadata;
-use annulus_core::protocol::metadata::{MetadataError, decode_metadata, encode_metadata};
 use annulus_machine::files::{
     DIRECTORY_MODE, VALUES, before_write, create_directory, is_permanent, open_if_there, open_private,
     sync_data, sync_path,
 };
 use annulus_machine::reserve::{RESERVE, Reserve};
+use annulus_protocol::codec::metadata::{MetadataError, decode_metadata, encode_metadata};
+use annulus_protocol::message::consensus::Metadata;
 use annulus_store::durability::layout::METADATA as COPIES;
 
 /// The name of a copy until it is complete.
@@ -313,13 +313,13 @@ fn overwrite(file: &mut File, bytes: &[u8]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::message::consensus::{PersistentState, Snapshot, VoterSet};
-    use annulus_core::message::topology::Topology;
     use annulus_core::types::{ClusterId, NodeNumber, WallTime};
+    use annulus_protocol::message::consensus::{PersistentState, Snapshot, VoterSet};
+    use annulus_protocol::message::topology::Topology;
     use annulus_store::durability::layout::FILE_MODE;
 
     fn metadata(clock_bound: u64) -> Metadata {
-        let topology = Topology::new(ClusterId(7), 8, annulus_core::config::settings(3, None));
+        let topology = Topology::new(ClusterId(7), 8, annulus_protocol::config::settings(3, None));
         let snapshot = Snapshot { index: 0, term: 0, voter_set: VoterSet::default(), topology };
         let persistent_state =
             PersistentState { term: 3, vote: None, commit: 0, snapshot, entries: Vec::new() };

@@ -7,9 +7,9 @@ use std::time::Duration;
 use crate::asking::Wanted;
 use crate::core::Core;
 use annulus_core::config::control::FLUSH_PAUSE;
-use annulus_core::message::topology::TopologyChange;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{Epoch, Timestamp, WallTime};
+use annulus_protocol::message::topology::TopologyChange;
 
 /// The progress.
 #[derive(Default)]

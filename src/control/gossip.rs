@@ -11,11 +11,11 @@ use annulus_cluster::membership::connectivity::Connectivity;
 use annulus_cluster::membership::{GossipEffect, Input, Liveness, Membership};
 use annulus_core::config::MembershipConfig;
 use annulus_core::config::gossip::REACH_INTERVAL;
-use annulus_core::message::control::ControlMessage;
-use annulus_core::message::gossip::Peer;
-use annulus_core::protocol::gossip::GossipCodec;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::LinkEvent;
+use annulus_protocol::codec::gossip::GossipCodec;
+use annulus_protocol::message::control::ControlMessage;
+use annulus_protocol::message::gossip::Peer;
 use annulus_shared::cluster::events::ClusterEvent;
 
 /// The membership; `None` until the log has this process's incarnation.

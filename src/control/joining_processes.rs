@@ -18,13 +18,13 @@ use annulus_cluster::rate_limit::RateLimit;
 use annulus_core::config::control::{
     ENTRIES_MAX, ENTRY_INTERVAL, JOINING_MAX, JOINING_SILENCE_MAX, RETURN_INTERVAL, RETURNS_MAX,
 };
-use annulus_core::message::control::{ClockMessage, ControlMessage};
-use annulus_core::message::topology::{Denial, JoinRequest, MirrorChange, Node, TopologyChange};
-use annulus_core::protocol::handshake::{Handshake, LinkRefusal, Purpose, encode_handshake};
-use annulus_core::tls::Principal;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp, WallTime};
 use annulus_link::{Link, LinkEvent};
 use annulus_machine::sockets::{Event, Registry};
+use annulus_protocol::codec::handshake::{Handshake, LinkRefusal, Purpose, encode_handshake};
+use annulus_protocol::message::control::{ClockMessage, ControlMessage};
+use annulus_protocol::message::topology::{Denial, JoinRequest, MirrorChange, Node, TopologyChange};
+use annulus_protocol::tls::Principal;
 
 /// The first token of links to joining processes, above those of links to nodes.
 pub(super) const JOINING_LINKS: usize = 1 << 33;
@@ -240,7 +240,7 @@ mod tests {
     use std::num::NonZeroU64;
 
     use super::*;
-    use annulus_core::message::topology::ProtocolVersions;
+    use annulus_protocol::message::topology::ProtocolVersions;
 
     fn join_request(process_id: u16) -> JoinRequest {
         let address = |port| ([127, 0, 0, 1], port).into();

@@ -10,15 +10,15 @@ use mio::Token;
 use crate::inbound_links::InboundLinks;
 use annulus_cluster::link::{ReceivedMessage, Staged};
 use annulus_core::config::wire::CONTROL_BYTES_MAX;
-use annulus_core::message::control::ControlMessage;
-use annulus_core::protocol::FrameLimits;
-use annulus_core::protocol::addresses::{NodeAddress, encode_address};
-use annulus_core::protocol::control::{decode_control, encode_control};
-use annulus_core::protocol::handshake::{Handshake, LinkRefusal, Purpose, encode_extended};
-use annulus_core::tls::Principal;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::{Link, LinkError, LinkEvent, Wire};
 use annulus_machine::sockets::{Event, Registry};
+use annulus_protocol::codec::FrameLimits;
+use annulus_protocol::codec::addresses::{NodeAddress, encode_address};
+use annulus_protocol::codec::control::{decode_control, encode_control};
+use annulus_protocol::codec::handshake::{Handshake, LinkRefusal, Purpose, encode_extended};
+use annulus_protocol::message::control::ControlMessage;
+use annulus_protocol::tls::Principal;
 use annulus_shared::cluster::ClusterHandle;
 
 /// The first token of links to other nodes; lower ones belong to inbound links.

@@ -11,9 +11,9 @@ use crate::core::Core;
 use annulus_cluster::topology::ChangeStatus;
 use annulus_core::config::control::TICK_INTERVAL;
 use annulus_core::config::mirror::STOP_HAND_OVER_MAX;
-use annulus_core::message::control::ControlMessage;
-use annulus_core::message::topology::{MirrorChange, Setting, TopologyChange};
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::message::control::ControlMessage;
+use annulus_protocol::message::topology::{MirrorChange, Setting, TopologyChange};
 use annulus_shared::mirror::MirrorHandle;
 
 /// How often a primary tries to pass on the leadership of the topology log.

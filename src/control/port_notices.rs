@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use crate::core::Core;
-use annulus_core::message::control::ControlMessage;
-use annulus_core::message::topology::ProtocolVersions;
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::message::control::ControlMessage;
+use annulus_protocol::message::topology::ProtocolVersions;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 

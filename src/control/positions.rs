@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 use crate::core::Core;
 use crate::lines::Source;
 use annulus_core::config::Durability;
-use annulus_core::message::control::{ControlMessage, LogPosition};
 use annulus_core::types::NodeNumber;
+use annulus_protocol::message::control::{ControlMessage, LogPosition};
 
 /// The last positions of the other nodes.
 #[derive(Default)]

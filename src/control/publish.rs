@@ -13,10 +13,10 @@ use std::time::Duration;
 use crate::core::Core;
 use annulus_cluster::replica::ReplicaRole;
 use annulus_core::config::Eviction;
-use annulus_core::message::topology::{Loss, MEMORY_POLICIES, NodeState, SharedSettings, Topology};
-use annulus_core::ring::Ring;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, WallTime};
+use annulus_protocol::message::topology::{Loss, MEMORY_POLICIES, NodeState, SharedSettings, Topology};
+use annulus_protocol::ring::Ring;
 use annulus_shared::Shared;
 use annulus_shared::cluster::ClusterSnapshot;
 use annulus_shared::cluster::published_view::PublishedView;
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn a_loss_is_news_unless_the_node_began_with_it() {
-        let mut topology = Topology::new(ClusterId(1), 1, annulus_core::config::settings(3, None));
+        let mut topology = Topology::new(ClusterId(1), 1, annulus_protocol::config::settings(3, None));
         let mut lose = |publisher: &mut Publisher, losses, permille| {
             let loss = Loss { epoch: Epoch(u64::from(losses)), permille, reopened: BTreeSet::new() };
             (topology.losses, topology.greatest_loss) = (losses, (losses > 0).then_some(loss));

@@ -19,12 +19,12 @@ use crate::lines::Source;
 use crate::start::BeginError;
 use annulus_cluster::membership::Liveness;
 use annulus_core::config::control::{CLOCK_WAIT_MAX, REMOVAL_PAUSE};
-use annulus_core::message::control::{ChangeResponse, ControlMessage};
-use annulus_core::message::topology::Topology;
-use annulus_core::protocol::addresses::NodeAddress;
-use annulus_core::protocol::handshake::Handshake;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::Link;
+use annulus_protocol::codec::addresses::NodeAddress;
+use annulus_protocol::codec::handshake::Handshake;
+use annulus_protocol::message::control::{ChangeResponse, ControlMessage};
+use annulus_protocol::message::topology::Topology;
 
 use mark::Reason;
 

@@ -14,9 +14,9 @@ use annulus_cluster::kept_values::{KeptValues, Owners};
 use annulus_core::config::control::{
     MARK_PAUSE, RECOVERY_DEFERRED_MAX, RECOVERY_PAUSE_MAX, RECOVERY_PAUSE_MIN,
 };
-use annulus_core::message::topology::{NodeState, ProtocolVersions, Topology, TopologyChange};
 use annulus_core::types::{Epoch, Stamp, Timestamp};
 use annulus_machine::clock::pause;
+use annulus_protocol::message::topology::{NodeState, ProtocolVersions, Topology, TopologyChange};
 use annulus_shared::cluster::events::ClusterEvent;
 use annulus_shared::messages::Whole;
 

@@ -12,12 +12,12 @@ use mio::Token;
 
 use crate::core::Core;
 use annulus_core::config::control::{SEED_INTERVAL, SEEDS_MAX};
-use annulus_core::protocol::handshake::{Handshake, Purpose, encode_extended};
-use annulus_core::tls::Principal;
 use annulus_core::types::Timestamp;
 use annulus_link::{Link, LinkEvent};
 use annulus_machine::sockets::{Event, Registry};
 use annulus_machine::threads::{self, JoinHandle};
+use annulus_protocol::codec::handshake::{Handshake, Purpose, encode_extended};
+use annulus_protocol::tls::Principal;
 
 /// The first token of these links, above those of links to joining processes.
 pub(super) const SEEDS: usize = 1 << 34;

@@ -11,17 +11,17 @@ use super::join::{advertised, join, listen_for_members};
 use super::removal::{Removal, mark};
 use super::seeds;
 use super::waiting::Ports;
-use annulus_core::config::ClusterConfig;
-use annulus_core::message::consensus::{Change, LogEntry, Metadata, PersistentState};
-use annulus_core::message::endpoint::Endpoint;
-use annulus_core::message::settings::{ClusterRow, ModeSetting};
-use annulus_core::message::topology::{
-    ClusterLayout, Denial, JoinRequest, ProtocolVersions, Setting, Settings, Topology, TopologyChange,
-    UserTable,
-};
 use annulus_core::types::{ClusterId, Durability, NodeNumber, ProcessId, WallTime};
 use annulus_machine::files;
 use annulus_machine::sockets::Poll;
+use annulus_protocol::config::ClusterConfig;
+use annulus_protocol::message::consensus::{Change, LogEntry, Metadata, PersistentState};
+use annulus_protocol::message::endpoint::Endpoint;
+use annulus_protocol::message::settings::{ClusterRow, ModeSetting};
+use annulus_protocol::message::topology::{
+    ClusterLayout, Denial, JoinRequest, ProtocolVersions, Setting, Settings, Topology, TopologyChange,
+    UserTable,
+};
 
 /// The state with which a node starts.
 pub struct Beginning {

@@ -9,11 +9,11 @@ use std::net::SocketAddr;
 use crate::core::Core;
 use crate::lines::Lines;
 use annulus_cluster::membership::Liveness;
-use annulus_core::protocol::addresses::NodeAddress;
-use annulus_core::protocol::handshake::Handshake;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp};
 use annulus_link::Link;
+use annulus_protocol::codec::addresses::NodeAddress;
+use annulus_protocol::codec::handshake::Handshake;
 
 /// A process that has connected while the link to its node led to another one.
 struct Successor {

@@ -15,10 +15,10 @@ use crate::file::{MetadataFile, MetadataFileError};
 use crate::joining_processes::JoiningProcesses;
 use annulus_cluster::membership::Liveness;
 use annulus_core::config::control::LEADERLESS_MIN;
-use annulus_core::message::consensus::Metadata;
-use annulus_core::message::topology::TopologyChange;
 use annulus_core::types::{ClusterId, NodeNumber, Timestamp};
 use annulus_machine::files::VALUES;
+use annulus_protocol::message::consensus::Metadata;
+use annulus_protocol::message::topology::TopologyChange;
 
 /// Why a node was not made a new cluster. Nothing was changed, unless it could not be written.
 #[derive(Debug, thiserror::Error)]

@@ -10,8 +10,8 @@ use annulus_core::config::Durability;
 use annulus_core::config::control::{
     RETURN_WAIT, STOP_STALL_MAX, STOP_WAIT_MAX, TRANSFER_PATIENCE, TRANSFER_STALL_MAX,
 };
-use annulus_core::message::topology::NodeState;
 use annulus_core::types::{Incarnation, NodeNumber, ProcessId, Timestamp};
+use annulus_protocol::message::topology::NodeState;
 use annulus_shared::cluster::events::ClusterEvent;
 
 /// What is known of a node that receives data.

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::core::Core;
 use annulus_core::config::control::{TIDIED_SHARDS, TIDY_PAUSE};
-use annulus_core::ring::Ring;
 use annulus_core::types::Epoch;
+use annulus_protocol::ring::Ring;
 
 /// The progress.
 #[derive(Default)]

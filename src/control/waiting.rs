@@ -13,11 +13,11 @@ use rustls::StreamOwned;
 use annulus_core::config::control::{PROBES_AT_ONCE, WAITING_LOG_INTERVAL, WAITING_WARNED_MIN};
 use annulus_core::config::durability::LOADING_ANSWER_INTERVAL;
 use annulus_core::config::process::{EARLY_CLIENT_TIMEOUT, EARLY_CLIENTS_MAX};
-use annulus_core::protocol::resp::request::{Arguments, parse};
-use annulus_core::tls::Identity;
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::{BlockingStream, TcpListener, TcpStream, block_for};
 use annulus_machine::threads;
+use annulus_protocol::codec::resp::request::{Arguments, parse};
+use annulus_protocol::tls::Identity;
 use annulus_reactor::net::unix::UnixListener;
 
 /// The ports of a waiting process.

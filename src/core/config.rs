@@ -22,34 +22,25 @@ mod memory;
 pub mod metrics;
 pub mod mirror;
 pub mod monitor;
-#[cfg(feature = "node")]
-mod node;
 pub mod passing;
 pub mod process;
 pub mod program;
 pub mod retired;
 pub mod script;
-pub mod sentinel;
-pub mod settings;
 pub mod streaming;
 pub mod topology;
 pub mod trace;
 pub mod tracking;
 pub mod turn;
 pub mod users;
-mod values;
 pub mod work;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use crate::message::settings::OPERATION_TIMEOUT_MS_MAX;
 use crate::types::WORKERS_MAX;
 
-pub use crate::message::settings::{
-    DRIFT_MAX_DEFAULT, REPLICAS_MAX, VALUE_BYTES_MAX_BOUND, VALUE_BYTES_MAX_DEFAULT,
-};
 pub use coordinator::{CoordinatorConfig, PROMISE_HOLDS_OFF_MS, PROMISES_MAX};
 pub use durability::Durability;
 pub use gossip::MembershipConfig;
@@ -59,12 +50,6 @@ pub use memory::{
     RESERVE_SHARE, RESIDENT_BYTES_FREE, RESIDENT_PERCENT_MAX, StoreConfig, buffers, defragmentation,
     huge_pages, purge,
 };
-#[cfg(feature = "node")]
-pub use node::{
-    ClientTls, ClusterConfig, Config, HttpConfig, UNIX_PERMISSIONS_DEFAULT, UnixConfig, settings,
-};
-pub use settings::{BUFFERED_SHARE, KEY_BYTES_MAX, Limits};
-pub use values::{LogLevel, parse_duration, parse_number, parse_size};
 
 /// Default address for clients.
 pub const LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7400);
@@ -318,3 +303,21 @@ pub mod store {
     /// Number of such amounts that a domain may hold unused.
     pub const SPARE_LUMPS_MAX: i64 = 2;
 }
+
+/// Default maximum difference by which a new version may be ahead of a replica's clock.
+pub const DRIFT_MAX_DEFAULT: Duration = Duration::from_millis(500);
+
+/// Maximum replication factor.
+pub const REPLICAS_MAX: usize = 9;
+
+/// Highest maximum length of a value that can be configured, in bytes.
+pub const VALUE_BYTES_MAX_BOUND: usize = 512 << 20;
+
+/// Default maximum length of a value, in bytes.
+pub const VALUE_BYTES_MAX_DEFAULT: usize = 16 << 20;
+
+/// Longest timeout of an operation that can be configured, in milliseconds.
+pub const OPERATION_TIMEOUT_MS_MAX: i64 = 60_000;
+
+/// Maximum length of a key, in bytes.
+pub const KEY_BYTES_MAX: usize = 64 << 10;

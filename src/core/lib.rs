@@ -1,39 +1,24 @@
-//! What all crates of Annulus share: types, messages and their bytes, settings, the ring, and the rules of a topology.
+//! What the store and all other crates share: types, cells, patches, and the bytes of the records in a store's files.
 //!
-//! Invariant: nothing here opens a socket or stores a value. Without the feature `node`, only what clients need is
-//! built.
+//! Invariant: nothing here knows a message, opens a socket or stores a value. Without the feature `store`, only what
+//! clients need is built.
 
 #[cfg(feature = "store")]
 pub mod cell_size;
 #[cfg(feature = "store")]
 pub mod cells;
-#[cfg(feature = "store")]
+pub mod condition;
 pub mod config;
+pub mod encoding;
 #[cfg(feature = "store")]
 pub mod hybrid_clock;
 #[cfg(feature = "store")]
 pub mod invariant;
-pub mod message;
-#[cfg(feature = "node")]
-pub mod metrics;
+pub mod notification;
 #[cfg(feature = "store")]
 pub mod patch;
-pub mod placement;
-pub mod protocol;
-pub mod ring;
+pub mod position;
 #[cfg(feature = "store")]
 pub mod seeded_bug;
 pub mod space;
-#[cfg(feature = "node")]
-pub mod survey;
-#[cfg(feature = "tls")]
-pub mod tls;
-#[cfg(feature = "node")]
-pub mod topology;
 pub mod types;
-
-/// The constants that clients use.
-#[cfg(not(feature = "store"))]
-pub mod config {
-    pub mod client;
-}

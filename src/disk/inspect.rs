@@ -13,7 +13,7 @@ use crate::earlier::earlier_in;
 use crate::files::Directory;
 use crate::history::HISTORY;
 use annulus_core::config::StoreConfig;
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::space::Space;
 use annulus_core::types::{Stamp, WallTime};
 use annulus_machine::files::VALUES;

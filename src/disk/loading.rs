@@ -15,12 +15,12 @@ use annulus_cluster::mirror::GroupBacklog;
 use annulus_core::config::durability::{
     LOAD_AHEAD_BYTES_MAX, LOAD_AHEAD_BYTES_MIN, LOAD_AHEAD_SHARE, LOAD_BATCH_BYTES, LOADERS_MAX,
 };
-use annulus_core::message::topology::Topology;
-use annulus_core::protocol::logged_groups::LoggedGroups;
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::logged_groups::LoggedGroups;
+use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::WallTime;
 use annulus_machine::threads::cores;
+use annulus_protocol::message::topology::Topology;
 use annulus_shared::Shared;
 use annulus_store::durability::{
     Disk, LoadError, Loaded, Part, Replay, bytes_on_disk, check_patched, load, load_log, newest_snapshot,

@@ -3,10 +3,10 @@
 //! Invariant: records are removed after all locks, so a process that ends in between leaves files from which the next
 //! one decides the same.
 
-use annulus_core::message::peer::{Cell, Content};
 use annulus_core::space::Space;
 use annulus_core::types::Token;
 use annulus_program::transaction::step::settle::{Records, Settled};
+use annulus_protocol::message::peer::{Cell, Content};
 use annulus_store::Store;
 
 /// The numbers of keys that were locked.

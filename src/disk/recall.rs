@@ -13,11 +13,11 @@ use std::task::Poll;
 use crate::inspect::ReadOnly;
 use annulus_cluster::mirror::GroupRun;
 use annulus_core::config::mirror::{RECALL_PAUSE, RECALLED_BYTES_MAX};
-use annulus_core::message::topology::GroupPosition;
-use annulus_core::protocol::logged_groups::LoggedGroups;
-use annulus_core::protocol::mirror::{KeptGroups, StreamedParts};
+use annulus_core::encoding::logged_groups::LoggedGroups;
 use annulus_machine::clock::pause;
 use annulus_machine::threads;
+use annulus_protocol::codec::mirror::{KeptGroups, StreamedParts, encode_logged};
+use annulus_protocol::message::topology::GroupPosition;
 use annulus_shared::Shared;
 use annulus_shared::mirror::MirrorHandle;
 use annulus_store::durability::{Disk, LogReader, segment_in};
@@ -192,7 +192,7 @@ impl Reader {
                 return Err(io::Error::other("its groups do not continue each other"));
             }
             for group in block.groups.iter().filter(|group| group.position > common) {
-                self.push(group.position, group.message());
+                self.push(group.position, encode_logged(&group));
             }
         }
         Ok(())

@@ -18,10 +18,10 @@ use annulus_core::config::durability::{
     RESERVE_BYTES_LEAST, SNAPSHOT_LEAD, SNAPSHOT_RETRY_PAUSE, SNAPSHOT_SYNC_PAUSE, SPACE_INTERVAL,
     SPACE_INTERVAL_BYTES, SPARES_UNUSED_MAX,
 };
-use annulus_core::message::trace::EventKind;
 use annulus_core::types::Timestamp;
 use annulus_machine::clock::{Clock, pause};
 use annulus_machine::threads::{self, JoinHandle};
+use annulus_protocol::message::trace::EventKind;
 use annulus_shared::Shared;
 use annulus_store::durability::{
     CommitLog, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full, remove_spares,

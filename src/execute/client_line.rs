@@ -8,9 +8,9 @@ use std::net::SocketAddr;
 
 use annulus_command::spec::{CommandId, Subject, entry};
 use annulus_command::users::actions::Action;
-use annulus_core::protocol::resp::RespVersion;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::Timestamp;
+use annulus_protocol::codec::resp::RespVersion;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::Shared;
 use annulus_shared::session::Session;
 use annulus_shared::session::letters::{capabilities, flags};

@@ -24,7 +24,6 @@ use annulus_core::config::program::{
 use annulus_core::config::retired::{UNLOCKED_KEYS_MAX, UNLOCKED_TRIES};
 use annulus_core::config::work::{BYTES_PER_STEP, STEPS_PER_KEY};
 use annulus_core::hybrid_clock::HybridClock;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, ValueType, WallTime};
@@ -32,6 +31,7 @@ use annulus_program::evaluate::{Environment, Unfinished};
 use annulus_program::overlay::Writes;
 use annulus_program::source::{Found, Keyspace, Source, Visited};
 use annulus_program::{Outcome, Program};
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::Shared;
 use annulus_shared::session::transaction::{Watched, Watches};
 use annulus_shared::time::Moment;

@@ -14,10 +14,10 @@ use annulus_core::config::trace::{
     ABSENCE_MIN, AFTER_STALL_NS, AFTER_STALL_PARTS, CPU_READINGS_PER_STALL, WATCH_AFTER_STALL,
     WORK_STRETCH_MAX,
 };
-use annulus_core::message::trace::{Culprit, TraceRecord, Work, WorkerAbsence};
 use annulus_core::types::Timestamp;
 use annulus_machine::clock::thread_time;
 use annulus_machine::simulate;
+use annulus_protocol::message::trace::{Culprit, TraceRecord, Work, WorkerAbsence};
 use annulus_shared::statistics::stalls::{Cause, Waiting};
 
 /// The state of a worker.

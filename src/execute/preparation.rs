@@ -5,8 +5,8 @@ use annulus_command::CommandError;
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::{entry, named};
 use annulus_command::words::Words;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_program::{Program, Setting};
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::session::Session;
 use annulus_shared::session::transaction::{Stage, Transaction};
 

@@ -13,10 +13,10 @@ use annulus_command::{Dialect, Read, Reply, begin_value, end_value, write_value}
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::config::program::STEPS_ON_WORKER_MAX;
 use annulus_core::config::work::BYTES_PER_STEP;
-use annulus_core::metrics::ErrorKind;
-use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Version};
+use annulus_protocol::codec::resp::{RespVersion, reply};
+use annulus_protocol::metrics::ErrorKind;
 use annulus_reactor::net::output::Output;
 use annulus_store::accessor::WouldBlock;
 use annulus_store::{LiveCell, Need, Patience, is_long};

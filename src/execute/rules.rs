@@ -5,9 +5,9 @@
 use crate::engine::Engine;
 use crate::publishing::Publishing;
 use annulus_core::hybrid_clock::HybridClock;
-use annulus_core::metrics::Totals;
 use annulus_core::space::Spaces;
 use annulus_core::types::{KeyHash, ValueType};
+use annulus_protocol::metrics::Totals;
 use annulus_shared::Shared;
 use annulus_shared::waiters::notices::Notices;
 use annulus_store::accessor::{Accessor, Rules};

@@ -19,12 +19,12 @@ use mio::{Interest, Token};
 use annulus_cluster::link::{Breach, LinkLiveness, Retry, Staged};
 use annulus_core::config::control::WAITING_WARNED_MIN;
 use annulus_core::config::link::{HANDSHAKE_TIMEOUT, SILENCE_MAX};
-use annulus_core::protocol::addresses::{NodeAddress, decode_addresses};
-use annulus_core::protocol::handshake::{Handshake, LinkRefusal, Purpose, decode_handshake};
-use annulus_core::protocol::peer::{Heartbeat, encode_heartbeat};
-use annulus_core::tls::{CurrentIdentity, Principal};
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp};
 use annulus_machine::sockets::{Event, Registry, TcpStream};
+use annulus_protocol::codec::addresses::{NodeAddress, decode_addresses};
+use annulus_protocol::codec::handshake::{Handshake, LinkRefusal, Purpose, decode_handshake};
+use annulus_protocol::codec::peer::{Heartbeat, encode_heartbeat};
+use annulus_protocol::tls::{CurrentIdentity, Principal};
 use annulus_reactor::net::stream::Stream;
 
 pub use wire::Wire;
@@ -76,7 +76,7 @@ pub enum LinkError {
     #[error("{0}")]
     Kernel(#[from] io::Error),
     #[error("it sent an invalid message: {0}")]
-    Protocol(#[from] annulus_core::protocol::ProtocolError),
+    Protocol(#[from] annulus_protocol::codec::ProtocolError),
     #[error("it uses TLS, and this node has neither --cluster-secret-file nor --tls-cert")]
     Encrypted,
     #[error("it sent a message that is not allowed on this link")]

@@ -12,9 +12,9 @@ use socket2::SockRef;
 
 use annulus_cluster::link::{Breach, Multiplexer};
 use annulus_core::config::passing::TRUNK_READ_BYTES;
-use annulus_core::protocol::trunk::{CircuitId, TrunkFrame};
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::{Event, real};
+use annulus_protocol::codec::trunk::{CircuitId, TrunkFrame};
 use annulus_reactor::net::stream::{Read, Stream};
 use annulus_reactor::net::tap::Tap;
 use annulus_reactor::net::transport::{self, VirtualSocket};

@@ -12,12 +12,12 @@ use annulus_cluster::link::{Incoming, Outgoing, ReceivedMessage, Taken};
 use annulus_core::config::link::{
     KEEPALIVE_AFTER, KEEPALIVE_INTERVAL, KEEPALIVE_RETRIES, TURN_BYTES, UNCONFIRMED_MAX,
 };
-use annulus_core::message::peer::OperationId;
-use annulus_core::protocol::handshake::HANDSHAKE_BYTES;
-use annulus_core::protocol::{FrameLimits, ProtocolError};
-use annulus_core::tls::Principal;
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::{Event, TcpStream, real};
+use annulus_protocol::codec::handshake::HANDSHAKE_BYTES;
+use annulus_protocol::codec::{FrameLimits, ProtocolError};
+use annulus_protocol::message::peer::OperationId;
+use annulus_protocol::tls::Principal;
 use annulus_reactor::net::stream::{Read, Stream};
 
 /// One end of a connection.

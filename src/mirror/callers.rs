@@ -11,11 +11,11 @@ use slab::Slab;
 
 use crate::host::Host;
 use annulus_core::config::link::{HANDSHAKE_TIMEOUT, INBOUND_MAX};
-use annulus_core::protocol::handshake::{Handshake, LinkRefusal, Purpose};
 use annulus_core::types::Timestamp;
 use annulus_link::{LinkError, Wire};
 use annulus_machine::process::spares_files;
 use annulus_machine::sockets::{Event, Registry, TcpListener};
+use annulus_protocol::codec::handshake::{Handshake, LinkRefusal, Purpose};
 use annulus_reactor::net::limited_log::LimitedLog;
 use annulus_reactor::net::stream::Stream;
 use annulus_shared::cluster::ClusterHandle;

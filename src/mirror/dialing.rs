@@ -10,12 +10,12 @@ use mio::{Interest, Token};
 use crate::host::Host;
 use annulus_core::config::link::HANDSHAKE_TIMEOUT;
 use annulus_core::config::mirror::RECONNECT_PAUSE;
-use annulus_core::protocol::handshake::{
-    Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
-};
 use annulus_core::types::Timestamp;
 use annulus_link::{LinkError, Wire};
 use annulus_machine::sockets::{Event, Registry, TcpStream};
+use annulus_protocol::codec::handshake::{
+    Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
+};
 use annulus_reactor::net::stream::Stream;
 use annulus_shared::cluster::callers::detach;
 use annulus_shared::mirror::PrimaryAddress;

@@ -15,16 +15,16 @@ use crate::link::StreamEnd;
 use crate::readers::Readers;
 use crate::server_state::StateFeed;
 use annulus_core::config::mirror::{CELLS_BYTES_MAX, COPY_PAGE_BYTES, PIECE_BYTES, QUEUED_BYTES_MAX};
-use annulus_core::message::topology::{GroupPosition, ProtocolVersions, Standing};
-use annulus_core::protocol::handshake::Handshake;
-use annulus_core::protocol::mirror::{
-    FollowerState, KeptGroups, StreamedParts, ToFollower, ToPrimary, decode_streamed,
-};
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp, Token};
 use annulus_disk::recall::{Recall, Search};
 use annulus_link::LinkError;
+use annulus_protocol::codec::handshake::Handshake;
+use annulus_protocol::codec::mirror::{
+    FollowerState, KeptGroups, StreamedParts, ToFollower, ToPrimary, decode_streamed,
+};
+use annulus_protocol::message::topology::{GroupPosition, ProtocolVersions, Standing};
 use annulus_store::{CellPage, Records};
 
 /// What a feed does next.

@@ -4,8 +4,8 @@
 
 use crate::host::Host;
 use annulus_cluster::mirror::Gathering;
-use annulus_core::message::topology::{Mirror, ProtocolVersions};
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::message::topology::{Mirror, ProtocolVersions};
 use annulus_shared::cluster::ClusterSnapshot;
 
 /// The term whose sessions are on their way, if the present one has begun with a hand-over and is not open yet.

@@ -16,12 +16,12 @@ use crate::host::Host;
 use crate::link::StreamEnd;
 use annulus_cluster::mirror::Timeouts;
 use annulus_core::config::mirror::BEAT_INTERVAL;
-use annulus_core::message::topology::Topology;
-use annulus_core::protocol::heartbeat::MirrorHeartbeat;
-use annulus_core::protocol::mirror::decode_streamed;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp};
 use annulus_link::LinkError;
 use annulus_machine::sockets::{Events, Poll, Registry};
+use annulus_protocol::codec::heartbeat::MirrorHeartbeat;
+use annulus_protocol::codec::mirror::decode_streamed;
+use annulus_protocol::message::topology::Topology;
 use annulus_reactor::net::stream::Stream;
 use annulus_shared::statistics::turn_observer::TurnObserver;
 

@@ -19,12 +19,12 @@ use annulus_core::config::mirror::{
     BEAT_INTERVAL, COPY_DELAY, DIGEST_INTERVAL, LEASE_WAIT, PACED_BYTES_MAX, QUEUED_BYTES_MAX,
     RECONNECTION_MAX, UNCOMMITTED_BYTES_MAX, UNWRITTEN_BYTES_MAX,
 };
-use annulus_core::message::topology::{Mirror, Standing};
-use annulus_core::protocol::mirror::{Beat, FollowerState, ServerState, ToFollower};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::LinkError;
 use annulus_machine::sockets::Registry;
+use annulus_protocol::codec::mirror::{Beat, FollowerState, ServerState, ToFollower};
+use annulus_protocol::message::topology::{Mirror, Standing};
 use annulus_shared::mirror::{FollowerStatus, WorkerRole};
 
 /// The followers that are sent their groups.

@@ -37,11 +37,11 @@ use std::time::Duration;
 
 use mio::Token;
 
-use annulus_core::protocol::handshake::Purpose;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_machine::clock::Clock;
 use annulus_machine::sockets::{Events, Poll, TcpListener, Waker};
 use annulus_machine::threads;
+use annulus_protocol::codec::handshake::Purpose;
 use annulus_reactor::net::mailbox::Mailbox;
 use annulus_shared::Shared;
 use annulus_shared::cluster::ClusterHandle;

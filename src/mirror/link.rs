@@ -12,8 +12,8 @@ use bytes::{Buf, Bytes};
 use mio::{Interest, Token};
 use serde::Serialize;
 
-use annulus_core::protocol::mirror::{encode_streamed, streamed_bytes};
 use annulus_machine::sockets::{Event, Registry, TcpStream};
+use annulus_protocol::codec::mirror::{encode_streamed, streamed_bytes};
 use annulus_reactor::net::stream::{Read, Stream};
 
 /// The room that a read has at least.

@@ -28,12 +28,12 @@ use annulus_core::config::mirror::{
     BEAT_INTERVAL, CHANGE_WAIT_MAX, CHOICE_WAIT_MAX, FREEING_TIME, ISOLATION_MAX, REPORT_DELAY,
     STUCK_REPORT_DELAY,
 };
-use annulus_core::message::topology::{
-    MemberProcess, MemberReport, Mirror, MirrorChange, Standing, Succession,
-};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_machine::sockets::{Event, Registry};
+use annulus_protocol::message::topology::{
+    MemberProcess, MemberReport, Mirror, MirrorChange, Standing, Succession,
+};
 use annulus_shared::cluster::ClusterSnapshot;
 use annulus_shared::messages::ToControl;
 use annulus_shared::mirror::handover::LeftFiles;

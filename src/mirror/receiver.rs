@@ -13,14 +13,14 @@ use crate::host::Host;
 use crate::link::Frame;
 use crate::server_state;
 use annulus_cluster::mirror::ArrivingPage;
-use annulus_core::message::topology::GroupPosition;
-use annulus_core::protocol::mirror::{
-    Beat, FollowerState, ToFollower, ToPrimary, decode_streamed, encode_streamed,
-};
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Stamp, Token as RingToken, TokenSpan, WallTime};
 use annulus_link::LinkError;
+use annulus_protocol::codec::mirror::{
+    Beat, FollowerState, ToFollower, ToPrimary, decode_streamed, encode_streamed,
+};
+use annulus_protocol::message::topology::GroupPosition;
 use annulus_shared::mirror::handover::LeftFiles;
 use annulus_store::{Loader, Records};
 

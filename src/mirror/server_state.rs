@@ -15,12 +15,12 @@ use std::sync::atomic::Ordering;
 use crate::host::Host;
 use crate::link::StreamEnd;
 use annulus_core::config::mirror::{QUEUED_BYTES_MAX, SCRIPTS_PIECE_BYTES};
-use annulus_core::protocol::mirror::{ServerState, ToFollower, decode_scripts, encode_scripts};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_program::library::{Cursor, Library, Update};
 use annulus_program::script::Script;
+use annulus_protocol::codec::mirror::{ServerState, ToFollower, decode_scripts, encode_scripts};
 use annulus_shared::mirror::sessions::HandedOver;
 
 fn library(host: &Host) -> &Library {

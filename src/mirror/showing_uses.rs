@@ -7,9 +7,9 @@ use crate::feed::FollowerStream;
 use crate::host::Host;
 use annulus_core::config::cache::{SHOWN_CELL_PAUSE, SHOWN_CELLS};
 use annulus_core::config::mirror::QUEUED_BYTES_MAX;
-use annulus_core::message::topology::ProtocolVersions;
-use annulus_core::protocol::mirror::ToFollower;
 use annulus_core::types::Timestamp;
+use annulus_protocol::codec::mirror::ToFollower;
+use annulus_protocol::message::topology::ProtocolVersions;
 
 /// The primary's place in its round.
 #[derive(Default)]

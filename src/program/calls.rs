@@ -5,8 +5,8 @@
 
 use annulus_command::monitor::write_arguments;
 use annulus_core::config::monitor::BACKLOG_BYTES_MAX;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// About the bytes of a line before its command.
 const HEAD_BYTES: usize = 32;

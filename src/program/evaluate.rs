@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::Lookups;
 use crate::calls::Calls;
 use crate::estimates::Estimates;
 use crate::library::Edition;
@@ -16,7 +15,7 @@ use crate::rights::{Caller, Origin, Refused, add_refusal};
 use crate::script::{Interpreter, Script, Sha};
 use crate::source::Source;
 use crate::spare_libraries::SpareLibraries;
-use crate::{Effect, Outcome, Program, Setting};
+use crate::{Effect, Lookups, Outcome, Program, Setting};
 use annulus_command::cells::Cells;
 use annulus_command::channels::check_name;
 use annulus_command::collections::{self, Blocked, Call, Keys, Replies};
@@ -37,13 +36,13 @@ use annulus_command::words::Words;
 use annulus_command::{Command, CommandError, Scan, write_resp};
 use annulus_core::config::program::SERIES_TIME_MAX;
 use annulus_core::config::work::{STEPS_PER_ANSWER, STEPS_PER_KEY, STEPS_PER_WORD};
-use annulus_core::message::notification::{EventClasses, KeyEvent};
-use annulus_core::message::peer::Subscription;
-use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::notification::{EventClasses, KeyEvent};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{Level, WallTime};
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::codec::resp::{RespVersion, reply};
+use annulus_protocol::message::peer::Subscription;
 use annulus_value::collection::{Compaction, Meter, TimeLimit};
 use annulus_value::demand::Purpose;
 

@@ -14,8 +14,8 @@ use annulus_command::functions::{
 };
 use annulus_command::program_error::ProgramError;
 use annulus_command::string::parse_integer;
-use annulus_core::protocol::resp::RespVersion;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::RespVersion;
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// The value of a function's cell.
 #[derive(Clone, Copy)]

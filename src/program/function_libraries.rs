@@ -20,8 +20,8 @@ use annulus_core::config::script::{FUNCTION_NAME_BYTES_MAX, LOADING_TIME_MAX};
 use annulus_core::config::work::{
     STEPS_PER_COMPILED_BYTE, STEPS_PER_KEY, STEPS_PER_LOOK, STEPS_PER_PAYLOAD_BYTE,
 };
-use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_value::demand::Purpose;
 use annulus_value::mutation::{Mutation, NewValue};
 

@@ -15,9 +15,9 @@ use annulus_command::spec::{entry, find};
 use annulus_command::subcommand::{ANY, Subcommands};
 use annulus_core::config::program::LOADED_SCRIPTS_MAX;
 use annulus_core::config::work::{STEPS_PER_CALL, STEPS_PER_LOOK};
-use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::space::Space;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_value::demand::Purpose;
 use annulus_value::mutation::{Mutation, NewValue};
 

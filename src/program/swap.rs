@@ -12,9 +12,9 @@ use annulus_command::cells::Cells;
 use annulus_command::saving_error::SavingError;
 use annulus_command::string::parse_integer;
 use annulus_core::config::work::{KEYS_PER_STEP, STEPS_PER_KEY};
-use annulus_core::protocol::resp::reply;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::mutation::Mutation;
 
 impl Run<'_> {

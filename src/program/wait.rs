@@ -18,12 +18,12 @@ use annulus_core::config::blocking::{
     LOOKS_MAX, LOOKS_MIN, REFUSAL_PAUSE_MAX, REFUSAL_PAUSE_MIN, WAITED_KEY_BYTES,
 };
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::Refusal;
-use annulus_core::message::failure::Failure;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Level, Timestamp, Version};
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::Refusal;
+use annulus_protocol::message::failure::Failure;
 
 /// A longer timeout is cut to this, so that its end can be computed.
 const TIMEOUT_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);

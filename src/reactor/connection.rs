@@ -15,10 +15,11 @@ use crate::net::output::Output;
 use crate::net::stream::Read;
 use crate::net::transport::Transport;
 use crate::service::{Service, SessionState};
-use annulus_core::config::{Limits, turn};
+use annulus_core::config::turn;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::Registry;
+use annulus_protocol::config::Limits;
 
 /// A connection.
 pub struct Connection<S: Service> {

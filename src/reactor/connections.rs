@@ -27,9 +27,9 @@ use crate::scheduler::Scheduler;
 use crate::service::{LoopContext, Overload, Service, SessionState};
 use crate::tasks::Running;
 use annulus_core::config::turn;
-use annulus_core::metrics::ErrorKind;
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::Registry;
+use annulus_protocol::metrics::ErrorKind;
 use annulus_value::budget::Budget;
 
 /// The connections of a worker.

@@ -20,9 +20,9 @@ use crate::scheduler::Queue;
 use crate::service::{LoopContext, Service, SessionState};
 use crate::task::Host;
 use annulus_core::config::turn;
-use annulus_core::message::trace::{WaitReason, Work};
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::{Event, Events, Poll, Registry};
+use annulus_protocol::message::trace::{WaitReason, Work};
 
 /// The token with which other threads wake a loop.
 pub const WAKER: Token = Token(1);

@@ -12,11 +12,11 @@ use crate::net::account::LinkBuffers;
 use crate::net::transport::VirtualSocket;
 use crate::scheduler::TaskId;
 use crate::task::Task;
-use annulus_core::config::Limits;
-use annulus_core::message::trace::{Culprit, WaitReason, Work};
-use annulus_core::metrics::Recorder;
 use annulus_core::types::Timestamp;
 use annulus_machine::clock::Clock;
+use annulus_protocol::config::Limits;
+use annulus_protocol::message::trace::{Culprit, WaitReason, Work};
+use annulus_protocol::metrics::Recorder;
 use annulus_value::budget::Budget;
 
 /// The program behind the connections of one event loop. Its value is what it keeps about all of them.

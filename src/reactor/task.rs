@@ -15,9 +15,9 @@ use crate::scheduler::TaskId;
 use crate::scheduler::commit::CommitState;
 use crate::service::{LoopContext, Service};
 use annulus_core::config::work::STEPS_PER_REPLY;
-use annulus_core::message::trace::{Culprit, WaitReason};
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::Registry;
+use annulus_protocol::message::trace::{Culprit, WaitReason};
 
 /// The rest of a request, or other work of a worker that must wait.
 pub trait Task<S: Service>: Any + Send {

@@ -16,9 +16,9 @@ use crate::scheduler::{Queue, TaskId};
 use crate::service::{LoopContext, Service, SessionState};
 use crate::task::{Cancellation, Host, Poll, Spawn, Task, TaskContext};
 use annulus_core::config::work;
-use annulus_core::message::trace::{Culprit, WaitReason};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
+use annulus_protocol::message::trace::{Culprit, WaitReason};
 use annulus_value::budget::Budget;
 
 /// The present wait of a task.

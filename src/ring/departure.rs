@@ -14,9 +14,9 @@ use super::clients::programs::Programs;
 use super::coordinating::operations::Operations;
 use crate::serving::inbound_links::InboundLinks;
 use annulus_core::config::turn::{GOODBYE_WAIT_MAX, PROPOSALS_WAIT_MAX, STOP_TIMEOUT, VISITORS_WAIT_MAX};
-use annulus_core::message::topology::ProtocolVersions;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
+use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_shared::cluster::ClusterHandle;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

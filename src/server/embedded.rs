@@ -10,7 +10,8 @@ use std::net::{SocketAddr, ToSocketAddrs};
 pub use builder::NodeBuilder;
 
 use super::{RunningNode, StartError};
-use annulus_core::config::{Config, StoreConfig};
+use annulus_core::config::StoreConfig;
+use annulus_protocol::config::Config;
 
 /// A standalone node in this process, for tests and for programs with a built-in store.
 ///

@@ -30,14 +30,8 @@ use std::time::Duration;
 use annulus_cluster::topology::Leadership;
 use annulus_control::waiting::ClientPorts;
 use annulus_control::{Beginning, Control, FinalBound, Ports};
-use annulus_core::config::settings::NodeSettings;
-use annulus_core::config::{
-    self, ClusterConfig, Config, CoordinatorConfig, HugePages, Limits, Password, StoreConfig, turn,
-};
+use annulus_core::config::{self, CoordinatorConfig, HugePages, Password, StoreConfig, turn};
 use annulus_core::hybrid_clock::HybridClock;
-use annulus_core::message::consensus::VoterSet;
-use annulus_core::protocol::handshake::{Handshake, Purpose};
-use annulus_core::tls::CurrentIdentity;
 use annulus_core::types::{ProcessId, Timestamp, WriterId};
 use annulus_execute::engine::Engine;
 use annulus_machine::clock::Clock;
@@ -45,6 +39,11 @@ use annulus_machine::sockets::{Poll, TcpListener, Waker};
 use annulus_machine::threads::{self, JoinHandle};
 use annulus_machine::{huge_pages, purge};
 use annulus_mirror::Mirroring;
+use annulus_protocol::codec::handshake::{Handshake, Purpose};
+use annulus_protocol::config::settings::NodeSettings;
+use annulus_protocol::config::{ClusterConfig, Config, Limits};
+use annulus_protocol::message::consensus::VoterSet;
+use annulus_protocol::tls::CurrentIdentity;
 use annulus_reactor::acceptor::Listener;
 use annulus_reactor::event_loop::WAKER;
 use annulus_reactor::net::account::LinkBuffers;

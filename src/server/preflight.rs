@@ -4,12 +4,12 @@
 
 use crate::users::file::UserFile;
 use crate::{BeginError, StartError, ValuesError, data_dir};
-use annulus_control;
+use ::{annulus_control, annulus_disk};
 use annulus_control::{MetadataFileError, read_metadata};
-use annulus_core::config::{Config, Durability};
-use annulus_disk;
+use annulus_core::config::Durability;
 use annulus_disk::inspect::check_values;
 use annulus_machine::clock::Clock;
+use annulus_protocol::config::Config;
 use annulus_store::ExpiredValues;
 
 /// What the directory of a node that would start has.

@@ -4,9 +4,9 @@
 
 use crate::Shared;
 use crate::session::passed::first_id;
-use annulus_core::message::topology::ProtocolVersions;
-use annulus_core::protocol::handshake::Handshake;
 use annulus_core::types::NodeNumber;
+use annulus_protocol::codec::handshake::Handshake;
+use annulus_protocol::message::topology::ProtocolVersions;
 
 /// So many of the low bits of an id count the connections of its process.
 const COUNT_BITS: u32 = 36;

@@ -11,9 +11,9 @@ use std::task::Waker;
 use crate::Shared;
 use crate::messages::ToWorker;
 use annulus_core::config::program::SPARE_HELPERS;
-use annulus_core::message::trace::Culprit;
 use annulus_machine::threads;
 use annulus_program::script::Interpreter;
+use annulus_protocol::message::trace::Culprit;
 
 type Job = Box<dyn FnOnce(&Arc<Shared>) + Send>;
 

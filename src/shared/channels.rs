@@ -19,8 +19,8 @@ use annulus_cluster::link::Backlog;
 use annulus_command::channels::audience::{Audience, Listeners};
 use annulus_command::channels::{ChannelError, check_name, subscription_bytes};
 use annulus_core::config::channels::{NODE_BYTES_MAX, PATTERNS_MAX};
-use annulus_core::message::peer::{Publication, StreamId, Subscription};
 use annulus_core::types::NodeNumber;
+use annulus_protocol::message::peer::{Publication, StreamId, Subscription};
 use annulus_value::budget::Budget;
 
 /// A worker that has subscribers.

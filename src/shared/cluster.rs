@@ -21,13 +21,13 @@ use crate::cluster::other_ports::OtherPorts;
 use crate::messages::ToControl;
 use annulus_cluster::membership::Liveness;
 use annulus_cluster::topology::Leadership;
-use annulus_core::message::consensus::VoterSet;
-use annulus_core::message::description::RoundsDescription;
-use annulus_core::message::topology::{Name, NodeState, Topology};
-use annulus_core::protocol::handshake::{Handshake, LinkRefusal, Purpose};
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::tls::{CurrentIdentity, Identity, Principal};
 use annulus_core::types::{Epoch, NodeNumber, Timestamp, WallTime};
+use annulus_protocol::codec::handshake::{Handshake, LinkRefusal, Purpose};
+use annulus_protocol::message::consensus::VoterSet;
+use annulus_protocol::message::description::RoundsDescription;
+use annulus_protocol::message::topology::{Name, NodeState, Topology};
+use annulus_protocol::tls::{CurrentIdentity, Identity, Principal};
 use annulus_reactor::net::account::LinkBuffers;
 use annulus_reactor::net::mailbox::Mailbox;
 

@@ -14,12 +14,12 @@ use annulus_cluster::anti_entropy::{ReplicaSet, ReplicaSets};
 use annulus_cluster::membership::Liveness;
 use annulus_cluster::view::RoutingView;
 use annulus_core::config::anti_entropy::DESCRIBED_SETS_MAX;
-use annulus_core::message::description::{
+use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::message::description::{
     Cluster, ClusterNode, LossDescription, RebalanceDescription, ReplicaSetDescription, RoundsDescription,
 };
-use annulus_core::message::settings::Settings;
-use annulus_core::message::topology::{ModeSetting, Topology};
-use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::message::settings::Settings;
+use annulus_protocol::message::topology::{ModeSetting, Topology};
 use annulus_store::Store;
 
 /// The name of this node's state in its cluster.

@@ -3,11 +3,11 @@
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use annulus_core::message::topology::ProtocolVersions;
 use annulus_core::types::Timestamp;
 use annulus_program::library::Library;
 use annulus_program::spare_libraries::SpareLibraries;
 use annulus_program::time::ChangeTimes;
+use annulus_protocol::message::topology::ProtocolVersions;
 
 /// Maximum number of lines that scripts log in a second.
 const LINES_PER_SECOND_MAX: u64 = 100;

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use annulus_core::message::notification::{EventClasses, EventList, KeyEvent};
+use annulus_core::notification::{EventClasses, EventList, KeyEvent};
 
 /// The setting of keyspace notifications, and the events that wait.
 #[derive(Default)]

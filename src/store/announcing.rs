@@ -7,7 +7,7 @@ use crate::announcements::Announcements;
 use crate::table::{Access, Locked};
 use crate::{LiveCell, LockedShards, OutOfMemory, Store, Updated, is_live};
 use annulus_core::hybrid_clock::HybridClock;
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::{KeyHash, WallTime};
 use annulus_value::mutation::Mutation;
 

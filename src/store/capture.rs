@@ -14,7 +14,7 @@ use crate::cell::Cell;
 use crate::cell_page::{CellPage, RECORD_HEAD_BYTES_MAX};
 use crate::holdings::Account;
 use annulus_core::config::capture::{NAME_BYTES, SAVED_PAGE_BYTES};
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::Stamp;
 

@@ -16,7 +16,7 @@ use crate::shard::Shard;
 use crate::table::{Patience, ShardTaken, Table, slept};
 use crate::{CellPage, Store};
 use annulus_core::config::capture::{CAPTURES_MAX, HELD_BYTES_LEAST, HELD_SHARE};
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Stamp};
 

@@ -17,7 +17,7 @@ use crate::peer_cell::describe;
 use crate::segments::ValueReader;
 use crate::sharing::is_long;
 use annulus_core::config::capture::VALUE_SEGMENT_BYTES;
-use annulus_core::protocol::record::{Generation, Record};
+use annulus_core::encoding::record::{Generation, Record};
 use annulus_core::space::{Space, Spaces};
 
 /// No record of a page has more bytes beside its key and its value.

@@ -8,7 +8,8 @@ use crate::cell::{Cell, DeadCellKind};
 use crate::peer_cell::{describe, rank};
 use crate::sweeper::{Step, Sweeper};
 use annulus_core::cells::ComparedCells;
-use annulus_core::message::peer::{Cell as PeerCell, CollectionFloor, SliceDigest};
+use annulus_core::cells::cell::Cell as PeerCell;
+use annulus_core::cells::ranges::{CollectionFloor, SliceDigest};
 use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, WriterId};
 
 /// A process collects so many bytes of dead cells without a record. They are not worth a write to the disk.

@@ -15,8 +15,8 @@ use crate::segments::HeldValue;
 use crate::shard::{Found, Shard};
 use crate::table::{Table, Writing};
 use crate::writer::{Exclusive, Writer, signed};
+use annulus_core::encoding::record::Record;
 use annulus_core::patch::{Difference, PATCHED_BYTES_ABOVE};
-use annulus_core::protocol::record::Record;
 use annulus_core::types::{KeyHash, Stamp, ValueType, Version};
 use annulus_value::hash::times;
 

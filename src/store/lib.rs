@@ -96,7 +96,7 @@ use crossbeam::utils::CachePadded;
 pub use absences::Absence;
 #[cfg(feature = "allocator")]
 pub use allocator::Allocator;
-pub use annulus_core::protocol::record::Generation;
+pub use annulus_core::encoding::record::Generation;
 pub use capture::{Capture, CaptureKind, Overrun};
 pub use cell::SharedCell;
 pub use cell::copying::Need;

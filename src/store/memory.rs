@@ -18,12 +18,12 @@ use crossbeam::utils::CachePadded;
 use crate::cell::Cell;
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::Source;
+use annulus_core::cells::cell::Room;
 use annulus_core::config::store::{DOMAINS, LUMP_BYTES, SPARE_LUMPS_MAX};
 use annulus_core::config::{
     AMPLE_BYTES, DEAD_SHARE_DEFAULT, RESERVE_BYTES_MAX, RESERVE_SHARE, RESIDENT_BYTES_FREE,
     RESIDENT_PERCENT_MAX,
 };
-use annulus_core::message::peer::Room;
 pub use annulus_value::demand::OutOfMemory;
 
 /// Marks a limit of dead cells that follows the limit of values.

@@ -13,7 +13,7 @@ use crate::commit::Commit;
 use crate::observers::{Fate, Observers};
 use crate::shard::Shard;
 use crate::table::Table;
-use annulus_core::message::notification::EventClasses;
+use annulus_core::notification::EventClasses;
 use annulus_core::space::Spaces;
 use annulus_core::types::KeyHash;
 

@@ -1,7 +1,7 @@
 //! Describes cells of the store as other nodes and the commit log see them.
 
 use crate::cell::{Cell, DeadCellKind};
-use annulus_core::message::peer::{Cell as PeerCell, Content, Rank};
+use annulus_core::cells::cell::{Cell as PeerCell, Content, Rank};
 
 #[inline]
 pub(crate) fn rank(cell: &Cell) -> Rank {

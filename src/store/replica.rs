@@ -17,14 +17,12 @@ use crate::unresolved::{is_locked, is_unresolved};
 use crate::writer::Exclusive;
 use crate::{LiveCell, Store, is_live};
 use annulus_core::cell_size::cell_bytes;
+use annulus_core::cells::cell::{Cell as PeerCell, Content, Kind, Rank, Room, Summary, Supersession};
+use annulus_core::cells::series::Series;
 use annulus_core::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
 use annulus_core::config::PROMISE_HOLDS_OFF_MS;
 use annulus_core::config::coordinator::BUSY_KEY_TIME;
-use annulus_core::message::peer::{
-    Cell as PeerCell, Content, Kind, Rank, Room, Series, Summary, Supersession,
-};
-use annulus_core::patch::Difference;
-use annulus_core::patch::Patch;
+use annulus_core::patch::{Difference, Patch};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, ValueType, Version, WallTime};
 

@@ -8,11 +8,10 @@ use crate::cell::Cell;
 use crate::peer_cell::describe;
 use crate::table::{Access, HeldShards, Patience};
 use crate::{LiveCell, Store, is_live};
+use annulus_core::cells::cell::Cell as PeerCell;
 use annulus_core::config::store::SHARDS_PER_PAGE;
 use annulus_core::config::work::PASSED_OVER_MAX;
-use annulus_core::message::peer::Cell as PeerCell;
-use annulus_core::space::IMPORT_KEY;
-use annulus_core::space::Spaces;
+use annulus_core::space::{IMPORT_KEY, Spaces};
 use annulus_core::types::{CURSOR_SHIFT, Token, WallTime};
 use annulus_value::hash::times;
 

@@ -12,8 +12,8 @@ use crate::peer_cell::describe;
 use crate::replica::Over;
 use crate::table::{Patience, slept};
 use crate::{Shareable, Store};
+use annulus_core::cells::cell::{Cell as PeerCell, Rank, Room};
 use annulus_core::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
-use annulus_core::message::peer::{Cell as PeerCell, Rank, Room};
 use annulus_core::types::{Version, WallTime};
 
 /// The cells for one request.

@@ -9,10 +9,11 @@ use crate::compare::hash_of;
 use crate::memory::hollow_bytes;
 use crate::peer_cell::describe;
 use crate::{CellPage, Store};
+use annulus_core::cells::cell::Cell as PeerCell;
+use annulus_core::cells::ranges::HeldSpan;
 use annulus_core::config::recovery::PAGE_BYTES;
 use annulus_core::config::store::SHARDS_PER_PAGE;
 use annulus_core::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, HELD_SPANS_MAX, PAGE_CELLS_MAX};
-use annulus_core::message::peer::{Cell as PeerCell, HeldSpan};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, ValueType, Version};
@@ -221,7 +222,7 @@ mod tests {
 
     use super::*;
     use crate::tests::store;
-    use annulus_core::message::peer::Content;
+    use annulus_core::cells::cell::Content;
     use annulus_core::types::{Stamp, Version, WallTime, WriterId};
 
     #[test]

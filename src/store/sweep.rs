@@ -16,7 +16,7 @@ use crate::table::sweeping::Replaced;
 use crate::table::{Patience, ShardTaken, slept};
 use crate::{Access, Store};
 use annulus_core::config::store::FREED_AT_ONCE_MAX;
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_core::patch::PATCHED_BYTES_ABOVE;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};

@@ -27,9 +27,9 @@ use std::thread::{Scope, ScopedJoinHandle};
 
 use super::shard_queue::ShardQueue;
 use super::{OutOfMemory, Store, Updated};
+use annulus_core::condition::{Condition, ExpiryChange};
 use annulus_core::config::{ShardCount, StoreConfig};
 use annulus_core::hybrid_clock::HybridClock;
-use annulus_core::message::{Condition, ExpiryChange};
 use annulus_core::types::{Version, WallTime, WriterId};
 use annulus_value::mutation::{Current, Mutation};
 use annulus_value::{keyspace, string};

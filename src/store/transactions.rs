@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::Store;
 use crate::unresolved::{is_locked, is_unresolved};
-use annulus_core::message::peer::{Cell, Content};
+use annulus_core::cells::cell::{Cell, Content};
 use annulus_core::types::{KeyHash, Stamp};
 
 /// The number of locks and records that had been stored when a key had no lock.

@@ -1,7 +1,7 @@
 //! Changes of a key of any type: conditions, expiry and removal.
 
 use crate::mutation::{Current, Mutation, NewValue, Rejection};
-use annulus_core::message::{Condition, ExpiryChange};
+use annulus_core::condition::{Condition, ExpiryChange};
 use annulus_core::types::WallTime;
 
 /// Whether `condition` holds for the present cell.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::keyspace::{expiry, holds, store_unless_expired};
 use crate::mutation::{Current, Mutation, NewValue, Rejection, spliced};
-use annulus_core::message::{Condition, ExpiryChange};
+use annulus_core::condition::{Condition, ExpiryChange};
 use annulus_core::types::WallTime;
 
 /// Stores `value` if `condition` holds.

@@ -4,10 +4,11 @@ use crate::Violation;
 use crate::source::{Source, is_word, line_of, word_offsets};
 
 /// Crates that decide or compute, and so never see a socket or a clock. The simulator runs their code as it is.
-const DECIDERS: [&str; 7] = ["core", "value", "store", "cluster", "command", "program", "history"];
+const DECIDERS: [&str; 8] =
+    ["core", "protocol", "value", "store", "cluster", "command", "program", "history"];
 
 /// Their parts that act: certificates expire by the system's clock, and local clusters are processes.
-const ACTORS: [&str; 2] = ["src/core/tls/", "src/client/local"];
+const ACTORS: [&str; 2] = ["src/protocol/tls/", "src/client/local"];
 
 /// Packages and parts of the standard library that reach the world, and crates kept from them beside `DECIDERS`.
 const EFFECTS: [(&str, &[&str]); 8] = [
@@ -150,6 +151,6 @@ mod tests {
         let test = Source::parse(
             "//! A.\n#[cfg(test)]\nmod tests { use std::time; fn a() { time::Instant::now(); } }\n",
         );
-        assert_eq!(forbidden_effects("src/core/protocol/codec.rs", &test), vec![]);
+        assert_eq!(forbidden_effects("src/core/encoding/codec.rs", &test), vec![]);
     }
 }

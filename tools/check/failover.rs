@@ -10,8 +10,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use annulus_client::local::ask;
-use annulus_core::message::description::Cluster;
 use annulus_core::types::Level;
+use annulus_protocol::message::description::Cluster;
 use annulus_tools::servers::Servers;
 use annulus_tools::statistics::Spread;
 use rustix::process::Signal;

@@ -8,15 +8,13 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use annulus_client::local::SmallDisk;
-use annulus_client::local::{LocalError, ask};
-use annulus_core::message::topology::ClusterLayout;
+use crate::proxy::{Passage, Passages};
+use annulus_client::local::{LocalError, SmallDisk, ask};
+use annulus_protocol::message::topology::ClusterLayout;
 use annulus_tools::resp::Connection;
 use annulus_tools::servers::{Servers, StartError};
 use annulus_tools::targets::Login;
 use rustix::process::Signal;
-
-use crate::proxy::{Passage, Passages};
 
 /// How long a node that forgot may take to count again.
 pub(crate) const WHOLE_WITHIN: Duration = Duration::from_secs(30);

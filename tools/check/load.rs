@@ -9,19 +9,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use annulus_client::{Client, ClientOptions, ConditionalWrite, Error, Operations};
-use annulus_core::message::address::Address;
-use annulus_core::message::{Condition, ExpiryChange, Reply, Request};
-use annulus_core::types::{Level, Version};
-use annulus_history::{Answer, ClientId, History, Invocation, Key, VersionRank};
-use annulus_tools::frame_limits;
-use annulus_tools::servers::Servers;
-use annulus_tools::targets::Login;
-
 use crate::expiry::{Expiring, STEP, add_removals};
 use crate::kinds::{Asked, DRAWS, KINDS, Kind, kind};
 use crate::options::LoadOptions;
 use crate::values::{LONG_BYTES_MIN, bytes_of, number_of};
+use annulus_client::{Client, ClientOptions, ConditionalWrite, Error, Operations};
+use annulus_core::types::{Level, Version};
+use annulus_history::{Answer, ClientId, History, Invocation, Key, VersionRank};
+use annulus_protocol::message::address::Address;
+use annulus_protocol::message::{Condition, ExpiryChange, Reply, Request};
+use annulus_tools::frame_limits;
+use annulus_tools::servers::Servers;
+use annulus_tools::targets::Login;
 
 /// How long the same keys are contended for.
 const KEYS_LAST: Duration = Duration::from_secs(2);

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use annulus_client::arguments::values::{OutOfBounds, Seconds};
-use annulus_core::message::topology::ClusterLayout;
 use annulus_core::types::Durability;
+use annulus_protocol::message::topology::ClusterLayout;
 use annulus_tools::quantities::count;
 use annulus_tools::targets::LoginOptions;
 use annulus_tools::value_bytes;

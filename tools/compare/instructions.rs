@@ -14,7 +14,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use annulus_client::{Client, ClientOptions};
-use annulus_core::message::{Condition, ExpiryChange, Outcome, Request};
+use annulus_protocol::message::{Condition, ExpiryChange, Outcome, Request};
 use annulus_tools::interrupt;
 use annulus_tools::resp::Reply;
 use annulus_tools::servers::{Servers, Setup, beside_us};

@@ -13,7 +13,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use annulus_client::arguments::address::TargetAddress;
-use annulus_core::message::address::Address;
+use annulus_protocol::message::address::Address;
 use clap::Parser;
 use mio::event::Event;
 use mio::{Events, Interest, Poll, Token};

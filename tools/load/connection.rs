@@ -416,8 +416,9 @@ mod tests {
     #[test]
     fn replies_find_their_requests_in_any_order() {
         let (mut connection, _peer) = connection(Native::default());
-        let greeting = annulus_core::protocol::preamble::Greeting::Welcome { authentication_required: false };
-        let welcome = annulus_core::protocol::preamble::encode_greeting(greeting);
+        let greeting =
+            annulus_protocol::codec::preamble::Greeting::Welcome { authentication_required: false };
+        let welcome = annulus_protocol::codec::preamble::encode_greeting(greeting);
         connection.dialect.reply(&welcome).unwrap().unwrap();
         for index in 0..4 {
             connection.dialect.encode(Request::Get { key: b"k" }, &mut connection.output);
@@ -425,8 +426,8 @@ mod tests {
         }
         let mut answer = |number: u32| {
             let mut bytes = Vec::new();
-            annulus_core::protocol::client::encode_absent(
-                annulus_core::message::RequestId(number),
+            annulus_protocol::codec::client::encode_absent(
+                annulus_protocol::message::RequestId(number),
                 &mut bytes,
             );
             let answer = connection.answer(&bytes).map(|answer| answer.unwrap().1.index);

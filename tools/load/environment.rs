@@ -8,12 +8,11 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::Protocol;
-use crate::report::Environment;
-use annulus_core::message::address::Address;
-
 use crate::load::settings::Settings;
+use crate::report::Environment;
 use crate::resp::Connection;
 use crate::socket::BlockingSocket;
+use annulus_protocol::message::address::Address;
 
 /// Timeout of the query to a server.
 const ANSWERS_WITHIN: Duration = Duration::from_millis(500);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use annulus_client::open_socket;
-use annulus_core::message::address::Address;
+use annulus_protocol::message::address::Address;
 use rustix::io::Errno;
 use thiserror::Error;
 

@@ -7,10 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use annulus_core::protocol::resp::slot::slot_of;
-
 use crate::Sending;
-
 use crate::load::command::{Filling, Template};
 use crate::load::connection::{Connection, Kind, Times, UnderWay};
 use crate::load::consumers::Stamps;
@@ -19,6 +16,7 @@ use crate::load::inserts::Inserts;
 use crate::load::keys::KeyText;
 use crate::load::mix::{Mix, Operation};
 use crate::load::settings::Settings;
+use annulus_protocol::codec::resp::slot::slot_of;
 
 /// Minimum pipeline length while preloading.
 pub(crate) const PRELOAD_PIPELINE_MIN: usize = 64;

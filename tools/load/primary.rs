@@ -5,11 +5,10 @@
 use std::io;
 use std::net::ToSocketAddrs;
 
-use annulus_client::{Client, ClientOptions, Operations};
-use annulus_core::message::address::Address;
-
 use crate::resp::{Connection, Reply};
 use crate::targets::{Login, Target};
+use annulus_client::{Client, ClientOptions, Operations};
+use annulus_protocol::message::address::Address;
 
 /// The nodes of a mirror or the Sentinels, and how to log in to them.
 pub(crate) struct PrimaryFinder {
@@ -61,7 +60,7 @@ impl PrimaryFinder {
                     continue;
                 }
             };
-            let target = |node: &annulus_core::message::description::ClusterNode| {
+            let target = |node: &annulus_protocol::message::description::ClusterNode| {
                 let address = Address::Tcp(node.clients.to_socket_addrs().ok()?.next()?);
                 Some(Target { name: node.clients.to_string(), address })
             };

@@ -4,11 +4,10 @@
 
 use std::net::ToSocketAddrs;
 
-use annulus_core::message::address::Address;
-use annulus_core::protocol::resp::slot::SLOTS;
-
 use crate::resp::{Connection, Reply};
 use crate::targets::{Login, Target};
+use annulus_protocol::codec::resp::slot::SLOTS;
+use annulus_protocol::message::address::Address;
 
 /// The owner of each slot.
 #[derive(Clone)]

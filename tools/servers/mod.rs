@@ -21,8 +21,8 @@ use std::time::{Duration, Instant};
 use std::{env, fs, io};
 
 use annulus_client::local::{LocalAddresses, LocalError, Nodes, Plan, Proxy, free_addresses};
-use annulus_core::message::topology::ClusterLayout;
 use annulus_core::types::Durability;
+use annulus_protocol::message::topology::ClusterLayout;
 use thiserror::Error;
 
 pub use self::software::Software;

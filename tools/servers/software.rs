@@ -9,8 +9,8 @@ use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 
 use annulus_client::local::Proxy;
-use annulus_core::message::description::Cluster;
 use annulus_core::types::Durability;
+use annulus_protocol::message::description::Cluster;
 
 use super::Servers;
 

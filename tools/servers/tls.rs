@@ -7,7 +7,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use annulus_core::tls::authority::{Authority, Holder, Validity};
+use annulus_protocol::tls::authority::{Authority, Holder, Validity};
 
 /// The paths of the authority's certificate, and of the certificates and keys of each server and of a client.
 #[derive(Debug)]

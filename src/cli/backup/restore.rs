@@ -31,9 +31,9 @@ use annulus_backup::{
 };
 use annulus_client::{ClusterClient, CommandReply};
 use annulus_core::config::KEY_BYTES_MAX;
-use annulus_core::message::Refusal;
 use annulus_core::space::Space;
 use annulus_core::types::Level;
+use annulus_protocol::message::Refusal;
 use annulus_value::glob::Pattern;
 
 /// Options of the `restore` command.

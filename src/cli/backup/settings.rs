@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use crate::output::CliError;
 use crate::target::Target;
 use annulus_client::{CommandReply, Operations};
-use annulus_core::message::description::Cluster;
-use annulus_core::message::notification::EventClasses;
-use annulus_core::message::settings::NOTIFY_KEYSPACE_EVENTS;
+use annulus_core::notification::EventClasses;
+use annulus_protocol::message::description::Cluster;
+use annulus_protocol::message::settings::NOTIFY_KEYSPACE_EVENTS;
 
 /// The values by their names.
 pub(super) type SavedSettings = BTreeMap<String, String>;

@@ -26,10 +26,10 @@ use annulus_backup::{
     open_incremental,
 };
 use annulus_command::keyspace::held::hides_times;
-use annulus_core::message::peer::Cell;
 use annulus_core::space::Space;
 use annulus_core::types::{Token, ValueType, WallTime};
 use annulus_machine::purge;
+use annulus_protocol::message::peer::Cell;
 use annulus_store::{Store, Wanted};
 use annulus_value::glob::Pattern;
 

@@ -18,14 +18,14 @@ use crate::times::TypedTime;
 use annulus_backup::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergeStanding, MergedKeys};
 use annulus_client::{Client, ClientOptions, CommandClient, CommandReply, Operations};
 use annulus_core::config::control::CLOCK_BOUND_AHEAD;
-use annulus_core::message::address::Address;
-use annulus_core::message::description::Cluster;
-use annulus_core::message::peer::{Cell, Content};
-use annulus_core::message::topology::Topology;
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::types::{NodeNumber, Version, WallTime};
 use annulus_disk::inspect::{has_stopped, read_manifest, read_removals, read_selected};
 use annulus_disk::shortfall::Shortfall;
+use annulus_protocol::message::address::Address;
+use annulus_protocol::message::description::Cluster;
+use annulus_protocol::message::peer::{Cell, Content};
+use annulus_protocol::message::topology::Topology;
 use annulus_server::{ValuesError, read_metadata};
 
 /// A share of the ring in words.

@@ -11,7 +11,7 @@ use super::progress::Progress;
 use crate::clock::wall_time;
 use crate::output::CliError;
 use crate::times::{TypedTime, in_utc};
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::types::WallTime;
 use annulus_disk::shortfall::Shortfall;
 use annulus_server::{PastState, PastValues, ValuesError};

@@ -11,7 +11,7 @@ use crate::target::Target;
 use annulus_backup::SavedUsers;
 use annulus_client::{CommandClient, CommandReply};
 use annulus_command::users::{DEFAULT_RULES, DEFAULT_USER};
-use annulus_core::message::topology::UserRules;
+use annulus_protocol::message::topology::UserRules;
 use annulus_server::read_users;
 
 /// What stands for `reset` for the default user, who keeps its password unless the source has one.

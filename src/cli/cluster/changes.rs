@@ -18,12 +18,12 @@ use crate::output::{CliError, print};
 use crate::target::Target;
 use annulus_client::arguments::values::Size;
 use annulus_core::config::local::SILENCE_MAX;
-use annulus_core::message::description::survey::Survey;
-use annulus_core::message::description::{Cluster, RingPlan};
-use annulus_core::message::settings::row::Unit;
-use annulus_core::message::settings::{CLUSTER_ROWS, ClusterRow};
-use annulus_core::survey::room::NodeRoom;
 use annulus_core::types::Durability;
+use annulus_protocol::message::description::survey::Survey;
+use annulus_protocol::message::description::{Cluster, RingPlan};
+use annulus_protocol::message::settings::row::Unit;
+use annulus_protocol::message::settings::{CLUSTER_ROWS, ClusterRow};
+use annulus_protocol::survey::room::NodeRoom;
 
 /// Number of addresses that a new node is given to join through.
 const JOINED_MAX: usize = 3;

@@ -7,7 +7,7 @@ use std::fmt::Write;
 use bytesize::ByteSize;
 
 use crate::output::escaped;
-use annulus_core::message::description::survey::{AwaitedKey, KeyName, LargeKey, Survey};
+use annulus_protocol::message::description::survey::{AwaitedKey, KeyName, LargeKey, Survey};
 
 fn named(KeyName { database, name }: &KeyName) -> String {
     let place = if *database == 0 { String::new() } else { format!(" of database {database}") };

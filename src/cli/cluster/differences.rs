@@ -7,7 +7,7 @@ use std::fmt::Write;
 
 use serde::Serialize;
 
-use annulus_core::message::description::survey::{NodeReport, Survey};
+use annulus_protocol::message::description::survey::{NodeReport, Survey};
 
 /// The name of an option, and its value in a report.
 type Setting = (&'static str, fn(&NodeReport) -> u64);

@@ -8,10 +8,10 @@ use std::net::ToSocketAddrs;
 use crate::info::Info;
 use annulus_client::{Client, ClientOptions, CommandClient, Operations};
 use annulus_core::config::Eviction;
-use annulus_core::message::address::Address;
-use annulus_core::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
-use annulus_core::message::description::{Cluster, ClusterNode};
 use annulus_core::types::Durability;
+use annulus_protocol::message::address::Address;
+use annulus_protocol::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
+use annulus_protocol::message::description::{Cluster, ClusterNode};
 
 /// Asks all nodes at once. The one that has described the cluster is at the address `asked`.
 pub(super) fn survey(cluster: Cluster, asked: Option<Address>, options: &ClientOptions) -> Survey {

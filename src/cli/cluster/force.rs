@@ -10,8 +10,8 @@ use std::process::ExitCode;
 use serde_json::json;
 
 use crate::output::{CliError, print};
-use annulus_core::message::consensus::Metadata;
 use annulus_core::types::ClusterId;
+use annulus_protocol::message::consensus::Metadata;
 use annulus_server::force_new_cluster;
 
 /// The answer that confirms it.

@@ -16,9 +16,9 @@ use crate::output::{CliError, print};
 use crate::target::Target;
 use annulus_core::config::control::ORDER_TIMEOUT;
 use annulus_core::config::local::WATCH_PERIOD;
-use annulus_core::message::description::ClusterNode;
-use annulus_core::message::description::survey::Survey;
-use annulus_core::message::topology::{ClusterLayout, Denial};
+use annulus_protocol::message::description::ClusterNode;
+use annulus_protocol::message::description::survey::Survey;
+use annulus_protocol::message::topology::{ClusterLayout, Denial};
 
 /// `cluster switch-over`.
 pub(super) fn switch_over(target: &Target, to: Option<&str>) -> Result<ExitCode, CliError> {

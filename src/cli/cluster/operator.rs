@@ -11,11 +11,11 @@ use super::direct;
 use crate::output::CliError;
 use crate::target::Target;
 use annulus_client::{Client, ClientOptions, CommandClient, CommandReply, Error, Operations};
-use annulus_core::message::address::Address;
-use annulus_core::message::description::Cluster;
-use annulus_core::message::description::survey::Survey;
-use annulus_core::message::endpoint::Endpoint;
-use annulus_core::message::topology::ProtocolVersions;
+use annulus_protocol::message::address::Address;
+use annulus_protocol::message::description::Cluster;
+use annulus_protocol::message::description::survey::Survey;
+use annulus_protocol::message::endpoint::Endpoint;
+use annulus_protocol::message::topology::ProtocolVersions;
 
 const STANDALONE: &str = "this node is standalone: it was started without --id and belongs to no cluster";
 

@@ -9,13 +9,12 @@ use serde_json::json;
 use super::super::output::print;
 use super::operator::Operator;
 use super::{describe, placement};
-use crate::output::CliError;
-use crate::output::table;
+use crate::output::{CliError, table};
 use crate::target::Target;
-use annulus_core::message::description::{Cluster, ClusterNode};
-use annulus_core::placement::{ReplicaLocation, RingShare, replicas};
-use annulus_core::ring::{Reason, Step};
 use annulus_core::types::NodeNumber;
+use annulus_protocol::message::description::{Cluster, ClusterNode};
+use annulus_protocol::placement::{ReplicaLocation, RingShare, replicas};
+use annulus_protocol::ring::{Reason, Step};
 
 /// A node with its share of the ring.
 #[derive(Serialize)]

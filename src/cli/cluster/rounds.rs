@@ -6,8 +6,8 @@
 use std::fmt::Write;
 
 use crate::output::table;
-use annulus_core::message::description::survey::{NodeReport, Survey};
-use annulus_core::message::description::{ReplicaSetDescription, RoundsDescription};
+use annulus_protocol::message::description::survey::{NodeReport, Survey};
+use annulus_protocol::message::description::{ReplicaSetDescription, RoundsDescription};
 
 /// Number of sets in the text; JSON has all.
 const ROWS_MAX: usize = 10;

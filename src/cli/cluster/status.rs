@@ -14,9 +14,9 @@ use super::{culprits, differences, rounds};
 use crate::moving::has_unfinished_import;
 use crate::output::{CliError, EXIT_NO, print, table};
 use crate::target::Target;
-use annulus_core::message::description::survey::{NodeReport, Survey};
-use annulus_core::message::description::{Cluster, ClusterNode, RebalanceDescription};
-use annulus_core::survey::health::{HealthProblem, Severity};
+use annulus_protocol::message::description::survey::{NodeReport, Survey};
+use annulus_protocol::message::description::{Cluster, ClusterNode, RebalanceDescription};
+use annulus_protocol::survey::health::{HealthProblem, Severity};
 
 const UNFINISHED_IMPORT: &str =
     "\nwarning: An import is unfinished. Its keys do not expire until `annulus import --finish`.\n";

@@ -14,7 +14,7 @@ use crate::clock::{now, pause};
 use crate::output::{CliError, EXIT_NO, note, print};
 use crate::target::Target;
 use annulus_core::config::local::{ANSWERS_WITHIN, WATCH_PERIOD};
-use annulus_core::message::description::survey::Survey;
+use annulus_protocol::message::description::survey::Survey;
 
 /// The default of `--timeout` for a command that waits, in seconds.
 const TIMEOUT_DEFAULT: &str = "3600";

@@ -14,7 +14,7 @@ use crate::clock::{now, now_in_utc, pause};
 use crate::output::CliError;
 use crate::target::Target;
 use annulus_core::config::local::WATCH_PERIOD;
-use annulus_core::message::description::survey::Survey;
+use annulus_protocol::message::description::survey::Survey;
 
 /// The values that are compared: by node and property; the name is empty for the cluster.
 type Facts<'c> = BTreeMap<(&'c str, &'static str), String>;

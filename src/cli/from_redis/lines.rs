@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 
 use crate::options::given::Place;
 use crate::options::input;
-use annulus_core::protocol::resp::inline::next_word;
+use annulus_protocol::codec::resp::inline::next_word;
 use annulus_value::glob::Pattern;
 
 const DEPTH_MAX: usize = 8;

@@ -6,8 +6,8 @@ use serde_json::{Map, Value, json};
 
 use annulus_client::CommandReply;
 use annulus_command::dump::contents::{field_times, listing};
-use annulus_core::protocol::resp::reply::{array_head, bulk};
 use annulus_core::types::{ValueType, WallTime};
+use annulus_protocol::codec::resp::reply::{array_head, bulk};
 
 /// A command gets no further element when it has so many, or so many bytes.
 const ELEMENTS_MAX: usize = 1000;

@@ -12,11 +12,11 @@ use crate::backup::Progress;
 use crate::backup::undo::Timeline;
 use crate::output::{CliError, EXIT_PART, escaped};
 use crate::times::in_utc;
-use annulus_core::message::peer::Content;
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{Stamp, ValueType, WallTime};
 use annulus_disk::shortfall::Shortfall;
+use annulus_protocol::message::peer::Content;
 use annulus_store::durability::{LoggedFlush, stamp_of};
 
 /// So many of the latest flushes or changes are listed.

@@ -113,7 +113,7 @@ fn read_command(input: &mut impl BufRead, offset: &mut u64) -> io::Result<Vec<Ve
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::protocol::resp::reply::{array_head, bulk};
+    use annulus_protocol::codec::resp::reply::{array_head, bulk};
 
     fn stream() -> Vec<u8> {
         let mut bytes = Vec::new();

@@ -23,9 +23,9 @@ use annulus_backup::{BackupError, Change, Existing, FollowedKeys, Restorer, Unme
 use annulus_client::{ClusterClient, Operations};
 use annulus_command::keyspace::held::{hides_times, is_position, with_true_times};
 use annulus_command::rdb::Unfit;
-use annulus_core::message::peer::{Cell, Content};
 use annulus_core::space::Spaces;
 use annulus_core::types::{Level, WallTime};
+use annulus_protocol::message::peer::{Cell, Content};
 
 /// The pause between two passes is at least this long.
 const PAUSE_MIN: Duration = Duration::from_millis(10);

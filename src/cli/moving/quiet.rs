@@ -8,8 +8,8 @@ use std::collections::HashMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 use annulus_backup::Change;
-use annulus_core::message::peer::{Cell, Content};
 use annulus_core::types::{ValueType, WallTime};
+use annulus_protocol::message::peer::{Cell, Content};
 use annulus_value::hash::times::{Outlook, soonest};
 
 /// The times of so many keys fit into a table of 13 MB.

@@ -15,10 +15,10 @@ use annulus_backup::{Change, Restorer, SavedKey, SavedLibrary};
 use annulus_command::dump::payload::TRAILER_BYTES;
 use annulus_command::rdb::RdbFormat;
 use annulus_core::config::VALUE_BYTES_MAX_DEFAULT;
-use annulus_core::message::peer::Content;
-use annulus_core::protocol::resp::slot::slot_of;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{ValueType, WallTime};
+use annulus_protocol::codec::resp::slot::slot_of;
+use annulus_protocol::message::peer::Content;
 use annulus_value::hash::times::Outlook;
 
 /// How often the destination is checked, so that an export does not go on in vain.

@@ -13,10 +13,10 @@ use crate::output::CliError;
 use crate::target::{GivenAddress, Target, TargetAddress, TlsTarget, widest_limits};
 use annulus_backup::{Members, at_once};
 use annulus_client::{ClientOptions, ClusterClient, CommandClient, CommandReply, Operations};
-use annulus_core::message::address::Address;
-use annulus_core::protocol::resp::slot::slot_of;
 use annulus_core::space::DATABASES;
 use annulus_core::types::Level;
+use annulus_protocol::codec::resp::slot::slot_of;
+use annulus_protocol::message::address::Address;
 
 /// How to reach a server.
 #[derive(Clone)]

@@ -16,9 +16,9 @@ use crate::target::Target;
 use annulus_backup::{
     Existing, FileEntry, Limit, PassedOver, RdbReader, Restorer, restore_libraries, restore_scripts,
 };
-use annulus_core::config::Limits;
 use annulus_core::space::Space;
 use annulus_core::types::{Level, WallTime};
+use annulus_protocol::config::Limits;
 use annulus_value::hash::times;
 
 /// What a target stores at most, in bytes.

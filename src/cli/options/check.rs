@@ -20,9 +20,9 @@ use rustls::pki_types::UnixTime;
 use super::files::invisible;
 use super::{Options, Whole, state_directory};
 use annulus_core::config::{DEAD_SHARE_DEFAULT, Durability, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
-use annulus_core::message::endpoint::Endpoint;
-use annulus_core::tls::{Identity, reason};
 use annulus_machine::memory;
+use annulus_protocol::message::endpoint::Endpoint;
+use annulus_protocol::tls::{Identity, reason};
 use annulus_server::{BeginError, StartError, check_directory, try_address, try_path};
 
 /// Free space below which a warning is due, in bytes. The metadata of a large cluster need less than a MiB.

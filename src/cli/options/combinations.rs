@@ -8,9 +8,9 @@ use super::{Options, OptionsError};
 use annulus_client::arguments::values::Whole;
 use annulus_core::config::mirror::MEMBERS_MAX;
 use annulus_core::config::{Durability, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
-use annulus_core::message::endpoint::Endpoint;
-use annulus_core::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
-use annulus_core::message::topology::{ClusterLayout, ModeSetting, Name};
+use annulus_protocol::message::endpoint::Endpoint;
+use annulus_protocol::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
+use annulus_protocol::message::topology::{ClusterLayout, ModeSetting, Name};
 
 impl Options {
     /// The errors of all combinations.

@@ -5,13 +5,13 @@ use serde_json::{Value, json};
 use super::{LogFormat, Options, flag_rows};
 use annulus_client::arguments::values::in_words;
 use annulus_core::config::{
-    DEAD_SHARE_DEFAULT, Durability, Eviction, HugePages, LISTEN_DEFAULT, LogLevel, PEER_LISTEN_DEFAULT,
-    SHARDS_DEFAULT, UNIX_PERMISSIONS_DEFAULT, VALUE_BYTES_MAX_DEFAULT, VIRTUAL_NODES_DEFAULT, WorkerCount,
-    ZONE_DEFAULT, sentinel,
+    DEAD_SHARE_DEFAULT, Durability, Eviction, HugePages, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT, SHARDS_DEFAULT,
+    VALUE_BYTES_MAX_DEFAULT, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT,
 };
-use annulus_core::message::settings::Settings;
-use annulus_core::message::settings::row::Unit;
-use annulus_core::message::topology::ClusterLayout;
+use annulus_protocol::config::{LogLevel, UNIX_PERMISSIONS_DEFAULT, sentinel};
+use annulus_protocol::message::settings::Settings;
+use annulus_protocol::message::settings::row::Unit;
+use annulus_protocol::message::topology::ClusterLayout;
 
 /// The options that have a default, with its value on this machine.
 pub(crate) fn defaults() -> Value {

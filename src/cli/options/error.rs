@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 
 use annulus_client::arguments::credentials::UnusableFile;
 use annulus_core::config::mirror::MEMBERS_MAX;
-use annulus_core::message::topology::Name;
-use annulus_core::tls::authority::SECRET_BYTES_MIN;
+use annulus_protocol::message::topology::Name;
+use annulus_protocol::tls::authority::SECRET_BYTES_MIN;
 
 /// The options contradict each other or the environment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -9,10 +9,11 @@ pub use annulus_client::arguments::credentials::password;
 use annulus_client::arguments::credentials::{
     CERTIFICATE, explained, of_certificate, only_secret, password_of, read_file, unusable,
 };
-use annulus_core::config::sentinel::{NAME_DEFAULT, SentinelConfig};
-use annulus_core::config::{ClientTls, HttpConfig, Password};
-use annulus_core::tls::Identity;
-use annulus_core::tls::authority::Secret;
+use annulus_core::config::Password;
+use annulus_protocol::config::sentinel::{NAME_DEFAULT, SentinelConfig};
+use annulus_protocol::config::{ClientTls, HttpConfig};
+use annulus_protocol::tls::Identity;
+use annulus_protocol::tls::authority::Secret;
 
 const CLIENT_CA: &str = "--tls-client-ca";
 

@@ -9,8 +9,9 @@ use std::path::PathBuf;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Options, input};
-use annulus_core::config::{Config, Password};
-use annulus_core::tls::Identity;
+use annulus_core::config::Password;
+use annulus_protocol::config::Config;
+use annulus_protocol::tls::Identity;
 use annulus_server::RunningNode;
 
 /// What is renewed as a whole.

@@ -8,7 +8,7 @@ use std::net::ToSocketAddrs;
 use std::path::Path;
 use std::str::FromStr;
 
-use annulus_core::message::address::{Address, SocketPath};
+use annulus_protocol::message::address::{Address, SocketPath};
 
 /// The port that a URL without one means, in every client of Redis.
 const URL_PORT: u16 = 6379;

@@ -8,7 +8,7 @@ use clap::Args;
 
 use super::input;
 use annulus_core::config::{PASSWORD_BYTES_MAX, Password};
-use annulus_core::tls::{Identity, IdentityError, KEYS, TlsOptions};
+use annulus_protocol::tls::{Identity, IdentityError, KEYS, TlsOptions};
 
 /// The options for a certificate, its key and the authorities.
 pub const CERTIFICATE: [&str; 3] = ["--tls-cert", "--tls-key", "--tls-ca"];

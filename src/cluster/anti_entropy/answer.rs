@@ -7,14 +7,14 @@ pub use annulus_core::cells::ComparedCells;
 use annulus_core::config::anti_entropy::{
     CELLS_PER_STEP, COPIED_VALUE_BYTES_MAX, COPY_BYTES, INVENTORY_BYTES,
 };
-use annulus_core::message::peer::{
+use annulus_core::types::Stamp;
+use annulus_protocol::codec::page::{begin_inventory, encode_digests};
+use annulus_protocol::codec::peer::encode_answer;
+use annulus_protocol::codec::range_copy::{CopyHead, CopyStep, RangeCopy};
+use annulus_protocol::message::peer::{
     Cell, CollectionFloor, RangeRequest, RangeStep, ReplicaRefusal, ReplicaResponse, ReplicaResult,
     SliceDigest,
 };
-use annulus_core::protocol::page::{begin_inventory, encode_digests};
-use annulus_core::protocol::peer::encode_answer;
-use annulus_core::protocol::range_copy::{CopyHead, CopyStep, RangeCopy};
-use annulus_core::types::Stamp;
 
 /// Carries out a step, and appends the answer to `out`. `old` is the latest floor that this replica allows: all
 /// operations with versions up to it have ended, by its clock.

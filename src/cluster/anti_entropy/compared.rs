@@ -14,11 +14,11 @@ use crate::view::RoutingView;
 use annulus_core::config::anti_entropy::{
     DIGEST_BITS, DIGEST_BITS_MAX, DIGEST_BITS_MORE, JOINED_CELLS_MIN, LISTED_CELLS_MAX, LISTED_IF_ONE_IN,
 };
-use annulus_core::message::peer::{Cell, Kind, RangeStep, SliceDigest, Summary};
-use annulus_core::protocol::page::{EncodedCells, RangeDigests, RangeInventory};
-use annulus_core::protocol::range_copy::CopyStep;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Stamp, Token, TokenSpan};
+use annulus_protocol::codec::page::{EncodedCells, RangeDigests, RangeInventory};
+use annulus_protocol::codec::range_copy::CopyStep;
+use annulus_protocol::message::peer::{Cell, Kind, RangeStep, SliceDigest, Summary};
 
 /// The answer of a replica.
 #[derive(Debug, Default)]
@@ -224,8 +224,8 @@ fn differs(cells: &[Option<Summary>], lowest: &[Stamp], until: Stamp) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::message::peer::Rank;
     use annulus_core::types::{Version, WriterId};
+    use annulus_protocol::message::peer::Rank;
 
     fn cell(stamp: u64, kind: Kind) -> Option<Summary> {
         let version = Version { stamp: Stamp(stamp), writer: WriterId(1) };

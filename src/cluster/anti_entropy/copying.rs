@@ -7,11 +7,11 @@
 
 use crate::view::RoutingView;
 use annulus_core::config::anti_entropy::COPY_BYTES;
-use annulus_core::message::peer::{Kind, Summary};
-use annulus_core::protocol::page::EncodedCells;
-use annulus_core::protocol::range_copy::{CopyHead, CopyStep};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Stamp};
+use annulus_protocol::codec::page::EncodedCells;
+use annulus_protocol::codec::range_copy::{CopyHead, CopyStep};
+use annulus_protocol::message::peer::{Kind, Summary};
 
 /// A key, and the summary of its cell.
 type Named = (Box<[u8]>, Summary);

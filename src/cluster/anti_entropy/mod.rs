@@ -28,10 +28,10 @@ use std::time::Duration;
 use crate::view::RoutingView;
 use annulus_core::config::anti_entropy::{SOON, STEP_TIMEOUT};
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::peer::{CollectionFloor, OperationId, RangeRequest};
-use annulus_core::protocol::peer::PeerMessage;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Stamp, Timestamp};
+use annulus_protocol::codec::peer::PeerMessage;
+use annulus_protocol::message::peer::{CollectionFloor, OperationId, RangeRequest};
 
 pub use answer::{ComparedCells, answer, answer_copy};
 pub use status::{ReplicaSet, ReplicaSets};
@@ -315,8 +315,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use annulus_core::ring::{Member, Ring};
     use annulus_core::types::{WallTime, Zone};
+    use annulus_protocol::ring::{Member, Ring};
 
     #[test]
     fn what_a_node_may_have_missed_is_compared_first_when_it_is_back() {

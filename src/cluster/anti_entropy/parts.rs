@@ -67,8 +67,8 @@ mod tests {
 
     use super::*;
     use annulus_core::config::anti_entropy::PART_BITS;
-    use annulus_core::ring::{Member, Ring};
     use annulus_core::types::{Epoch, Zone};
+    use annulus_protocol::ring::{Member, Ring};
 
     fn parts_of(nodes: u16, own: u16) -> Vec<RingPart> {
         parts_without(nodes, own, &[])

@@ -12,10 +12,10 @@ use super::parts::RingPart;
 use super::{ReplicaSets, RoundCounts, RoundOrder};
 use crate::view::RoutingView;
 use annulus_core::config::anti_entropy::{DIGEST_BITS, KEYS_MAX, REPAIRS_MAX, STEP_TIMEOUT, TRIES_MAX};
-use annulus_core::message::peer::{CollectionFloor, OperationId, RangeRequest, RangeStep};
-use annulus_core::protocol::range_copy::{CopyHead, CopyStep};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Stamp, Timestamp};
+use annulus_protocol::codec::range_copy::{CopyHead, CopyStep};
+use annulus_protocol::message::peer::{CollectionFloor, OperationId, RangeRequest, RangeStep};
 
 /// A comparison of all parts.
 #[derive(Debug)]

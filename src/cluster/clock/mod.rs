@@ -17,9 +17,9 @@ use std::time::Duration;
 use annulus_core::config::control::{
     CLOCK_BOUND_AHEAD, CLOCK_KNOWN_MAX, CLOCK_STEP_REST, PERSISTED_AHEAD_MAX, SLEW_LEAD_MAX, SLEW_SHARE,
 };
-use annulus_core::message::control::ClockReadings;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Stamp, Timestamp, WallTime};
+use annulus_protocol::message::control::ClockReadings;
 
 use slewed::{NANOS_PER_MS, SlewedClock};
 

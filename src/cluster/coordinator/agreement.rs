@@ -14,10 +14,10 @@ use crate::coordinator::env::{Common, Env};
 use crate::coordinator::operation::Operation;
 use crate::coordinator::proposer::{Proposers, Traces, Wanted};
 use crate::coordinator::replicas::Replicas;
-use annulus_core::message::failure::{Cause, Failure};
-use annulus_core::message::peer::{Kind, Proposal, Proposed, Report};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, KeyHash, Level, NodeNumber, RequestContext, Stamp, Timestamp, Version};
+use annulus_protocol::message::failure::{Cause, Failure};
+use annulus_protocol::message::peer::{Kind, Proposal, Proposed, Report};
 
 impl Wanted<'_> {
     /// Whether it is a plain write for which the majority of consensus is not enough.

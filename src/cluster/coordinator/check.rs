@@ -7,10 +7,10 @@ use crate::coordinator::context::{Check, NoAnswer, OperationContext, Step};
 use crate::coordinator::effects::{Effects, KeyReply};
 use crate::coordinator::env::Env;
 use crate::coordinator::replicas::Set;
-use annulus_core::message::failure::Cause;
-use annulus_core::message::peer::{Kind, Rank, ReplicaResult, ReplicaTask};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Version;
+use annulus_protocol::message::failure::Cause;
+use annulus_protocol::message::peer::{Kind, Rank, ReplicaResult, ReplicaTask};
 
 impl Check {
     pub(super) fn new(version: Version) -> Self {

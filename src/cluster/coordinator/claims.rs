@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use annulus_core::config::coordinator::DRIFTS_MAX;
-use annulus_core::message::peer::ReplicaResult;
 use annulus_core::types::{Stamp, WallTime};
+use annulus_protocol::message::peer::ReplicaResult;
 
 /// Returns whether a clock can show the time of `stamp` while this node's clock shows `wall`.
 #[inline]
@@ -36,14 +36,14 @@ mod tests {
     use crate::view::RoutingView;
     use annulus_core::config::CoordinatorConfig;
     use annulus_core::hybrid_clock::HybridClock;
-    use annulus_core::message::peer::{
-        OperationId, ReplicaResponse, ReplicaResult, ReplicaTask, Supersession,
-    };
-    use annulus_core::ring::{Member, Ring};
     use annulus_core::types::{
         Epoch, KeyHash, Level, NodeNumber, RequestContext, Stamp, Timestamp, Version, WallTime, WriterId,
         Zone,
     };
+    use annulus_protocol::message::peer::{
+        OperationId, ReplicaResponse, ReplicaResult, ReplicaTask, Supersession,
+    };
+    use annulus_protocol::ring::{Member, Ring};
 
     const WALL: WallTime = WallTime(1_700_000_000_000);
 

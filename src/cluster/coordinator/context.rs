@@ -6,8 +6,7 @@
 use bytes::Bytes;
 
 use crate::coordinator::ask::ClientTag;
-use crate::coordinator::effects::KeyReply;
-use crate::coordinator::effects::{Effect, Effects};
+use crate::coordinator::effects::{Effect, Effects, KeyReply};
 use crate::coordinator::env::Env;
 use crate::coordinator::forward::Forward;
 use crate::coordinator::read::{BackgroundRepair, Read};
@@ -16,9 +15,9 @@ use crate::coordinator::value::long;
 use crate::coordinator::write::Write;
 use crate::coordinator::write_back::WriteBack;
 use annulus_core::invariant::first_violation;
-use annulus_core::message::failure::{Cause, Doubt, Failure};
-use annulus_core::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
 use annulus_core::types::{KeyHash, Level, RequestContext, Timestamp, Version};
+use annulus_protocol::message::failure::{Cause, Doubt, Failure};
+use annulus_protocol::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
 
 /// The next step of an operation.
 pub(super) enum Step {
@@ -120,8 +119,8 @@ impl OperationContext {
     /// The context of an operation on a key with three replicas, before any is asked.
     pub(super) fn of_three() -> Self {
         use crate::view::RoutingView;
-        use annulus_core::ring::{Member, Ring};
         use annulus_core::types::{Epoch, NodeNumber, Zone};
+        use annulus_protocol::ring::{Member, Ring};
 
         let nodes = || (1..=3).map(NodeNumber);
         let members: Vec<Member> =

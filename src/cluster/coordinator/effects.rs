@@ -6,13 +6,13 @@ use bytes::Bytes;
 
 use crate::coordinator::ask::ClientTag;
 pub use annulus_core::cells::change::{CellAction, ChangeInput, Evaluated, EvaluatedAside};
-use annulus_core::message::failure::{Cause, Failure};
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::message::peer::{
+use annulus_core::notification::KeyEvent;
+use annulus_core::types::{KeyHash, NodeNumber, Version, WallTime};
+use annulus_protocol::message::failure::{Cause, Failure};
+use annulus_protocol::message::peer::{
     Cell, Content, Kind, LastAcceptance, OperationId, Proposal, ProposalOutcome, Rank, ReplicaRefusal,
     ReplicaRequest, ReplicaResponse, ReplicaResult, Summary,
 };
-use annulus_core::types::{KeyHash, NodeNumber, Version, WallTime};
 
 /// The outcome of a read or a plain write that was done.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -9,18 +9,17 @@ use crate::coordinator::context::{NoAnswer, OperationContext, Owed, State, Step}
 use crate::coordinator::effects::{Effect, Effects};
 use crate::coordinator::env::Env;
 use crate::coordinator::proposer::{Traces, Wanted};
-use crate::coordinator::read;
-use crate::coordinator::read::{Confirmed, Read};
+use crate::coordinator::read::{self, Confirmed, Read};
 use annulus_core::config::coordinator::EXTENSIONS_MAX;
 use annulus_core::invariant::first_violation;
-use annulus_core::message::failure::{Cause, Doubt, Failure};
-use annulus_core::message::peer::{
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Epoch, Level, NodeNumber, Stamp, Version, WriterId};
+use annulus_protocol::message::failure::{Cause, Doubt, Failure};
+use annulus_protocol::message::peer::{
     Cell, Kind, LastAcceptance, OperationId, Promise, Proposal, ProposalOutcome, Proposed, ReplicaRequest,
     ReplicaResponse, ReplicaResult, ReplicaTask, Report, Summary,
 };
-use annulus_core::message::topology::ProtocolVersions;
-use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::types::{Epoch, Level, NodeNumber, Stamp, Version, WriterId};
+use annulus_protocol::message::topology::ProtocolVersions;
 
 #[derive(Default)]
 pub(super) struct Forward {

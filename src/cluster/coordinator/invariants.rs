@@ -43,10 +43,10 @@ mod tests {
     use annulus_core::config::CoordinatorConfig;
     use annulus_core::hybrid_clock::HybridClock;
     use annulus_core::invariant::violated;
-    use annulus_core::ring::{Member, Ring};
     use annulus_core::types::{
         Epoch, KeyHash, Level, NodeNumber, RequestContext, Timestamp, WallTime, WriterId, Zone,
     };
+    use annulus_protocol::ring::{Member, Ring};
 
     fn view(epoch: u64, own: u16, copies: usize) -> RoutingView {
         let nodes = || (1..=copies as u16).map(NodeNumber);

@@ -56,12 +56,12 @@ use annulus_core::config::CoordinatorConfig;
 use annulus_core::config::coordinator::CONTENDED_FOR_HEDGES;
 use annulus_core::config::link::UNANSWERED_TENTHS;
 use annulus_core::hybrid_clock::HybridClock;
-use annulus_core::message::failure::{Cause, Failure};
-use annulus_core::message::peer::{
-    LastAcceptance, OperationId, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
-};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Level, NodeNumber, Timestamp, Version, WallTime, WriterId};
+use annulus_protocol::message::failure::{Cause, Failure};
+use annulus_protocol::message::peer::{
+    LastAcceptance, OperationId, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
+};
 
 pub use ask::{Action, Ask, ClientTag};
 pub use counts::Counts;

@@ -3,8 +3,8 @@
 //! Invariant: all `holders` have reported this very cell. Older cells are not kept.
 
 use crate::coordinator::replicas::Set;
-use annulus_core::message::peer::Summary;
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_protocol::message::peer::Summary;
 
 /// The newest cell; `None` if no replica has one.
 #[derive(Clone, Copy, Default, Debug)]
@@ -40,8 +40,8 @@ impl Newest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::message::peer::{Kind, Rank};
     use annulus_core::types::{Stamp, Version, WriterId};
+    use annulus_protocol::message::peer::{Kind, Rank};
 
     #[test]
     fn the_highest_is_kept_with_all_that_have_it() {

@@ -19,8 +19,8 @@ use crate::view::RoutingView;
 use annulus_core::config::CoordinatorConfig;
 use annulus_core::config::link::{EXTENSION_MAX, LONG_VALUE_BYTES_MIN};
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::peer::{Kind, LastAcceptance, OperationId, Proposed, ReplicaResult};
 use annulus_core::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
+use annulus_protocol::message::peer::{Kind, LastAcceptance, OperationId, Proposed, ReplicaResult};
 
 /// Why an operation has ended here.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

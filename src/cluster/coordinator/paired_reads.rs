@@ -13,10 +13,12 @@ use crate::coordinator::context::State;
 use crate::coordinator::effects::{Effect, Effects, KeyReply};
 use crate::coordinator::read::Read;
 use crate::coordinator::replicas::Replicas;
-use annulus_core::message::failure::{Cause, Failure};
-use annulus_core::message::peer::{Kind, OperationId, ReplicaRequest, ReplicaResult, ReplicaTask, Summary};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
+use annulus_protocol::message::failure::{Cause, Failure};
+use annulus_protocol::message::peer::{
+    Kind, OperationId, ReplicaRequest, ReplicaResult, ReplicaTask, Summary,
+};
 
 /// The slots of paired reads begin here, above those of operations.
 pub(super) const FIRST_SLOT: usize = 1 << 29;

@@ -5,8 +5,7 @@
 //! data, so a failed read is always *refused*.
 
 use crate::coordinator::context::{NoAnswer, OperationContext, State, Step};
-use crate::coordinator::effects::Effects;
-use crate::coordinator::effects::KeyReply;
+use crate::coordinator::effects::{Effects, KeyReply};
 use crate::coordinator::env::Env;
 use crate::coordinator::newest::Newest;
 use crate::coordinator::replicas::Set;
@@ -15,12 +14,12 @@ use annulus_core::cells::lock::Lock;
 use annulus_core::config::coordinator::PROMISE_IS_FRESH_FOR;
 use annulus_core::config::link::BULKY_VALUE_BYTES_MIN;
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::failure::Cause;
-use annulus_core::message::peer::{
-    Cell, Content, Kind, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Summary,
-};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Version, WallTime};
+use annulus_protocol::message::failure::Cause;
+use annulus_protocol::message::peer::{
+    Cell, Content, Kind, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Summary,
+};
 
 pub(super) struct Read {
     newest: Newest,

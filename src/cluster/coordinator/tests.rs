@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use super::*;
 use crate::coordinator::effects::KeyReply;
-use annulus_core::message::peer::{Cell, Content, Proposal, Proposed, ReplicaTask};
-use annulus_core::ring::{Member, Ring};
 use annulus_core::types::{Epoch, KeyHash, RequestContext, Stamp, Version, WriterId, Zone};
+use annulus_protocol::message::peer::{Cell, Content, Proposal, Proposed, ReplicaTask};
+use annulus_protocol::ring::{Member, Ring};
 use world::{NODES, World, check};
 
 fn ask_at(level: Level, action: Action<'_>) -> Ask<'_> {

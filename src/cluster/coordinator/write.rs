@@ -12,19 +12,18 @@
 //! Message-Passing Systems" (1995); Lynch, Shvartsman, "Robust emulation of shared memory" (1997).
 
 use crate::coordinator::context::{NoAnswer, OperationContext, Step};
-use crate::coordinator::effects::Effects;
-use crate::coordinator::effects::KeyReply;
+use crate::coordinator::effects::{Effects, KeyReply};
 use crate::coordinator::env::Env;
 use crate::coordinator::proposer::Traces;
 use crate::coordinator::replicas::Set;
 use annulus_core::config::CRAMPED_FOR;
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::failure::{Cause, Doubt, Failure};
-use annulus_core::message::peer::{
-    Cell, Kind, Proposed, ReplicaRefusal, ReplicaResult, ReplicaTask, Supersession,
-};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Stamp, Version};
+use annulus_protocol::message::failure::{Cause, Doubt, Failure};
+use annulus_protocol::message::peer::{
+    Cell, Kind, Proposed, ReplicaRefusal, ReplicaResult, ReplicaTask, Supersession,
+};
 
 pub(super) struct Write {
     kind: Kind,

@@ -8,13 +8,12 @@
 use crate::coordinator::context::{NoAnswer, OperationContext, State, Step};
 use crate::coordinator::effects::Effects;
 use crate::coordinator::env::Env;
-use crate::coordinator::read;
-use crate::coordinator::read::Read;
+use crate::coordinator::read::{self, Read};
 use crate::coordinator::replicas::Set;
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::failure::Cause;
-use annulus_core::message::peer::{ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_protocol::message::failure::Cause;
+use annulus_protocol::message::peer::{ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
 
 pub(super) struct WriteBack {
     newest: Summary,
@@ -148,7 +147,7 @@ impl WriteBack {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::message::peer::{Kind, Rank};
+    use annulus_protocol::message::peer::{Kind, Rank};
 
     #[test]
     fn each_write_back_invariant_is_checked() {

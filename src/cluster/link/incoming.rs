@@ -13,12 +13,12 @@ use annulus_core::config::link::{
     KEPT_BYTES_MAX, MESSAGE_BYTES_A_SECOND_MIN, MESSAGE_TIME_MIN, READ_BYTES, TOGETHER_MAX, TURN_BYTES,
 };
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::peer::OperationId;
-use annulus_core::protocol::chunk::{Assembly, is_chunk};
-use annulus_core::protocol::frame::{Frame, Split, split_frame};
-use annulus_core::protocol::handshake::{HANDSHAKE_BYTES, extension_bytes};
-use annulus_core::protocol::{FrameLimits, ProtocolError};
 use annulus_core::types::Timestamp;
+use annulus_protocol::codec::chunk::{Assembly, is_chunk};
+use annulus_protocol::codec::frame::{Frame, Split, split_frame};
+use annulus_protocol::codec::handshake::{HANDSHAKE_BYTES, extension_bytes};
+use annulus_protocol::codec::{FrameLimits, ProtocolError};
+use annulus_protocol::message::peer::OperationId;
 
 /// A complete message.
 #[derive(Clone, Copy, Debug)]
@@ -209,7 +209,7 @@ impl Incoming {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::protocol::chunk::chunk_head;
+    use annulus_protocol::codec::chunk::chunk_head;
 
     #[test]
     fn each_invariant_of_incoming_messages_is_checked() {

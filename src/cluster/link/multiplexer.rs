@@ -10,11 +10,11 @@ use std::mem;
 
 use annulus_core::config::passing::{OVERTAKING_BYTES_MAX, SHORT_WRITE_BYTES_MAX, TRUNK_QUEUED_BYTES_HIGH};
 use annulus_core::config::turn::ALL_WRITTEN_BYTES;
-use annulus_core::protocol::trunk::{
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_protocol::codec::trunk::{
     CircuitFrame, CircuitId, HEAD_BYTES, PAYLOAD_BYTES_MAX, TrunkFrame, WINDOW_BYTES, data_head,
     encode_trunk_frame,
 };
-use annulus_core::seeded_bug::seeded_bug;
 
 /// The other end has ignored a window, sent bytes after their end, or used an id again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -335,7 +335,7 @@ impl Multiplexer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::protocol::trunk::decode_trunk_frame;
+    use annulus_protocol::codec::trunk::decode_trunk_frame;
 
     /// Delivers all frames, and returns the owners that are reported. An accepted circuit's owner is its id.
     fn deliver(from: &mut Multiplexer, to: &mut Multiplexer) -> Vec<usize> {

@@ -16,10 +16,10 @@ use annulus_core::config::link::{
     ANSWERS_BYTES_HIGH, CHUNK_BYTES, KEPT_BYTES_MAX, LONG_ANSWERS_BYTES_HIGH, OUTPUT_STALLED_MAX, TURN_BYTES,
 };
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::peer::OperationId;
-use annulus_core::protocol::chunk::{CHUNK_HEAD_BYTES, chunk_head};
-use annulus_core::protocol::frame::LENGTH_BYTES;
 use annulus_core::types::Timestamp;
+use annulus_protocol::codec::chunk::{CHUNK_HEAD_BYTES, chunk_head};
+use annulus_protocol::codec::frame::LENGTH_BYTES;
+use annulus_protocol::message::peer::OperationId;
 
 /// A message that is sent in parts.
 #[derive(Debug)]
@@ -288,9 +288,9 @@ fn write_chunk(socket: &mut impl Write, chunk: &Chunk, long: &Long) -> io::Resul
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::protocol::FrameLimits;
-    use annulus_core::protocol::chunk::{Assembly, is_chunk};
-    use annulus_core::protocol::frame::{Split, split_frame};
+    use annulus_protocol::codec::FrameLimits;
+    use annulus_protocol::codec::chunk::{Assembly, is_chunk};
+    use annulus_protocol::codec::frame::{Split, split_frame};
 
     /// A socket that accepts so many bytes, and then blocks.
     struct Narrow {

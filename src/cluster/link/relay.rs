@@ -13,9 +13,9 @@ use annulus_core::config::channels::{
     BACKLOG_BYTES_HIGH, BACKLOG_BYTES_MAX, MESSAGE_BYTES, NODE_BYTES_MAX, PART_BYTES, SUBSCRIPTION_BYTES,
     WINDOW_BYTES,
 };
-use annulus_core::message::peer::{Publication, Receipt, Relayed, StreamId, Subscription};
-use annulus_core::protocol::peer::encode_relayed;
 use annulus_core::types::{KeyHash, Version};
+use annulus_protocol::codec::peer::encode_relayed;
+use annulus_protocol::message::peer::{Publication, Receipt, Relayed, StreamId, Subscription};
 
 /// Messages that wait for a worker or a link, in their order.
 #[derive(Default, Debug)]
@@ -341,9 +341,9 @@ impl StreamReceiver {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::protocol::FrameLimits;
-    use annulus_core::protocol::frame::{Split, split_frame};
-    use annulus_core::protocol::peer::{PeerMessage, decode_peer};
+    use annulus_protocol::codec::FrameLimits;
+    use annulus_protocol::codec::frame::{Split, split_frame};
+    use annulus_protocol::codec::peer::{PeerMessage, decode_peer};
 
     const ID: StreamId = StreamId { process: 1, worker: 0, number: 2 };
 

@@ -9,9 +9,9 @@ use std::borrow::Cow;
 use foca::{Codec, Identity, Member, Message, State};
 
 use annulus_core::config::gossip::{MESSAGE_BYTES_MAX, RENEWAL_JUMP_MAX};
-use annulus_core::message::gossip::Peer;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::NodeNumber;
+use annulus_protocol::message::gossip::Peer;
 
 /// The bytes are not a valid message.
 pub(super) struct NoGossip;

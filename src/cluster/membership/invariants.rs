@@ -4,7 +4,7 @@ use foca::Codec;
 
 use super::{Liveness, Membership};
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::gossip::Peer;
+use annulus_protocol::message::gossip::Peer;
 
 impl<C> Membership<C>
 where

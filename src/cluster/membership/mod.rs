@@ -35,9 +35,9 @@ use annulus_core::config::gossip::{
     HELPERS, MESSAGE_BYTES_MAX, RENEWAL_INTERVAL, RENEWAL_JUMP_BY_OTHERS_MAX, RENEWAL_JUMP_MAX, RENEWALS_MAX,
     SOUGHT_MAX, TRANSMISSIONS_MAX,
 };
-use annulus_core::message::gossip::Peer;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Incarnation, NodeNumber, Timestamp};
+use annulus_protocol::message::gossip::Peer;
 
 use filter::{Filter, Mention};
 use local_health::LocalHealth;

@@ -10,8 +10,8 @@ use rand_core::TryRng;
 
 use super::GossipEffect;
 use super::schedule::{Due, Schedule};
-use annulus_core::message::gossip::Peer;
 use annulus_core::types::Timestamp;
+use annulus_protocol::message::gossip::Peer;
 
 /// Receives the effects during a call of the library.
 pub(super) struct FocaRuntime<'a> {

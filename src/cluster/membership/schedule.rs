@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use foca::Timer;
 
-use annulus_core::message::gossip::Peer;
 use annulus_core::types::Timestamp;
+use annulus_protocol::message::gossip::Peer;
 
 /// A timer.
 #[derive(Clone, Debug)]

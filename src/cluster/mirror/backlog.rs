@@ -6,10 +6,10 @@ use std::collections::VecDeque;
 
 use crate::mirror::run::GroupRun;
 use annulus_core::config::mirror::{PIECE_BYTES, UNCOMMITTED_BYTES_MAX};
-use annulus_core::message::topology::GroupPosition;
-use annulus_core::protocol::logged_groups::LoggedGroups;
-use annulus_core::protocol::mirror::{KeptGroups, StreamedParts};
+use annulus_core::encoding::logged_groups::LoggedGroups;
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_protocol::codec::mirror::{KeptGroups, StreamedParts, encode_logged};
+use annulus_protocol::message::topology::GroupPosition;
 
 /// The memory of a group beyond its message.
 const GROUP_OVERHEAD_BYTES: u64 = 160;
@@ -82,7 +82,7 @@ impl GroupBacklog {
     pub fn push_logged(&mut self, block: &LoggedGroups<'_>, bytes_max: u64) {
         let fits = block.groups.iter().all(|group| group.records.len() as u64 <= bytes_max);
         if fits && block.continues(self.position()) {
-            block.groups.iter().for_each(|group| self.push(group.position, group.message()));
+            block.groups.iter().for_each(|group| self.push(group.position, encode_logged(group)));
             self.trim(bytes_max, u64::MAX);
         } else {
             *self = Self::at(block.position);

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Contact, Signs, Timeouts};
 use annulus_core::config::mirror::DRAIN_MAX;
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::topology::Standing;
-use annulus_core::protocol::mirror::FollowerState;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::codec::mirror::FollowerState;
+use annulus_protocol::message::topology::Standing;
 
 /// What a primary has last heard of a follower.
 #[derive(Clone, Copy, Default, Debug)]
@@ -115,8 +115,8 @@ impl PrimaryHealth {
 mod tests {
     use super::super::at;
     use super::*;
-    use annulus_core::protocol::heartbeat::MirrorHeartbeat;
-    use annulus_core::protocol::mirror::Beat;
+    use annulus_protocol::codec::heartbeat::MirrorHeartbeat;
+    use annulus_protocol::codec::mirror::Beat;
 
     const WHOLE: FollowerState = FollowerState {
         standing: Standing::Whole,

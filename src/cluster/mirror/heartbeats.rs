@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use super::{Grants, Lease, Signs};
 use annulus_core::config::mirror::TURN_GAP_MAX;
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::protocol::heartbeat::MirrorHeartbeat;
-use annulus_core::protocol::mirror::Beat;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::codec::heartbeat::MirrorHeartbeat;
+use annulus_protocol::codec::mirror::Beat;
 
 #[derive(Default)]
 enum Duty {

@@ -3,7 +3,7 @@
 //! Invariant: a page is of one moment, and takes its place among the groups with its first piece. The follower keeps
 //! what the passing groups say about the keys of the page, and applies that after the last piece.
 
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Token, TokenSpan};
 

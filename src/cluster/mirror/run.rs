@@ -5,10 +5,10 @@
 
 use std::collections::VecDeque;
 
-use annulus_core::message::topology::GroupPosition;
-use annulus_core::protocol::logged_groups::LoggedGroups;
-use annulus_core::protocol::mirror::KeptGroups;
+use annulus_core::encoding::logged_groups::LoggedGroups;
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_protocol::codec::mirror::KeptGroups;
+use annulus_protocol::message::topology::GroupPosition;
 
 /// The positions of the groups.
 #[derive(Default)]

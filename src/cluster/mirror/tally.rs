@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_core::config::mirror::MEMBERS_MAX;
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::topology::Standing;
-use annulus_core::protocol::mirror::{Beat, FollowerState};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::NodeNumber;
+use annulus_protocol::codec::mirror::{Beat, FollowerState};
+use annulus_protocol::message::topology::Standing;
 
 /// The tally of one term.
 pub struct Tally {

@@ -8,10 +8,10 @@
 
 use super::{ChangeStatus, RaftEffect, TopologyLog, convert};
 use annulus_core::config::control::{REQUEST_STANDS_FOR, WANTED_MAX};
-use annulus_core::message::consensus::{Change, Index, Term};
-use annulus_core::message::topology::TopologyChange;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
+use annulus_protocol::message::consensus::{Change, Index, Term};
+use annulus_protocol::message::topology::TopologyChange;
 
 /// A flush that waits for an empty entry.
 pub(super) struct Unconfirmed {

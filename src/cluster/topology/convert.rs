@@ -7,8 +7,10 @@
 use protobuf::Message as _;
 use raft::eraftpb::{self, ConfChangeSingle, ConfChangeType, ConfChangeV2, EntryType, MessageType};
 
-use annulus_core::message::consensus::{Change, LogEntry, Message, MessageKind, Role, Snapshot, VoterSet};
 use annulus_core::types::NodeNumber;
+use annulus_protocol::message::consensus::{
+    Change, LogEntry, Message, MessageKind, Role, Snapshot, VoterSet,
+};
 
 const KINDS: [(MessageKind, MessageType); 10] = [
     (MessageKind::Append, MessageType::MsgAppend),

@@ -3,9 +3,9 @@
 //! Invariant: effects are carried out in the order in which they were requested. This file has only types.
 
 use super::plausible::RejectReason;
-use annulus_core::message::consensus::{Message, PersistentState, Term};
-use annulus_core::message::topology::Denial;
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::message::consensus::{Message, PersistentState, Term};
+use annulus_protocol::message::topology::Denial;
 
 /// The present leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

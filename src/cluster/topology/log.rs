@@ -7,10 +7,10 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError, eraftpb};
 
 use super::convert;
 use annulus_core::config::topology::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
-use annulus_core::message::consensus::{Index, PersistentState, Snapshot, Term, VoterSet};
-use annulus_core::message::topology::{NodeState, ProtocolVersions};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::NodeNumber;
+use annulus_protocol::message::consensus::{Index, PersistentState, Snapshot, Term, VoterSet};
+use annulus_protocol::message::topology::{NodeState, ProtocolVersions};
 
 /// The log of one node.
 pub(super) struct Log {
@@ -168,8 +168,8 @@ impl Storage for Log {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::message::topology::JoinRequest;
-    use annulus_core::topology::examples::{join, join_request, topology};
+    use annulus_protocol::message::topology::JoinRequest;
+    use annulus_protocol::topology::examples::{join, join_request, topology};
 
     #[test]
     fn only_a_node_that_has_restarted_is_sent_the_state_before_the_entries() {

@@ -11,9 +11,9 @@
 
 use super::{TopologyLog, convert};
 use annulus_core::config::topology::SURVIVOR_SKIPS;
-use annulus_core::message::consensus::{Message, MessageKind, PersistentState, Snapshot, VoterSet};
-use annulus_core::message::topology::Name;
 use annulus_core::types::NodeNumber;
+use annulus_protocol::message::consensus::{Message, MessageKind, PersistentState, Snapshot, VoterSet};
+use annulus_protocol::message::topology::Name;
 
 impl TopologyLog {
     /// The answer to a leader that relies on entries which this node has lost.

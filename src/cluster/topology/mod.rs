@@ -34,12 +34,12 @@ use annulus_core::config::topology::{
     PROPOSAL_INTERVAL, PROPOSALS_MAX, SNAPSHOT_INTERVAL, SNAPSHOTS_MAX, TERM_JUMP_MAX, TICK,
     UNCOMMITTED_BYTES_MAX, UNCOMMITTED_ENTRIES_MAX,
 };
-use annulus_core::message::consensus::{Change, Message, MessageKind, PersistentState, Term, VoterSet};
-use annulus_core::message::topology::{Denial, MirrorChange, Topology, TopologyChange};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Timestamp, WallTime};
+use annulus_protocol::message::consensus::{Change, Message, MessageKind, PersistentState, Term, VoterSet};
+use annulus_protocol::message::topology::{Denial, MirrorChange, Topology, TopologyChange};
 
-pub use annulus_core::topology::validate::PersistentStateError;
+pub use annulus_protocol::topology::validate::PersistentStateError;
 pub use effects::{ChangeStatus, Leadership, RaftEffect};
 pub use plausible::RejectReason;
 

@@ -6,10 +6,10 @@
 use super::{TopologyLog, convert};
 use annulus_core::config::control::REQUEST_STANDS_FOR;
 use annulus_core::config::topology::{LEAVE_LASTS_MIN, TRANSFER_INTERVAL};
-use annulus_core::message::consensus::{Change, VoterSet};
-use annulus_core::message::topology::{Denial, MirrorChange, RingMembers, Setting, TopologyChange};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::message::consensus::{Change, VoterSet};
+use annulus_protocol::message::topology::{Denial, MirrorChange, RingMembers, Setting, TopologyChange};
 
 impl TopologyLog {
     /// Why a command should not be proposed now: nodes that a rebalance needs are missing, or a node that would be

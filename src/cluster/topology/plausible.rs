@@ -13,9 +13,9 @@ use super::term_limit::TICKET_BYTES;
 use annulus_core::config::topology::{
     COUNTER_MAX, INDEX_JUMP_MAX, MESSAGE_ENTRIES_MAX, UNCOMMITTED_ENTRIES_MAX,
 };
-use annulus_core::message::consensus::{Message, MessageKind, Snapshot, Term};
-use annulus_core::topology::validate::is_valid_entry;
 use annulus_core::types::NodeNumber;
+use annulus_protocol::message::consensus::{Message, MessageKind, Snapshot, Term};
+use annulus_protocol::topology::validate::is_valid_entry;
 
 /// Why a message of the topology log was dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

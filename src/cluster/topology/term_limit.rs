@@ -17,8 +17,8 @@ use super::plausible::RejectReason;
 use crate::rate_limit::RateLimit;
 use annulus_core::config::topology::{TERM_RAISE_INTERVAL, TERM_RAISES_MAX, TRANSFER_INTERVAL};
 use annulus_core::invariant::first_violation;
-use annulus_core::message::consensus::{Message, MessageKind, Term};
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::message::consensus::{Message, MessageKind, Term};
 
 /// Bytes of a ticket.
 pub(super) const TICKET_BYTES: usize = 8;

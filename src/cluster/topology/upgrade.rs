@@ -4,8 +4,8 @@
 //! not know. A dead node counts too: it may come back with the release that it had.
 
 use super::{TopologyLog, convert};
-use annulus_core::message::consensus::Change;
-use annulus_core::message::topology::TopologyChange;
+use annulus_protocol::message::consensus::Change;
+use annulus_protocol::message::topology::TopologyChange;
 
 impl TopologyLog {
     /// As the leader, proposes the newest version that all nodes speak. Returns whether it has proposed anything.
@@ -24,9 +24,11 @@ impl TopologyLog {
 
 #[cfg(test)]
 mod tests {
-    use annulus_core::message::topology::{Denial, JoinRequest, ProtocolVersions, Topology, TopologyChange};
-    use annulus_core::topology::examples::{join_request, topology};
     use annulus_core::types::NodeNumber;
+    use annulus_protocol::message::topology::{
+        Denial, JoinRequest, ProtocolVersions, Topology, TopologyChange,
+    };
+    use annulus_protocol::topology::examples::{join_request, topology};
 
     const OLD: ProtocolVersions = ProtocolVersions { oldest: 11, newest: 12 };
     const NEW: ProtocolVersions = ProtocolVersions { oldest: 12, newest: 13 };

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 
 use super::{TopologyLog, convert};
 use annulus_core::config::topology::VOTERS_MAX;
-use annulus_core::message::consensus::{Role, VoterSet};
-use annulus_core::message::topology::Node;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Zone};
+use annulus_protocol::message::consensus::{Role, VoterSet};
+use annulus_protocol::message::topology::Node;
 
 impl TopologyLog {
     /// As the leader, proposes changes of the voters. Returns whether it has proposed anything.

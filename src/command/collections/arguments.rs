@@ -11,8 +11,8 @@ use rustc_apfloat::{Float, Round};
 use crate::collections::refusal;
 use crate::error::CommandError;
 use crate::string::{float, parse_integer};
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::WallTime;
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// Parses the timeout of a blocking command, in seconds with a fraction. `None` means that it waits for ever.
 pub(crate) fn timeout(word: &[u8], now: WallTime) -> Result<Option<Duration>, CommandError> {

@@ -7,7 +7,7 @@ use crate::error::CommandError;
 use crate::events::Events;
 use crate::program_error::ProgramError;
 use annulus_core::config::VALUE_BYTES_MAX_BOUND;
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_core::patch::{Draft, View};
 use annulus_core::types::ValueType;
 use annulus_value::collection::{Collection, CollectionError, Compaction, Damaged, Editor, Meter};

@@ -18,9 +18,9 @@ use std::time::Duration;
 
 use crate::bounds::Bounds;
 use crate::error::CommandError;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
 use annulus_core::types::WallTime;
+use annulus_protocol::codec::resp::request::Arguments;
 
 pub use keys::{Change, CollectionCells, Derive, Keys, compact, string};
 pub use replies::Replies;

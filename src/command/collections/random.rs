@@ -12,7 +12,7 @@ use super::shape::Shape;
 use super::{Replies, refusal};
 use crate::argument::integer;
 use crate::error::CommandError;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::collection::{CollectionResult, Meter, STEPS_PER_ENTRY, STEPS_PER_SEARCH};
 
 /// Length of the shortest element of a reply: the empty string.

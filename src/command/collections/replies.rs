@@ -1,7 +1,7 @@
 //! Writes the replies of collections in RESP, element by element, because they may have millions.
 
 use crate::error::CommandError;
-use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_protocol::codec::resp::{RespVersion, reply};
 
 /// The reply of one command.
 pub struct Replies<'a> {

@@ -8,9 +8,9 @@ use super::{Replies, refusal};
 use crate::argument::{integer, word};
 use crate::error::CommandError;
 use annulus_core::config::work::{PATTERN_BYTES_MAX, SCAN_KEYS};
-use annulus_core::protocol::resp::reply;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::ValueType;
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::glob::Pattern;
 
 /// Parses the cursor of `key cursor [option ...]`.

@@ -10,7 +10,7 @@ use crate::collections::refusal;
 use crate::parse::integer;
 use crate::{CommandError, Reply};
 use annulus_core::patch::View;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::mutation::Current;
 
 /// The length of each block of a value but the last.

@@ -7,9 +7,9 @@ use crate::events::Events;
 use crate::parse::Bounds;
 use crate::{CommandError, hash, list, set, sorted_set, stream};
 use annulus_core::patch::View;
-use annulus_core::protocol::resp::RespVersion;
-use annulus_core::protocol::resp::request::{Argument, Arguments};
 use annulus_core::types::{ValueType, WallTime};
+use annulus_protocol::codec::resp::RespVersion;
+use annulus_protocol::codec::resp::request::{Argument, Arguments};
 use annulus_value::collection::{Collection, Meter};
 
 /// One value, which every key has.

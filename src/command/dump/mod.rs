@@ -12,7 +12,7 @@ use crate::multi_key::Dump;
 use crate::parse::{Bounds, Parsed, multi_key, word};
 use crate::{CommandError, MultiKey, Reply};
 use annulus_core::config::work::STEPS_PER_PAYLOAD_BYTE;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 
 use restore::Restoring;
 pub use restore::TOO_LARGE;

@@ -12,10 +12,10 @@ use crate::program_error::ProgramError;
 use crate::{CommandError, Reply};
 use annulus_core::config::VALUE_BYTES_MAX_BOUND;
 use annulus_core::config::work::STEPS_PER_PAYLOAD_BYTE;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::message::topology::ProtocolVersions;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::{ValueType, WallTime};
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_value::hash::times::{self, Outlook};
 use annulus_value::mutation::{Mutation, NewValue};
 

@@ -5,7 +5,7 @@
 use super::catalog::checked_name;
 use super::error::{FunctionError, quote};
 use annulus_core::config::script::SOURCE_BYTES_MAX;
-use annulus_core::protocol::resp::request::{Arguments, Parsed, parse};
+use annulus_protocol::codec::resp::request::{Arguments, Parsed, parse};
 
 /// What the first line says, and what follows it.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! The subcommands of FUNCTION, and what each of them concerns.
 
 use crate::subcommand::{ANY, Subcommands};
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// The subcommands of FUNCTION.
 #[derive(Clone, Copy, PartialEq, Eq)]

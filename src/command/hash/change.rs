@@ -11,7 +11,7 @@ use crate::argument::integer;
 use crate::collections::{Call, refusal};
 use crate::error::CommandError;
 use crate::string::{float, parse_integer};
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_value::hash::FIELDS;
 
 /// The fields behind the key, each followed by a value or an increment.

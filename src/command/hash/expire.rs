@@ -9,12 +9,11 @@ use crate::collections::Call;
 use crate::error::CommandError;
 use crate::events::Events;
 use crate::keyspace::rule::expiry_rule;
-use annulus_core::message::ExpiryChange;
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::{ValueType, WallTime};
+use annulus_protocol::message::ExpiryChange;
 use annulus_value::collection::{Collection, CollectionResult, Editor};
-use annulus_value::hash::FIELDS;
-use annulus_value::hash::times;
+use annulus_value::hash::{FIELDS, times};
 
 /// The replies for a field.
 const ABSENT: i64 = -2;

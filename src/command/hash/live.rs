@@ -10,13 +10,11 @@ use std::ops::Range;
 use crate::collections::Keys;
 use crate::error::CommandError;
 use crate::events::Events;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::{ValueType, WallTime};
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::collection::{Collection, CollectionResult, Editor, require};
-use annulus_value::hash::FIELDS;
-use annulus_value::hash::REMOVED_AT_ONCE_MAX;
-use annulus_value::hash::times;
+use annulus_value::hash::{FIELDS, REMOVED_AT_ONCE_MAX, times};
 
 /// The value of a field, unless it has expired.
 #[inline]

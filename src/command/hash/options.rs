@@ -8,8 +8,8 @@ use super::live::Named;
 use crate::argument::integer;
 use crate::collections::refusal;
 use crate::error::CommandError;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::WallTime;
+use annulus_protocol::codec::resp::request::Arguments;
 
 const MISCOUNTED: &str = "ERR numfields should be greater than 0 and match the provided number of fields";
 

@@ -11,7 +11,7 @@ use super::sketch::{HEAD_BYTES, OUTDATED, OUTDATED_AT, Sketch, SketchError, is_d
 use crate::argument::word;
 use crate::collections::{Call, refusal, string};
 use crate::error::CommandError;
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_core::patch::{Draft, View};
 use annulus_core::types::ValueType;
 

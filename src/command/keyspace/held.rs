@@ -6,9 +6,9 @@
 use std::borrow::Cow;
 
 use annulus_core::patch::{Draft, Edits};
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::IMPORT_KEY;
 use annulus_core::types::{ValueType, WallTime};
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::collection::{Collection, CollectionResult, Editor};
 use annulus_value::hash::times;
 

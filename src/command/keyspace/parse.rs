@@ -8,10 +8,10 @@ use crate::parse::{Bounds, Parsed, database, each, integer, moment, multi_key, r
 use crate::subcommand::{Arities, Subcommands};
 use crate::update::ExpiryRule;
 use crate::{Command, MultiKey, PerKey, Read, Update};
-use annulus_core::message::ExpiryChange;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
 use annulus_core::types::WallTime;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::ExpiryChange;
 
 /// EXISTS key [key …], TOUCH key [key …]
 pub(crate) fn exists<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {

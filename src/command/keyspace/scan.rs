@@ -9,11 +9,11 @@ use crate::error::{CommandError, capitals};
 use crate::parse::{Bounds, Parsed, integer};
 use crate::render::Dialect;
 use annulus_core::config::{KEY_BYTES_MAX, turn, work};
-use annulus_core::protocol::client::{encode_page_head, encode_page_key};
-use annulus_core::protocol::resp::reply;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::ValueType;
+use annulus_protocol::codec::client::{encode_page_head, encode_page_key};
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::budget::{Budget, Progress};
 use annulus_value::glob::{Pattern, Search};
 
@@ -402,7 +402,7 @@ impl Listing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::protocol::resp::RespVersion;
+    use annulus_protocol::codec::resp::RespVersion;
 
     const RESP: Option<Dialect> = Some(Dialect::Resp(RespVersion::Two));
 

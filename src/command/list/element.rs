@@ -57,7 +57,7 @@ pub(super) fn reply(stored: &[u8], out: &mut Replies<'_>) -> Result<usize, Damag
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::protocol::resp::RespVersion;
+    use annulus_protocol::codec::resp::RespVersion;
 
     /// Users have these forms stored, so they must never change.
     #[test]

@@ -11,9 +11,9 @@ use super::layout::{STORED, insert, length};
 use crate::collections::arguments::{MultiPop, at_least, timeout};
 use crate::collections::{Blocked, Call, Replies, name_of};
 use crate::error::CommandError;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::protocol::resp::reply::END;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::ValueType::List;
+use annulus_protocol::codec::resp::reply::END;
 use annulus_value::collection::{Collection, Editor};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

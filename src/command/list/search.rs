@@ -10,7 +10,7 @@ use crate::argument::integer;
 use crate::collections::arguments::at_least;
 use crate::collections::{Call, refusal};
 use crate::error::CommandError;
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::ValueType::List;
 use annulus_value::collection::{Collection, CollectionResult, Damaged};
 

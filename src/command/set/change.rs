@@ -7,7 +7,7 @@ use crate::collections::algebra::Members;
 use crate::collections::arguments::at_least;
 use crate::collections::{Call, random};
 use crate::error::CommandError;
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::ValueType;
 
 /// SADD key member [member ...]

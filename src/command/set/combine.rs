@@ -8,7 +8,7 @@ use crate::collections::arguments::at_least;
 use crate::collections::{Call, Keys, refusal};
 use crate::error::CommandError;
 use crate::string::parse_integer;
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::ValueType;
 
 /// SUNION key [key ...]

@@ -15,7 +15,7 @@ use crate::collections::{Call, refusal};
 use crate::error::CommandError;
 use crate::set::Set;
 use crate::{list, sorted_set};
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::ValueType;
 use items::{Items, Texts};
 use options::Options;

@@ -9,7 +9,7 @@ use super::pattern::Pattern;
 use crate::argument::{integer, word};
 use crate::collections::refusal;
 use crate::error::CommandError;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// The index of the first option.
 const FIRST: usize = 2;

@@ -7,9 +7,9 @@ use super::layout::{self, write_score};
 use super::score;
 use crate::collections::{Call, refusal};
 use crate::error::CommandError;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::ValueType;
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]
 pub(crate) fn zadd(call: &mut Call<'_>) -> Result<(), CommandError> {

@@ -9,13 +9,12 @@ use crate::argument::integer;
 use crate::collections::algebra::{self, Aggregate, Members, Operand, Operation, Scored};
 use crate::collections::shape::Shape;
 use crate::collections::{Call, Keys, refusal};
-use crate::error::CommandError;
-use crate::error::small_letters;
+use crate::error::{CommandError, small_letters};
 use crate::set::Set;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::message::topology::ProtocolVersions;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::ValueType;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::topology::ProtocolVersions;
 
 /// ZUNION count key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX | COUNT] [WITHSCORES]
 pub(crate) fn zunion(call: &mut Call<'_>) -> Result<(), CommandError> {

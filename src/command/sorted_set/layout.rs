@@ -13,7 +13,7 @@ use crate::collections::scan::Page;
 use crate::collections::shape::Shape;
 use crate::collections::{Keys, Replies};
 use crate::error::CommandError;
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::ValueType;
 use annulus_value::collection::{
     Collection, CollectionResult, Damaged, Editor, Entry, Order, SEQUENCES, Sequence, require,

@@ -9,7 +9,7 @@ use crate::collections::arguments::{MultiPop, at_least, timeout};
 use crate::collections::shape::Shape;
 use crate::collections::{Blocked, Call, Replies, name_of};
 use crate::error::CommandError;
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::ValueType;
 
 /// ZPOPMIN key [count]

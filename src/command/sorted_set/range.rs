@@ -9,9 +9,9 @@ use crate::argument::{integer, word};
 use crate::collections::shape::Shape;
 use crate::collections::{Call, refusal};
 use crate::error::CommandError;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::ValueType;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::collection::CollectionResult;
 
 /// ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]

@@ -9,9 +9,9 @@ use super::trim::Trim;
 use crate::argument::integer;
 use crate::collections::{Call, refusal};
 use crate::error::CommandError;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::{ValueType, WallTime};
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// The id that XADD asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

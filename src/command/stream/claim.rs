@@ -13,9 +13,9 @@ use crate::collections::{Call, Replies, refusal};
 use crate::error::CommandError;
 use crate::events::Events;
 use crate::string::parse_integer;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::{ValueType, WallTime};
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::collection::{Collection, CollectionResult, Damaged, Editor};
 
 /// Number of entries that XAUTOCLAIM claims at most, unless COUNT is given.

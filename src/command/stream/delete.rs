@@ -11,9 +11,9 @@ use super::references::References;
 use crate::collections::arguments::at_least;
 use crate::collections::{Call, refusal};
 use crate::error::CommandError;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::ValueType;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::collection::{CollectionResult, Editor};
 
 /// The replies for an id.

@@ -11,8 +11,8 @@ use crate::argument::integer;
 use crate::collections::arguments::at_least;
 use crate::collections::{Call, refusal};
 use crate::error::{CommandError, capitals};
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::{ValueType, WallTime};
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// What becomes of the number of an entry's deliveries.
 #[derive(Clone, Copy)]

@@ -8,7 +8,7 @@ use super::record::{Reader, Record};
 use crate::collections::{Replies, refusal};
 use crate::error::{CommandError, quoted};
 use crate::string::parse_integer;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::collection::CollectionResult;
 
 /// Maximum length of an id in a command.

@@ -13,9 +13,9 @@ use crate::argument::integer;
 use crate::collections::{Call, Replies};
 use crate::error::CommandError;
 use crate::subcommand::{Arities, Subcommands};
-use annulus_core::protocol::resp::reply;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::{ValueType, WallTime};
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::collection::Collection;
 
 /// Number of entries, and of pending entries in each list, that FULL shows unless COUNT is given.

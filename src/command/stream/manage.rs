@@ -10,10 +10,10 @@ use crate::argument::integer;
 use crate::collections::{Call, refusal};
 use crate::error::CommandError;
 use crate::subcommand::{Arities, Subcommands};
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::protocol::resp::reply;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::{ValueType, WallTime};
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::collection::{Collection, Editor};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -10,8 +10,8 @@ use super::id::Id;
 use crate::argument::integer;
 use crate::collections::{Call, Replies};
 use crate::error::CommandError;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::{ValueType, WallTime};
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::collection::Collection;
 
 pub(crate) fn xack(call: &mut Call<'_>) -> Result<(), CommandError> {

@@ -16,9 +16,9 @@ use crate::collections::arguments::timeout_of_ms;
 use crate::collections::{Blocked, Call, Replies, name_of, refusal};
 use crate::error::CommandError;
 use crate::string::parse_integer;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::{ValueType, WallTime};
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::collection::{Collection, Editor};
 
 /// A consumer that finds nothing with BLOCK is noted as seen at most once in this time, because that is a write.

@@ -10,8 +10,8 @@ use crate::events::Events;
 use crate::parse::Bounds;
 use crate::words::Words;
 use annulus_core::patch::{Draft, Edits, View};
-use annulus_core::protocol::resp::RespVersion;
 use annulus_core::types::{ValueType, WallTime};
+use annulus_protocol::codec::resp::RespVersion;
 use annulus_value::collection::{Collection, Editor, Meter, Sequence};
 
 /// One stream, which every key names.

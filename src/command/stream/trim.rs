@@ -11,8 +11,8 @@ use super::references::References;
 use crate::argument::integer;
 use crate::collections::{Keys, refusal};
 use crate::error::CommandError;
-use annulus_core::message::topology::ProtocolVersions;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_value::collection::{Collection, CollectionResult, Damaged, Editor};
 
 /// Maximum number of entries in a step.

@@ -6,9 +6,9 @@ use crate::program_error::ProgramError;
 use crate::reply::Reply;
 use crate::string::bits::{self, Combination, Operator};
 use annulus_core::config::work::BYTES_PER_STEP;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::message::topology::ProtocolVersions;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::notification::KeyEvent;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_value::mutation::{Mutation, NewValue, Rejection};
 
 /// Combines the values of the keys after the second argument, and stores the result at the second argument.

@@ -12,9 +12,9 @@ use crate::string::error::StringError;
 use crate::string::{bits, parse_integer};
 use crate::{MultiKey, Reply};
 use annulus_core::config::work::{BIT_FIELDS_MAX, STEPS_PER_ADDED_BYTE, UNMETERED_BYTES_MAX};
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_core::patch::View;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::mutation::{Current, Mutation, NewValue};
 
 /// What is stored if a number does not fit its field.

@@ -11,9 +11,9 @@ use crate::string::{parse_integer, versions};
 use crate::update::SetReply;
 use crate::{MultiKey, PerKey, Read, Update};
 use annulus_core::config::work::OPTIONS_MAX;
-use annulus_core::message::{Condition, ExpiryChange};
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::WallTime;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::{Condition, ExpiryChange};
 
 /// GET key
 #[inline(always)]

@@ -14,7 +14,7 @@ use crate::error::CommandError;
 use crate::reply::Reply;
 use crate::string::error::StringError;
 use annulus_core::config::work::LCS_PRODUCT_MAX;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 
 const WORD_BITS: usize = u64::BITS as usize;
 

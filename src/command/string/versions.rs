@@ -5,8 +5,8 @@
 
 use crate::reply::Reply;
 use crate::string::error::StringError;
-use annulus_core::message::Condition;
 use annulus_core::types::Version;
+use annulus_protocol::message::Condition;
 
 /// Digits of the highest stamp, and of the highest writer.
 const STAMP_DIGITS: usize = 20;

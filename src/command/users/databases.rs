@@ -7,8 +7,8 @@ use crate::parse::database;
 use crate::role::{OtherDatabases, Role};
 use crate::spec::Spec;
 use crate::users::error::{Forbidden, RuleError};
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::{Space, Spaces};
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// The allowed databases.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -25,15 +25,15 @@ use crate::users::selector::{OtherRights, Selector};
 use annulus_core::config::PASSWORD_BYTES_MAX;
 use annulus_core::config::users::{CLEAR_PASSWORDS_MAX, PASSWORDS_MAX, SELECTORS_MAX};
 use annulus_core::config::work::STEPS_OF_ONE_KEY;
-use annulus_core::message::peer::Subscription;
-use annulus_core::message::{Condition, Envelope, Request};
-use annulus_core::protocol::FrameLimits;
-use annulus_core::protocol::client::decode_request;
-use annulus_core::protocol::frame::{Split, split_frame};
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::Level;
+use annulus_protocol::codec::FrameLimits;
+use annulus_protocol::codec::client::decode_request;
+use annulus_protocol::codec::frame::{Split, split_frame};
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::peer::Subscription;
+use annulus_protocol::message::{Condition, Envelope, Request};
 use annulus_value::budget::Budget;
 
 /// The user of clients that name none.
@@ -537,9 +537,9 @@ pub fn join_selectors(rules: &[String]) -> Result<Vec<String>, CommandError> {
 mod tests {
     use super::*;
     use annulus_core::config::work::STEPS_OF_PERMISSION;
-    use annulus_core::message::{ExpiryChange, RequestId};
-    use annulus_core::protocol::client::RequestBatchWriter;
-    use annulus_core::protocol::resp::request;
+    use annulus_protocol::codec::client::RequestBatchWriter;
+    use annulus_protocol::codec::resp::request;
+    use annulus_protocol::message::{ExpiryChange, RequestId};
 
     fn user(rules: &str) -> User {
         User::parse("a", rules).unwrap_or_else(|error| panic!("{rules}: {error}"))

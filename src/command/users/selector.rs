@@ -14,9 +14,9 @@ use crate::users::foreign::{is_foreign, was_refused};
 use crate::users::pattern::{KeyPattern, first_word};
 use annulus_core::config::users::{PATTERNS_MAX, RULE_BYTES_MAX};
 use annulus_core::config::work::STEPS_PER_PATTERN;
-use annulus_core::message::peer::Subscription;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::peer::Subscription;
 use annulus_value::budget::Budget;
 
 /// What a request needs besides its command and its keys.

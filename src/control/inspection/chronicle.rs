@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use crate::core::Core;
-use annulus_core::message::description::Cluster;
-use annulus_core::message::topology::Topology;
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::message::description::Cluster;
+use annulus_protocol::message::topology::Topology;
 use annulus_shared::cluster::ClusterSnapshot;
 use annulus_shared::cluster::events::audit::AuditedChange;
 use annulus_shared::cluster::events::history::Tone;

@@ -6,7 +6,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-use annulus_core::message::endpoint::Endpoint;
+use annulus_protocol::message::endpoint::Endpoint;
 
 /// The address that Debian gives the name of the machine.
 const DEBIAN: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));

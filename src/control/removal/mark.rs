@@ -8,9 +8,9 @@ use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::path::Path;
 
-use annulus_core::message::consensus::Metadata;
-use annulus_core::message::topology::Name;
 use annulus_machine::files::{open_private, sync_data, sync_path};
+use annulus_protocol::message::consensus::Metadata;
+use annulus_protocol::message::topology::Name;
 
 const FILE: &str = "ended";
 const FORMAT: u8 = 1;

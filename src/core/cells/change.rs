@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
+use crate::cells::cell::{Cell, Kind};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::message::notification::KeyEvent;
-use crate::message::peer::{Cell, Kind};
+use crate::notification::KeyEvent;
 use crate::patch::{Draft, Edits, View};
 use crate::types::{Version, WallTime};
 

@@ -108,7 +108,7 @@ impl<'a> Lock<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::ExpiryChange;
+    use crate::condition::ExpiryChange;
 
     #[test]
     fn a_lock_keeps_the_value_or_its_absence() {

@@ -2,11 +2,14 @@
 //!
 //! Both sides import these types, so neither imports the other.
 
+pub mod cell;
 pub mod change;
 pub mod lock;
-mod results;
+pub mod ranges;
+pub mod series;
 
-use crate::message::peer::{Cell, CollectionFloor, Rank, Room, SliceDigest, Summary, Supersession};
+use crate::cells::cell::{Cell, Rank, Room, Summary, Supersession};
+use crate::cells::ranges::{CollectionFloor, SliceDigest};
 use crate::types::{Stamp, Token, TokenSpan, Version, WallTime};
 
 /// The cells of a replica.

@@ -116,7 +116,7 @@ pub const COMPARED_LESS: f64 = 0.99;
 pub const COMPARED_LEAST: f64 = 0.05;
 
 /// Maximum number of replicas of a key during a rebalance: the old and the new owners.
-pub const PLACES_MAX: usize = 2 * crate::message::settings::REPLICAS_MAX;
+pub const PLACES_MAX: usize = 2 * crate::config::REPLICAS_MAX;
 
 /// Maximum lead of a version over this node's clock, as a multiple of the allowed drift: the replica that accepted it
 /// may be ahead by one, its writer by another, and this node may be behind.

@@ -6,11 +6,11 @@ use std::num::NonZeroU32;
 
 use crate::publishing::Publishing;
 use annulus_command::monitor::{Origin, write_gap, write_head};
-use annulus_core::message::address::Address;
 use annulus_core::space::Space;
 use annulus_machine::clock::Clock;
 use annulus_program::Effect;
 use annulus_program::calls::Calls;
+use annulus_protocol::message::address::Address;
 use annulus_shared::Shared;
 
 /// What a worker knows of the monitored request that it is running.

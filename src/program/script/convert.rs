@@ -5,7 +5,7 @@
 use crate::script::native::{Kind, Raise, Slot};
 use crate::script::state::Stack;
 use crate::script::{Call, Stopped, number};
-use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_protocol::codec::resp::{RespVersion, reply};
 
 /// Pushes `{err = text}`. A text of one word has no error code, and gets `ERR`.
 pub(super) fn push_error(stack: &Stack<'_>, text: &[u8]) {

@@ -16,7 +16,7 @@ use annulus_core::config::script::{
     COMPILER_BYTES_MAX, FUNCTIONS_MAX, GARBAGE_BYTES_MAX, LIBRARIES_BYTES_MAX, LOADED_BYTES_MAX,
     LOADING_BYTES_MAX,
 };
-use annulus_core::protocol::resp::reply;
+use annulus_protocol::codec::resp::reply;
 
 /// The elements of the table that is kept for each library: its compiled top level, and the array of its functions.
 const CHUNK: usize = 1;

@@ -31,8 +31,8 @@ use crate::library::Edition;
 use annulus_core::config::script::{
     COMPILED_MAX, COMPILED_SOURCE_BYTES_MAX, COMPILER_BYTES_MAX, DEPTH_MAX, GARBAGE_BYTES_MAX,
 };
-use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::codec::resp::{RespVersion, reply};
 use native::{Kept, Raise};
 use source::ScriptFlags;
 use state::{Stack, State};

@@ -4,7 +4,7 @@
 
 use crate::script::json::settings::Settings;
 use annulus_command::words::Words;
-use annulus_core::protocol::resp::RespVersion;
+use annulus_protocol::codec::resp::RespVersion;
 
 /// The state of the running script.
 #[derive(Default)]

@@ -8,7 +8,7 @@ use crate::script::state::Stack;
 use crate::script::{HostStop, Sha, Stopped, convert, number};
 use annulus_command::{REDIS_VERSION, REDIS_VERSION_NUMBER};
 use annulus_core::config::script::WORK_PER_CHECK;
-use annulus_core::protocol::resp::RespVersion;
+use annulus_protocol::codec::resp::RespVersion;
 
 /// Buffers for a command and its reply are reused unless they have held more than this.
 const REUSED_BYTES_MAX: usize = 64 << 10;

@@ -18,14 +18,14 @@ use annulus_command::collections::compact;
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::change::{CellAction, ChangeInput, Evaluated, EvaluatedAside};
 use annulus_core::cells::lock::{AttemptId, LOCK_BYTES, Lock};
+use annulus_core::config::VALUE_BYTES_MAX_BOUND;
 use annulus_core::config::program::SENT_VALUE_BYTES_MAX;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::message::peer::{Cell, Content, Kind};
-use annulus_core::message::settings::VALUE_BYTES_MAX_BOUND;
+use annulus_core::notification::KeyEvent;
 use annulus_core::patch::{Edits, View};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{Epoch, KeyHash, Stamp, ValueType, Version, WallTime};
+use annulus_protocol::message::peer::{Cell, Content, Kind};
 use annulus_value::collection::Collection;
 use annulus_value::mutation::{Current, Edited};
 

@@ -15,11 +15,11 @@ use annulus_core::config::program::{
     ALLOWANCE_MAX, BATCH_PROGRAMS_MAX, CONTENDED_TIMEOUTS_MAX, DEADLINE_TENTHS, FAILURE_PAUSE, FAILURES_MAX,
     TIME_PER_KEY, TIMEOUTS_MAX, VISITS_MAX,
 };
-use annulus_core::message::failure::{Cause, Failure};
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Timestamp};
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::failure::{Cause, Failure};
 use annulus_value::demand::Purpose;
 
 /// Where a program may still go.

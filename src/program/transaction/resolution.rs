@@ -9,8 +9,8 @@ use crate::transaction::sink::{Progress, Sink};
 use crate::transaction::step::{Answer, Record, Step, record_key};
 use crate::transaction::window::Window;
 use annulus_core::cells::lock::AttemptId;
-use annulus_core::message::failure::Failure;
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_protocol::message::failure::Failure;
 
 pub(super) struct Resolution {
     pub(super) attempt: AttemptId,

@@ -18,8 +18,8 @@ use crate::{Outcome, Program};
 use annulus_command::CommandError;
 use annulus_command::spec::{Code, ProgramCommand, Subject, entry, find};
 use annulus_core::config::program::LARGE_FOR;
-use annulus_core::message::failure::{Cause, Failure};
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_protocol::message::failure::{Cause, Failure};
 
 /// How often a read goes to another proposer.
 const REPEATS_MAX: u8 = 2;

@@ -7,9 +7,9 @@ use crate::transaction::job::Job;
 use crate::transaction::step::{Answer, AnswerTail};
 use annulus_command::program_error::ProgramError;
 use annulus_command::{CommandError, Scan};
-use annulus_core::message::failure::Failure;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::KeyHash;
+use annulus_protocol::message::failure::Failure;
 
 /// What tasks leave behind in a turn.
 #[derive(Default)]

@@ -18,12 +18,12 @@ use annulus_command::collections::Blocked;
 use annulus_command::program_error::ProgramError;
 use annulus_core::cells::lock::{ATTEMPT_BYTES, AttemptId};
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::message::peer::Kind;
+use annulus_core::notification::KeyEvent;
 use annulus_core::patch::{Draft, Patch};
-use annulus_core::protocol::resp::reply;
 use annulus_core::space::{PREFIX_BYTES, Space};
 use annulus_core::types::{ValueType, Version, WallTime};
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::message::peer::Kind;
 
 /// The first byte of a step.
 const MARK: u8 = 2;

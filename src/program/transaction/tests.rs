@@ -11,8 +11,8 @@ use crate::script::{Script, Sha};
 use crate::watch::Seen;
 use annulus_command::users::error::Forbidden;
 use annulus_core::invariant::violated;
-use annulus_core::message::failure::Cause;
 use annulus_core::types::{Epoch, KeyHash, NodeNumber, Stamp, Version, WallTime};
+use annulus_protocol::message::failure::Cause;
 use annulus_value::collection::Compaction;
 
 const ABSENT: Seen = Seen {
@@ -72,7 +72,7 @@ impl Environment for Empty {
             compaction: Compaction::at_fullness(0),
             steps_max: None,
             protocol: u8::MAX,
-            announced: annulus_core::message::notification::EventClasses::default(),
+            announced: annulus_core::notification::EventClasses::default(),
         }
     }
 

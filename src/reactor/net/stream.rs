@@ -11,8 +11,8 @@ use rustls::StreamOwned;
 use crate::net::tap::Tap;
 pub use crate::net::tls::explain;
 use crate::net::tls::{Tls, explained};
-use annulus_core::tls::{Identity, Principal};
 use annulus_machine::sockets::{BlockingStream, TcpStream, receive_into};
+use annulus_protocol::tls::{Identity, Principal};
 
 /// A non-blocking socket, and its TLS session if it has one.
 pub struct Stream {
@@ -270,7 +270,7 @@ mod tests {
 
     use super::*;
     use annulus_core::config::link::READ_BYTES;
-    use annulus_core::tls::authority::Secret;
+    use annulus_protocol::tls::authority::Secret;
 
     /// Two ends of a connection.
     fn pair(identities: [Option<Identity>; 2]) -> [Stream; 2] {

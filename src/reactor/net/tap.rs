@@ -7,9 +7,9 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::net::stream::Read;
-use annulus_core::message::trace::{ConnectionStep, TraceRecord};
 use annulus_core::types::Timestamp;
 use annulus_machine::clock::Clock;
+use annulus_protocol::message::trace::{ConnectionStep, TraceRecord};
 
 /// Encoded records of one worker. Only that worker takes the lock.
 #[derive(Clone, Default)]

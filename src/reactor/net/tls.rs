@@ -15,8 +15,8 @@ use rustls::unbuffered::{
 
 use crate::net::stream::{Read, read};
 use annulus_core::config::link::{READ_BYTES, TLS_UNSENT_BYTES_HIGH};
-use annulus_core::tls::{Identity, Principal, reason};
 use annulus_machine::sockets::TcpStream;
+use annulus_protocol::tls::{Identity, Principal, reason};
 
 /// The maximum payload of a record (RFC 8446, section 5.1).
 const RECORD_BYTES_MAX: usize = 16 << 10;

@@ -13,11 +13,11 @@ use rustix::fs::{Access, access};
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::listener::BACKLOG;
-use annulus_core::config::UnixConfig;
 use annulus_core::config::process::{SOCKET_LOCK_ATTEMPTS, SOCKET_LOCK_PAUSE};
-use annulus_core::message::address::SocketPath;
 use annulus_machine::clock::pause;
 use annulus_machine::sockets::{TcpListener, TcpStream};
+use annulus_protocol::config::UnixConfig;
+use annulus_protocol::message::address::SocketPath;
 
 /// A listening socket. Its file is removed when it is dropped.
 pub struct UnixListener {

@@ -7,11 +7,11 @@ use crate::RingWorker;
 use crate::clients::programs::Tried;
 use crate::operation::reply_to::{Owner, Recipient, ReplyTo};
 use annulus_command::{CommandError, Dialect};
-use annulus_core::message::failure::{Cause, Failure};
 use annulus_core::types::{KeyHash, NodeNumber};
 use annulus_execute::engine::Engine;
 use annulus_program::Program;
 use annulus_program::waiter::Waiter;
+use annulus_protocol::message::failure::{Cause, Failure};
 use annulus_reactor::connection::ConnectionId;
 
 impl RingWorker {

@@ -12,11 +12,11 @@ use annulus_command::{Command, CommandError, PerKey, Update};
 use annulus_core::config::program::{
     JOINING_REQUEST_BYTES_MAX, SERIES_BYTES_MAX, SERIES_REQUESTS_MAX, STALL_EVERY_MAX, STALLS_MIN,
 };
-use annulus_core::message::Condition;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::notification::KeyEvent;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Level};
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::Condition;
 use annulus_shared::session::readiness::Until;
 
 /// The requests of a connection that were read and have not begun, from the present one on.

@@ -13,11 +13,11 @@ use crate::operation::waiting::Waiting;
 use annulus_cluster::coordinator::{Action, Ask};
 use annulus_command::Read;
 use annulus_core::config::program::{SERIES_ACROSS_KEYS_MIN, SERIES_REPLY_BYTES_MAX};
-use annulus_core::message::peer::{Cell, Rank};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, RequestContext, WallTime};
 use annulus_program::Outcome;
 use annulus_program::transaction::decide::OneKey;
+use annulus_protocol::message::peer::{Cell, Rank};
 use annulus_store::Store;
 
 /// The comparisons of one series that are in progress.

@@ -13,13 +13,13 @@ use crate::operation::pending_replies::{Combine, PartReply};
 use crate::operation::reply_to::KeptReply;
 use annulus_command::counted::operation_of;
 use annulus_command::{Command, CommandError, Dialect, Reply};
-use annulus_core::message::{Envelope, Request, RequestBatch, RequestId};
-use annulus_core::metrics::ErrorKind;
-use annulus_core::protocol::FrameLimits;
-use annulus_core::protocol::client::{BatchWriter, decode_request};
-use annulus_core::protocol::frame::{Split, split_frame};
 use annulus_core::types::{KeyHash, Version};
 use annulus_execute::engine::Engine;
+use annulus_protocol::codec::FrameLimits;
+use annulus_protocol::codec::client::{BatchWriter, decode_request};
+use annulus_protocol::codec::frame::{Split, split_frame};
+use annulus_protocol::message::{Envelope, Request, RequestBatch, RequestId};
+use annulus_protocol::metrics::ErrorKind;
 
 /// Starts the frame at the beginning of `input` at the replicas of its keys, if it concerns keys.
 pub fn begin(

@@ -29,11 +29,6 @@ use annulus_core::config::program::{
     EVALUATED_SCRIPT_BYTES_MAX, EVALUATED_SCRIPT_LIFETIME, EVALUATED_SCRIPT_SHARE, LOADED_SCRIPTS_MAX,
     SERIES_COMMANDS_MAX,
 };
-use annulus_core::message::failure::{Cause, Failure};
-use annulus_core::message::peer::{Proposal, ProposalOutcome, ReplicaResult};
-use annulus_core::message::trace::ConnectionStep;
-use annulus_core::message::{Condition, ExpiryChange, Refusal};
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
 use annulus_core::types::{Level, RequestContext, Timestamp, Version, WriterId};
 use annulus_execute::preparation::{keys_to_watch, obstacle, prepare};
@@ -44,6 +39,11 @@ use annulus_program::scripts::{compile, concerns_cells, key_of};
 use annulus_program::transaction::{self, ProgramTag, Surroundings, Transactions};
 use annulus_program::watch::Watch;
 use annulus_program::{Outcome, Program};
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::failure::{Cause, Failure};
+use annulus_protocol::message::peer::{Proposal, ProposalOutcome, ReplicaResult};
+use annulus_protocol::message::trace::ConnectionStep;
+use annulus_protocol::message::{Condition, ExpiryChange, Refusal};
 use annulus_reactor::connection::ConnectionId;
 use annulus_shared::Shared;
 use annulus_shared::session::readiness::Until;

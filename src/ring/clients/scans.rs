@@ -18,11 +18,11 @@ use annulus_command::keyspace::scan::{Listing, Needs};
 use annulus_command::{CommandError, Dialect, Reply, Scan, ScanEnd};
 use annulus_core::config::link::TICK_INTERVAL;
 use annulus_core::config::work;
-use annulus_core::message::peer::{List, OperationId};
-use annulus_core::protocol::page::{self, encode_list};
-use annulus_core::protocol::peer::PeerMessage;
 use annulus_core::space::Space;
 use annulus_core::types::{CURSOR_SHIFT, NodeNumber, Timestamp, Version, WallTime};
+use annulus_protocol::codec::page::{self, encode_list};
+use annulus_protocol::codec::peer::PeerMessage;
+use annulus_protocol::message::peer::{List, OperationId};
 use annulus_reactor::connection::{ConnectionId, Presence};
 use annulus_shared::Shared;
 use annulus_shared::cluster::slots::ListedSlots;
@@ -111,7 +111,7 @@ impl ClusterScans {
     /// Handles the list of keys of a node.
     pub(crate) fn handle_listing(&mut self, node: NodeNumber, listing: &page::Listing<'_>, store: &Store) {
         let Some((slot, task)) = self.asked(listing.operation) else { return };
-        let entry = |(key, cell): (&[u8], annulus_core::message::peer::Cell<'_>)| ScanEntry {
+        let entry = |(key, cell): (&[u8], annulus_protocol::message::peer::Cell<'_>)| ScanEntry {
             token: store.hash(key).token(),
             key: key.into(),
             rank: cell.rank(),

@@ -20,14 +20,14 @@ use annulus_core::config::program::{
     SERIES_ACROSS_KEYS_LEAST, SERIES_ACROSS_KEYS_MIN, SERIES_SCRIPTS_MAX, SLOW_GROUP_PARTS,
 };
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::failure::{Doubt, Failure};
-use annulus_core::message::peer::Rank;
-use annulus_core::metrics::ErrorKind;
-use annulus_core::protocol::resp::reply::array_head;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
 use annulus_program::evaluate::SLOW_GROUP;
 use annulus_program::{Effect, Microseconds, Outcome, Program, Setting};
+use annulus_protocol::codec::resp::reply::array_head;
+use annulus_protocol::message::failure::{Doubt, Failure};
+use annulus_protocol::message::peer::Rank;
+use annulus_protocol::metrics::ErrorKind;
 use annulus_store::Store;
 
 /// So many commands in a row with the same key, or the same replicas, are worth a round of their own.

@@ -12,11 +12,11 @@ use crate::operation::waiting::Waiting;
 use annulus_cluster::coordinator::Coordinator;
 use annulus_core::config::link::{EXTENSION_MAX, TICK_INTERVAL};
 use annulus_core::config::program::{VISITOR_BYTES_MAX, VISITORS_MAX};
-use annulus_core::message::peer::{ProposalOutcome, ReplicaResult};
-use annulus_core::message::topology::ProtocolVersions;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, NodeNumber, Timestamp};
 use annulus_program::transaction::{Placement, ProgramTag};
+use annulus_protocol::message::peer::{ProposalOutcome, ReplicaResult};
+use annulus_protocol::message::topology::ProtocolVersions;
 
 struct Visitor {
     sender: Waiting,

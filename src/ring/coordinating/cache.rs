@@ -22,9 +22,9 @@ use annulus_core::config::cache::{
     EVICTIONS_MAX, EVICTIONS_PER_TURN_MAX, PAUSE, ROOM_FACTOR, SHARDS_PER_TURN_MAX, WAIT_MAX, WANTED_FOR,
 };
 use annulus_core::config::{Eviction, VALUE_BYTES_MAX_BOUND};
-use annulus_core::message::Condition;
 use annulus_core::types::{KeyHash, Level, RequestContext, Timestamp, WallTime};
 use annulus_program::transaction::step::Step;
+use annulus_protocol::message::Condition;
 use annulus_store::{Pressure, Store, Victim};
 
 /// An operation that has not begun, with its own copy of its bytes.

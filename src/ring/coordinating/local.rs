@@ -12,12 +12,12 @@ use crate::serving::requests::{LocalReplica, next_message, serve_request};
 use annulus_cluster::coordinator::Effects;
 use annulus_cluster::forwarding::OwnedProposal;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
-use annulus_core::message::peer::{
-    Proposal, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask,
-};
-use annulus_core::protocol::peer::PeerMessage;
 use annulus_core::types::NodeNumber;
 use annulus_machine::clock::Clock;
+use annulus_protocol::codec::peer::PeerMessage;
+use annulus_protocol::message::peer::{
+    Proposal, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask,
+};
 use annulus_store::{Shareable, Store};
 use annulus_value::budget::Budget;
 

@@ -8,9 +8,9 @@ use crate::coordinating::replica_requests::ReplicaRequests;
 use crate::coordinating::turn::Turn;
 use annulus_cluster::link::{Long, Staged};
 use annulus_core::config::link::{LONG_VALUE_BYTES_MIN, OUTPUT_BYTES_MAX, OUTPUT_VALUES_MAX};
-use annulus_core::message::peer::{OperationId, Proposal, ReplicaRequest, ReplicaTask};
-use annulus_core::protocol::peer::{encode_proposal, encode_replica_request};
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::codec::peer::{encode_proposal, encode_replica_request};
+use annulus_protocol::message::peer::{OperationId, Proposal, ReplicaRequest, ReplicaTask};
 
 /// Messages that were not sent yet.
 #[derive(Default)]
@@ -171,8 +171,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use annulus_core::message::peer::{Cell, Content};
     use annulus_core::types::Version;
+    use annulus_protocol::message::peer::{Cell, Content};
 
     #[test]
     fn one_value_beyond_the_bound_may_wait_beside_short_messages() {

@@ -28,15 +28,15 @@ use annulus_cluster::link::Long;
 use annulus_cluster::replica::{Replica, ReplicaRole};
 use annulus_cluster::view::RoutingView;
 use annulus_core::config::coordinator::READERS_MAX;
-use annulus_core::message::Refusal;
-use annulus_core::message::peer::{
-    OperationId, Proposal, ProposalOutcome, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
-};
-use annulus_core::protocol::FrameLimits;
-use annulus_core::protocol::peer::PeerMessage;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
 use annulus_program::transaction::step::Step;
+use annulus_protocol::codec::FrameLimits;
+use annulus_protocol::codec::peer::PeerMessage;
+use annulus_protocol::message::Refusal;
+use annulus_protocol::message::peer::{
+    OperationId, Proposal, ProposalOutcome, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
+};
 use annulus_shared::Shared;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::messages::{ToLayout, ToWorker};

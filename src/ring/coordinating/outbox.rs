@@ -23,15 +23,15 @@ use annulus_command::{CommandError, Reply, Update};
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::config::program::STEPS_ON_WORKER_MAX;
 use annulus_core::config::work::BYTES_PER_STEP;
-use annulus_core::message::failure::{Doubt, Failure};
-use annulus_core::message::notification::{EventList, KeyEvent};
-use annulus_core::message::peer::{
-    LastAcceptance, OperationId, ProposalOutcome, ReplicaResponse, ReplicaResult, Summary,
-};
-use annulus_core::protocol::peer::{encode_answer, encode_last_acceptance};
+use annulus_core::notification::{EventList, KeyEvent};
 use annulus_core::types::{KeyHash, NodeNumber, Version};
 use annulus_program::transaction::step::Step;
 use annulus_program::transaction::{self, Ticket};
+use annulus_protocol::codec::peer::{encode_answer, encode_last_acceptance};
+use annulus_protocol::message::failure::{Doubt, Failure};
+use annulus_protocol::message::peer::{
+    LastAcceptance, OperationId, ProposalOutcome, ReplicaResponse, ReplicaResult, Summary,
+};
 use annulus_store::Store;
 
 /// Room for the frame of a usual answer to a proposal, so that it need not grow.

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use annulus_core::config::link::KEPT_BYTES_MAX;
-use annulus_core::message::peer::ReplicaRequest;
+use annulus_protocol::message::peer::ReplicaRequest;
 
 /// The queue.
 #[derive(Default)]
@@ -77,8 +77,8 @@ impl ReplicaRequests {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::message::peer::{Cell, Content, OperationId, ReplicaTask};
     use annulus_core::types::{Epoch, Version};
+    use annulus_protocol::message::peer::{Cell, Content, OperationId, ReplicaTask};
 
     #[test]
     fn what_was_asked_comes_out_as_it_went_in() {

@@ -11,8 +11,8 @@ use annulus_command::codec::{ChangeReply, Unknown};
 use annulus_command::spec::named;
 use annulus_command::string::versions;
 use annulus_command::{CommandError, Dialect, Read, Reply};
-use annulus_core::message::peer::{Kind, Summary};
 use annulus_core::types::{Version, WallTime};
+use annulus_protocol::message::peer::{Kind, Summary};
 use annulus_store::is_long;
 use annulus_value::mutation::Current;
 

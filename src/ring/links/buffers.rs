@@ -5,9 +5,9 @@
 //! A collection may be longer than the limit, so one message of each worker that is longer than any string is exempt.
 
 use crate::RingWorker;
-use annulus_core::config::settings::PEER_MESSAGES_MIN;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::{Link, LinkError, LinkEvent};
+use annulus_protocol::config::settings::PEER_MESSAGES_MIN;
 use annulus_shared::cluster::events::ClusterEvent;
 
 impl RingWorker {

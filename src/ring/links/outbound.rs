@@ -15,22 +15,23 @@ use annulus_cluster::coordinator::Effects;
 use annulus_cluster::link::{ReceivedMessage, Staged};
 use annulus_cluster::view::RoutingView;
 use annulus_command::codec::OVERHEAD_BYTES_MAX;
+use annulus_core::config::VALUE_BYTES_MAX_BOUND;
 use annulus_core::config::background::QUIET_PAGE_BYTES;
 use annulus_core::config::link::TOGETHER_MAX;
-use annulus_core::config::{Limits, VALUE_BYTES_MAX_BOUND};
-use annulus_core::message::peer::{OperationId, Receipt, Relayed, ReplicaResponse};
-use annulus_core::protocol::FrameLimits;
-use annulus_core::protocol::handshake::{Handshake, LinkRefusal, encode_handshake};
-use annulus_core::protocol::peer::{
-    Heartbeat, PEER_OVERHEAD_BYTES_MAX, PeerMessage, decode_peer, summarized_operation,
-};
-use annulus_core::protocol::range_copy::CopyStep;
 use annulus_core::space::PREFIX_BYTES;
-use annulus_core::tls::Principal;
 use annulus_core::types::{KeyHash, NodeNumber, Timestamp, WallTime};
 use annulus_link::{LINKS, Link, LinkError, LinkEvent};
 use annulus_machine::clock::Clock;
 use annulus_machine::sockets::Registry;
+use annulus_protocol::codec::FrameLimits;
+use annulus_protocol::codec::handshake::{Handshake, LinkRefusal, encode_handshake};
+use annulus_protocol::codec::peer::{
+    Heartbeat, PEER_OVERHEAD_BYTES_MAX, PeerMessage, decode_peer, summarized_operation,
+};
+use annulus_protocol::codec::range_copy::CopyStep;
+use annulus_protocol::config::Limits;
+use annulus_protocol::message::peer::{OperationId, Receipt, Relayed, ReplicaResponse};
+use annulus_protocol::tls::Principal;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::cluster::published_view::PublishedView;
 use annulus_store::{Changes, KeyChange, Shareable, Store};

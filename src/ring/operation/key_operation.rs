@@ -7,8 +7,8 @@ use annulus_cluster::coordinator::Action;
 use annulus_command::codec::encode;
 use annulus_command::decide::is_combinable;
 use annulus_command::{Command, Dialect, Read, Update};
-use annulus_core::message::Condition;
 use annulus_core::types::{KeyHash, Level, RequestContext};
+use annulus_protocol::message::Condition;
 
 /// An operation on a key.
 pub(crate) enum KeyOperation<'a> {
@@ -118,10 +118,10 @@ mod tests {
     use annulus_command::PerKey;
     use annulus_command::codec::updates;
     use annulus_command::decide::encode_update;
-    use annulus_core::message::{ExpiryChange, Request, RequestId};
-    use annulus_core::protocol::resp::RespVersion;
     use annulus_core::types::Level::{Linearizable, Quorum};
     use annulus_core::types::WallTime;
+    use annulus_protocol::codec::resp::RespVersion;
+    use annulus_protocol::message::{ExpiryChange, Request, RequestId};
 
     #[test]
     fn a_proposer_gets_setv_as_it_gets_a_put_of_the_native_protocol() {

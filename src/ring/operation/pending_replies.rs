@@ -13,11 +13,11 @@ use annulus_command::{CommandError, Dialect, PerKey, refuse};
 use annulus_core::config::buffers::OUTCOME_BYTES_MAX;
 use annulus_core::config::coordinator::COMBINING_REQUESTS;
 use annulus_core::config::work::SLOW_ARGUMENT_BYTES_MAX;
-use annulus_core::message::RequestId;
-use annulus_core::metrics::ErrorKind;
-use annulus_core::protocol::client::BatchWriter;
-use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::types::{KeyHash, Timestamp};
+use annulus_protocol::codec::client::BatchWriter;
+use annulus_protocol::codec::resp::{RespVersion, reply};
+use annulus_protocol::message::RequestId;
+use annulus_protocol::metrics::ErrorKind;
 use annulus_reactor::connection::Presence;
 use annulus_reactor::net::output::Output;
 use annulus_shared::session::readiness::Until;
@@ -417,8 +417,8 @@ mod tests {
 
     use super::*;
     use annulus_command::Reply;
-    use annulus_core::message::failure::{Cause, Doubt, Failure};
     use annulus_core::types::{Stamp, Version, WriterId};
+    use annulus_protocol::message::failure::{Cause, Doubt, Failure};
 
     const RESP: Dialect = Dialect::Resp(RespVersion::Two);
     const VERSION: Version = Version { stamp: Stamp(7), writer: WriterId(9) };

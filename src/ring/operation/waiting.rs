@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use crate::operation::reply_to::ReplyTo;
 use annulus_cluster::coordinator::ClientTag;
-use annulus_core::message::peer::{OperationId, ReplicaResponse};
 use annulus_core::types::{KeyHash, NodeNumber, Timestamp};
 use annulus_program::transaction::Ticket;
+use annulus_protocol::message::peer::{OperationId, ReplicaResponse};
 
 /// The requester of a proposal.
 #[derive(Clone, Copy, Debug)]

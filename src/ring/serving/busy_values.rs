@@ -10,10 +10,10 @@ use std::time::Duration;
 use annulus_cluster::view::RoutingView;
 use annulus_core::config::CoordinatorConfig;
 use annulus_core::config::streaming::{BUSY_FOR, BUSY_VALUE_BYTES_MIN};
-use annulus_core::message::peer::{Cell, Fetch};
-use annulus_core::message::topology::ProtocolVersions;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Timestamp, Token, Version, WallTime};
+use annulus_protocol::message::peer::{Cell, Fetch};
+use annulus_protocol::message::topology::ProtocolVersions;
 
 /// The busy value before which the last page for a requester has ended.
 #[derive(Clone, Copy)]

@@ -18,20 +18,20 @@ use annulus_cluster::link::{Long, Outgoing, PostponedReads, ReceivedMessage};
 use annulus_cluster::replica::Replica;
 use annulus_cluster::view::RoutingView;
 use annulus_core::config::link::{BULKY_VALUE_BYTES_MIN, HANDSHAKE_TIMEOUT, LONG_VALUE_BYTES_MIN};
-use annulus_core::message::peer::{
-    CollectionFloor, Fetch, HeldSpan, OperationId, ReplicaRefusal, ReplicaRequest, ReplicaResponse,
-    ReplicaResult, ReplicaTask,
-};
-use annulus_core::protocol::FrameLimits;
-use annulus_core::protocol::acknowledgement::AnswerWriter;
-use annulus_core::protocol::chunk::operation_of;
-use annulus_core::protocol::handshake::{Handshake, Purpose};
-use annulus_core::protocol::peer::{Heartbeat, PeerMessage, decode_peer, encode_heartbeat, encode_relayed};
-use annulus_core::protocol::range_copy::CopyStep;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp, Version, WallTime};
 use annulus_link::{LinkError, Wire};
 use annulus_machine::sockets::Event;
+use annulus_protocol::codec::FrameLimits;
+use annulus_protocol::codec::acknowledgement::AnswerWriter;
+use annulus_protocol::codec::chunk::operation_of;
+use annulus_protocol::codec::handshake::{Handshake, Purpose};
+use annulus_protocol::codec::peer::{Heartbeat, PeerMessage, decode_peer, encode_heartbeat, encode_relayed};
+use annulus_protocol::codec::range_copy::CopyStep;
+use annulus_protocol::message::peer::{
+    CollectionFloor, Fetch, HeldSpan, OperationId, ReplicaRefusal, ReplicaRequest, ReplicaResponse,
+    ReplicaResult, ReplicaTask,
+};
 use annulus_shared::cluster::ClusterHandle;
 use annulus_store::{Journal, Shareable, Store};
 

@@ -3,9 +3,9 @@
 //! Invariant: all messages are returned in the order in which they were added. Prefetching has no effect on them.
 
 use annulus_core::config::link::TOGETHER_MAX;
-use annulus_core::message::peer::ReplicaTask;
-use annulus_core::protocol::peer::PeerMessage;
 use annulus_core::types::KeyHash;
+use annulus_protocol::codec::peer::PeerMessage;
+use annulus_protocol::message::peer::ReplicaTask;
 use annulus_store::Store;
 
 /// Messages whose cells are prefetched; their number is limited by the cache misses that the CPU can have in flight.

@@ -17,15 +17,15 @@ use annulus_core::config::background::QUIET_PAGE_BYTES;
 use annulus_core::config::recovery::PAGE_BYTES;
 use annulus_core::config::streaming::BUSY_VALUE_BYTES_MIN;
 use annulus_core::config::turn;
-use annulus_core::message::peer::{
-    Fetch, HeldSpan, List, ReplicaRefusal, ReplicaResponse, ReplicaResult, Summary,
-};
-use annulus_core::protocol::page::PageWriter;
-use annulus_core::protocol::peer::encode_answer;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{Epoch, NodeNumber, Timestamp, Token, Version};
 use annulus_machine::clock::Clock;
+use annulus_protocol::codec::page::PageWriter;
+use annulus_protocol::codec::peer::encode_answer;
+use annulus_protocol::message::peer::{
+    Fetch, HeldSpan, List, ReplicaRefusal, ReplicaResponse, ReplicaResult, Summary,
+};
 use annulus_shared::cluster::ClusterHandle;
 use annulus_store::Store;
 

@@ -2,11 +2,11 @@
 
 use annulus_cluster::replica::Replica;
 use annulus_cluster::view::RoutingView;
-use annulus_core::message::peer::{ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult};
-use annulus_core::protocol::FrameLimits;
-use annulus_core::protocol::frame::{Split, split_frame};
-use annulus_core::protocol::peer::{PeerMessage, decode_peer};
 use annulus_core::types::WallTime;
+use annulus_protocol::codec::FrameLimits;
+use annulus_protocol::codec::frame::{Split, split_frame};
+use annulus_protocol::codec::peer::{PeerMessage, decode_peer};
+use annulus_protocol::message::peer::{ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult};
 use annulus_shared::cluster::ClusterHandle;
 use annulus_store::sharing_cells::SharingCells;
 use annulus_store::{Shareable, Store};

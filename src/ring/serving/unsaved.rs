@@ -5,10 +5,10 @@
 
 use annulus_cluster::link::{Long, Outgoing};
 use annulus_core::config::link::{ANSWERS_BYTES_HIGH, LONG_VALUE_BYTES_MIN};
-use annulus_core::message::peer::{OperationId, ReplicaResponse};
-use annulus_core::protocol::acknowledgement::AnswerWriter;
-use annulus_core::protocol::peer::encode_answer;
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_protocol::codec::acknowledgement::AnswerWriter;
+use annulus_protocol::codec::peer::encode_answer;
+use annulus_protocol::message::peer::{OperationId, ReplicaResponse};
 use annulus_shared::saving::until_saved::UntilSaved;
 use annulus_store::{Journal, Shareable};
 

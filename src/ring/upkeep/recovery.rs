@@ -15,11 +15,11 @@ use annulus_cluster::replica::ReplicaRole;
 use annulus_core::config::CLOCK_AHEAD_MAX;
 use annulus_core::config::control::WAIT_LOG_INTERVAL;
 use annulus_core::config::recovery::{LEFTOVER_SHARDS, PAGE_TIMEOUT};
-use annulus_core::message::topology::ProtocolVersions;
-use annulus_core::protocol::page::{Page, encode_fetch, encode_fetch_beside};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Timestamp, Version, WallTime};
 use annulus_machine::clock::Clock;
+use annulus_protocol::codec::page::{Page, encode_fetch, encode_fetch_beside};
+use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_reactor::net::limited_log::LimitedLog;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::cluster::events::ClusterEvent;
@@ -350,11 +350,11 @@ impl Recoveries {
 mod tests {
     use super::*;
     use crate::serving::requests::next_message;
-    use annulus_core::message::peer::{Cell, Content, OperationId};
-    use annulus_core::protocol::FrameLimits;
-    use annulus_core::protocol::page::PageWriter;
-    use annulus_core::protocol::peer::PeerMessage;
     use annulus_core::types::{Stamp, Version, WriterId};
+    use annulus_protocol::codec::FrameLimits;
+    use annulus_protocol::codec::page::PageWriter;
+    use annulus_protocol::codec::peer::PeerMessage;
+    use annulus_protocol::message::peer::{Cell, Content, OperationId};
 
     #[test]
     fn a_page_is_rejected_if_a_version_or_what_is_told_is_beyond_the_bound() {

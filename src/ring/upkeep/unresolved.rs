@@ -8,10 +8,10 @@ use std::sync::atomic::Ordering;
 
 use annulus_core::cells::lock::{AttemptId, Lock};
 use annulus_core::config::program::LOOK_PAUSE_PER_LOCK;
-use annulus_core::message::peer::Content;
 use annulus_core::types::{Timestamp, WallTime};
 use annulus_program::transaction::Transactions;
 use annulus_program::transaction::step::attempt_of_record;
+use annulus_protocol::message::peer::Content;
 use annulus_shared::Shared;
 
 /// Counts the locks and records, and begins to resolve those that are overdue at `wall`. It does nothing

@@ -8,18 +8,18 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use super::EmbeddedNode;
-use annulus_core::config::settings::{NODE_ROWS, unaliased};
 use annulus_core::config::{
-    Config, Durability, Eviction, MEMORY_BYTES_MAX_LEAST, PASSWORD_BYTES_MAX, Password,
-    UNIX_PERMISSIONS_DEFAULT, UnixConfig, VALUE_BYTES_MAX_BOUND, VALUE_BYTES_MAX_DEFAULT, WorkerCount,
-    parse_number,
+    Durability, Eviction, MEMORY_BYTES_MAX_LEAST, PASSWORD_BYTES_MAX, Password, VALUE_BYTES_MAX_BOUND,
+    VALUE_BYTES_MAX_DEFAULT, WorkerCount,
 };
-use annulus_core::message::address::SocketPath;
-use annulus_core::message::notification::EventClasses;
-use annulus_core::message::settings::NOTIFY_KEYSPACE_EVENTS;
-use annulus_core::message::settings::row::Unit;
+use annulus_core::notification::EventClasses;
 use annulus_core::types::WORKERS_MAX;
 use annulus_machine::memory;
+use annulus_protocol::config::settings::{NODE_ROWS, unaliased};
+use annulus_protocol::config::{Config, UNIX_PERMISSIONS_DEFAULT, UnixConfig, parse_number};
+use annulus_protocol::message::address::SocketPath;
+use annulus_protocol::message::settings::NOTIFY_KEYSPACE_EVENTS;
+use annulus_protocol::message::settings::row::Unit;
 
 /// The settings of an [`EmbeddedNode`]. Each has the default and the bounds of its option of `annulus node`.
 #[derive(Debug)]

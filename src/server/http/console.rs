@@ -19,12 +19,12 @@ use annulus_command::counted::operation_name;
 use annulus_core::config::metrics::{
     KEYS_SHOWN, WATCH_INTERVAL, WATCH_WINDOW, WATCHER_TIMEOUT, WATCHERS_MAX,
 };
-use annulus_core::message::control::{ControlMessage, CopyState, KeyCopy};
-use annulus_core::message::description::survey::Survey;
-use annulus_core::message::description::{Cluster, ClusterNode};
-use annulus_core::metrics::{Histograms, Recorder, WaitTimes};
-use annulus_core::placement::{Placement, replicas};
 use annulus_core::types::{Level, NodeNumber, Timestamp, ValueType, WallTime};
+use annulus_protocol::message::control::{ControlMessage, CopyState, KeyCopy};
+use annulus_protocol::message::description::survey::Survey;
+use annulus_protocol::message::description::{Cluster, ClusterNode};
+use annulus_protocol::metrics::{Histograms, Recorder, WaitTimes};
+use annulus_protocol::placement::{Placement, replicas};
 use annulus_shared::Shared;
 use annulus_shared::clients::census::{Collected, Sought, Wanted, collect, copy_of, search};
 use annulus_shared::cluster::ClusterHandle;

@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 
 use annulus_core::config::metrics::{CELLS_PER_PLACE, KEYS_SHOWN, PLACES_SAMPLED};
 use annulus_core::config::work::REQUESTS_PER_SAMPLE;
-use annulus_core::message::control::{ControlMessage, SlowEntry};
-use annulus_core::metrics::Latencies;
 use annulus_core::space::Space;
 use annulus_core::types::{CURSOR_SHIFT, KeyHash, WallTime};
+use annulus_protocol::message::control::{ControlMessage, SlowEntry};
+use annulus_protocol::metrics::Latencies;
 use annulus_shared::clients::census::{Collected, Sought, search};
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::statistics::slow_log::cut;

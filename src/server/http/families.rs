@@ -12,7 +12,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use annulus_core::metrics::{Latencies, WaitHistogram};
+use annulus_protocol::metrics::{Latencies, WaitHistogram};
 
 /// Metrics with one name.
 #[derive(Debug)]
@@ -420,7 +420,7 @@ mod tests {
 
     #[test]
     fn a_latency_counts_in_the_bucket_that_it_does_not_exceed() {
-        let mut recorder = annulus_core::metrics::Recorder::new(0);
+        let mut recorder = annulus_protocol::metrics::Recorder::new(0);
         for ns in [1, 10_000, 10_500, 99_000_000, 2_000_000_000] {
             recorder.record_turn(ns);
         }

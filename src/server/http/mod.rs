@@ -36,14 +36,14 @@ use tokio::task::AbortHandle;
 
 use console::Updates;
 
-use annulus_core::config::HttpConfig;
 use annulus_core::config::metrics::{
     COLLECTION_PAUSE, HTTP_CONNECTIONS_MAX, HTTP_HEADER_TIMEOUT, KEYS_SHOWN,
 };
-use annulus_core::metrics::Histograms;
 use annulus_core::space::Space;
 use annulus_machine::clock::Clock;
 use annulus_machine::process::spares_files;
+use annulus_protocol::config::HttpConfig;
+use annulus_protocol::metrics::Histograms;
 use annulus_shared::Shared;
 use annulus_shared::clients::census::{Wanted, collect};
 

@@ -8,11 +8,11 @@ use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use annulus_core::config::Limits;
-use annulus_core::config::sentinel::{REPLY_BYTES, REQUEST_BYTES_MAX, UNSENT_BYTES_MAX};
-use annulus_core::protocol::resp::reply;
-use annulus_core::protocol::resp::request::{Arguments, Parsed, RequestError, parse};
 use annulus_core::types::Timestamp;
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::codec::resp::request::{Arguments, Parsed, RequestError, parse};
+use annulus_protocol::config::Limits;
+use annulus_protocol::config::sentinel::{REPLY_BYTES, REQUEST_BYTES_MAX, UNSENT_BYTES_MAX};
 use annulus_reactor::net::input::Input;
 use annulus_reactor::net::stream::Stream;
 

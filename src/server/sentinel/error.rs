@@ -1,9 +1,9 @@
 //! Why a request to the Sentinel port is refused, in the words that its client reads.
 
 use annulus_command::CommandError;
-use annulus_core::config::sentinel::{CHANNEL_BYTES_MAX, SUBSCRIPTIONS_MAX};
-use annulus_core::protocol::resp::reply;
 use annulus_core::types::Timestamp;
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::config::sentinel::{CHANNEL_BYTES_MAX, SUBSCRIPTIONS_MAX};
 use annulus_shared::description::sentinel::NoMaster;
 
 /// The reason for a refusal.

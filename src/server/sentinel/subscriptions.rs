@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use annulus_core::config::sentinel::{CHANNEL_BYTES_MAX, SUBSCRIPTIONS_MAX};
-use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::codec::resp::{RespVersion, reply};
+use annulus_protocol::config::sentinel::{CHANNEL_BYTES_MAX, SUBSCRIPTIONS_MAX};
 use annulus_value::glob;
 
 use super::error::SentinelError;

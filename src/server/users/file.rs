@@ -12,12 +12,12 @@ use std::time::SystemTime;
 
 use annulus_command::users::{DEFAULT_USER, User};
 use annulus_control::{MetadataFileError, read_metadata};
-use annulus_core::config::ClusterConfig;
 use annulus_core::config::topology::USERS_BYTES_MAX;
-use annulus_core::message::consensus::Metadata;
-use annulus_core::message::topology::{StoredUser, UserRules, UserTable};
-use annulus_core::topology::validate::are_few_users;
 use annulus_machine::files::{VALUES, check_format, create_directory};
+use annulus_protocol::config::ClusterConfig;
+use annulus_protocol::message::consensus::Metadata;
+use annulus_protocol::message::topology::{StoredUser, UserRules, UserTable};
+use annulus_protocol::topology::validate::are_few_users;
 
 /// The name of the file.
 const NAME: &str = "users";

@@ -19,11 +19,11 @@ use annulus_command::users::password::{PasswordHash, Salt};
 use annulus_command::users::{DEFAULT_USER, User};
 use annulus_core::config::topology::USERS_MAX;
 use annulus_core::config::users::LOGIN_ANSWERS_MAX;
-use annulus_core::message::topology::{Denial, TopologyChange, UserChange, UserRules};
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::topology::rules::change_users;
-use annulus_core::topology::validate::are_few_users;
 use annulus_machine::clock::Clock;
+use annulus_protocol::message::topology::{Denial, TopologyChange, UserChange, UserRules};
+use annulus_protocol::topology::rules::change_users;
+use annulus_protocol::topology::validate::are_few_users;
 use annulus_shared::Shared;
 use annulus_shared::cluster::events::audit::AuditedChange;
 use annulus_shared::messages::{Requester, ToControl, ToWorker};
@@ -217,13 +217,13 @@ fn salt() -> Salt {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::message::topology::{StoredUser, Topology};
     use annulus_core::types::ClusterId;
+    use annulus_protocol::message::topology::{StoredUser, Topology};
     use annulus_shared::users::registry::UserRegistry;
 
     #[test]
     fn two_users_cannot_take_the_last_rights_from_each_other_through_two_nodes() {
-        let mut topology = Topology::new(ClusterId(1), 0, annulus_core::config::settings(3, None));
+        let mut topology = Topology::new(ClusterId(1), 0, annulus_protocol::config::settings(3, None));
         for (name, rules) in [("a", "on nopass +acl"), ("b", "on nopass +acl"), ("default", "off")] {
             let rules = UserRules(rules.into());
             topology.users.users.insert(name.into(), StoredUser { rules, created_at: 0, changed_at: 0 });

@@ -11,13 +11,13 @@ use mio::{Interest, Token};
 use crate::cluster::ClusterHandle;
 use crate::messages::{ToControl, ToLayout, ToWorker};
 use crate::{Clients, Shared};
-use annulus_core::protocol::addresses::decode_addresses;
-use annulus_core::protocol::handshake::{
-    HANDSHAKE_BYTES, Handshake, LinkRefusal, Purpose, decode_handshake, encode_extended,
-};
-use annulus_core::protocol::{Field, ProtocolError};
 use annulus_link::{LinkError, Wire};
 use annulus_machine::sockets::{Registry, TcpStream};
+use annulus_protocol::codec::addresses::decode_addresses;
+use annulus_protocol::codec::handshake::{
+    HANDSHAKE_BYTES, Handshake, LinkRefusal, Purpose, decode_handshake, encode_extended,
+};
+use annulus_protocol::codec::{Field, ProtocolError};
 use annulus_reactor::net::stream::Stream;
 
 /// The name of the other end in log lines.

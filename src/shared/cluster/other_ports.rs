@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-use annulus_core::message::endpoint::Endpoint;
-use annulus_core::message::topology::{Node, Topology};
 use annulus_core::types::{NodeNumber, ProcessId};
+use annulus_protocol::message::endpoint::Endpoint;
+use annulus_protocol::message::topology::{Node, Topology};
 
 #[derive(Default)]
 pub struct OtherPorts {

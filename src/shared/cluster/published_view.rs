@@ -8,9 +8,9 @@ use std::time::Duration;
 use annulus_cluster::membership::connectivity::Apart;
 use annulus_cluster::replica::ReplicaRole;
 use annulus_cluster::view::RoutingView;
-use annulus_core::ring::Ring;
 use annulus_core::space::Space;
 use annulus_core::types::{Epoch, Incarnation, Level, NodeNumber, WallTime};
+use annulus_protocol::ring::Ring;
 
 /// The state of the cluster that a worker uses until it gets a newer one.
 pub struct PublishedView {

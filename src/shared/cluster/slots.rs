@@ -6,10 +6,10 @@
 use std::ops::{Range, RangeInclusive};
 
 use crate::Shared;
-use annulus_core::message::description::{Cluster, ClusterNode};
-use annulus_core::message::topology::RedisMode;
-use annulus_core::protocol::resp::slot::{SLOTS, slot_of};
 use annulus_core::types::Timestamp;
+use annulus_protocol::codec::resp::slot::{SLOTS, slot_of};
+use annulus_protocol::message::description::{Cluster, ClusterNode};
+use annulus_protocol::message::topology::RedisMode;
 
 /// The active and alive nodes, each with its slots.
 pub fn shares(cluster: &Cluster) -> Vec<(&ClusterNode, RangeInclusive<u32>)> {

@@ -5,9 +5,9 @@
 use crate::Shared;
 use crate::statistics::slow_log::cut;
 use annulus_core::config::metrics::{CULPRITS_SHOWN, LOCK_STAYS_MS};
-use annulus_core::message::description::survey::{AwaitedKey, Culprits, KeyName, LargeKey, StayingLock};
 use annulus_core::space::Space;
 use annulus_core::types::ValueType;
+use annulus_protocol::message::description::survey::{AwaitedKey, Culprits, KeyName, LargeKey, StayingLock};
 
 fn name_of(key: &[u8]) -> KeyName {
     let (space, name) = Space::of(key);

@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 use crate::Shared;
 use crate::cluster::ClusterHandle;
 use crate::mirror::{FollowerStatus, MirrorHandle, WorkerRole};
-use annulus_core::message::description::{FollowerDescription, MemberDescription, MirrorDescription};
-use annulus_core::message::topology::{NodeState, Standing, Topology};
 use annulus_core::types::NodeNumber;
+use annulus_protocol::message::description::{FollowerDescription, MemberDescription, MirrorDescription};
+use annulus_protocol::message::topology::{NodeState, Standing, Topology};
 
 /// The mirror of this topology; `None` for a ring.
 pub(super) fn describe_mirror(shared: &Shared, topology: &Topology) -> Option<MirrorDescription> {

@@ -6,9 +6,9 @@
 use crate::cluster::{ClusterHandle, ClusterSnapshot};
 use annulus_cluster::membership::Liveness;
 use annulus_command::Reply;
-use annulus_core::message::endpoint::Endpoint;
-use annulus_core::message::topology::{ModeSetting, Node, NodeState};
 use annulus_core::types::NodeNumber;
+use annulus_protocol::message::endpoint::Endpoint;
+use annulus_protocol::message::topology::{ModeSetting, Node, NodeState};
 
 /// A node, as clients see it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -187,12 +187,12 @@ mod tests {
 
     use super::*;
     use annulus_cluster::topology::Leadership;
-    use annulus_core::message::topology::{MemberProcess, Mirror, ProtocolVersions, Reign, Topology};
     use annulus_core::types::{ClusterId, Incarnation, ProcessId, Timestamp, WallTime, Zone};
+    use annulus_protocol::message::topology::{MemberProcess, Mirror, ProtocolVersions, Reign, Topology};
 
     /// An open ring of the nodes 1 to 3, whose ports are their numbers.
     fn ring() -> ClusterSnapshot {
-        let mut topology = Topology::new(ClusterId(1), 1, annulus_core::config::settings(3, None));
+        let mut topology = Topology::new(ClusterId(1), 1, annulus_protocol::config::settings(3, None));
         topology.open = true;
         for number in 1..=3 {
             let address = SocketAddr::from(([127, 0, 0, 1], number));

@@ -13,12 +13,12 @@ use crate::description::culprits::own_culprits;
 use crate::description::{describe, own_state};
 use annulus_core::config::Durability;
 use annulus_core::config::metrics::COLLECTION_TIMEOUT;
-use annulus_core::message::control::ControlMessage;
-use annulus_core::message::description::ClusterNode;
-use annulus_core::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
-use annulus_core::survey::health::Health;
-use annulus_core::survey::{STALLED, STUCK};
 pub use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::message::control::ControlMessage;
+use annulus_protocol::message::description::ClusterNode;
+use annulus_protocol::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
+use annulus_protocol::survey::health::Health;
+use annulus_protocol::survey::{STALLED, STUCK};
 
 /// A survey that waits for the answers of the other nodes.
 pub struct Surveying {

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use super::lock;
 use annulus_cluster::mirror::Gathering;
-use annulus_core::protocol::mirror::ServerState;
+use annulus_protocol::codec::mirror::ServerState;
 
 pub struct MovingSessions {
     /// On the last primary, the term in which each worker will change and publish nothing more.

@@ -1,8 +1,8 @@
 //! What a session knows of its subscriptions: only their numbers. Its worker has their names.
 
 use crate::session::Session;
-use annulus_core::message::peer::Subscription;
-use annulus_core::protocol::resp::RespVersion;
+use annulus_protocol::codec::resp::RespVersion;
+use annulus_protocol::message::peer::Subscription;
 
 /// The numbers of a client's subscriptions, by their kind.
 pub type SubscriptionCounts = [u32; Subscription::ALL.len()];

@@ -13,8 +13,8 @@ use annulus_command::admin_error::AdminError;
 use annulus_command::error::{CommandError, WrongWord, capitals, check_names, small_letters};
 use annulus_command::parse::database;
 use annulus_command::string;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// No name or address is this long, so a longer text matches as little when it is cut. A filter then fits into a frame.
 const TEXT_BYTES_MAX: usize = 1024;

@@ -2,8 +2,8 @@
 //!
 //! Invariant: WAIT never returns more replicas than have acknowledged the write; more may have it.
 
-use annulus_core::metrics::ErrorKind;
 use annulus_core::types::Level;
+use annulus_protocol::metrics::ErrorKind;
 
 /// The state of a connection's last write.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

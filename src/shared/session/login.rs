@@ -10,9 +10,9 @@ use annulus_command::spec::CommandId;
 use annulus_command::users::error::Forbidden;
 use annulus_command::users::{DEFAULT_USER, User, forbidden_of_command};
 use annulus_core::config::work::STEPS_OF_PERMISSION;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_program::rights::Caller;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::budget::Budget;
 
 #[derive(Default, Debug)]

@@ -30,12 +30,12 @@ use crate::session::tracking::Tracking;
 use crate::session::transaction::{Stage, Transaction};
 use annulus_command::spec::CommandId;
 use annulus_command::users::actions::Action;
-use annulus_core::message::trace::WaitReason;
-use annulus_core::protocol::passed_session::Switches;
-use annulus_core::protocol::resp::RespVersion;
 use annulus_core::space::Space;
 use annulus_core::types::{Level, RequestContext, Timestamp};
 use annulus_program::rights::Origin;
+use annulus_protocol::codec::passed_session::Switches;
+use annulus_protocol::codec::resp::RespVersion;
+use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::scheduler::TaskId;
 use annulus_reactor::service::SessionState;
 

@@ -16,11 +16,11 @@ use crate::session::{Protocol, Session};
 use annulus_command::codec::{owned_bytes, owned_whole};
 use annulus_command::spec::{entry, find};
 use annulus_command::words::Commands;
-use annulus_core::message::peer::Subscription;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{Level, Timestamp};
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::peer::Subscription;
 
 /// A word of a command. It may be a long value, so it is encoded in one step.
 #[derive(Debug, Serialize, Deserialize)]

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use crate::session::binding::Binding;
 use crate::session::{Protocol, Replies, Session};
 use crate::users::password::Account;
-use annulus_core::protocol::handshake::Handshake;
-use annulus_core::protocol::passed_session::{PassedConnection, PassedSession, WantedReplies};
+use annulus_protocol::codec::handshake::Handshake;
+use annulus_protocol::codec::passed_session::{PassedConnection, PassedSession, WantedReplies};
 
 /// How a client has connected, which decides who it is without a login.
 #[derive(Clone, Debug)]

@@ -4,8 +4,8 @@
 //! commit log are no reason to wait, unless there are too many.
 
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_core::message::trace::WaitReason;
 use annulus_core::types::KeyHash;
+use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::scheduler::TaskId;
 
 /// The state of a connection between two of its requests.

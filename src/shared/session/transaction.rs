@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use annulus_command::program_error::ProgramError;
 use annulus_command::words::Commands;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{Level, Version};
 use annulus_program::watch::{Seen, Watch};
 use annulus_program::{Outcome, Program, selected};
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_store::Absence;
 
 /// Bytes of memory that a watch takes beside its key, approximately.

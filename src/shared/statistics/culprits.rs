@@ -9,8 +9,8 @@ use crate::session::Session;
 use annulus_command::counted::{operation_name, tells_secrets};
 use annulus_command::spec::COMMANDS;
 use annulus_command::words::Words;
-use annulus_core::message::trace::{Culprit, UsedKey, Work};
 use annulus_core::types::Timestamp;
+use annulus_protocol::message::trace::{Culprit, UsedKey, Work};
 
 impl Shared {
     /// Whether a lap or a wait is long enough to be kept among the stalls.

@@ -11,9 +11,9 @@ use annulus_command::Reply;
 use annulus_core::config::work::{
     SLOW_ARGUMENT_BYTES_MAX, SLOW_ENTRY_ARGUMENTS_MAX, SLOW_ENTRY_BYTES_MAX, SLOW_LOG_BYTES_MAX,
 };
-use annulus_core::message::control::SlowEntry;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::control::SlowEntry;
 
 /// The entries of one worker, the newest last.
 #[derive(Default)]

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use crate::cluster::ClusterHandle;
 use annulus_core::config::trace::{STALLS_DESCRIBED, STALLS_KEPT, STALLS_OPEN};
-use annulus_core::message::trace::{Culprit, WaitReason};
 use annulus_core::types::{NodeNumber, Timestamp, WallTime};
+use annulus_protocol::message::trace::{Culprit, WaitReason};
 
 /// What has taken long.
 #[derive(Clone, PartialEq, Debug)]
@@ -221,7 +221,7 @@ impl Stalls {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::message::trace::Work;
+    use annulus_protocol::message::trace::Work;
 
     const LOG: Cause = Cause::Reason(WaitReason::Log);
 

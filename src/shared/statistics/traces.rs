@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use annulus_core::config::trace::{READERS_MAX, UNREAD_BYTES_MAX};
-use annulus_core::message::trace::{EventKind, TraceRecord};
 use annulus_core::types::Timestamp;
+use annulus_protocol::message::trace::{EventKind, TraceRecord};
 
 /// The encoded records of one reader, which its session owns.
 type Unread = Mutex<Vec<u8>>;

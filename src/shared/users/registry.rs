@@ -21,15 +21,15 @@ use annulus_command::users::{DEFAULT_RULES, DEFAULT_USER, User};
 use annulus_command::{CommandError, Dialect};
 use annulus_core::config::Password;
 use annulus_core::config::users::{LOG_ENTRIES_MAX, LOG_GROUPED_FOR, WAITING_MAX};
-use annulus_core::message::RequestId;
-use annulus_core::message::member::LoggedRefusal;
-use annulus_core::message::topology::{StoredUser, UserTable};
-use annulus_core::protocol::resp::RespVersion;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Timestamp, WallTime};
 use annulus_machine::clock::Clock;
 use annulus_machine::threads::{self, Thread};
 use annulus_program::rights::{Caller, Origin, Refused};
+use annulus_protocol::codec::resp::RespVersion;
+use annulus_protocol::message::RequestId;
+use annulus_protocol::message::member::LoggedRefusal;
+use annulus_protocol::message::topology::{StoredUser, UserTable};
 use annulus_reactor::net::limited_log::{LimitedLog, client_name};
 
 /// All users at one moment.
@@ -536,7 +536,7 @@ impl AuditLog {
 mod tests {
     use super::*;
     use annulus_core::config::users::LOGINS_SWEPT_MIN;
-    use annulus_core::message::topology::UserRules;
+    use annulus_protocol::message::topology::UserRules;
     use annulus_reactor::scheduler::TaskId;
 
     #[test]

@@ -16,7 +16,7 @@ use crate::durability::manifest::{Manifest, Part};
 use crate::durability::names::{PART, number_in, segment_name, snapshot_name};
 use crate::durability::rewinds::{Rewinds, steps};
 use crate::{KeyFilter, Loader, Store};
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::space::Spaces;
 use annulus_core::types::{Stamp, WallTime};
 

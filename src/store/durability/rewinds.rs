@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 use crate::durability::past::stamp_of;
-use annulus_core::protocol::logged_groups::LoggedGroups;
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::logged_groups::LoggedGroups;
+use annulus_core::encoding::record::Record;
 use annulus_core::types::{Stamp, WallTime};
 
 /// So many groups are remembered. The gap of a rewind that undoes more begins with the log.

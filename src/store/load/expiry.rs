@@ -13,8 +13,8 @@ use crate::table::{Patience, slept};
 use crate::unresolved::is_unresolved;
 use crate::{Store, Sweeper, charged};
 use annulus_core::config::StoreConfig;
+use annulus_core::encoding::record::Record;
 use annulus_core::patch::PATCHED_BYTES_ABOVE;
-use annulus_core::protocol::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::WallTime;
 

@@ -12,7 +12,7 @@ use crate::shard::prefetch;
 use crate::{CellPage, Garbage, Records, Store};
 use annulus_core::config::mirror::DIGESTED_BYTES;
 use annulus_core::config::turn::SLOTS_AHEAD;
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, WallTime};
 

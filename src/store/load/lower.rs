@@ -9,7 +9,7 @@ use crate::load::{cell_of, exchange_for};
 use crate::memory::OutOfMemory;
 use crate::peer_cell::describe;
 use annulus_core::cells::Source;
-use annulus_core::message::peer::Cell as PeerCell;
+use annulus_core::cells::cell::Cell as PeerCell;
 use annulus_core::types::{Stamp, Version};
 
 impl Store {

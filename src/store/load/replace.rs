@@ -5,7 +5,7 @@
 use crate::cell::Cell;
 use crate::load::cell_of;
 use crate::{Store, charged};
-use annulus_core::message::peer::{Cell as PeerCell, Content};
+use annulus_core::cells::cell::{Cell as PeerCell, Content};
 use annulus_core::types::{Stamp, Version};
 
 impl Store {

@@ -3,8 +3,8 @@
 //! Invariant: a key that is wanted gets the cell that a complete load gives it. The stamps of all cells of a snapshot
 //! count, because they tell whether that snapshot is older than a given time.
 
-use annulus_core::message::peer::{Cell, Content};
-use annulus_core::protocol::record::Record;
+use annulus_core::cells::cell::{Cell, Content};
+use annulus_core::encoding::record::Record;
 use annulus_core::types::WallTime;
 
 /// How much of a key is loaded.

@@ -13,7 +13,7 @@ use crate::unresolved::is_locked;
 use crate::uses::{Chosen, Sample, age};
 use crate::writer::{Exclusive, Writer, signed};
 use annulus_core::config::store::SKIPPED_SHARDS_MAX;
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::{KeyHash, Token};
 
 /// Which cells may be evicted.

@@ -140,7 +140,7 @@ fn a_write_takes_what_another_thread_has_evicted_when_no_key_can_go() {
     let store = store(64, Some(16 << 20));
     store.set_eviction(Eviction::Volatile);
     let mut writer = Writer::new(&store, 0);
-    let expiry = annulus_core::message::ExpiryChange::AfterMs(1 << 30);
+    let expiry = annulus_core::condition::ExpiryChange::AfterMs(1 << 30);
     writer.put_expiring(b"expiring", &[b'v'; 3000], expiry).unwrap();
     let mut put =
         |domain, key: u64| crate::memory::in_domain(domain, || writer.put(&key.to_be_bytes(), &[b'v'; 64]));

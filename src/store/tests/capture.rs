@@ -6,7 +6,7 @@ use super::*;
 use crate::observers::Observers;
 use crate::{Capture, CaptureKind, Overrun};
 use annulus_core::config::capture::{CAPTURES_MAX, HELD_BYTES_LEAST};
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::ValueType;
 use annulus_value::mutation::NewValue;

@@ -3,7 +3,7 @@
 use super::{get, store};
 use crate::{OutOfMemory, Store, Sweeper};
 use annulus_core::cells::Source;
-use annulus_core::message::peer::{Cell, Content};
+use annulus_core::cells::cell::{Cell, Content};
 use annulus_core::types::{Stamp, Version, WallTime, WriterId};
 
 const NOW: WallTime = WallTime(50);

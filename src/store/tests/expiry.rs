@@ -2,7 +2,7 @@
 
 use super::{Writer, get, store};
 use crate::Sweeper;
-use annulus_core::message::ExpiryChange;
+use annulus_core::condition::ExpiryChange;
 use annulus_core::types::WallTime;
 use annulus_value::keyspace;
 

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::{Writer, get, store};
 use crate::{OutOfMemory, Store};
+use annulus_core::condition::ExpiryChange;
 use annulus_core::config::Eviction;
-use annulus_core::message::ExpiryChange;
 use annulus_core::types::WallTime;
 
 const NOW: WallTime = WallTime(1);

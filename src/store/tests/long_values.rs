@@ -3,7 +3,7 @@
 use super::*;
 use crate::{CaptureKind, CellPage, Overrun, Records};
 use annulus_core::config::capture::{HELD_BYTES_LEAST, SAVED_PAGE_BYTES, VALUE_SEGMENT_BYTES};
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::space::Spaces;
 use annulus_core::types::{Token, ValueType};
 use annulus_value::mutation::NewValue;

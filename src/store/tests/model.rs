@@ -11,7 +11,7 @@ use proptest::test_runner::FileFailurePersistence;
 
 use super::{Entry, VALUE_BYTES_MAX, Writer, get, store};
 use crate::{OutOfMemory, Store, Sweeper};
-use annulus_core::message::{Condition, ExpiryChange};
+use annulus_core::condition::{Condition, ExpiryChange};
 use annulus_core::types::{Stamp, Version, WallTime, WriterId};
 use annulus_value::mutation::{Mutation, Rejection};
 use annulus_value::{keyspace, string};

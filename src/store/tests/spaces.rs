@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Writer, get, store};
 use crate::{CellCounts, Loader, Records, Store, Sweeper};
 use annulus_core::cells::Source;
+use annulus_core::cells::cell::{Cell, Content};
+use annulus_core::condition::ExpiryChange;
 use annulus_core::config::Eviction;
-use annulus_core::message::ExpiryChange;
-use annulus_core::message::peer::{Cell, Content};
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{Stamp, Token, Version, WallTime, WriterId};
 

@@ -2,7 +2,7 @@
 
 use super::{Writer, store};
 use crate::Sweeper;
-use annulus_core::message::ExpiryChange;
+use annulus_core::condition::ExpiryChange;
 use annulus_core::types::WallTime;
 
 const NOW: WallTime = WallTime(1_000);

@@ -5,7 +5,7 @@
 
 use crate::local::context::Context;
 use annulus_command::CommandError;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::cluster::events::audit::AuditedChange;
 use annulus_shared::statistics::slow_log::excerpt;
 

@@ -7,11 +7,11 @@ use crate::admin::capture::commands::check_reads_all;
 use crate::local::context::Context;
 use annulus_command::CommandError;
 use annulus_core::config::durability::PAGE_BYTES;
-use annulus_core::message::topology::{Topology, UserTable};
-use annulus_core::protocol::record::Record;
-use annulus_core::protocol::resp::reply;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::encoding::record::Record;
 use annulus_core::types::Token;
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::topology::{Topology, UserTable};
 use annulus_store::Records;
 
 /// Without a cursor, replies with this node's number, whether it has its values, and its topology. With one, replies

@@ -7,12 +7,12 @@ use crate::local::context::Context;
 use annulus_cluster::membership::Liveness;
 use annulus_command::error::{CommandError, WrongWord};
 use annulus_command::subcommand::{ANY, Arities, Subcommands};
-use annulus_core::message::description::Cluster;
-use annulus_core::message::topology::{Denial, TopologyChange};
-use annulus_core::protocol::resp::reply;
-use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::protocol::resp::slot::slot_of;
 use annulus_core::types::NodeNumber;
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::codec::resp::slot::slot_of;
+use annulus_protocol::message::description::Cluster;
+use annulus_protocol::message::topology::{Denial, TopologyChange};
 
 const HELP: &[&str] = &[
     "CLUSTER <subcommand> [<arg> ...]. Subcommands are:",

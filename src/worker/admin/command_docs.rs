@@ -11,8 +11,8 @@ use annulus_command::spec::{COMMANDS, KeyPositions, Spec, Subject, entry, find};
 use annulus_command::subcommand::{ANY, Arities, Subcommands};
 use annulus_command::users::actions::Action;
 use annulus_command::users::categories::Categories;
-use annulus_core::protocol::resp::reply;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::codec::resp::request::Arguments;
 
 const HELP: &[&str] = &[
     "COMMAND <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",

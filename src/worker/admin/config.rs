@@ -20,23 +20,22 @@ use annulus_command::string;
 use annulus_command::subcommand::{Arities, Subcommands};
 use annulus_core::config::mirror::BEAT_INTERVAL;
 use annulus_core::config::process::other_descriptors;
-use annulus_core::config::settings::{NODE_ROWS, NodeRow, Nodes, aliases_of, unaliased};
-use annulus_core::config::{
-    DEAD_BYTES_MAX_LEAST, Durability, Eviction, LogLevel, MEMORY_BYTES_MAX_LEAST, parse_duration, parse_size,
-};
-use annulus_core::message::member::{GivenSettings, MemberQuestion};
-use annulus_core::message::notification::EventClasses;
-use annulus_core::message::settings::row::Unit;
-use annulus_core::message::settings::{CLUSTER_ROWS, DURABILITIES, NOTIFY_KEYSPACE_EVENTS};
-use annulus_core::message::topology::{
-    MEMORY_POLICIES, Setting, SharedSetting, SharedSettings, TopologyChange,
-};
-use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::config::{DEAD_BYTES_MAX_LEAST, Durability, Eviction, MEMORY_BYTES_MAX_LEAST};
+use annulus_core::notification::EventClasses;
 use annulus_core::space::DATABASES;
 use annulus_core::types::NodeNumber;
 use annulus_machine::log_level::{log_level, set_log_level};
 use annulus_machine::{memory, process};
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::codec::resp::{RespVersion, reply};
+use annulus_protocol::config::settings::{NODE_ROWS, NodeRow, Nodes, aliases_of, unaliased};
+use annulus_protocol::config::{LogLevel, parse_duration, parse_size};
+use annulus_protocol::message::member::{GivenSettings, MemberQuestion};
+use annulus_protocol::message::settings::row::Unit;
+use annulus_protocol::message::settings::{CLUSTER_ROWS, DURABILITIES, NOTIFY_KEYSPACE_EVENTS};
+use annulus_protocol::message::topology::{
+    MEMORY_POLICIES, Setting, SharedSetting, SharedSettings, TopologyChange,
+};
 use annulus_shared::Shared;
 use annulus_shared::addressed::passing_member;
 use annulus_shared::cluster::ClusterHandle;

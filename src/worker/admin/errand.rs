@@ -5,9 +5,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use annulus_core::message::member::MemberQuestion;
-use annulus_core::message::topology::{ProtocolVersions, SharedSettings};
 use annulus_core::types::NodeNumber;
+use annulus_protocol::message::member::MemberQuestion;
+use annulus_protocol::message::topology::{ProtocolVersions, SharedSettings};
 use annulus_shared::Shared;
 use annulus_value::glob::Pattern;
 

@@ -8,9 +8,9 @@ use crate::queries::info;
 use annulus_command::CommandError;
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::NodeCommand;
-use annulus_core::protocol::resp::reply;
 use annulus_machine::clock::Clock;
 use annulus_program::evaluate::Question;
+use annulus_protocol::codec::resp::reply;
 use annulus_shared::Shared;
 
 /// Appends the reply, and returns how many things were looked at for it.

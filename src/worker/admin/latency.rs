@@ -16,13 +16,13 @@ use annulus_command::spec::find;
 use annulus_command::subcommand::{ANY, Arities, Subcommands};
 use annulus_core::config::trace::READERS_MAX;
 use annulus_core::config::work::{SLOW_ARGUMENT_BYTES_MAX, STEPS_OF_PERMISSION};
-use annulus_core::message::member::MemberQuestion;
-use annulus_core::message::trace::{
+use annulus_core::space::Space;
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::member::MemberQuestion;
+use annulus_protocol::message::trace::{
     self, ConnectionStep, Culprit, Head, RecordedWait, TraceRecord, UsedKey, WorkerAbsence,
 };
-use annulus_core::protocol::resp::reply;
-use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::space::Space;
 use annulus_shared::Shared;
 use annulus_shared::addressed::passing_member;
 use annulus_shared::mirror::WorkerRole;

@@ -4,9 +4,9 @@
 
 use crate::admin::config::{check_own, set_own, settings};
 use annulus_command::CommandError;
-use annulus_core::message::member::{MemberAnswer, MemberQuestion};
-use annulus_core::message::topology::TopologyChange;
 use annulus_core::types::Timestamp;
+use annulus_protocol::message::member::{MemberAnswer, MemberQuestion};
+use annulus_protocol::message::topology::TopologyChange;
 use annulus_shared::Shared;
 
 pub fn answer_member(shared: &Shared, now: Timestamp, question: &MemberQuestion) -> MemberAnswer {

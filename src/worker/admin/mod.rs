@@ -34,8 +34,8 @@ pub(crate) mod unknown;
 use crate::local::context::Context;
 use annulus_command::CommandError;
 use annulus_command::spec::NodeCommand;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_execute::client_line::record_subcommand;
+use annulus_protocol::codec::resp::request::Arguments;
 
 pub(crate) use audit::changes_cluster;
 pub use clients::{HelloOptions, checked_name, concerns_all_clients, ends_pause};

@@ -4,7 +4,7 @@ use crate::local::context::Context;
 use annulus_command::admin_error::AdminError;
 use annulus_command::subcommand::{Arities, Subcommands};
 use annulus_command::{CommandError, Reply};
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 
 const HELP: &[&str] = &[
     "MODULE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",

@@ -7,8 +7,8 @@ use crate::push::channels::task::ChannelTask;
 use annulus_command::CommandError;
 use annulus_command::channels::ChannelError;
 use annulus_command::string::parse_integer;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_execute::publishing::ChannelQuery;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::session::transaction::Stage;
 
 pub(crate) fn monitor(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {

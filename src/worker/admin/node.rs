@@ -8,9 +8,9 @@ use annulus_command::error::CommandError;
 use annulus_command::parse::integer;
 use annulus_command::{Reply, string};
 use annulus_core::config::work;
-use annulus_core::protocol::resp::reply;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::Level;
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::mirror::MirrorHandle;
 
 pub(super) fn time(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Result<(), CommandError> {

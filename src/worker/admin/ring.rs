@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use crate::local::context::Context;
 use annulus_cluster::membership::Liveness;
 use annulus_command::error::CommandError;
-use annulus_core::message::topology::{ClusterLayout, Denial, Topology, TopologyChange};
-use annulus_core::protocol::resp::reply;
-use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::topology::rules::RingChange;
 use annulus_core::types::NodeNumber;
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::topology::{ClusterLayout, Denial, Topology, TopologyChange};
+use annulus_protocol::topology::rules::RingChange;
 
 /// Parses a change from the words `first..end`.
 fn parse(arguments: &Arguments<'_>, first: usize, end: usize) -> Result<RingChange, CommandError> {

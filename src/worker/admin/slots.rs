@@ -9,8 +9,8 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use annulus_command::Reply;
-use annulus_core::message::description::{Cluster, ClusterNode};
-use annulus_core::protocol::resp::slot::SLOTS;
+use annulus_protocol::codec::resp::slot::SLOTS;
+use annulus_protocol::message::description::{Cluster, ClusterNode};
 use annulus_shared::cluster::slots::shares;
 
 /// The id of a node, in forty hexadecimal digits.

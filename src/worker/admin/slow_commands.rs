@@ -14,8 +14,8 @@ use annulus_command::error::{CommandError, capitals};
 use annulus_command::subcommand::{Arities, Subcommands};
 use annulus_command::{Reply, string};
 use annulus_core::config::work::SLOW_ENTRIES_TOLD;
-use annulus_core::message::member::MemberQuestion;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::member::MemberQuestion;
 use annulus_shared::addressed::passing_member;
 
 const SLOWLOG_HELP: &[&str] = &[

@@ -3,8 +3,8 @@
 use crate::admin::{clients, cluster, command_docs, config, module, slow_commands};
 use annulus_command::arities::arities_of;
 use annulus_command::spec::Spec;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_program::scripts::SCRIPT;
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// The number of words of a subcommand that a node has; if negative, the minimum.
 pub(super) fn arity(command: &Spec, subcommand: &[u8]) -> Option<i8> {

@@ -12,9 +12,9 @@ use annulus_command::string::parse_integer;
 use annulus_command::tracking_error::TrackingError;
 use annulus_command::{CommandError, Reply};
 use annulus_core::config::tracking::{CONNECTION_PREFIXES_MAX, PREFIX_BYTES_MAX};
-use annulus_core::protocol::resp::reply;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_execute::publishing::ChannelQuery;
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::session::tracking::{Exception, Mode, Tracking, redirection};
 use annulus_shared::session::transaction::Stage;
 

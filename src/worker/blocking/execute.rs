@@ -15,7 +15,6 @@ use annulus_command::collections::refusal;
 use annulus_command::spec::{CommandId, entry};
 use annulus_command::words::Words;
 use annulus_core::config::blocking::WAITED_KEYS_MAX;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_execute::commit::{Manner, carry_out};
 use annulus_execute::engine::Engine;
 use annulus_execute::preparation::prepare_admitted;
@@ -24,6 +23,7 @@ use annulus_execute::stop::Stop;
 use annulus_program::wait::{Wait, WaitedKey};
 use annulus_program::waiter::Waiter;
 use annulus_program::{Outcome, Program};
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::session::Session;
 use annulus_shared::session::transaction::Watches;
 

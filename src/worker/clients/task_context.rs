@@ -2,9 +2,9 @@
 
 use crate::state::features::{Connection, TaskContext};
 use annulus_command::{CommandError, Dialect, refuse};
-use annulus_core::message::trace::Culprit;
-use annulus_core::protocol::resp::reply;
 use annulus_execute::engine::Engine;
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::message::trace::Culprit;
 use annulus_reactor::task::Poll;
 use annulus_shared::messages::Requester;
 

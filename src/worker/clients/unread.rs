@@ -6,9 +6,9 @@
 use std::mem;
 
 use crate::state::features::Connections;
-use annulus_core::message::trace::WaitReason;
 use annulus_execute::engine::Engine;
 use annulus_execute::laps::StalledLap;
+use annulus_protocol::message::trace::WaitReason;
 use annulus_shared::statistics::stalls::Waiting;
 
 /// Charges the stalls of the last turn with the clients that have waited for them. The events of this turn must

@@ -16,7 +16,6 @@ use annulus_core::config::program::{
     EVALUATIONS_ASIDE_MAX, HELD_KEYS_MAX, SETBACKS_MAX, TRIES_ON_WORKER_MAX,
 };
 use annulus_core::config::work::{STEPS, STEPS_PER_TAKEN_SHARD};
-use annulus_core::message::trace::{Culprit, WaitReason};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::commit::{Manner, carry_out};
 use annulus_execute::delegation::Delegated;
@@ -24,6 +23,7 @@ use annulus_execute::engine::Engine;
 use annulus_execute::snapshot::{Claiming, Evaluated};
 use annulus_execute::stop::{Obstacle, Stop};
 use annulus_program::{Outcome, Program};
+use annulus_protocol::message::trace::{Culprit, WaitReason};
 use annulus_reactor::scheduler::commit::CommitState;
 use annulus_reactor::task::Cancellation;
 use annulus_shared::aside::Lane;

@@ -3,10 +3,10 @@
 use crate::state::features::{Features, Spawn};
 use annulus_command::spec::CommandId;
 use annulus_command::{Dialect, Reply, write_resp};
-use annulus_core::message::trace::{Culprit, Work};
-use annulus_core::protocol::resp::reply;
 use annulus_core::types::{KeyHash, Timestamp};
 use annulus_execute::engine::Engine;
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::message::trace::{Culprit, Work};
 use annulus_reactor::net::output::Output;
 use annulus_reactor::task::Task;
 use annulus_shared::clients::pause::Paused;

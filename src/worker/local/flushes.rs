@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 
 use crate::local::context::{Context, LocalContext};
 use annulus_command::{Command, CommandError, Scan};
-use annulus_core::message::failure::{Cause, Failure};
-use annulus_core::message::topology::{ProtocolVersions, TopologyChange};
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::{Space, Spaces};
 use annulus_program::{Outcome, flush_in_words};
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::failure::{Cause, Failure};
+use annulus_protocol::message::topology::{ProtocolVersions, TopologyChange};
 use annulus_shared::cluster::events::audit::AuditedChange;
 use annulus_shared::session::Session;
 use annulus_shared::users::registry::Actor;

@@ -4,8 +4,8 @@ use crate::local::context::Context;
 use annulus_command::CommandError;
 use annulus_command::functions::{FUNCTION, FunctionCommand};
 use annulus_command::program_error::ProgramError;
-use annulus_core::protocol::resp::reply;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::codec::resp::request::Arguments;
 
 const HELP: &[&str] = &[
     "FUNCTION <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",

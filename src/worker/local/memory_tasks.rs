@@ -4,9 +4,9 @@
 
 use annulus_command::keyspace::MemoryTask;
 use annulus_command::{Dialect, Reply, write_resp};
-use annulus_core::protocol::resp::reply;
 use annulus_core::space::{Space, Spaces};
 use annulus_machine::{memory, purge};
+use annulus_protocol::codec::resp::reply;
 use annulus_shared::Shared;
 
 const ADVICE: &str = "This node returns unused memory by itself, and does not analyse its use. MEMORY STATS and INFO \

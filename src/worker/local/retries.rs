@@ -6,8 +6,8 @@ use crate::local::context::{Context, LocalContext};
 use crate::local::continuation::{Continuation, Retry};
 use crate::state::features::Spawn;
 use annulus_command::CommandError;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_execute::stop::{Obstacle, Stop};
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::statistics::slow_log::excerpt;
 use annulus_value::budget::Progress;
 

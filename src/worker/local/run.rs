@@ -3,10 +3,10 @@
 use crate::local::context::LocalContext;
 use crate::local::{memory_tasks, per_key, updates, walk};
 use annulus_command::{Command, Read, Reply, write};
-use annulus_core::protocol::resp::reply;
 use annulus_core::types::Version;
 use annulus_execute::reads;
 use annulus_execute::stop::Stop;
+use annulus_protocol::codec::resp::reply;
 
 impl LocalContext<'_> {
     /// Runs a command whose sizes were checked, or starts it. After an error nothing was changed, unless it says so.

@@ -5,10 +5,10 @@
 use crate::local::context::Context;
 use crate::local::continuation::Continuation;
 use annulus_core::config::work::STEPS_PER_KEY;
-use annulus_core::protocol::resp::reply;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_execute::engine::Engine;
 use annulus_execute::stop::{Obstacle, Stop};
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_reactor::net::output::Output;
 use annulus_shared::session::Session;
 use annulus_shared::session::transaction::Watched;

@@ -3,10 +3,10 @@
 use crate::queries::info;
 use crate::queries::role::Role;
 use annulus_command::{Reply, write_resp};
-use annulus_core::message::{self, Outcome};
-use annulus_core::protocol::client::encode_response;
-use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_execute::engine::Engine;
+use annulus_protocol::codec::client::encode_response;
+use annulus_protocol::codec::resp::{RespVersion, reply};
+use annulus_protocol::message::{self, Outcome};
 use annulus_shared::session::Session;
 use annulus_shared::users::registry::LoginReply;
 

@@ -13,19 +13,19 @@ use crate::state::features::Spawn;
 use annulus_command::counted::{BAD_REQUEST, operation_name, operation_of};
 use annulus_command::users::DEFAULT_USER;
 use annulus_command::{Command, CommandError, Dialect, Read};
-use annulus_core::message::{Envelope, Outcome, Reply, Request, RequestId};
-use annulus_core::metrics::ErrorKind;
-use annulus_core::protocol::client::{decode_request, encode_protocol_error, encode_response, key_of};
-use annulus_core::protocol::frame::{Split, split_frame};
-use annulus_core::protocol::preamble::{
-    Greeting, PREAMBLE_BYTES, PROTOCOL_VERSION, decode_preamble, encode_greeting,
-};
-use annulus_core::protocol::{Field, FrameLimits, ProtocolError};
 use annulus_core::types::{KeyHash, Level, WallTime};
 use annulus_execute::engine::Engine;
 use annulus_execute::reads::read_one;
 use annulus_execute::replies::fail;
 use annulus_execute::stop::{Obstacle, Stop};
+use annulus_protocol::codec::client::{decode_request, encode_protocol_error, encode_response, key_of};
+use annulus_protocol::codec::frame::{Split, split_frame};
+use annulus_protocol::codec::preamble::{
+    Greeting, PREAMBLE_BYTES, PROTOCOL_VERSION, decode_preamble, encode_greeting,
+};
+use annulus_protocol::codec::{Field, FrameLimits, ProtocolError};
+use annulus_protocol::message::{Envelope, Outcome, Reply, Request, RequestId};
+use annulus_protocol::metrics::ErrorKind;
 use annulus_reactor::net::output::Output;
 use annulus_shared::session::Session;
 use annulus_shared::statistics::slow_log::cut;

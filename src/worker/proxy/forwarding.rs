@@ -15,12 +15,12 @@ use annulus_core::config::passing::{
     ENDING_INTERVAL, ENDING_MAX, ENDING_SILENCE, SHORT_WRITE_BYTES_MAX, TRUNK_SILENCE,
 };
 use annulus_core::config::turn::WRITTEN_BYTES;
-use annulus_core::message::trace::ConnectionStep;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
 use annulus_link::trunk::Transport;
 use annulus_machine::sockets::Event;
+use annulus_protocol::message::trace::ConnectionStep;
 use annulus_reactor::connection::{BySession, Received};
 use annulus_reactor::net::input::Input;
 use annulus_shared::mirror::{PrimaryAddress, WorkerRole};

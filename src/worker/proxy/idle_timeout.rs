@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use crate::state::features::Connections;
 use crate::state::passage::{Passing, Side, Trunk};
-use annulus_core::message::topology::ProtocolVersions;
-use annulus_core::protocol::trunk::TrunkFrame;
 use annulus_execute::engine::Engine;
 use annulus_link::trunk::Transport;
+use annulus_protocol::codec::trunk::TrunkFrame;
+use annulus_protocol::message::topology::ProtocolVersions;
 
 /// On a follower, sends the timeout to a primary that lacks it and can read it.
 pub(crate) fn send_idle_timeout(connections: &mut Connections, engine: &Engine) {

@@ -10,10 +10,10 @@ use crate::state::features::Connections;
 use crate::state::passage::Side;
 use annulus_command::monitor::{Origin, write_gap};
 use annulus_core::config::passing::TRUNK_QUEUED_BYTES_HIGH;
-use annulus_core::message::topology::ProtocolVersions;
-use annulus_core::protocol::trunk::{PAYLOAD_BYTES_MAX, TrunkFrame};
 use annulus_core::space::Space;
 use annulus_execute::engine::Engine;
+use annulus_protocol::codec::trunk::{PAYLOAD_BYTES_MAX, TrunkFrame};
+use annulus_protocol::message::topology::ProtocolVersions;
 
 /// Queues what the other ends of the trunks must know for monitors, at the end of a turn.
 #[inline]

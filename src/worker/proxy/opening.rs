@@ -12,17 +12,11 @@ use mio::Token;
 use crate::proxy::idle_timeout::send_idle_timeout;
 use crate::proxy::kills::send_kept_kills;
 use crate::proxy::sessions::encode_passed;
-use crate::proxy::sockets::{OPENING, PASSAGES, tolerate_full_buffers};
-use crate::proxy::sockets::{add_trunk, next_trunk_token};
+use crate::proxy::sockets::{OPENING, PASSAGES, add_trunk, next_trunk_token, tolerate_full_buffers};
 use crate::state::features::Connections;
 use crate::state::passage::{Opening, Outbound, Passage, Side, Upstream};
 use annulus_cluster::link::GrantedLease;
 use annulus_core::config::link::HANDSHAKE_TIMEOUT;
-use annulus_core::message::topology::ProtocolVersions;
-use annulus_core::protocol::handshake::{
-    Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
-};
-use annulus_core::protocol::trunk::TrunkFrame;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
@@ -30,6 +24,11 @@ use annulus_link::trunk::Transport;
 use annulus_link::{LinkError, Wire};
 use annulus_machine::process::spares_files_and_links;
 use annulus_machine::sockets::{Registry, TcpStream};
+use annulus_protocol::codec::handshake::{
+    Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
+};
+use annulus_protocol::codec::trunk::TrunkFrame;
+use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_reactor::connection::BOTH_WAYS;
 use annulus_reactor::net::stream::Stream;
 use annulus_shared::cluster::ClusterHandle;

@@ -12,10 +12,10 @@ use crate::state::features::{Connections, Features, TaskContext};
 use crate::state::passage::{Opening, Passage};
 use annulus_command::Dialect;
 use annulus_command::saving_error::SavingError;
-use annulus_core::message::trace::WaitReason;
-use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_execute::engine::Engine;
 use annulus_link::trunk::Transport;
+use annulus_protocol::codec::resp::{RespVersion, reply};
+use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::task::{Poll, Task, WhenSilent};
 use annulus_shared::mirror::PrimaryAddress;
 

@@ -3,16 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clients::connection::begin_session;
-use crate::clients::connection::credentials;
+use crate::clients::connection::{begin_session, credentials};
 use crate::state::features::Connection;
 use crate::state::passage::Passage;
 use annulus_command::users::DEFAULT_USER;
-use annulus_core::protocol::passed_session::PassedConnection;
-use annulus_core::protocol::passed_session::decode_session;
-use annulus_core::protocol::passed_session::encode_session;
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
+use annulus_protocol::codec::passed_session::{PassedConnection, decode_session, encode_session};
 use annulus_shared::session::passed::Credentials;
 use annulus_shared::session::readiness::Readiness;
 

@@ -14,10 +14,10 @@ use crate::proxy::monitoring::relay_monitoring;
 use crate::state::features::{Connections, Features};
 use crate::state::passage::{MonitorRelay, Passage, SentKill, Side, Trunk};
 use annulus_cluster::link::CircuitEvent;
-use annulus_core::protocol::trunk::{TrunkFrame, decode_trunk_frame};
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
 use annulus_link::LinkError;
+use annulus_protocol::codec::trunk::{TrunkFrame, decode_trunk_frame};
 
 /// Handles the frames that have arrived, at the start of a turn.
 #[inline(never)]

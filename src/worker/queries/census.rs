@@ -16,8 +16,8 @@ use crate::state::census_rounds::Merged;
 use crate::state::features::{Connection, Connections, Features, Running};
 use crate::state::layout::Layout;
 use annulus_core::config::work;
-use annulus_core::message::trace::WaitReason;
 use annulus_execute::engine::Engine;
+use annulus_protocol::message::trace::WaitReason;
 use annulus_shared::clients::census::{Census, Collected, Wanted};
 use annulus_shared::messages::ToWorker;
 

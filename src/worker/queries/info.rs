@@ -12,14 +12,6 @@ use annulus_command::Reply;
 use annulus_command::counted::operation_name;
 use annulus_command::error::small_letters;
 use annulus_core::config::Durability;
-use annulus_core::message::description::{
-    ClusterNode, FollowerDescription, MirrorDescription, ReplicaSetDescription, RoundsDescription,
-};
-use annulus_core::message::topology::RedisMode;
-use annulus_core::message::{self, Counter, OperationStats, Outcome, RequestId, Stats};
-use annulus_core::metrics::{ErrorKind, Histograms, Latencies, Recorder, Stage};
-use annulus_core::protocol::client::encode_response;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
@@ -27,6 +19,14 @@ use annulus_machine::clock::Clock;
 use annulus_machine::log_queue::dropped_lines;
 use annulus_machine::memory;
 use annulus_machine::process::CpuTime;
+use annulus_protocol::codec::client::encode_response;
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::description::{
+    ClusterNode, FollowerDescription, MirrorDescription, ReplicaSetDescription, RoundsDescription,
+};
+use annulus_protocol::message::topology::RedisMode;
+use annulus_protocol::message::{self, Counter, OperationStats, Outcome, RequestId, Stats};
+use annulus_protocol::metrics::{ErrorKind, Histograms, Latencies, Recorder, Stage};
 use annulus_shared::Shared;
 use annulus_shared::cluster::ClusterTime;
 use annulus_shared::description::own_state;

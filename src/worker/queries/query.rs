@@ -1,7 +1,7 @@
 //! Queries: requests that need data of all workers, or act on all of them.
 
-use annulus_core::message::RequestId;
 use annulus_program::wait::Unblocking;
+use annulus_protocol::message::RequestId;
 use annulus_shared::session::client_filter::ClientFilter;
 
 /// A query; its connection waits for the answer.

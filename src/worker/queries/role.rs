@@ -4,8 +4,8 @@
 //! the node that Sentinel names, and a client is told the role of the member that it has connected to.
 
 use annulus_command::Reply;
-use annulus_core::message::endpoint::Endpoint;
-use annulus_core::message::topology::{ModeSetting, Standing};
+use annulus_protocol::message::endpoint::Endpoint;
+use annulus_protocol::message::topology::{ModeSetting, Standing};
 use annulus_shared::Shared;
 use annulus_shared::addressed::passing_member;
 use annulus_shared::description::sentinel::Service;

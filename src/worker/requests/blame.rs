@@ -7,7 +7,7 @@ use crate::native;
 use crate::requests::batch::{Kind, Ran, Request};
 use crate::state::features::Connection;
 use annulus_command::spec::entry;
-use annulus_core::message::trace::{Culprit, Work};
+use annulus_protocol::message::trace::{Culprit, Work};
 use annulus_shared::Shared;
 use annulus_shared::statistics::slow_log::{cut, excerpt};
 

@@ -20,15 +20,15 @@ use annulus_command::spec::{CommandId, GET, ProgramCommand, SET, Spec, Subject, 
 use annulus_command::words::Words;
 use annulus_command::{Command, CommandError, Dialect, Scan};
 use annulus_core::config::buffers::KEPT_ARGUMENTS_MAX;
-use annulus_core::message::notification::{EventClasses, KeyEvent};
-use annulus_core::protocol::FrameLimits;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::notification::{EventClasses, KeyEvent};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Level, Timestamp};
 use annulus_execute::engine::Engine;
 use annulus_execute::reads;
 use annulus_execute::replies::{fail, log_if_slow};
 use annulus_execute::stop::Stop;
+use annulus_protocol::codec::FrameLimits;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_reactor::net::output::Output;
 use annulus_shared::session::Session;
 use annulus_shared::statistics::slow_log::{cut, excerpt};

@@ -15,13 +15,13 @@ use annulus_command::blocking::Shape;
 use annulus_command::level::Leveled;
 use annulus_command::saving_error::SavingError;
 use annulus_command::spec::{CommandId, Flags, NodeCommand, Subject, entry};
-use annulus_core::message::{Envelope, Request as NativeRequest};
-use annulus_core::protocol::FrameLimits;
-use annulus_core::protocol::client::decode_request;
-use annulus_core::protocol::frame::{Split, split_frame};
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::Level;
 use annulus_execute::engine::Engine;
+use annulus_protocol::codec::FrameLimits;
+use annulus_protocol::codec::client::decode_request;
+use annulus_protocol::codec::frame::{Split, split_frame};
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::message::{Envelope, Request as NativeRequest};
 use annulus_shared::session::Session;
 use annulus_shared::session::binding::Binding;
 
@@ -150,7 +150,7 @@ fn need_of_native(envelope: &Envelope<'_>, limits: &FrameLimits, level: Level) -
 #[test]
 fn only_commands_about_the_connection_or_the_node_need_no_primary() {
     use annulus_command::spec::find;
-    use annulus_core::protocol::resp::request;
+    use annulus_protocol::codec::resp::request;
     let need = |line: &str, level| {
         let (line, mut list, mut scratch) = (format!("{line}\r\n"), Vec::new(), Vec::new());
         request::parse(line.as_bytes(), line.len(), &mut list, &mut scratch).expect("it is a request");

@@ -17,8 +17,6 @@ use annulus_command::spec::{CommandId, NodeCommand, ProgramCommand, Subject, ent
 use annulus_command::users::actions::Action;
 use annulus_command::users::error::UserError;
 use annulus_command::{CommandError, Dialect};
-use annulus_core::protocol::resp::reply;
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_execute::client_line::record_subcommand;
 use annulus_execute::engine::Engine;
 use annulus_execute::refusals::log_refusals;
@@ -26,6 +24,8 @@ use annulus_execute::replies::{count_inner_errors, fail};
 use annulus_program::evaluate::is_evaluated;
 use annulus_program::rights::{Origin, Refused};
 use annulus_program::{Effect, Outcome};
+use annulus_protocol::codec::resp::reply;
+use annulus_protocol::codec::resp::request::Arguments;
 use annulus_reactor::net::output::Output;
 use annulus_shared::session::transaction::{Stage, Transaction};
 use annulus_shared::session::{Replies, Session};

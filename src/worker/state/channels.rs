@@ -16,10 +16,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 
 use annulus_cluster::link::{Backlog, StreamMark};
-use annulus_core::message::peer::Publication;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::NodeNumber;
 use annulus_execute::engine::Engine;
+use annulus_protocol::message::peer::Publication;
 use annulus_reactor::scheduler::{TaskId, WaitList};
 use annulus_shared::channels::Route;
 

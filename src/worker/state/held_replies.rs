@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use annulus_core::metrics::HeldRequests;
 use annulus_core::types::Timestamp;
+use annulus_protocol::metrics::HeldRequests;
 use annulus_reactor::connection::ConnectionId;
 use annulus_shared::saving::until_saved::UntilSaved;
 

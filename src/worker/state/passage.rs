@@ -9,10 +9,10 @@ use slab::Slab;
 
 use annulus_cluster::link::{GrantedLease, HeldLease};
 use annulus_core::config::passing::{CONNECTION_WAIT_MAX, IDLE_RETRY_INTERVAL, RETRY_INTERVAL};
-use annulus_core::protocol::handshake::Handshake;
 use annulus_core::types::Timestamp;
 use annulus_link::Wire;
 use annulus_link::trunk::{Transport, TrunkEnd};
+use annulus_protocol::codec::handshake::Handshake;
 use annulus_reactor::connection::ConnectionId;
 use annulus_reactor::scheduler::WaitList;
 use annulus_shared::Shared;

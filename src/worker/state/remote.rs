@@ -4,9 +4,9 @@
 
 use crate::state::layout::{Layout, Tried};
 use annulus_cluster::link::StreamSender;
-use annulus_core::metrics::Recorder;
 use annulus_core::types::{Epoch, KeyHash, NodeNumber};
 use annulus_execute::engine::Engine;
+use annulus_protocol::metrics::Recorder;
 use annulus_ring::RingWorker;
 use annulus_store::Changes;
 

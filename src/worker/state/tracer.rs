@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use annulus_core::message::trace::Lookout;
 use annulus_core::types::Timestamp;
+use annulus_protocol::message::trace::Lookout;
 use annulus_reactor::connection::ConnectionId;
 use annulus_reactor::net::tap::Recording;
 

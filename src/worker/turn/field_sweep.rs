@@ -9,7 +9,7 @@ use crate::local::expired_fields::{LocalRemovals, Removal};
 use crate::state::layout::Layout;
 use annulus_cluster::background::{Job, OtherWork};
 use annulus_core::config::turn;
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
 use annulus_ring::upkeep::expired_fields::ProposedRemovals;

@@ -16,11 +16,11 @@ use crate::turn::field_sweep::FieldSweep;
 use annulus_cluster::background::{Job, OtherWork};
 use annulus_core::config::store::SKIPS_MAX;
 use annulus_core::config::turn;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::message::trace::Work;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
 use annulus_machine::purge::Purge;
+use annulus_protocol::message::trace::Work;
 use annulus_store::expired_fields::Expiring;
 use annulus_store::{Patience, Store, Sweeper};
 

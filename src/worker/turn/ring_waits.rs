@@ -4,11 +4,11 @@
 
 use annulus_command::spec::{COMMANDS, Subject};
 use annulus_core::config::trace::LONG_WAIT_NS_MIN;
-use annulus_core::message::trace::WaitReason;
-use annulus_core::metrics::Timing;
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
 use annulus_execute::waits::{Origin, Wait};
+use annulus_protocol::message::trace::WaitReason;
+use annulus_protocol::metrics::Timing;
 use annulus_ring::{Finished, ReplyTo};
 
 /// Records the waits of a ring's requests, which all have this timing.

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use annulus_core::message::description::Cluster;
+use annulus_protocol::message::description::Cluster;
 use annulus_tools::interrupt;
 use annulus_tools::load::{self, Background};
 use annulus_tools::report::{Phase, Report};

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use annulus_core::message::topology::ClusterLayout;
 use annulus_core::types::Durability;
+use annulus_protocol::message::topology::ClusterLayout;
 use annulus_tools::servers::{Servers, Setup};
 use clap::ValueEnum;
 use rustix::process::{Pid, Signal, kill_process};

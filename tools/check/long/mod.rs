@@ -15,7 +15,7 @@ use std::error::Error;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use annulus_core::message::topology::ClusterLayout;
+use annulus_protocol::message::topology::ClusterLayout;
 use annulus_tools::servers::{Setup, beside_us};
 use annulus_tools::{interrupt, quantities};
 use clap::{Args, ValueEnum};

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use annulus_core::message::topology::ClusterLayout;
+use annulus_protocol::message::topology::ClusterLayout;
 use annulus_tools::load::{Background, words};
 use annulus_tools::servers::{Servers, Setup, Software};
 

@@ -3,17 +3,16 @@
 //! Invariant: a reply is complete only with its whole frame. Replies may arrive in any order; each contains the id of
 //! its request. Conditions and expiry are not supported.
 
+use super::{Dialect, Malformed, Outcome, Reply, Request};
 use crate::frame_limits;
-use annulus_core::message::{self, Condition, Envelope, ExpiryChange, RequestId};
-use annulus_core::protocol::FrameLimits;
-use annulus_core::protocol::client::{decode_response, encode_request};
-use annulus_core::protocol::frame::{Frame, Split, split_frame};
-use annulus_core::protocol::preamble::{
+use annulus_core::types::Level;
+use annulus_protocol::codec::FrameLimits;
+use annulus_protocol::codec::client::{decode_response, encode_request};
+use annulus_protocol::codec::frame::{Frame, Split, split_frame};
+use annulus_protocol::codec::preamble::{
     Greeting, PREAMBLE_BYTES, Preamble, decode_greeting, encode_preamble,
 };
-use annulus_core::types::Level;
-
-use super::{Dialect, Malformed, Outcome, Reply, Request};
+use annulus_protocol::message::{self, Condition, Envelope, ExpiryChange, RequestId};
 
 /// The id of the password request, which differs from those of other requests, counted from 0.
 const PASSWORD_ID: RequestId = RequestId(u32::MAX);
@@ -126,12 +125,12 @@ impl Dialect for Native {
 
 #[cfg(test)]
 mod tests {
-    use annulus_core::message::Refusal;
-    use annulus_core::protocol::client::{
+    use annulus_core::types::Version;
+    use annulus_protocol::codec::client::{
         decode_request, encode_absent, encode_refused, encode_value, encode_written,
     };
-    use annulus_core::protocol::preamble::encode_greeting;
-    use annulus_core::types::Version;
+    use annulus_protocol::codec::preamble::encode_greeting;
+    use annulus_protocol::message::Refusal;
 
     use super::super::tests::outcomes_split_at;
     use super::*;
@@ -216,7 +215,7 @@ mod tests {
     fn other_replies_and_other_frames_are_malformed() {
         let mut pong = Vec::new();
         let outcome = message::Outcome::Done(message::Reply::Pong);
-        annulus_core::protocol::client::encode_response(RequestId(0), &outcome, &mut pong);
+        annulus_protocol::codec::client::encode_response(RequestId(0), &outcome, &mut pong);
         assert_eq!(greeted().reply(&pong), Err(Malformed));
         assert_eq!(greeted().reply(&[0; 12]), Err(Malformed));
     }

@@ -3,7 +3,7 @@
 //! Invariant: the absence of the request's own worker is certain, and comes first. Anything else is blamed only because
 //! it went on for much of the request's time on its node, or on the primary behind that.
 
-use annulus_core::message::trace::{Culprit, Work};
+use annulus_protocol::message::trace::{Culprit, Work};
 
 use super::events::Events;
 use super::stages::Stage;

@@ -6,9 +6,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use annulus_core::message::trace::{Culprit, EventKind, Work};
-
 use crate::report::{Explanation, NodeEvent};
+use annulus_protocol::message::trace::{Culprit, EventKind, Work};
 
 const EVENTS_MAX: usize = 100;
 /// The time from which the absence of a worker is an event.

@@ -4,9 +4,8 @@
 
 use std::collections::HashMap;
 
-use annulus_core::message::trace::UsedKey;
-
 use crate::report::HotKey;
+use annulus_protocol::message::trace::UsedKey;
 
 const KEYS_MAX: usize = 1 << 16;
 const KEYS_LISTED: usize = 10;

@@ -8,8 +8,8 @@ use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use annulus_core::message::trace::{ConnectionStep, Culprit, TraceRecord, WorkerAbsence};
 use annulus_core::types::NodeNumber;
+use annulus_protocol::message::trace::{ConnectionStep, Culprit, TraceRecord, WorkerAbsence};
 
 use super::events::Events;
 use super::hot_keys::HotKeys;

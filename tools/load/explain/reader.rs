@@ -7,15 +7,14 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use annulus_core::message::address::Address;
-use annulus_core::message::trace::{self, Head, TraceRecord, Unreadable};
-use annulus_core::tls::TlsOptions;
-use thiserror::Error;
-
 use super::nanos;
 use crate::load::dialect::{Dialect, Resp};
 use crate::load::settings::Settings;
 use crate::socket::BlockingSocket;
+use annulus_protocol::message::address::Address;
+use annulus_protocol::message::trace::{self, Head, TraceRecord, Unreadable};
+use annulus_protocol::tls::TlsOptions;
+use thiserror::Error;
 
 /// Maximum length of a line and of a trace; a node keeps half as much for a reader.
 const LINE_BYTES_MAX: u64 = 1024;

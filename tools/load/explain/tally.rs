@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use annulus_core::message::trace::Culprit;
+use annulus_protocol::message::trace::Culprit;
 
 use super::stages::{Stage, StageTimes};
 use crate::report::RequestGroup;

@@ -9,8 +9,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use annulus_core::message::trace::Lookout;
 use annulus_core::types::Timestamp;
+use annulus_protocol::message::trace::Lookout;
 
 use super::{Follower, nanos};
 use crate::load::connection::{Kind, UnderWay};

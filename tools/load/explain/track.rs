@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use annulus_core::message::trace::{ConnectionStep, Culprit, Work};
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::message::trace::{ConnectionStep, Culprit, Work};
 
 use super::stages::{Stage, StageTimes};
 use super::traced_nanos;

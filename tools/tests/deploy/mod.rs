@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use annulus_core::message::endpoint::Endpoint;
+use annulus_protocol::message::endpoint::Endpoint;
 use serde_json::Value;
 use support::harness::program;
 use support::scratch::Scratch;

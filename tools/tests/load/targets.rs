@@ -3,10 +3,10 @@
 use std::process::Output;
 use std::time::Duration;
 
-use annulus_core::config::ClientTls;
-use annulus_core::message::topology::ClusterLayout;
-use annulus_core::tls::Identity;
-use annulus_core::tls::authority::{Authority, Holder, Validity};
+use annulus_protocol::config::ClientTls;
+use annulus_protocol::message::topology::ClusterLayout;
+use annulus_protocol::tls::Identity;
+use annulus_protocol::tls::authority::{Authority, Holder, Validity};
 use annulus_tools::servers::{Servers, Setup};
 use rustix::process::Signal;
 use serde_json::Value;

@@ -22,10 +22,10 @@ use crate::coordinator::timers::Timers;
 use crate::view::RoutingView;
 use annulus_core::config::coordinator::HISTORY_BYTES_MAX;
 use annulus_core::config::link::EXTENSION_MAX;
-use annulus_core::message::failure::{Cause, Failure};
-use annulus_core::message::peer::{Proposed, ReplicaResponse, Report};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
+use annulus_protocol::message::failure::{Cause, Failure};
+use annulus_protocol::message::peer::{Proposed, ReplicaResponse, Report};
 
 use promised_ballots::{ByHash, PromisedBallots};
 use round::Proposer;

@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
 use crate::coordinator::replicas::Set;
-use annulus_core::message::peer::Rank;
 use annulus_core::types::{KeyHash, Version};
+use annulus_protocol::message::peer::Rank;
 
 /// A map from key hashes.
 pub(super) type ByHash<V> = HashMap<KeyHash, V, BuildHasherDefault<Hashed>>;

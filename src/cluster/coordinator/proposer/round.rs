@@ -50,12 +50,12 @@ use crate::coordinator::value::Value;
 use acceptances::{Acceptances, FormerAcceptance};
 use annulus_core::config::coordinator::{PROMISE_IS_FRESH_FOR, ROUNDS_AT_ONCE};
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::message::peer::{
-    OperationId, Rank, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask, Summary,
-};
+use annulus_core::notification::KeyEvent;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, KeyHash, Level, NodeNumber, Stamp, Timestamp, Version};
+use annulus_protocol::message::peer::{
+    OperationId, Rank, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask, Summary,
+};
 use history::PatchHistory;
 use lag::{Lag, Succession};
 use opening::Opening;

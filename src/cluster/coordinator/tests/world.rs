@@ -11,11 +11,11 @@ use std::sync::Arc;
 use crate::coordinator::effects::KeyReply;
 use crate::coordinator::*;
 use crate::replica::{Accepted, Cells, Full, Merged, Replica, ReplicaRole, Source, Superseded};
-use annulus_core::message::peer::{
+use annulus_core::types::{Epoch, KeyHash, RequestContext, Version, WriterId, Zone};
+use annulus_protocol::message::peer::{
     Cell, Content, OperationId, Rank, ReplicaRequest, ReplicaTask, Room, Supersession,
 };
-use annulus_core::ring::{Member, Ring};
-use annulus_core::types::{Epoch, KeyHash, RequestContext, Version, WriterId, Zone};
+use annulus_protocol::ring::{Member, Ring};
 
 /// A cell that owns its value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -8,7 +8,7 @@ use crate::collections::algebra::Members;
 use crate::collections::{Call, Replies};
 use crate::error::CommandError;
 use crate::sorted_set::layout::{self, SortedSet};
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_core::types::ValueType;
 use annulus_value::collection::CollectionResult;
 

@@ -13,7 +13,7 @@ use crate::error::{CommandError, WrongWord};
 use crate::sorted_set::layout::{Direction, SortedSet};
 use crate::sorted_set::score;
 use crate::string::parse_integer;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// Maximum number of vertices of a polygon. Each member near it is compared with all its edges.
 const VERTICES_MAX: usize = 1 << 16;

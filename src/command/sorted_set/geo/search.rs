@@ -12,7 +12,7 @@ use crate::collections::partial_sort::{sort_part, steps_of_sorting};
 use crate::collections::{Call, Replies};
 use crate::error::CommandError;
 use crate::sorted_set::layout::{self, Direction, SortedSet};
-use annulus_core::message::notification::KeyEvent;
+use annulus_core::notification::KeyEvent;
 use annulus_value::collection::{CollectionResult, Meter};
 
 /// Cost of writing the degrees of a position, in steps.

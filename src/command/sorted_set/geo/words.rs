@@ -6,7 +6,7 @@ use super::position::Position;
 use crate::collections::{Replies, refusal};
 use crate::error::CommandError;
 use crate::sorted_set::score;
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// The units with their lengths in metres.
 const UNITS: [(&[u8], f64); 4] = [(b"m", 1.0), (b"km", 1000.0), (b"ft", 0.3048), (b"mi", 1609.34)];

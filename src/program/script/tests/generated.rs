@@ -12,7 +12,7 @@ use fastrand::Rng;
 use super::Bench;
 use crate::script::Stopped;
 use crate::script::state::Strain;
-use annulus_core::protocol::resp::RespVersion;
+use annulus_protocol::codec::resp::RespVersion;
 
 const SCRIPTS_PER_SEED: usize = 20;
 

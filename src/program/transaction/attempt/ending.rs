@@ -17,9 +17,9 @@ use annulus_command::program_error::ProgramError;
 use annulus_core::config::program::{
     CONTENDED_FOR, LARGE_FOR, NOTES_OF_CONFLICT_MAX, STEPS_MAX, TRAVEL_BYTES_MIN,
 };
-use annulus_core::message::failure::Failure;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Level, Timestamp};
+use annulus_protocol::message::failure::Failure;
 
 impl Attempt {
     /// Whether the replies can leave before the locks are gone. A read at `one`, which also follows writes at `all`,

@@ -21,10 +21,10 @@ use annulus_core::config::program::{
     CANDIDATES_MAX, DEADLINE_TENTHS, DOUBLINGS_MAX, FETCHED_FOR_SERIES_BYTES_MAX, PASSES_MAX,
     RANK_HUNDREDTHS, RANKS_MAX, TIME_PER_KEY, TIME_PER_KIB, TIMEOUTS_MAX,
 };
-use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Stamp};
+use annulus_protocol::codec::resp::request::Arguments;
 
 /// How far an attempt has come.
 pub(super) enum Gathered {

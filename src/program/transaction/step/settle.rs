@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use crate::transaction::step::{Value, committed_values};
 use annulus_core::cells::lock::{AttemptId, LOCK_BYTES, Lock};
-use annulus_core::message::peer::{Cell, Content, Kind};
 use annulus_core::patch::{Draft, Edits};
 use annulus_core::types::{ValueType, WallTime, WriterId};
+use annulus_protocol::message::peer::{Cell, Content, Kind};
 use annulus_value::collection::Collection;
 
 /// No deadline is further from the beginning of its attempt, and no cluster has so many epochs.

@@ -6,8 +6,8 @@
 use std::net::SocketAddr;
 
 use annulus_command::CommandError;
-use annulus_core::metrics::ErrorKind;
 use annulus_machine::log_queue::AUDIT_OF_CHANGE;
+use annulus_protocol::metrics::ErrorKind;
 use annulus_reactor::net::limited_log::client_name;
 
 /// A change, and who requests it.

@@ -8,9 +8,9 @@ use std::collections::VecDeque;
 use serde::Serialize;
 
 use annulus_core::config::metrics::EVENTS_KEPT;
-use annulus_core::message::description::{Cluster, ClusterNode};
-use annulus_core::message::trace::EventKind;
 use annulus_core::types::{Timestamp, WallTime};
+use annulus_protocol::message::description::{Cluster, ClusterNode};
+use annulus_protocol::message::trace::EventKind;
 
 /// How the console colours an event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use annulus_command::rdb::{RdbFile, RdbFormat, is_disputed};
 use annulus_core::config::capture::REPLY_BYTES_MAX;
-use annulus_core::message::peer::{Cell, Content};
-use annulus_core::protocol::record::Record;
+use annulus_core::encoding::record::Record;
 use annulus_core::types::ValueType;
+use annulus_protocol::message::peer::{Cell, Content};
 use annulus_store::{Capture, Store};
 
 /// A file in progress.

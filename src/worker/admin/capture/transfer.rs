@@ -6,7 +6,7 @@
 use crate::admin::capture::rdb_copy::RdbCopy;
 use crate::state::features::{Features, TaskContext};
 use annulus_core::config::capture::REPLY_BYTES_MAX;
-use annulus_core::message::trace::WaitReason;
+use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::task::{Poll, Task, WhenSilent};
 use annulus_shared::aside::{Aside, Lane};
 

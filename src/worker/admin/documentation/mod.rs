@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 use annulus_command::Reply;
 use annulus_command::error::small_letters;
 use annulus_command::spec::{COMMANDS, find};
-use annulus_core::protocol::resp::request::Arguments;
+use annulus_protocol::codec::resp::request::Arguments;
 
 use syntax::Argument;
 

@@ -11,10 +11,10 @@ use crate::push::channels::inbox::confirm_query;
 use crate::state::channels::Awaited;
 use crate::state::features::{Features, TaskContext};
 use annulus_core::config::channels::WAIT_MAX;
-use annulus_core::message::trace::WaitReason;
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
 use annulus_execute::publishing::ChannelQuery;
+use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::task::{Cancellation, Poll, Task, WhenSilent};
 
 enum State {

@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering;
 use super::Facts;
 use annulus_command::counted::{is_write, operation_name};
 use annulus_core::config::Durability;
-use annulus_core::metrics::Totals;
 use annulus_execute::engine::Engine;
 use annulus_machine::memory::machine_bytes;
+use annulus_protocol::metrics::Totals;
 use annulus_shared::clients::pause::Paused;
 
 /// Names and values.

@@ -13,10 +13,10 @@ use annulus_command::channels::audience::Audience;
 use annulus_command::channels::{ChannelError, subscription_bytes};
 use annulus_command::users::User;
 use annulus_core::config::channels::CONNECTION_BYTES_MAX;
-use annulus_core::message::peer::Subscription;
-use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::engine::Engine;
+use annulus_protocol::codec::resp::{RespVersion, reply};
+use annulus_protocol::message::peer::Subscription;
 use annulus_shared::channels::Load;
 use annulus_shared::session::channels::SubscriptionCounts;
 

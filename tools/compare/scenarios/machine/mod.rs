@@ -7,7 +7,7 @@
 pub(super) mod shapes;
 pub(super) mod tails;
 
-use annulus_core::message::topology::ClusterLayout;
+use annulus_protocol::message::topology::ClusterLayout;
 use annulus_tools::load::{Background, words};
 use annulus_tools::report::Phase;
 use annulus_tools::servers::{Setup, Software};

@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use annulus_core::message::topology::ClusterLayout;
+use annulus_protocol::message::topology::ClusterLayout;
 use annulus_tools::servers::Software;
 
 use super::{Deployment, MIRROR, NODE};

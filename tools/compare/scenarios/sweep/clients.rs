@@ -9,7 +9,7 @@
 use std::io::Write;
 use std::time::Instant;
 
-use annulus_core::protocol::resp::reply;
+use annulus_protocol::codec::resp::reply;
 use annulus_tools::resp::{Connection, Reply};
 use annulus_tools::servers::Servers;
 

@@ -1,7 +1,7 @@
 //! Requests whose times are given in milliseconds, on a node whose clock is an hour ahead and a millisecond away.
 
-use annulus_core::message::trace::{Head, WorkerAbsence};
 use annulus_core::types::Timestamp;
+use annulus_protocol::message::trace::{Head, WorkerAbsence};
 
 use super::*;
 

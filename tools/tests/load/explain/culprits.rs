@@ -5,8 +5,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use annulus_core::message::topology::ClusterLayout;
 use annulus_core::types::Durability;
+use annulus_protocol::message::topology::ClusterLayout;
 use annulus_tools::report::SlowRequest;
 use annulus_tools::servers::{Scratch, Servers, Setup};
 use support::harness::{Client, Reply, call, program, wait_until};

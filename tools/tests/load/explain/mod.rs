@@ -6,7 +6,7 @@ mod culprits;
 use std::time::Duration;
 
 use annulus_client::local::Proxy;
-use annulus_core::message::topology::ClusterLayout;
+use annulus_protocol::message::topology::ClusterLayout;
 use annulus_tools::report::{Explanation, Report};
 use annulus_tools::servers::{Scratch, Setup};
 use support::harness::{Client, Reply, call, program};

@@ -14,12 +14,12 @@ use crate::coordinator::env::Env;
 use crate::coordinator::replicas::{Quorum, Replicas, Set};
 use crate::view::RoutingView;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
-use annulus_core::message::peer::{
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Timestamp, Version};
+use annulus_protocol::message::peer::{
     LastAcceptance, OperationId, Proposed, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Summary,
     Supersession,
 };
-use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::types::{Timestamp, Version};
 
 /// The state of the last acceptance.
 #[derive(Default)]

@@ -13,9 +13,11 @@ use crate::coordinator::effects::{Effect, Effects};
 use crate::coordinator::env::Env;
 use crate::coordinator::replicas::Set;
 use annulus_core::config::coordinator::HISTORY_SLACK_BYTES;
-use annulus_core::message::peer::{Kind, OperationId, ReplicaRequest, ReplicaResult, ReplicaTask, Summary};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Timestamp, Version};
+use annulus_protocol::message::peer::{
+    Kind, OperationId, ReplicaRequest, ReplicaResult, ReplicaTask, Summary,
+};
 
 impl Proposer {
     /// Bytes of the patches that it keeps.

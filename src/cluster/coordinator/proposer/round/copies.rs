@@ -4,8 +4,8 @@
 //! stored none, and will not. A single refusal proves less, because the answer to another copy may have been lost.
 
 use annulus_core::config::coordinator::PLACES_MAX;
-use annulus_core::message::peer::{ReplicaResult, Supersession};
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_protocol::message::peer::{ReplicaResult, Supersession};
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Copies {

@@ -18,11 +18,11 @@ use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::change::Known;
 use annulus_core::config::AMPLE_BYTES;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
-use annulus_core::message::failure::{Cause, Doubt, Failure};
-use annulus_core::message::notification::KeyEvent;
-use annulus_core::message::peer::{Kind, OperationId, Proposed, Rank, Room, Summary};
+use annulus_core::notification::KeyEvent;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Version;
+use annulus_protocol::message::failure::{Cause, Doubt, Failure};
+use annulus_protocol::message::peer::{Kind, OperationId, Proposed, Rank, Room, Summary};
 
 impl Proposer {
     /// Completes an earlier attempt if the key has its version `top`, or gives up if that hides what became of the

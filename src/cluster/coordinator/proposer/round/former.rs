@@ -9,9 +9,9 @@ use super::acceptances::FormerAcceptance;
 use super::{Phase, Proposer};
 use crate::coordinator::effects::Effects;
 use crate::coordinator::env::Env;
-use annulus_core::message::peer::ReplicaResult;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::NodeNumber;
+use annulus_protocol::message::peer::ReplicaResult;
 
 impl Proposer {
     /// Keeps what is known of the present round, before it starts over in another epoch.

@@ -48,8 +48,8 @@ mod tests {
     use super::*;
     use crate::coordinator::ask::ClientTag;
     use crate::coordinator::context::OperationContext;
-    use annulus_core::message::peer::{Kind, Proposed, Rank, Summary};
     use annulus_core::types::{Stamp, Timestamp, Version, WriterId};
+    use annulus_protocol::message::peer::{Kind, Proposed, Rank, Summary};
 
     impl Proposer {
         /// Puts the proposer into the state with `changes` queued, working on one of them or not.

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use annulus_core::config::coordinator::{CATCH_UP_PAUSE, CATCH_UP_PAUSE_DOUBLINGS_MAX};
-use annulus_core::message::peer::{Kind, ReplicaRefusal, ReplicaResult, Summary};
 use annulus_core::types::{NodeNumber, Timestamp, Version};
+use annulus_protocol::message::peer::{Kind, ReplicaRefusal, ReplicaResult, Summary};
 
 /// A message that brings a replica up to date.
 #[derive(Clone, Copy)]

@@ -8,8 +8,8 @@ use super::{Phase, Proposer};
 use crate::coordinator::effects::Effects;
 use crate::coordinator::env::Env;
 use crate::coordinator::replicas::Set;
-use annulus_core::message::peer::{Promise, ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_protocol::message::peer::{Promise, ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
 
 impl Proposer {
     /// Sends the accepted cell to the replicas that were not asked; those that hold it promise the next ballot too.

@@ -4,10 +4,10 @@
 
 use crate::coordinator::effects::{CellAction, Evaluated};
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
-use annulus_core::message::peer::{Cell, Kind, Summary};
 use annulus_core::patch::Edits;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Version, WallTime};
+use annulus_protocol::message::peer::{Cell, Kind, Summary};
 
 #[derive(Default)]
 pub(super) struct Made {

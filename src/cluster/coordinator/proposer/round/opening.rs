@@ -19,9 +19,9 @@ use crate::coordinator::replicas::Set;
 use crate::view::RoutingView;
 use annulus_core::config::coordinator::{PROMISE_IS_FRESH_FOR, PROMISED_BALLOT_AGE_MAX};
 use annulus_core::config::work::CHANGES_PER_ROUND_MAX;
-use annulus_core::message::peer::{Proposed, Rank, Room, Summary};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Stamp, Version};
+use annulus_protocol::message::peer::{Proposed, Rank, Room, Summary};
 
 /// Where the promises of a round come from. `own` is the place of the local replica, if no other is asked.
 #[derive(Clone, Copy, Default)]

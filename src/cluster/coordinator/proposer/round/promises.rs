@@ -14,9 +14,9 @@ use annulus_core::config::AMPLE_BYTES;
 use annulus_core::config::coordinator::PLACES_MAX;
 use annulus_core::config::link::UNANSWERED_TENTHS;
 use annulus_core::config::work::CHANGES_PER_ROUND_MAX;
-use annulus_core::message::peer::{Promise, ReplicaResult, ReplicaTask, Room};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Version;
+use annulus_protocol::message::peer::{Promise, ReplicaResult, ReplicaTask, Room};
 
 /// So much free memory that the next change need not ask for it. A replica's room includes that of the present value.
 pub(super) fn ample_bytes(value_bytes: usize) -> u32 {

@@ -12,9 +12,9 @@ use crate::coordinator::effects::{Effect, Effects};
 use crate::coordinator::env::Env;
 use crate::coordinator::replicas::Replicas;
 use annulus_core::config::coordinator::RESTS_FOR_PATCHES_MAX;
-use annulus_core::message::peer::{OperationId, ReplicaRequest, ReplicaResult, ReplicaTask};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Stamp};
+use annulus_protocol::message::peer::{OperationId, ReplicaRequest, ReplicaResult, ReplicaTask};
 
 impl Proposer {
     /// Passes on all that waits, if another node has become the proposer. No round may be in progress.

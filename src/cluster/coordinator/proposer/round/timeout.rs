@@ -14,9 +14,9 @@ use crate::coordinator::replicas::Set;
 use annulus_core::config::CoordinatorConfig;
 use annulus_core::config::coordinator::{ACCEPT_REPEATED_AFTER, HANDOVER_PAUSE, HEDGES_IN_TIMEOUT};
 use annulus_core::config::link::{LONG_VALUE_BYTES_MIN, UNANSWERED_TENTHS};
-use annulus_core::message::failure::{Cause, Failure};
-use annulus_core::message::peer::OperationId;
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_protocol::message::failure::{Cause, Failure};
+use annulus_protocol::message::peer::OperationId;
 
 impl Proposer {
     /// Asks silent replicas again or begins another round, and replies to clients whose deadline has passed.

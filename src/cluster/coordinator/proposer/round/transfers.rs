@@ -11,8 +11,8 @@ use crate::coordinator::env::Env;
 use annulus_core::config::coordinator::HEDGES_IN_TIMEOUT;
 use annulus_core::config::link::EXTENSION_MAX;
 use annulus_core::config::streaming::BUSY_VALUE_BYTES_MIN;
-use annulus_core::message::peer::{Kind, Promise, ReplicaResult, Summary};
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_protocol::message::peer::{Kind, Promise, ReplicaResult, Summary};
 
 impl Proposer {
     /// The length of the local replica's value, if it is long.

@@ -9,9 +9,9 @@ use super::Proposer;
 use crate::coordinator::effects::Effects;
 use crate::coordinator::env::Env;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
-use annulus_core::message::peer::{Kind, Rank, Series, Summary};
 use annulus_core::patch::{PATCHED_BYTES_ABOVE, View};
 use annulus_core::types::ValueType;
+use annulus_protocol::message::peer::{Kind, Rank, Series, Summary};
 
 /// How the new cell of a round is sent.
 pub(super) enum Sent {

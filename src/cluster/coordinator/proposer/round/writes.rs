@@ -11,9 +11,9 @@ use crate::coordinator::env::Env;
 use annulus_core::config::coordinator::{BUILT_ON_MAX, GATHERED_MAX};
 use annulus_core::config::link::{EXTENSION_MAX, LONG_VALUE_BYTES_MIN};
 use annulus_core::config::work::CHANGES_PER_ROUND_MAX;
-use annulus_core::message::peer::{Content, Promise, Proposed, ReplicaResult};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Version, WORKERS_MAX, WriterId};
+use annulus_protocol::message::peer::{Content, Promise, Proposed, ReplicaResult};
 
 const _: () = assert!(CHANGES_PER_ROUND_MAX < WORKERS_MAX as usize);
 
