@@ -23,6 +23,68 @@ pub mod command {
 
 /// The configuration, and the constants of each subject.
 pub mod config {
+    pub use annulus_client::config::client;
+    pub use annulus_cluster::config::background;
+    pub use annulus_cluster::config::gossip;
+    pub use annulus_cluster::config::gossip::MembershipConfig;
+    pub use annulus_cluster::config::streaming;
+    pub use annulus_command::config::monitor;
     pub use annulus_core::config::*;
-    pub use annulus_protocol::config::*;
+    pub use annulus_protocol::config::coordinator::CoordinatorConfig;
+    pub use annulus_protocol::config::{
+        BUFFERED_SHARE, ClientTls, ClusterConfig, Config, HttpConfig, Limits, LogLevel,
+        UNIX_PERMISSIONS_DEFAULT, UnixConfig, parse_duration, parse_number, parse_size, sentinel, settings,
+    };
+    pub use annulus_server::config::metrics;
+    pub use annulus_worker::config::blocking;
+
+    /// The constants of this subject, from several crates.
+    pub mod channels {
+        pub use annulus_command::config::channels::*;
+        pub use annulus_protocol::config::channels::*;
+    }
+
+    /// The constants of this subject, from several crates.
+    pub mod coordinator {
+        pub use annulus_cluster::config::coordinator::*;
+        pub use annulus_protocol::config::coordinator::*;
+    }
+
+    /// The constants of this subject, from several crates.
+    pub mod mirror {
+        pub use annulus_mirror::config::mirror::*;
+        pub use annulus_protocol::config::mirror::*;
+    }
+
+    /// The constants of this subject, from several crates.
+    pub mod topology {
+        pub use annulus_cluster::config::topology::*;
+        pub use annulus_protocol::config::topology::*;
+    }
+
+    /// The constants of this subject, from several crates.
+    pub mod tracking {
+        pub use annulus_command::config::tracking::*;
+        pub use annulus_protocol::config::tracking::*;
+    }
+
+    /// The constants of this subject, from several crates.
+    pub mod turn {
+        pub use annulus_protocol::config::turn::*;
+        pub use annulus_reactor::config::turn::*;
+        pub use annulus_worker::config::turn::*;
+    }
+
+    /// The constants of this subject, from several crates.
+    pub mod wire {
+        pub use annulus_control::config::wire::*;
+        pub use annulus_protocol::config::wire::*;
+    }
+
+    /// The constants of this subject, from several crates.
+    pub mod work {
+        pub use annulus_command::config::work::*;
+        pub use annulus_program::config::work::*;
+        pub use annulus_protocol::config::work::*;
+    }
 }

@@ -8,10 +8,10 @@ use std::collections::VecDeque;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use annulus_client::config::client::{PAUSE_MAX, PAUSE_MIN};
 use annulus_client::{ClientOptions, ClusterClient, CommandClient, CommandReply, Error};
 use annulus_command::dump::TOO_LARGE;
 use annulus_command::error::WRONG_TYPE;
-use annulus_core::config::client::{PAUSE_MAX, PAUSE_MIN};
 use annulus_core::space::Space;
 use annulus_protocol::message::Refusal;
 use annulus_protocol::message::address::Address;

@@ -15,9 +15,9 @@ use super::commands::Commands;
 use super::members::{Members, at_once};
 use super::reader::KeyReader;
 use annulus_client::{ClusterClient, Error, Operations};
-use annulus_core::config::capture::{HOLD, HOLD_INTERVAL};
 use annulus_core::space::Spaces;
 use annulus_core::types::WallTime;
+use annulus_protocol::config::capture::{HOLD, HOLD_INTERVAL};
 use annulus_protocol::message::description::{Cluster, ClusterNode};
 
 /// How often the nodes are asked during a scan, which keeps their lists of changes short.

@@ -11,9 +11,9 @@ use std::path::Path;
 use super::change::{BackupError, Change, Sink};
 use super::draft::FileDraft;
 use super::layers::id_of;
-use annulus_core::config::durability::PAGE_BYTES;
 use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
+use annulus_protocol::config::durability::PAGE_BYTES;
 use annulus_store::Records;
 use annulus_store::durability::DiskFile;
 

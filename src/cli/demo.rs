@@ -10,9 +10,9 @@ use serde_json::json;
 
 use super::clock::{self, time_of_day};
 use super::output::{CliError, write};
+use crate::config::local::{DEMO_NODES, DEMO_WITHIN};
 use annulus_client::local::{LocalAddresses, Nodes, Plan, ask, free_addresses, workers_each};
 use annulus_client::{Client, ClientOptions, Operations};
-use annulus_core::config::local::{DEMO_NODES, DEMO_WITHIN};
 use annulus_core::types::Level;
 use annulus_protocol::message::OperationStats;
 use annulus_protocol::message::description::{Cluster, ClusterNode};

@@ -8,6 +8,7 @@ mod backup;
 mod cert;
 mod clock;
 mod cluster;
+pub mod config;
 mod database;
 mod demo;
 mod diagnosis;

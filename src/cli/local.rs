@@ -17,10 +17,10 @@ use super::clock::pause;
 use super::cluster::status;
 use super::options::OptionsError;
 use super::output::{CliError, print};
+use crate::config::local::TICK_INTERVAL;
 use annulus_client::arguments::values::Microseconds;
 use annulus_client::local::{LocalAddresses, Nodes, Plan, Proxy, workers_each};
-use annulus_core::config::local::TICK_INTERVAL;
-use annulus_core::config::mirror::MEMBERS_MAX;
+use annulus_protocol::config::mirror::MEMBERS_MAX;
 use annulus_protocol::message::description::Cluster;
 use annulus_protocol::message::topology::{ClusterLayout, ModeSetting, Settings};
 

@@ -25,16 +25,17 @@ use serde::Serialize;
 use annulus_client::arguments::credentials::unusable;
 pub(crate) use annulus_client::arguments::input;
 use annulus_client::arguments::values::{self, Microseconds, Named, Size, Whole};
-use annulus_core::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use annulus_core::config::{
-    CoordinatorConfig, DEAD_BYTES_MAX_LEAST, Durability, Eviction, HugePages, LISTEN_DEFAULT,
-    MEMORY_BYTES_MAX_LEAST, PEER_LISTEN_DEFAULT, SPIN_US_MAX, ShardCount, StoreConfig, VALUE_BYTES_MAX_BOUND,
+    DEAD_BYTES_MAX_LEAST, Durability, Eviction, HugePages, LISTEN_DEFAULT, MEMORY_BYTES_MAX_LEAST,
+    PEER_LISTEN_DEFAULT, SPIN_US_MAX, ShardCount, StoreConfig, VALUE_BYTES_MAX_BOUND,
     VALUE_BYTES_MAX_DEFAULT, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT,
 };
 use annulus_core::notification::EventClasses;
 use annulus_core::types::WORKERS_MAX;
 use annulus_machine::memory;
+use annulus_protocol::config::coordinator::CoordinatorConfig;
 use annulus_protocol::config::settings::{NODE_ROWS, aliases_of};
+use annulus_protocol::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use annulus_protocol::config::{
     ClusterConfig, Config, Limits, LogLevel, UNIX_PERMISSIONS_DEFAULT, UnixConfig,
 };

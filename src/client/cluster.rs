@@ -16,7 +16,7 @@ use std::thread;
 use std::time::Instant;
 
 use super::{Answers, Client, ClientOptions, Error, Operations, refusal_or_reply, resolve, unix_address};
-use annulus_core::config::client::{KNOWLEDGE_LASTS, PAUSE_MAX, PAUSE_MIN, UNUSED_MAX};
+use crate::config::client::{KNOWLEDGE_LASTS, PAUSE_MAX, PAUSE_MIN, UNUSED_MAX};
 use annulus_core::types::{Level, NodeNumber};
 use annulus_protocol::message::address::Address;
 use annulus_protocol::message::description::{Cluster, ClusterNode};

@@ -10,7 +10,7 @@ use std::thread;
 
 use super::stream::{Stream, open_socket};
 use super::{ClientOptions, Error};
-use annulus_core::config::client::{CHUNK_BYTES, SENT_AT_ONCE_BYTES_MAX};
+use crate::config::client::{CHUNK_BYTES, SENT_AT_ONCE_BYTES_MAX};
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::client::decode_response;
 use annulus_protocol::codec::frame::{Split, split_frame};

@@ -25,7 +25,7 @@
 //! # }
 //! ```
 
-use annulus_core::config::client::BUFFER_BYTES_KEPT;
+use crate::config::client::BUFFER_BYTES_KEPT;
 use annulus_core::space::Space;
 
 #[cfg(feature = "cli")]
@@ -34,6 +34,8 @@ pub mod arguments;
 mod cluster;
 #[cfg(feature = "cli")]
 mod commands;
+#[doc(hidden)]
+pub mod config;
 mod connection;
 mod error;
 #[cfg(feature = "cli")]

@@ -24,9 +24,9 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::config::local::{LOG_LINES_SHOWN, OPENS_WITHIN, PAUSE, STOPS_WITHIN};
 use crate::{Client, ClientOptions, Operations};
-use annulus_core::config::local::{LOG_LINES_SHOWN, OPENS_WITHIN, PAUSE, STOPS_WITHIN};
-use annulus_core::config::mirror::MEMBERS_MAX;
+use annulus_protocol::config::mirror::MEMBERS_MAX;
 use annulus_protocol::message::description::Cluster;
 use annulus_protocol::message::topology::ClusterLayout;
 

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use annulus_core::config::background::{
+use crate::config::background::{
     ACTIVE_FOR, GROWTH, HURRIED_SHARE, LATE_SHARE_MAX, REST_MAX, SHARE_MIN, SNAPSHOT_SHARE_MAX, WINDOW,
 };
 use annulus_core::types::{NodeNumber, Timestamp};

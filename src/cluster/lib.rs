@@ -7,6 +7,7 @@
 pub mod anti_entropy;
 pub mod background;
 pub mod clock;
+pub mod config;
 pub mod coordinator;
 pub mod expiry;
 pub mod forwarding;

@@ -20,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::config::streaming::TURNS_PER_TIMEOUT;
 use crate::view::RoutingView;
-use annulus_core::config::streaming::TURNS_PER_TIMEOUT;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Timestamp, Token, WallTime};

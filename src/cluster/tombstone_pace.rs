@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use annulus_core::config::cache::BURST;
+use crate::config::cache::BURST;
 use annulus_core::types::Timestamp;
 
 /// The bytes of tombstones that a worker may make.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use annulus_core::config::turn::{STUCK_AFTER, WATCH_INTERVAL};
+use crate::config::turn::{STUCK_AFTER, WATCH_INTERVAL};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 

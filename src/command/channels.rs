@@ -9,8 +9,8 @@ use crate::role::ChannelUse;
 use crate::spec::{CommandId, NodeCommand, Subject, entry};
 use crate::users::actions::Action;
 use crate::users::categories::has_subcommands;
-use annulus_core::config::channels::{NAME_BYTES_MAX, PATTERN_BYTES_MAX, SUBSCRIPTION_BYTES};
 use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::config::channels::{NAME_BYTES_MAX, PATTERN_BYTES_MAX, SUBSCRIPTION_BYTES};
 use annulus_protocol::message::peer::Subscription;
 pub use error::ChannelError;
 

@@ -4,16 +4,16 @@
 
 use crate::admin_error::AdminError;
 use crate::channels::error::ChannelError;
+use crate::config::work::{
+    NAME_PATTERN_BYTES_MAX, NAMES_MAX, QUOTED_BYTES_MAX, QUOTED_OPTION_BYTES_MAX, WORD_BYTES_MAX,
+};
 use crate::program_error::ProgramError;
 use crate::string::error::StringError;
 use crate::tracking_error::TrackingError;
 use crate::users::error::{RuleError, UserError};
-use annulus_core::config::work::{
-    CLIENT_NAME_BYTES_MAX, NAME_PATTERN_BYTES_MAX, NAMES_MAX, QUOTED_BYTES_MAX, QUOTED_OPTION_BYTES_MAX,
-    WORD_BYTES_MAX,
-};
 use annulus_core::types::Version;
 use annulus_protocol::codec::ProtocolError;
+use annulus_protocol::config::work::CLIENT_NAME_BYTES_MAX;
 use annulus_protocol::message::Refusal;
 use annulus_protocol::message::failure::{Cause, Failure};
 use annulus_protocol::message::topology::Denial;

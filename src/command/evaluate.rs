@@ -5,15 +5,14 @@
 
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
 
-use crate::Read;
 use crate::cells::Cells;
+use crate::config::work::{BYTES_PER_STEP, UNMETERED_BYTES_MAX};
 use crate::multi_key::{put_if_none, relocate, same_name_in, transfer};
 use crate::parse::Bounds;
 use crate::program_error::ProgramError;
 use crate::string::error::StringError;
 use crate::string::{bitop, fields, subsequence, versions};
-use crate::{Command, CommandError, Computed, MultiKey, PerKey, Reply, Update};
-use annulus_core::config::work::{BYTES_PER_STEP, UNMETERED_BYTES_MAX};
+use crate::{Command, CommandError, Computed, MultiKey, PerKey, Read, Reply, Update};
 use annulus_value::mutation::Rejection;
 
 impl Update<'_> {

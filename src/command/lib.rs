@@ -14,6 +14,7 @@ pub mod cells;
 pub mod channels;
 pub mod codec;
 pub mod collections;
+pub mod config;
 pub mod counted;
 pub mod decide;
 pub mod dump;

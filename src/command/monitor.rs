@@ -6,11 +6,11 @@
 use std::borrow::Cow;
 use std::io::Write;
 
+use crate::config::monitor::{ARGUMENT_BYTES_MAX, LINE_BYTES_MAX};
 use crate::spec::{CommandId, Flags, Subject, entry};
 use crate::string::versions;
 use crate::users::actions::Action;
 use crate::users::categories::{Categories, has_subcommands};
-use annulus_core::config::monitor::{ARGUMENT_BYTES_MAX, LINE_BYTES_MAX};
 use annulus_core::space::Space;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::address::Address;

@@ -5,12 +5,12 @@
 //! BITFIELD, BITOP and LCS have their own files in `string`.
 
 use crate::cells::Cells;
+use crate::config::work::BYTES_PER_STEP;
 use crate::error::CommandError;
 use crate::keyspace::{self, store_unless_expired};
 use crate::reply::Reply;
 use crate::string::bits::Operator;
 use crate::string::subsequence::Subsequence;
-use annulus_core::config::work::BYTES_PER_STEP;
 use annulus_core::notification::KeyEvent;
 use annulus_core::space::Space;
 use annulus_core::types::WallTime;

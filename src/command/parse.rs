@@ -3,9 +3,9 @@
 //! Invariant: all arguments are checked before any key is accessed. The arity was checked before, so the arguments that
 //! it guarantees can be indexed. Relative expiry times are converted into absolute ones here, once.
 
+use crate::config::work::KEYS_LOCKED_MAX;
 use crate::error::CommandError;
 use crate::{Command, MultiKey, PerKey, Read, Update, string};
-use annulus_core::config::work::KEYS_LOCKED_MAX;
 use annulus_core::space::Space;
 use annulus_core::types::WallTime;
 use annulus_protocol::codec::resp::request::Arguments;

@@ -1,7 +1,7 @@
 //! Errors of transactions and scripts.
 
+use crate::config::program::{LOADED_SCRIPTS_MAX, PASSES_MAX, TIME_MAX_IN_CLUSTER};
 use crate::error::DAMAGED;
-use annulus_core::config::program::{LOADED_SCRIPTS_MAX, PASSES_MAX, TIME_MAX_IN_CLUSTER};
 use annulus_protocol::metrics::ErrorKind;
 
 /// Why a program, or a command in it, failed. The texts that Valkey has too are the same as there.

@@ -7,13 +7,13 @@
 
 use std::borrow::Cow;
 
+use crate::config::work::UNMETERED_BYTES_MAX;
 use crate::encoding::of_collection;
 use crate::error::{DAMAGED, WRONG_TYPE};
 use crate::reply::Reply;
 use crate::string::bits::{self, Unit};
 use crate::string::{self, comparison, versions};
 use annulus_core::cell_size::{SLOT_BYTES, cell_bytes};
-use annulus_core::config::work::UNMETERED_BYTES_MAX;
 use annulus_core::patch::View;
 use annulus_core::types::WallTime;
 use annulus_value::mutation::Current;

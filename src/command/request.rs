@@ -1,9 +1,9 @@
 //! Converts requests of the native protocol into commands.
 
+use crate::config::turn;
 use crate::keyspace::scan::KeyFilter;
 use crate::update::{ExpiryRule, SetReply};
 use crate::{Command, Read, Scan, Update};
-use annulus_core::config::turn;
 use annulus_core::space::Space;
 use annulus_core::types::WallTime;
 use annulus_protocol::message::{ExpiryChange, Request};

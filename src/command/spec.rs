@@ -6,6 +6,7 @@
 use std::num::{NonZeroU8, NonZeroUsize};
 
 use crate::collections::Run;
+use crate::config::work;
 use crate::keyspace::{parse as keyspace, scan};
 use crate::parse::Parser;
 use crate::program_error::ProgramError;
@@ -14,7 +15,6 @@ use crate::sorted_set::{self, geo};
 use crate::string::{fields, parse as string, parse_integer};
 use crate::users::categories::{Categories, has_subcommands};
 use crate::{dump, hash, hyperloglog, list, set, sort, stream};
-use annulus_core::config::work;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::peer::Subscription;
 use annulus_protocol::message::topology::ProtocolVersions;

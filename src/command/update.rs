@@ -9,11 +9,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{whole, whole_or_none};
+use crate::config::work::{BYTES_PER_STEP, STEPS_PER_ADDED_BYTE};
 use crate::keyspace;
 use crate::reply::Reply;
 use crate::string::comparison::Comparison;
 use crate::string::{self, bits, float};
-use annulus_core::config::work::{BYTES_PER_STEP, STEPS_PER_ADDED_BYTE};
 use annulus_core::patch::View;
 use annulus_core::types::WallTime;
 use annulus_protocol::message::{Condition, ExpiryChange};

@@ -2,8 +2,8 @@
 //!
 //! Invariant: words that are added are copied, so they outlive their source. The buffers can be reused.
 
+use crate::config::program::KEPT_BYTES_MAX;
 use crate::spec::Spec;
-use annulus_core::config::program::KEPT_BYTES_MAX;
 use annulus_core::space::Space;
 use annulus_protocol::codec::resp::request::{Argument, Arguments};
 

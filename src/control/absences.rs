@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::asking::Wanted;
+use crate::config::control::{ABSENCE_CHECK_INTERVAL, ABSENCE_RETRY_PAUSE};
 use crate::core::Core;
-use annulus_core::config::control::{ABSENCE_CHECK_INTERVAL, ABSENCE_RETRY_PAUSE};
-use annulus_core::config::mirror::MEMBERS_KEPT;
+use annulus_cluster::config::mirror::MEMBERS_KEPT;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_protocol::message::topology::{MirrorChange, Node, Topology, TopologyChange};
 use annulus_protocol::topology::rules::RingChange;

@@ -14,12 +14,11 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use crate::between_terms::Arrival;
+use crate::config::control::{ASK_PAUSE, LAST_REQUEST_BEFORE, ORDER_TIMEOUT, REQUESTERS_MAX};
 use crate::core::Core;
+use annulus_cluster::config::control::WANTED_MAX;
 use annulus_cluster::topology::ChangeStatus;
 use annulus_command::error::{CommandError, NotAsked};
-use annulus_core::config::control::{
-    ASK_PAUSE, LAST_REQUEST_BEFORE, ORDER_TIMEOUT, REQUESTERS_MAX, WANTED_MAX,
-};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_protocol::message::control::ControlMessage;

@@ -6,8 +6,8 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use crate::config::control::{ASK_PAUSE, LAST_REQUEST_BEFORE, MEMBERS_AWAITED_FOR, ORDER_TIMEOUT};
 use annulus_cluster::topology::ChangeStatus;
-use annulus_core::config::control::{ASK_PAUSE, LAST_REQUEST_BEFORE, MEMBERS_AWAITED_FOR, ORDER_TIMEOUT};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::NodeNumber;
 use annulus_protocol::message::topology::{Denial, Mirror, MirrorChange, Topology, TopologyChange};

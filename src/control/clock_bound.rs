@@ -10,15 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::config::control::{CLOCK_BOUND_INTERVAL, CLOCK_BOUND_NEAR, WAIT_LOGGED_MIN};
 use crate::core::Core;
 use crate::file::MetadataFile;
+use annulus_cluster::config::control::{CLOCK_BOUND_AHEAD, PERSISTED_AHEAD_MAX, WAIT_LOG_INTERVAL};
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::CLOCK_AHEAD_MAX;
-use annulus_core::config::control::{
-    CLOCK_BOUND_AHEAD, CLOCK_BOUND_INTERVAL, CLOCK_BOUND_NEAR, PERSISTED_AHEAD_MAX, WAIT_LOG_INTERVAL,
-    WAIT_LOGGED_MIN,
-};
-use annulus_core::config::durability::VERSION_AHEAD_MIN;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Stamp, Timestamp, WallTime};
 use annulus_machine::clock::Clock;
@@ -27,6 +24,7 @@ use annulus_protocol::message::topology::Denial;
 use annulus_shared::Shared;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::cluster::events::ClusterEvent;
+use annulus_shared::config::durability::VERSION_AHEAD_MIN;
 use annulus_shared::saving::Doubt;
 
 /// The state of the clock bound.

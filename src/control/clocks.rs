@@ -8,14 +8,13 @@ use std::io;
 use std::mem::discriminant;
 use std::time::Duration;
 
+use crate::config::control::{CLOCK_CHECK_INTERVAL, CLOCK_INTERVAL, CLOCK_WAIT_MAX, WAIT_LOGGED_MIN};
 use crate::core::Core;
 use crate::lines::Source;
 use crate::positions::Positions;
 use annulus_cluster::clock::Comparison;
+use annulus_cluster::config::control::WAIT_LOG_INTERVAL;
 use annulus_cluster::topology::Leadership;
-use annulus_core::config::control::{
-    CLOCK_CHECK_INTERVAL, CLOCK_INTERVAL, CLOCK_WAIT_MAX, WAIT_LOG_INTERVAL, WAIT_LOGGED_MIN,
-};
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::Link;
 use annulus_protocol::message::control::{ClockMessage, ControlMessage};

@@ -9,12 +9,11 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use crate::asking::Wanted;
+use crate::config::anti_entropy::{FULL_WITHIN_SECONDS, GROWTH_WINDOW, NEEDS_HOLD_FOR, NEEDS_INTERVAL};
 use crate::core::Core;
 use crate::transfers::Transfers;
-use annulus_core::config::anti_entropy::{
-    FULL_WITHIN_SECONDS, GROWTH_WINDOW, NEEDS_HOLD_FOR, NEEDS_INTERVAL, PATIENCE,
-};
-use annulus_core::config::topology::LEAVE_LASTS_MIN;
+use annulus_cluster::config::anti_entropy::PATIENCE;
+use annulus_cluster::config::topology::LEAVE_LASTS_MIN;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_protocol::message::control::{ControlMessage, Needs};

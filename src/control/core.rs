@@ -10,14 +10,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::config::control::{CLOCK_AGREED_FOR, LEADERLESS_WARNED_MIN};
 use crate::file::MetadataFile;
 use crate::lines::Lines;
 use annulus_cluster::clock::ClusterClock;
 use annulus_cluster::membership::Liveness;
 use annulus_cluster::membership::connectivity::Apart;
 use annulus_cluster::topology::{ChangeStatus, RaftEffect, RejectReason, TopologyLog};
-use annulus_core::config::control::{CLOCK_AGREED_FOR, LEADERLESS_WARNED_MIN};
-use annulus_core::config::durability::SPACE_INTERVAL;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp, WallTime};
 use annulus_machine::clock::{Clock, pause};
@@ -27,6 +26,7 @@ use annulus_reactor::net::limited_log::LimitedLog;
 use annulus_shared::Shared;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::cluster::events::ClusterEvent;
+use annulus_shared::config::durability::SPACE_INTERVAL;
 use annulus_store::durability::is_full;
 
 /// When changes of the topology log are written.

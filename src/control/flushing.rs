@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use crate::asking::Wanted;
+use crate::config::control::FLUSH_PAUSE;
 use crate::core::Core;
-use annulus_core::config::control::FLUSH_PAUSE;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{Epoch, Timestamp, WallTime};
 use annulus_protocol::message::topology::TopologyChange;

@@ -7,10 +7,9 @@
 use std::io;
 
 use crate::core::Core;
+use annulus_cluster::config::gossip::{MembershipConfig, REACH_INTERVAL};
 use annulus_cluster::membership::connectivity::Connectivity;
 use annulus_cluster::membership::{GossipEffect, Input, Liveness, Membership};
-use annulus_core::config::MembershipConfig;
-use annulus_core::config::gossip::REACH_INTERVAL;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::LinkEvent;
 use annulus_protocol::codec::gossip::GossipCodec;

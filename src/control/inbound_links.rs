@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 use mio::{Interest, Token};
 use slab::Slab;
 
+use crate::config::control::{INBOUND_MAX, JOINER_FRAME_BYTES_MAX, JOINER_TIME_MAX, JOINERS_MAX};
+use crate::config::wire::CONTROL_BYTES_MAX;
 use annulus_cluster::link::ReceivedMessage;
-use annulus_core::config::control::{INBOUND_MAX, JOINER_FRAME_BYTES_MAX, JOINER_TIME_MAX, JOINERS_MAX};
-use annulus_core::config::wire::CONTROL_BYTES_MAX;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::{LinkError, Wire};
 use annulus_machine::sockets::{Event, Registry};

@@ -16,11 +16,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use crate::config::control::{ANSWER_PAUSE, ASK_PAUSE, JOIN_TIMEOUT, REDIRECT_PAUSE};
+use crate::config::wire::CONTROL_BYTES_MAX;
 use crate::seeds::resolve;
 use crate::waiting::{Ports, WaitLog};
-use annulus_core::config::control::{ANSWER_PAUSE, ASK_PAUSE, JOIN_TIMEOUT, REDIRECT_PAUSE};
-use annulus_core::config::link::RETRY_PAUSE_MAX;
-use annulus_core::config::wire::CONTROL_BYTES_MAX;
+use annulus_cluster::config::link::RETRY_PAUSE_MAX;
 use annulus_core::types::{ClusterId, NodeNumber, ProcessId};
 use annulus_machine::clock::{Clock, pause};
 use annulus_machine::sockets::{BlockingStream, block_for};

@@ -11,13 +11,13 @@ use mio::Token;
 use slab::Slab;
 
 use crate::clock_bound::judge_report;
+use crate::config::control::{
+    ENTRIES_MAX, ENTRY_INTERVAL, JOINING_MAX, JOINING_SILENCE_MAX, RETURN_INTERVAL, RETURNS_MAX,
+};
 use crate::core::Core;
 use crate::lines::Source;
 use annulus_cluster::membership::Liveness;
 use annulus_cluster::rate_limit::RateLimit;
-use annulus_core::config::control::{
-    ENTRIES_MAX, ENTRY_INTERVAL, JOINING_MAX, JOINING_SILENCE_MAX, RETURN_INTERVAL, RETURNS_MAX,
-};
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp, WallTime};
 use annulus_link::{Link, LinkEvent};
 use annulus_machine::sockets::{Event, Registry};

@@ -19,6 +19,7 @@ mod between_terms;
 mod clock_bound;
 mod clocks;
 mod collecting;
+pub mod config;
 mod core;
 mod file;
 mod flushing;
@@ -49,10 +50,9 @@ use std::time::Duration;
 
 use mio::Token;
 
+use crate::config::control::{HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL};
 use annulus_cluster::membership::Input;
 use annulus_cluster::topology::ChangeStatus;
-use annulus_core::config::control::{HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL};
-use annulus_core::config::turn::{STOP_TIMEOUT, VISITORS_WAIT_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_machine::clock::Clock;
@@ -60,6 +60,7 @@ use annulus_machine::sockets::{Event, Events, Poll};
 use annulus_protocol::codec::handshake::Purpose;
 use annulus_protocol::message::control::{ChangeResponse, ControlMessage};
 use annulus_protocol::message::topology::{NodeState, TopologyChange};
+use annulus_reactor::config::turn::{STOP_TIMEOUT, VISITORS_WAIT_MAX};
 use annulus_shared::Shared;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::cluster::callers::give_to_worker;

@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 
 use mio::Token;
 
+use crate::config::wire::CONTROL_BYTES_MAX;
 use crate::inbound_links::InboundLinks;
 use annulus_cluster::link::{ReceivedMessage, Staged};
-use annulus_core::config::wire::CONTROL_BYTES_MAX;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::{Link, LinkError, LinkEvent, Wire};
 use annulus_machine::sockets::{Event, Registry};

@@ -7,10 +7,10 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::config::control::TICK_INTERVAL;
 use crate::core::Core;
+use annulus_cluster::config::mirror::STOP_HAND_OVER_MAX;
 use annulus_cluster::topology::ChangeStatus;
-use annulus_core::config::control::TICK_INTERVAL;
-use annulus_core::config::mirror::STOP_HAND_OVER_MAX;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_protocol::message::control::ControlMessage;
 use annulus_protocol::message::topology::{MirrorChange, Setting, TopologyChange};

@@ -13,12 +13,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use crate::config::control::{CLOCK_WAIT_MAX, REMOVAL_PAUSE};
 use crate::core::Core;
 use crate::join::Member;
 use crate::lines::Source;
 use crate::start::BeginError;
 use annulus_cluster::membership::Liveness;
-use annulus_core::config::control::{CLOCK_WAIT_MAX, REMOVAL_PAUSE};
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::Link;
 use annulus_protocol::codec::addresses::NodeAddress;

@@ -9,11 +9,9 @@ use std::time::Duration;
 
 use crate::asking::Wanted;
 use crate::clock_bound::ClockBound;
+use crate::config::control::{MARK_PAUSE, RECOVERY_DEFERRED_MAX, RECOVERY_PAUSE_MAX, RECOVERY_PAUSE_MIN};
 use crate::core::Core;
 use annulus_cluster::kept_values::{KeptValues, Owners};
-use annulus_core::config::control::{
-    MARK_PAUSE, RECOVERY_DEFERRED_MAX, RECOVERY_PAUSE_MAX, RECOVERY_PAUSE_MIN,
-};
 use annulus_core::types::{Epoch, Stamp, Timestamp};
 use annulus_machine::clock::pause;
 use annulus_protocol::message::topology::{NodeState, ProtocolVersions, Topology, TopologyChange};

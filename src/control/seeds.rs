@@ -10,8 +10,8 @@ use std::net::{SocketAddr, ToSocketAddrs};
 
 use mio::Token;
 
+use crate::config::control::{SEED_INTERVAL, SEEDS_MAX};
 use crate::core::Core;
-use annulus_core::config::control::{SEED_INTERVAL, SEEDS_MAX};
 use annulus_core::types::Timestamp;
 use annulus_link::{Link, LinkEvent};
 use annulus_machine::sockets::{Event, Registry};

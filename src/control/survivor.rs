@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
+use crate::config::control::LEADERLESS_MIN;
 use crate::core::Core;
 use crate::file::{MetadataFile, MetadataFileError};
 use crate::joining_processes::JoiningProcesses;
 use annulus_cluster::membership::Liveness;
-use annulus_core::config::control::LEADERLESS_MIN;
 use annulus_core::types::{ClusterId, NodeNumber, Timestamp};
 use annulus_machine::files::VALUES;
 use annulus_protocol::message::consensus::Metadata;

@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use crate::core::Core;
-use annulus_core::config::Durability;
-use annulus_core::config::control::{
+use crate::config::control::{
     RETURN_WAIT, STOP_STALL_MAX, STOP_WAIT_MAX, TRANSFER_PATIENCE, TRANSFER_STALL_MAX,
 };
+use crate::core::Core;
+use annulus_core::config::Durability;
 use annulus_core::types::{Incarnation, NodeNumber, ProcessId, Timestamp};
 use annulus_protocol::message::topology::NodeState;
 use annulus_shared::cluster::events::ClusterEvent;

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::config::control::{TIDIED_SHARDS, TIDY_PAUSE};
 use crate::core::Core;
-use annulus_core::config::control::{TIDIED_SHARDS, TIDY_PAUSE};
 use annulus_core::types::Epoch;
 use annulus_protocol::ring::Ring;
 

@@ -10,15 +10,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use rustls::StreamOwned;
 
-use annulus_core::config::control::{PROBES_AT_ONCE, WAITING_LOG_INTERVAL, WAITING_WARNED_MIN};
-use annulus_core::config::durability::LOADING_ANSWER_INTERVAL;
-use annulus_core::config::process::{EARLY_CLIENT_TIMEOUT, EARLY_CLIENTS_MAX};
+use crate::config::control::PROBES_AT_ONCE;
+use annulus_cluster::config::control::{WAITING_LOG_INTERVAL, WAITING_WARNED_MIN};
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::{BlockingStream, TcpListener, TcpStream, block_for};
 use annulus_machine::threads;
 use annulus_protocol::codec::resp::request::{Arguments, parse};
 use annulus_protocol::tls::Identity;
+use annulus_reactor::config::process::{EARLY_CLIENT_TIMEOUT, EARLY_CLIENTS_MAX};
 use annulus_reactor::net::unix::UnixListener;
+use annulus_shared::config::durability::LOADING_ANSWER_INTERVAL;
 
 /// The ports of a waiting process.
 pub struct Ports<'l> {

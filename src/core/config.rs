@@ -1,39 +1,18 @@
-//! The configuration of a node, and the constants of each subject.
+//! The settings of a store, and the constants that the store shares with other crates.
 //!
-//! Invariant: a value of these types is valid. Code that builds one from text (`cli`) uses the constructors here, so
-//! nothing is validated later. Units are the last part of a name.
+//! Invariant: a constant is in the `config` of the highest crate that all its users depend on, so that a change of it
+//! rebuilds little. Units are the last part of a name.
 
-pub mod anti_entropy;
-pub mod background;
-pub mod balancing;
-pub mod blocking;
-pub mod cache;
 pub mod capture;
-pub mod channels;
-pub mod client;
 pub mod control;
 pub mod coordinator;
 pub mod durability;
-pub mod engine;
-pub mod gossip;
+pub mod huge_pages;
 pub mod link;
-pub mod local;
 mod memory;
-pub mod metrics;
-pub mod mirror;
-pub mod monitor;
-pub mod passing;
-pub mod process;
-pub mod program;
 pub mod retired;
-pub mod script;
 pub mod streaming;
-pub mod topology;
-pub mod trace;
-pub mod tracking;
 pub mod turn;
-pub mod users;
-pub mod work;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroUsize;
@@ -41,14 +20,11 @@ use std::time::Duration;
 
 use crate::types::WORKERS_MAX;
 
-pub use coordinator::{CoordinatorConfig, PROMISE_HOLDS_OFF_MS, PROMISES_MAX};
-pub use durability::Durability;
-pub use gossip::MembershipConfig;
+pub use crate::types::Durability;
 pub use memory::{
     AMPLE_BYTES, CRAMPED_FOR, DEAD_BYTES_MAX_LEAST, DEAD_SHARE_DEFAULT, Eviction, HugePages,
     MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT, RESERVE_BYTES_MAX, RESERVE_ON_FULL_DISK_BYTES_MAX,
-    RESERVE_SHARE, RESIDENT_BYTES_FREE, RESIDENT_PERCENT_MAX, StoreConfig, buffers, defragmentation,
-    huge_pages, purge,
+    RESERVE_SHARE, RESIDENT_BYTES_FREE, RESIDENT_PERCENT_MAX, StoreConfig,
 };
 
 /// Default address for clients.
@@ -201,108 +177,6 @@ const _: () = assert!(EXPIRY_SETTINGS_HELD.as_millis() >= 2 * OPERATION_TIMEOUT_
 
 /// The zone of nodes for which none is configured.
 pub const ZONE_DEFAULT: &str = "default";
-
-/// Limits and times of nodes that recover their data.
-pub mod recovery {
-    use std::time::Duration;
-
-    /// Size of a page, approximately.
-    pub const PAGE_BYTES: usize = 64 << 10;
-    /// How long a page may take before it is requested again.
-    pub const PAGE_TIMEOUT: Duration = Duration::from_millis(500);
-    /// Pause before the state of an unreachable source is looked at again.
-    pub const RETRY_PAUSE: Duration = Duration::from_millis(1);
-    /// Shards of the store in which a worker looks for old cells of the keys that it receives, in one turn.
-    pub const LEFTOVER_SHARDS: usize = 8;
-}
-
-/// Limits of received messages. They are fixed, because all nodes and clients must agree on them.
-pub mod wire {
-    use crate::config::topology;
-
-    /// Maximum number of arguments of a request.
-    pub const ARGUMENTS_MAX: usize = 1 << 20;
-
-    /// Maximum length of an inline request, in bytes.
-    pub const INLINE_BYTES_MAX: usize = 64 << 10;
-
-    /// If no more than this many arguments are missing, a request is parsed further whenever bytes arrive, so that
-    /// errors are reported at once. If more are missing, parsing waits until they can have arrived, which limits
-    /// repeated work.
-    pub const ARGUMENTS_LOOKED_AT: usize = 32;
-
-    /// Maximum length of a control frame, in bytes.
-    pub const CONTROL_BYTES_MAX: u32 = 4 << 20;
-    const _: () = assert!(CONTROL_BYTES_MAX as u64 >= 2 * topology::MESSAGE_BYTES_MAX);
-
-    /// Maximum number of operations in one acknowledgement.
-    pub const ACKNOWLEDGED_MAX: usize = 4096;
-}
-
-/// Constants of the store.
-pub mod store {
-    /// A shard with more slots than this shrinks if fewer than 1/16 of them are used.
-    pub const SHRINK_BUCKETS_MIN: usize = 64;
-
-    /// A stored value that grows gets this fraction of its length as spare capacity.
-    pub const SPARE_SHARE: usize = 8;
-
-    /// Values of one shard that are freed under one lock; takes about 100 microseconds.
-    pub const FREED_AT_ONCE_MAX: u32 = 1024;
-
-    /// Maximum number of shards that are locked to fill one page of results, so that this is quick even if the store is
-    /// empty.
-    pub const SHARDS_PER_PAGE: usize = 256;
-
-    /// Number of memory domains. Threads in different domains allocate and count cells without contention; further
-    /// threads share domains.
-    pub const DOMAINS: usize = 16;
-
-    /// From this size on, the store notes where its largest keys are.
-    pub const LARGE_BYTES_MIN: usize = 1 << 10;
-
-    /// A search for them ends after so many cells.
-    pub const LARGEST_WALKED_MAX: usize = 200_000;
-
-    /// Number of parts in which the cells of the whole store are counted, so that workers rarely write the same one.
-    pub const COUNTED_STRIPES: usize = 32;
-
-    /// An event loop tries the lock of a shard so often, with so many pauses of the processor in between: for about 20
-    /// microseconds, which is longer than most commands hold it.
-    pub const LOCK_TRIES: u32 = 64;
-    /// See [`LOCK_TRIES`].
-    pub const PAUSES_PER_LOCK_TRY: u32 = 8;
-    /// It repeats so many tries in one turn at most, which take about a millisecond.
-    pub const LOCK_TRIES_PER_TURN: u64 = 3072;
-
-    /// So many tries may pass the queue of a shard while its next sleeper wakes up. As many short commands take about
-    /// as long as that.
-    pub const QUEUE_PASSES_MAX: u32 = 1024;
-
-    /// After background work has skipped a shard so often in a row, a thread that may sleep waits for that shard.
-    pub const SKIPS_MAX: u8 = 3;
-    /// A skipped shard counts as so many slots of a sweep's step.
-    pub const SLOTS_PER_SKIP: usize = 32;
-
-    /// A search for keys to evict ends when it has skipped so many taken shards …
-    pub const SKIPPED_SHARDS_MAX: u32 = 32;
-    /// … and an eviction is blocked after so many such searches in a row that have found nothing.
-    pub const BLOCKED_SAMPLES_MAX: u32 = 8;
-
-    /// How often DBSIZE tries to count the keys without a lock.
-    pub const COUNT_TRIES: u32 = 16;
-
-    /// To evict more bytes than this can take longer than a millisecond.
-    pub const EVICTED_ON_WORKER_BYTES_MAX: usize = 256 << 10;
-
-    /// Bytes of the empty slabs of each size that are kept for reuse.
-    pub const IDLE_SLAB_BYTES_MAX: usize = 4 << 20;
-
-    /// Amount by which a domain adjusts the shared memory account.
-    pub const LUMP_BYTES: i64 = 64 << 10;
-    /// Number of such amounts that a domain may hold unused.
-    pub const SPARE_LUMPS_MAX: i64 = 2;
-}
 
 /// Default maximum difference by which a new version may be ahead of a replica's clock.
 pub const DRIFT_MAX_DEFAULT: Duration = Duration::from_millis(500);

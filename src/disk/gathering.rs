@@ -6,7 +6,7 @@
 //! Invariant: pauses begin only under such a load, and end as soon as they cost throughput, as they do if clients wait
 //! for their replies before they send more.
 
-use annulus_core::config::durability::{
+use crate::config::durability::{
     GATHERED_BYTES, GATHERED_RATE_MIN, GATHERING_KEEPS_PERCENT, GATHERING_WINDOW, GATHERING_WINDOWS,
 };
 use annulus_core::types::Timestamp;
@@ -58,7 +58,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use annulus_core::config::durability::GATHERING_PAUSE;
+    use crate::config::durability::GATHERING_PAUSE;
 
     /// The share of ten seconds in which the saver pauses, if a sync takes `sync_us`, and a cycle of so many
     /// microseconds brings `bytes`.

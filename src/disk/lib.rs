@@ -14,6 +14,7 @@
 mod acknowledged;
 mod aside;
 mod backlog;
+pub mod config;
 mod damage;
 mod earlier;
 mod files;
@@ -36,9 +37,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::config::durability::PROGRESS_INTERVAL;
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::Durability;
-use annulus_core::config::durability::PROGRESS_INTERVAL;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::WallTime;
 use annulus_machine::clock::Clock;

@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{mem, panic, thread};
 
-use annulus_cluster::mirror::GroupBacklog;
-use annulus_core::config::durability::{
+use crate::config::durability::{
     LOAD_AHEAD_BYTES_MAX, LOAD_AHEAD_BYTES_MIN, LOAD_AHEAD_SHARE, LOAD_BATCH_BYTES, LOADERS_MAX,
 };
+use annulus_cluster::mirror::GroupBacklog;
 use annulus_core::encoding::logged_groups::LoggedGroups;
 use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
 use crate::inspect::ReadOnly;
+use annulus_cluster::config::mirror::{RECALL_PAUSE, RECALLED_BYTES_MAX};
 use annulus_cluster::mirror::GroupRun;
-use annulus_core::config::mirror::{RECALL_PAUSE, RECALLED_BYTES_MAX};
 use annulus_core::encoding::logged_groups::LoggedGroups;
 use annulus_machine::clock::pause;
 use annulus_machine::threads;

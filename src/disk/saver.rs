@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 
 use crate::Opened;
 use crate::acknowledged::Acknowledged;
+use crate::config::durability::{GATHERING_PAUSE, IDLE};
 use crate::files::Directory;
 use crate::gathering::Gathering;
 use crate::scrubs::Scrubs;
@@ -16,15 +17,15 @@ use crate::snapshots::Snapshots;
 use crate::synced_log::SyncedLog;
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::Durability;
-use annulus_core::config::durability::{
-    CROWDED_BYTES, GATHERING_PAUSE, IDLE, RESERVE_BYTES_LEAST, SPACE_INTERVAL,
-};
-use annulus_core::config::store::DOMAINS;
+use annulus_core::config::durability::RESERVE_BYTES_LEAST;
 use annulus_machine::clock::{Clock, pause};
 use annulus_machine::threads;
 use annulus_shared::Shared;
+use annulus_shared::config::durability::SPACE_INTERVAL;
 use annulus_shared::mirror::MirrorHandle;
 use annulus_store::Records;
+use annulus_store::config::durability::CROWDED_BYTES;
+use annulus_store::config::store::DOMAINS;
 use annulus_store::durability::is_full;
 
 /// The state of the thread.

@@ -9,20 +9,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::backlog;
+use crate::config::durability::{
+    HISTORY_INTERVAL, SNAPSHOT_LEAD, SNAPSHOT_SYNC_PAUSE, SPACE_INTERVAL_BYTES, SPARES_UNUSED_MAX,
+};
 use crate::files::Directory;
 use crate::history::{self, Keeping};
 use crate::pace::Pace;
 use crate::space::Space;
 use annulus_core::config::durability::{
-    FULL_SNAPSHOT_RETRY_PAUSE, HISTORY_INTERVAL, LOG_BYTES_MIN, LOG_PER_OUTDATED, RESERVE_BYTES,
-    RESERVE_BYTES_LEAST, SNAPSHOT_LEAD, SNAPSHOT_RETRY_PAUSE, SNAPSHOT_SYNC_PAUSE, SPACE_INTERVAL,
-    SPACE_INTERVAL_BYTES, SPARES_UNUSED_MAX,
+    FULL_SNAPSHOT_RETRY_PAUSE, LOG_BYTES_MIN, LOG_PER_OUTDATED, RESERVE_BYTES, RESERVE_BYTES_LEAST,
+    SNAPSHOT_RETRY_PAUSE,
 };
 use annulus_core::types::Timestamp;
 use annulus_machine::clock::{Clock, pause};
 use annulus_machine::threads::{self, JoinHandle};
 use annulus_protocol::message::trace::EventKind;
 use annulus_shared::Shared;
+use annulus_shared::config::durability::SPACE_INTERVAL;
 use annulus_store::durability::{
     CommitLog, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full, remove_spares,
 };

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use crate::acknowledged::Acknowledged;
 use crate::aside::OUTDATED;
+use crate::config::durability::IDLE;
 use crate::files::Directory;
 use crate::history::Keeping;
 use crate::saver::Saver;
@@ -24,7 +25,7 @@ use crate::{Opened, Remedies};
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::Durability;
 use annulus_core::config::durability::{
-    FULL_SNAPSHOT_RETRY_PAUSE, IDLE, RESERVE_BYTES_LEAST, SNAPSHOT_RETRY_PAUSE,
+    FULL_SNAPSHOT_RETRY_PAUSE, RESERVE_BYTES_LEAST, SNAPSHOT_RETRY_PAUSE,
 };
 use annulus_core::types::Timestamp;
 use annulus_machine::clock::Clock;

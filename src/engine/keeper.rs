@@ -8,11 +8,11 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use crate::config::engine::{MEASURING_INTERVAL, STEP_TIME_MAX};
 use crate::snapshots::Snapshots;
 use crate::state::State;
 use annulus_core::config::control::SLEW_SHARE;
 use annulus_core::config::durability::SYNC_INTERVAL;
-use annulus_core::config::engine::{MEASURING_INTERVAL, STEP_TIME_MAX};
 use annulus_core::config::huge_pages;
 use annulus_core::config::turn::{SWEEP_SLOTS, SWEEP_YIELD_MIN};
 use annulus_core::types::{Timestamp, WallTime};

@@ -12,6 +12,7 @@
 
 mod batch;
 mod builder;
+pub mod config;
 mod directory;
 mod error;
 mod keeper;

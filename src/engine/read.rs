@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use crate::Engine;
+use crate::config::engine::{PAGE_BYTES, PAGE_KEYS};
 use crate::error::EngineError;
 use crate::state::{State, string_of};
-use annulus_core::config::engine::{PAGE_BYTES, PAGE_KEYS};
 use annulus_core::config::retired::UNLOCKED_TRIES;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Version, WallTime};

@@ -5,9 +5,9 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::config::engine::LIFETIME_MAX;
 use crate::error::EngineError;
 use crate::log::Log;
-use annulus_core::config::engine::LIFETIME_MAX;
 use annulus_core::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX_BOUND};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::space::MARK;

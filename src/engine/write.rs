@@ -10,9 +10,9 @@ use bytes::Bytes;
 use crossbeam::utils::Backoff;
 
 use crate::Engine;
+use crate::config::engine::UPDATE_TRIES;
 use crate::error::EngineError;
 use crate::state::{State, check_value, clock, expiry_after, string_of};
-use annulus_core::config::engine::UPDATE_TRIES;
 use annulus_core::types::{KeyHash, WallTime};
 use annulus_store::{LiveCell, is_long};
 use annulus_value::mutation::{Mutation, NewValue};

@@ -10,6 +10,8 @@ use std::sync::MutexGuard;
 
 use bytes::Bytes;
 
+use crate::config::program::{HELD_KEYS_MAX, PASSES_BEFORE_ALL_SHARDS, STEPS_ON_WORKER_MAX};
+use crate::config::retired::UNLOCKED_KEYS_MAX;
 use crate::copies::Copies;
 use crate::engine::Engine;
 use crate::environment::Node;
@@ -17,16 +19,15 @@ use crate::snapshot::Evaluated;
 use crate::stop::{Obstacle, Stop};
 use crate::workbench::Workbench;
 use annulus_command::CommandError;
+use annulus_command::config::program::KEPT_BYTES_MAX;
+use annulus_command::config::work::BYTES_PER_STEP;
 use annulus_command::spec::{Flags, Spec, Subject, entry, find};
-use annulus_core::config::program::{
-    HELD_KEYS_MAX, KEPT_BYTES_MAX, PASSES_BEFORE_ALL_SHARDS, STEPS_ON_WORKER_MAX,
-};
-use annulus_core::config::retired::{UNLOCKED_KEYS_MAX, UNLOCKED_TRIES};
-use annulus_core::config::work::{BYTES_PER_STEP, STEPS_PER_KEY};
+use annulus_core::config::retired::UNLOCKED_TRIES;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, ValueType, WallTime};
+use annulus_program::config::work::STEPS_PER_KEY;
 use annulus_program::evaluate::{Environment, Unfinished};
 use annulus_program::overlay::Writes;
 use annulus_program::source::{Found, Keyspace, Source, Visited};

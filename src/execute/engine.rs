@@ -16,22 +16,23 @@ use crate::stop::Stop;
 use crate::tracker::Tracker;
 use crate::workbench::Workbench;
 use annulus_command::CommandError;
+use annulus_command::config::work::BYTES_PER_STEP;
 use annulus_command::counted::OPERATIONS;
 use annulus_command::owned::OwnedCommand;
 use annulus_command::parse::Bounds;
 use annulus_command::spec::Spec;
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
-use annulus_core::config::turn::TIMES_ALL_BELOW_US;
-use annulus_core::config::{Durability, work};
+use annulus_core::config::Durability;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Level, NodeNumber, Timestamp, WallTime};
 use annulus_machine::clock::Clock;
 use annulus_protocol::codec::resp::request::Arguments;
-use annulus_protocol::config::Limits;
+use annulus_protocol::config::{Limits, work};
 use annulus_protocol::message::failure::{Cause, Failure};
 use annulus_protocol::message::trace::{Culprit, WaitReason, Work};
 use annulus_protocol::metrics::Recorder;
+use annulus_reactor::config::turn::TIMES_ALL_BELOW_US;
 use annulus_reactor::net::account::LinkBuffers;
 use annulus_reactor::service::LoopContext;
 use annulus_shared::Shared;
@@ -165,7 +166,7 @@ impl Engine {
     /// Charges a command that has read or copied `bytes` bytes of one key. If the budget is spent, further requests of
     /// its connection wait for another turn.
     pub fn charge_bytes(&mut self, bytes: usize) {
-        self.budget.charge(bytes / work::BYTES_PER_STEP);
+        self.budget.charge(bytes / BYTES_PER_STEP);
         self.ends_turn |= self.budget.is_spent();
     }
 

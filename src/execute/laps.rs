@@ -9,11 +9,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::engine::Engine;
-use annulus_core::config::trace::{
+use crate::config::trace::{
     ABSENCE_MIN, AFTER_STALL_NS, AFTER_STALL_PARTS, CPU_READINGS_PER_STALL, WATCH_AFTER_STALL,
     WORK_STRETCH_MAX,
 };
+use crate::engine::Engine;
 use annulus_core::types::Timestamp;
 use annulus_machine::clock::thread_time;
 use annulus_machine::simulate;

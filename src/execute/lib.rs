@@ -9,6 +9,7 @@
 pub mod client_line;
 mod client_waits;
 pub mod commit;
+pub mod config;
 mod copies;
 pub mod delegation;
 pub mod engine;

@@ -3,16 +3,16 @@
 //! Invariant: the reply is written from one state of the key, which is mostly read without a lock. A long value is
 //! shared with the store, not copied. [`Read`] computes the reply.
 
+use crate::config::program::STEPS_ON_WORKER_MAX;
 use crate::engine::Engine;
 use crate::rules::Keys;
 use crate::stop::Stop;
+use annulus_command::config::work::BYTES_PER_STEP;
 use annulus_command::error::WRONG_TYPE;
 use annulus_command::spec::{GET, named};
 use annulus_command::string::versions;
 use annulus_command::{Dialect, Read, Reply, begin_value, end_value, write_value};
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
-use annulus_core::config::program::STEPS_ON_WORKER_MAX;
-use annulus_core::config::work::BYTES_PER_STEP;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Version};
 use annulus_protocol::codec::resp::{RespVersion, reply};

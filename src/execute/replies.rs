@@ -4,11 +4,11 @@ use std::mem;
 use std::sync::atomic::Ordering;
 
 use crate::engine::Engine;
+use annulus_command::config::program::KEPT_BYTES_MAX;
 use annulus_command::counted::{operation_name, tells_secrets};
 use annulus_command::keyspace::scan::Listing;
 use annulus_command::string::parse_integer;
 use annulus_command::{CommandError, Dialect, refuse};
-use annulus_core::config::program::KEPT_BYTES_MAX;
 use annulus_program::Outcome;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::message::control::SlowEntry;

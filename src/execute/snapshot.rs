@@ -10,10 +10,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hashbrown::HashTable;
 
+use crate::config::program::{CLAIMED_KEY_BYTES, KEYS_BEFORE_ALL_SHARDS};
 use crate::environment::Node;
 use annulus_command::program_error::ProgramError;
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
-use annulus_core::config::program::{CLAIMED_KEY_BYTES, KEYS_BEFORE_ALL_SHARDS};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, ValueType, Version, WallTime};

@@ -19,14 +19,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::engine::Engine;
+use annulus_command::config::tracking::{TABLE_BYTES_MAX, WORKER_HELD_BYTES_MAX, WORKER_PREFIXES_MAX};
 use annulus_command::tracking_error::TrackingError;
-use annulus_core::config::tracking::{
-    NAME_BYTES, TABLE_BYTES_MAX, WORKER_HELD_BYTES_MAX, WORKER_PREFIXES_MAX,
-};
 use annulus_core::types::Version;
 use annulus_reactor::connection::ConnectionId;
 use annulus_shared::clients::tracking::{Invalidations, Recipient};
 use annulus_shared::session::tracking::{Mode, Tracking};
+use annulus_store::config::tracking::NAME_BYTES;
 use annulus_store::{Changes, KeyChange};
 
 use prefixes::Prefixes;

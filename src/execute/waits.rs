@@ -5,8 +5,8 @@
 
 use std::ops::Range;
 
+use crate::config::trace::LONG_WAIT_NS_MIN;
 use crate::engine::Engine;
-use annulus_core::config::trace::LONG_WAIT_NS_MIN;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_protocol::message::trace::{Culprit, RecordedWait, TraceRecord, WaitReason};
 use annulus_shared::statistics::stalls::{Cause, Waiting};

@@ -1,8 +1,8 @@
 //! What a worker keeps from one program to the next, so that a program allocates little.
 
 use crate::copies::Copies;
+use annulus_command::config::program::KEPT_BYTES_MAX;
 use annulus_command::words::Words;
-use annulus_core::config::program::KEPT_BYTES_MAX;
 use annulus_core::types::KeyHash;
 use annulus_program::evaluate::Evaluator;
 use annulus_program::{Microseconds, Outcome, Program};

@@ -7,6 +7,7 @@
 
 #![expect(missing_docs, reason = "no user sees this crate, and its fields and accessors name themselves")]
 
+pub mod config;
 pub mod trunk;
 mod wire;
 
@@ -16,9 +17,10 @@ use std::time::Duration;
 
 use mio::{Interest, Token};
 
+use crate::config::link::HANDSHAKE_TIMEOUT;
+use annulus_cluster::config::control::WAITING_WARNED_MIN;
+use annulus_cluster::config::link::SILENCE_MAX;
 use annulus_cluster::link::{Breach, LinkLiveness, Retry, Staged};
-use annulus_core::config::control::WAITING_WARNED_MIN;
-use annulus_core::config::link::{HANDSHAKE_TIMEOUT, SILENCE_MAX};
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp};
 use annulus_machine::sockets::{Event, Registry, TcpStream};
 use annulus_protocol::codec::addresses::{NodeAddress, decode_addresses};

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use socket2::SockRef;
 
+use annulus_cluster::config::passing::TRUNK_READ_BYTES;
 use annulus_cluster::link::{Breach, Multiplexer};
-use annulus_core::config::passing::TRUNK_READ_BYTES;
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::{Event, real};
 use annulus_protocol::codec::trunk::{CircuitId, TrunkFrame};
@@ -76,7 +76,7 @@ impl TrunkEnd {
         #[cfg(target_os = "linux")]
         if let Some(socket) = real(socket.borrow_mut().stream.socket()) {
             let _ = SockRef::from(socket)
-                .set_tcp_notsent_lowat(annulus_core::config::passing::TRUNK_UNSENT_BYTES_MAX);
+                .set_tcp_notsent_lowat(annulus_cluster::config::passing::TRUNK_UNSENT_BYTES_MAX);
         }
         let common =
             Rc::new(Common { socket, multiplexer: RefCell::default(), leased_until: Cell::default() });

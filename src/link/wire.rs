@@ -8,10 +8,9 @@ use std::net::SocketAddr;
 
 use socket2::{SockRef, TcpKeepalive};
 
+use crate::config::link::{KEEPALIVE_AFTER, KEEPALIVE_INTERVAL, KEEPALIVE_RETRIES, UNCONFIRMED_MAX};
+use annulus_cluster::config::link::TURN_BYTES;
 use annulus_cluster::link::{Incoming, Outgoing, ReceivedMessage, Taken};
-use annulus_core::config::link::{
-    KEEPALIVE_AFTER, KEEPALIVE_INTERVAL, KEEPALIVE_RETRIES, TURN_BYTES, UNCONFIRMED_MAX,
-};
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::{Event, TcpStream, real};
 use annulus_protocol::codec::handshake::HANDSHAKE_BYTES;

@@ -12,10 +12,11 @@ use std::time::Duration;
 use std::{io, thread};
 
 use crate::clock::Clock;
-use crate::memory::resident_bytes;
-use annulus_core::config::huge_pages::{
-    GROWTH_BYTES_MAX, LOOK_INTERVAL, MOVED_MIN, PAUSE, RESIDENT_BYTES_MIN, SMALL_PAGES_MIN, TOLD_SHARE,
+use crate::config::huge_pages::{
+    GROWTH_BYTES_MAX, LOOK_INTERVAL, MOVED_MIN, RESIDENT_BYTES_MIN, SMALL_PAGES_MIN,
 };
+use crate::memory::resident_bytes;
+use annulus_core::config::huge_pages::{PAUSE, TOLD_SHARE};
 
 /// Bytes of a huge page.
 const HUGE_BYTES: usize = 2 << 20;

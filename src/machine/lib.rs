@@ -3,6 +3,7 @@
 #![expect(missing_docs, reason = "no user sees this crate, and its fields and accessors name themselves")]
 
 pub mod clock;
+pub mod config;
 pub mod files;
 pub mod huge_pages;
 pub mod log_queue;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use annulus_core::config::process::{FILE_DESCRIPTORS, KEPT_DESCRIPTORS};
+use crate::config::process::{FILE_DESCRIPTORS, KEPT_DESCRIPTORS};
 
 /// The limit of open files, once the node has raised it.
 static OPEN_FILES_MAX: AtomicU64 = AtomicU64::new(u64::MAX);

@@ -12,13 +12,14 @@ use std::{io, thread};
 use libmimalloc_sys::{mi_collect, mi_option_eager_commit_delay, mi_option_set, mi_option_t};
 
 use crate::clock::Clock;
-use crate::memory::resident_bytes;
-use annulus_core::config::purge::{
-    CHANGE_BYTES_MIN, GROWTH_BYTES_MIN, LAST_LOOKS, MEASURING_PAUSE_MAX, MEASURING_PAUSE_MIN,
-    MEASURING_PAUSE_NEAR_LIMIT, PAUSE_MAX, PAUSE_MIN, SEGMENT_DELAY_MS, TIME_SHARE,
+use crate::config::purge::{
+    GROWTH_BYTES_MIN, LAST_LOOKS, MEASURING_PAUSE_MAX, MEASURING_PAUSE_NEAR_LIMIT, PAUSE_MAX, PAUSE_MIN,
+    SEGMENT_DELAY_MS, TIME_SHARE,
 };
+use crate::memory::resident_bytes;
 use annulus_core::types::Timestamp;
 use annulus_store::MAPPINGS;
+use annulus_store::config::purge::{CHANGE_BYTES_MIN, MEASURING_PAUSE_MIN};
 
 /// `mi_option_purge_delay`, which the bindings lack.
 const PURGE_DELAY: mi_option_t = mi_option_eager_commit_delay + 1;

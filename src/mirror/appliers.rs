@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use annulus_core::config::mirror::{APPLIER_IDLE_MAX, APPLIERS_MAX, PART_RECORDS_MIN};
+use crate::config::mirror::{APPLIER_IDLE_MAX, APPLIERS_MAX, PART_RECORDS_MIN};
 use annulus_core::encoding::record::Record;
 use annulus_machine::simulate;
 use annulus_machine::threads::{self, Thread};

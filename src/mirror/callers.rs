@@ -10,8 +10,8 @@ use mio::{Interest, Token};
 use slab::Slab;
 
 use crate::host::Host;
-use annulus_core::config::link::{HANDSHAKE_TIMEOUT, INBOUND_MAX};
 use annulus_core::types::Timestamp;
+use annulus_link::config::link::{HANDSHAKE_TIMEOUT, INBOUND_MAX};
 use annulus_link::{LinkError, Wire};
 use annulus_machine::process::spares_files;
 use annulus_machine::sockets::{Event, Registry, TcpListener};

@@ -7,10 +7,10 @@ use std::io::ErrorKind;
 
 use mio::{Interest, Token};
 
+use crate::config::mirror::RECONNECT_PAUSE;
 use crate::host::Host;
-use annulus_core::config::link::HANDSHAKE_TIMEOUT;
-use annulus_core::config::mirror::RECONNECT_PAUSE;
 use annulus_core::types::Timestamp;
+use annulus_link::config::link::HANDSHAKE_TIMEOUT;
 use annulus_link::{LinkError, Wire};
 use annulus_machine::sockets::{Event, Registry, TcpStream};
 use annulus_protocol::codec::handshake::{

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::config::mirror::{CELLS_BYTES_MAX, COPY_PAGE_BYTES, QUEUED_BYTES_MAX};
 use crate::history::MemberGroups;
 use crate::host::Host;
 use crate::link::StreamEnd;
 use crate::readers::Readers;
 use crate::server_state::StateFeed;
-use annulus_core::config::mirror::{CELLS_BYTES_MAX, COPY_PAGE_BYTES, PIECE_BYTES, QUEUED_BYTES_MAX};
+use annulus_cluster::config::mirror::PIECE_BYTES;
 use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp, Token};

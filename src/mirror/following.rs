@@ -7,20 +7,22 @@ use std::sync::Weak;
 
 use mio::Token;
 
+use crate::config::mirror::GATHERED_BYTES_MAX;
 use crate::dialing::Dialing;
 use crate::heartbeats::{self, Peer};
 use crate::history::{MemberGroups, Replacement};
 use crate::host::Host;
 use crate::link::StreamEnd;
 use crate::receiver::{Phase, Receiver};
+use annulus_cluster::config::mirror::BEAT_INTERVAL;
 use annulus_cluster::mirror::{Contact, Timeouts};
-use annulus_core::config::mirror::{BEAT_INTERVAL, GATHERED_BYTES_MAX, UNWRITTEN_BYTES_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_link::LinkError;
 use annulus_machine::sockets::{Event, Registry};
 use annulus_protocol::codec::handshake::Purpose;
 use annulus_protocol::codec::mirror::{Beat, ToPrimary};
+use annulus_protocol::config::mirror::UNWRITTEN_BYTES_MAX;
 use annulus_protocol::message::topology::{ProtocolVersions, Standing, Topology};
 use annulus_shared::mirror::PrimaryAddress;
 use annulus_shared::mirror::handover::LeftFiles;

@@ -14,8 +14,8 @@ use slab::Slab;
 
 use crate::host::Host;
 use crate::link::StreamEnd;
+use annulus_cluster::config::mirror::BEAT_INTERVAL;
 use annulus_cluster::mirror::Timeouts;
-use annulus_core::config::mirror::BEAT_INTERVAL;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp};
 use annulus_link::LinkError;
 use annulus_machine::sockets::{Events, Poll, Registry};

@@ -9,11 +9,10 @@ use std::sync::atomic::Ordering;
 
 use crate::host::Host;
 use crate::link::Frame;
+use annulus_cluster::config::mirror::PIECE_BYTES;
 use annulus_cluster::kept_values::{KeptValues, Owners};
 use annulus_cluster::mirror::GroupBacklog;
 use annulus_core::config::Durability;
-use annulus_core::config::mirror::PIECE_BYTES;
-use annulus_core::config::store::DOMAINS;
 use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::WallTime;
@@ -21,6 +20,7 @@ use annulus_protocol::codec::mirror::{StreamedParts, ToFollower, encode_streamed
 use annulus_protocol::message::topology::{GroupPosition, Standing};
 use annulus_shared::Shared;
 use annulus_shared::mirror::handover::LeftFiles;
+use annulus_store::config::store::DOMAINS;
 use annulus_store::{Followed, Records};
 
 /// How far the replacement of a store is.

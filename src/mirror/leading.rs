@@ -7,23 +7,22 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use crate::config::mirror::{COPY_DELAY, DIGEST_INTERVAL, LEASE_WAIT, QUEUED_BYTES_MAX, RECONNECTION_MAX};
 use crate::feed::FollowerStream;
 use crate::history::MemberGroups;
 use crate::host::Host;
 use crate::readers::Reader;
 use crate::server_state;
 use crate::showing_uses::ShowingUses;
+use annulus_cluster::config::mirror::{BEAT_INTERVAL, PACED_BYTES_MAX};
 use annulus_cluster::mirror::{FollowerNews, Grants, Pacing, PrimaryHealth, Tally, Timeouts};
-use annulus_core::config::metrics::FOLLOWER_LAG_MS_MAX;
-use annulus_core::config::mirror::{
-    BEAT_INTERVAL, COPY_DELAY, DIGEST_INTERVAL, LEASE_WAIT, PACED_BYTES_MAX, QUEUED_BYTES_MAX,
-    RECONNECTION_MAX, UNCOMMITTED_BYTES_MAX, UNWRITTEN_BYTES_MAX,
-};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::LinkError;
 use annulus_machine::sockets::Registry;
 use annulus_protocol::codec::mirror::{Beat, FollowerState, ServerState, ToFollower};
+use annulus_protocol::config::metrics::FOLLOWER_LAG_MS_MAX;
+use annulus_protocol::config::mirror::{UNCOMMITTED_BYTES_MAX, UNWRITTEN_BYTES_MAX};
 use annulus_protocol::message::topology::{Mirror, Standing};
 use annulus_shared::mirror::{FollowerStatus, WorkerRole};
 

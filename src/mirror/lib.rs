@@ -14,6 +14,7 @@
 
 mod appliers;
 mod callers;
+pub mod config;
 mod dialing;
 mod feed;
 mod following;

@@ -14,6 +14,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::config::mirror::{
+    CHANGE_WAIT_MAX, CHOICE_WAIT_MAX, FREEING_TIME, REPORT_DELAY, STUCK_REPORT_DELAY,
+};
 use crate::feed::FollowerStream;
 use crate::following::Following;
 use crate::gathering::{gather, handed_back};
@@ -23,11 +26,8 @@ use crate::leading::Leading;
 use crate::readers::Reader;
 use crate::server_state;
 use crate::succession::{Abdication, change_of_members, end_of_switch_over};
+use annulus_cluster::config::mirror::{BEAT_INTERVAL, ISOLATION_MAX};
 use annulus_cluster::mirror::{DiskWatch, Heartbeats, Timeouts};
-use annulus_core::config::mirror::{
-    BEAT_INTERVAL, CHANGE_WAIT_MAX, CHOICE_WAIT_MAX, FREEING_TIME, ISOLATION_MAX, REPORT_DELAY,
-    STUCK_REPORT_DELAY,
-};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_machine::sockets::{Event, Registry};

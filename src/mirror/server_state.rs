@@ -12,9 +12,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::config::mirror::{QUEUED_BYTES_MAX, SCRIPTS_PIECE_BYTES};
 use crate::host::Host;
 use crate::link::StreamEnd;
-use annulus_core::config::mirror::{QUEUED_BYTES_MAX, SCRIPTS_PIECE_BYTES};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{NodeNumber, Timestamp};

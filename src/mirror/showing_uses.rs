@@ -3,10 +3,10 @@
 //! Invariant: the primary goes round its shards at a bounded rate of cells, whatever its clients do. A follower that is
 //! behind gets nothing, and learns it in a later round.
 
+use crate::config::mirror::QUEUED_BYTES_MAX;
 use crate::feed::FollowerStream;
 use crate::host::Host;
-use annulus_core::config::cache::{SHOWN_CELL_PAUSE, SHOWN_CELLS};
-use annulus_core::config::mirror::QUEUED_BYTES_MAX;
+use annulus_cluster::config::cache::{SHOWN_CELL_PAUSE, SHOWN_CELLS};
 use annulus_core::types::Timestamp;
 use annulus_protocol::codec::mirror::ToFollower;
 use annulus_protocol::message::topology::ProtocolVersions;

@@ -7,13 +7,15 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use crate::config::mirror::{CHANGE_WAIT_MAX, HAND_BACK_MIN, PREPARATION_MAX};
 use crate::history::MemberGroups;
 use crate::host::Host;
 use crate::leading::Leading;
 use crate::server_state::StateFeed;
-use annulus_core::config::mirror::{CHANGE_WAIT_MAX, DRAIN_MAX, HAND_BACK_MIN, MEMBERS_MAX, PREPARATION_MAX};
+use annulus_cluster::config::mirror::DRAIN_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_protocol::config::mirror::MEMBERS_MAX;
 use annulus_protocol::message::topology::{Mirror, MirrorChange, Succession};
 use annulus_shared::mirror::WorkerRole;
 

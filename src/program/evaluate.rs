@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::calls::Calls;
+use crate::config::program::SERIES_TIME_MAX;
+use crate::config::work::{STEPS_PER_ANSWER, STEPS_PER_KEY, STEPS_PER_WORD};
 use crate::estimates::Estimates;
 use crate::library::Edition;
 use crate::listings::Walk;
@@ -34,8 +36,6 @@ use annulus_command::spec::{
 use annulus_command::users::error::{Forbidden, UserError};
 use annulus_command::words::Words;
 use annulus_command::{Command, CommandError, Scan, write_resp};
-use annulus_core::config::program::SERIES_TIME_MAX;
-use annulus_core::config::work::{STEPS_PER_ANSWER, STEPS_PER_KEY, STEPS_PER_WORD};
 use annulus_core::notification::{EventClasses, KeyEvent};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;

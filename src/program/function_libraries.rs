@@ -6,19 +6,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::config::script::LOADING_TIME_MAX;
+use crate::config::work::{STEPS_PER_COMPILED_BYTE, STEPS_PER_KEY, STEPS_PER_LOOK};
 use crate::evaluate::Run;
 use crate::function_calls::FunctionCell;
 use crate::script::{Host, HostStop, Libraries, Sha, Stopped};
 use annulus_command::CommandError;
 use annulus_command::cells::Cells;
+use annulus_command::config::script::FUNCTION_NAME_BYTES_MAX;
+use annulus_command::config::work::STEPS_PER_PAYLOAD_BYTE;
 use annulus_command::error::{capitals, name_pattern};
 use annulus_command::functions::{
     Catalog, FUNCTION, FunctionCommand, FunctionError, Library, LibraryHeader, catalog_key, function_key,
     open_libraries, quote, seal_libraries, source_key,
-};
-use annulus_core::config::script::{FUNCTION_NAME_BYTES_MAX, LOADING_TIME_MAX};
-use annulus_core::config::work::{
-    STEPS_PER_COMPILED_BYTE, STEPS_PER_KEY, STEPS_PER_LOOK, STEPS_PER_PAYLOAD_BYTE,
 };
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::codec::resp::{RespVersion, reply};

@@ -8,6 +8,7 @@
 #![expect(missing_docs, reason = "no user sees this crate, and its many errors and options name themselves")]
 
 pub mod calls;
+pub mod config;
 mod estimates;
 pub mod evaluate;
 pub mod function_calls;

@@ -12,8 +12,8 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::config::program::{CACHED_SCRIPT_BYTES_MAX, CACHED_SCRIPTS_MAX};
 use crate::script::{Script, Sha};
-use annulus_core::config::program::{CACHED_SCRIPT_BYTES_MAX, CACHED_SCRIPTS_MAX};
 
 #[derive(Default)]
 pub struct Library {

@@ -7,17 +7,20 @@
 
 use std::sync::Arc;
 
+use crate::config::program::PAGE_GROWTH;
+use crate::config::work::{self, DRAWN_FROM};
 use crate::evaluate::{Run, Unfinished};
 use annulus_command::cells::Cells;
+use annulus_command::config::turn;
+use annulus_command::config::work::STEPS_PER_FOUND;
 use annulus_command::keyspace::scan::{FoundKeys, KeyFilter, Listing, Needs};
 use annulus_command::{CommandError, Scan};
-use annulus_core::config::program::PAGE_GROWTH;
-use annulus_core::config::work::{self, DRAWN_FROM};
-use annulus_core::config::{KEY_BYTES_MAX, turn};
+use annulus_core::config::KEY_BYTES_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{CURSOR_SHIFT, KeyHash};
 use annulus_protocol::codec::resp::{RespVersion, reply};
+use annulus_protocol::config::work::STEPS;
 use annulus_value::budget::Budget;
 use annulus_value::glob::Pattern;
 use annulus_value::mutation::Mutation;
@@ -128,9 +131,9 @@ impl Run<'_> {
             None => Listing::of_all(None, filter, self.limits.memory_bytes_max),
         };
         loop {
-            let mut budget = Budget::new(work::STEPS);
+            let mut budget = Budget::new(STEPS);
             let needs = listing.resume(&mut budget)?;
-            let mut steps = (work::STEPS - budget.steps_left()) as usize;
+            let mut steps = (STEPS - budget.steps_left()) as usize;
             if let (Needs::Keys(cursor), Some(keyspace)) = (needs, self.cells.source.keyspace(space, pattern))
             {
                 let count = listing.missing().unwrap_or(usize::MAX);
@@ -180,7 +183,7 @@ impl Run<'_> {
             if of == space && is_wanted && range.contains(&at) {
                 let (name_bytes, is_match) = (name.len(), pattern.as_ref().is_none_or(|it| it.matches(name)));
                 keys.extend(is_match.then(|| (at, written.key.clone())));
-                self.spend(work::STEPS_PER_FOUND + name_bytes)?;
+                self.spend(STEPS_PER_FOUND + name_bytes)?;
             }
         }
         self.spend(self.cells.writes.as_slice().len() + keys.len() * work::STEPS_PER_KEY)?;

@@ -8,18 +8,19 @@ use std::cell::Cell;
 use hashbrown::HashTable;
 
 use crate::Lookups;
+use crate::config::program::{
+    ASSEMBLED_BYTES_MIN, ASSEMBLED_SHARE, STRING_BYTES_PER_PART_MIN, WRITTEN_BYTES_BOUND,
+};
 use crate::estimates::Estimates;
 use crate::source::{Found, Source};
 use annulus_command::CommandError;
 use annulus_command::cells::Cells;
 use annulus_command::collections::{Change, CollectionCells, Derive};
+use annulus_command::config::program::KEPT_BYTES_MAX;
+use annulus_command::config::work::UNMETERED_BYTES_MAX;
 use annulus_command::events::Events;
 use annulus_command::program_error::ProgramError;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
-use annulus_core::config::program::{
-    ASSEMBLED_BYTES_MIN, ASSEMBLED_SHARE, KEPT_BYTES_MAX, STRING_BYTES_PER_PART_MIN, WRITTEN_BYTES_BOUND,
-};
-use annulus_core::config::work::UNMETERED_BYTES_MAX;
 use annulus_core::patch::{Draft, View};
 use annulus_core::types::{KeyHash, ValueType, Version, WallTime};
 use annulus_value::collection::{Compaction, Meter};

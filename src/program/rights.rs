@@ -3,8 +3,8 @@
 //! Invariant: a program is judged by the rules that the node of its client knew when it began, or by later ones of the
 //! same user. Refusals are a part of its outcome, so only those of the evaluation that counts are logged.
 
+use annulus_command::config::users::LOG_ENTRIES_MAX;
 use annulus_command::users::error::Forbidden;
-use annulus_core::config::users::LOG_ENTRIES_MAX;
 
 /// A user whose rules must be checked.
 #[derive(Clone, PartialEq, Eq, Debug)]

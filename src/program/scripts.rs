@@ -5,16 +5,16 @@
 
 use std::sync::Arc;
 
+use crate::config::work::{STEPS_PER_CALL, STEPS_PER_LOOK};
 use crate::evaluate::Run;
 use crate::script::{Call, Host, HostStop, Interpreter, Script, Sha, Stopped};
 use annulus_command::CommandError;
 use annulus_command::cells::Cells;
+use annulus_command::config::program::LOADED_SCRIPTS_MAX;
 use annulus_command::parse::integer;
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::{entry, find};
 use annulus_command::subcommand::{ANY, Subcommands};
-use annulus_core::config::program::LOADED_SCRIPTS_MAX;
-use annulus_core::config::work::{STEPS_PER_CALL, STEPS_PER_LOOK};
 use annulus_core::space::Space;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::codec::resp::{RespVersion, reply};

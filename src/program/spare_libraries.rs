@@ -8,8 +8,8 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
+use crate::config::script::LOADED_BYTES_MAX;
 use crate::script::{Libraries, Sha};
-use annulus_core::config::script::LOADED_BYTES_MAX;
 
 /// Maximum number of entries. A library that several threads call at once has one for each.
 const ENTRIES_MAX: usize = 64;

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use crate::config::work::{KEYS_PER_STEP, STEPS_PER_KEY};
 use crate::evaluate::Run;
 use crate::overlay::WriteLimit;
 use annulus_command::CommandError;
 use annulus_command::cells::Cells;
 use annulus_command::saving_error::SavingError;
 use annulus_command::string::parse_integer;
-use annulus_core::config::work::{KEYS_PER_STEP, STEPS_PER_KEY};
 use annulus_core::space::Space;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use crate::config::blocking::{LOOKS_MAX, LOOKS_MIN, REFUSAL_PAUSE_MAX, REFUSAL_PAUSE_MIN, WAITED_KEY_BYTES};
 use crate::waiter::{Try, Waiter};
 use crate::{Outcome, Program};
 use annulus_command::CommandError;
@@ -14,9 +15,6 @@ use annulus_command::collections::{Blocked, refusal};
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::CommandId;
 use annulus_command::words::Commands;
-use annulus_core::config::blocking::{
-    LOOKS_MAX, LOOKS_MIN, REFUSAL_PAUSE_MAX, REFUSAL_PAUSE_MIN, WAITED_KEY_BYTES,
-};
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;

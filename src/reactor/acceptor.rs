@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 
 use mio::{Interest, Token};
 
+use crate::config::turn::{ACCEPTED_MAX, HOUSEKEEPING_INTERVAL};
 use crate::net::unix::UnixListener;
-use annulus_core::config::turn::{ACCEPTED_MAX, HOUSEKEEPING_INTERVAL};
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::{Registry, TcpListener, TcpStream};
 

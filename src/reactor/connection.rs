@@ -10,12 +10,12 @@ use std::net::SocketAddr;
 use mio::{Interest, Token};
 use slab::Slab;
 
+use crate::config::turn;
 use crate::net::input::Input;
 use crate::net::output::Output;
 use crate::net::stream::Read;
 use crate::net::transport::Transport;
 use crate::service::{Service, SessionState};
-use annulus_core::config::turn;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::Registry;

@@ -16,6 +16,7 @@ use std::mem;
 use mio::Token;
 use slab::Slab;
 
+use crate::config::turn::{SPARES_MAX, WRITTEN_BYTES};
 use crate::connection::{
     BOTH_WAYS, BySession, Connection, ConnectionId, FIRST_CONNECTION, Presence, Received,
 };
@@ -26,9 +27,9 @@ use crate::net::transport::Transport;
 use crate::scheduler::Scheduler;
 use crate::service::{LoopContext, Overload, Service, SessionState};
 use crate::tasks::Running;
-use annulus_core::config::turn;
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::Registry;
+use annulus_protocol::config::turn;
 use annulus_protocol::metrics::ErrorKind;
 use annulus_value::budget::Budget;
 
@@ -145,7 +146,7 @@ impl<S: Service> Connections<S> {
         let free_bytes = if connection.unsaved > 0 { output.hold(connection.unsaved) } else { usize::MAX };
         // Short replies are always sent.
         let much = self.written_bytes >= turn::ALL_WRITTEN_BYTES;
-        let bytes_max = if much { turn::WRITTEN_BYTES_LEAST } else { turn::WRITTEN_BYTES };
+        let bytes_max = if much { turn::WRITTEN_BYTES_LEAST } else { WRITTEN_BYTES };
         match output.write_to(&mut connection.stream, bytes_max.min(free_bytes)) {
             Ok(written) => {
                 connection.writable = written >= bytes_max;
@@ -160,7 +161,7 @@ impl<S: Service> Connections<S> {
                     if is_congested && !mem::replace(&mut connection.is_told_of_room, true) {
                         self.congested.push(slot);
                     }
-                } else if self.spare_outputs.len() < turn::SPARES_MAX {
+                } else if self.spare_outputs.len() < SPARES_MAX {
                     self.spare_outputs.push(output);
                 }
             }

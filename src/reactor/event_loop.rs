@@ -14,12 +14,12 @@ use std::time::Duration;
 use mio::Token;
 
 use crate::acceptor::{Accepted, Acceptor, Listener};
+use crate::config::turn;
 use crate::connection::FIRST_CONNECTION;
 use crate::connections::Connections;
 use crate::scheduler::Queue;
 use crate::service::{LoopContext, Service, SessionState};
 use crate::task::Host;
-use annulus_core::config::turn;
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::{Event, Events, Poll, Registry};
 use annulus_protocol::message::trace::{WaitReason, Work};

@@ -6,6 +6,7 @@
 #![expect(missing_docs, reason = "no user sees this crate, and its fields and accessors name themselves")]
 
 pub mod acceptor;
+pub mod config;
 pub mod connection;
 pub mod connections;
 pub mod event_loop;

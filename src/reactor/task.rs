@@ -8,13 +8,13 @@ use std::any::Any;
 use std::sync::Arc;
 use std::task::Waker;
 
+use crate::config::work::STEPS_PER_REPLY;
 use crate::connection::{BySession, Connection, ConnectionId, Presence};
 use crate::connections::Connections;
 use crate::net::output::Output;
 use crate::scheduler::TaskId;
 use crate::scheduler::commit::CommitState;
 use crate::service::{LoopContext, Service};
-use annulus_core::config::work::STEPS_PER_REPLY;
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::Registry;
 use annulus_protocol::message::trace::{Culprit, WaitReason};

@@ -8,6 +8,7 @@ use std::any::Any;
 use std::mem;
 use std::sync::Arc;
 
+use crate::config::work::STEPS_PER_POLL;
 use crate::connection::{BySession, ConnectionId};
 use crate::connections::Connections;
 use crate::net::output::Output;
@@ -15,9 +16,9 @@ use crate::scheduler::commit::CommitState;
 use crate::scheduler::{Queue, TaskId};
 use crate::service::{LoopContext, Service, SessionState};
 use crate::task::{Cancellation, Host, Poll, Spawn, Task, TaskContext};
-use annulus_core::config::work;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
+use annulus_protocol::config::work;
 use annulus_protocol::message::trace::{Culprit, WaitReason};
 use annulus_value::budget::Budget;
 
@@ -187,7 +188,7 @@ impl<S: Service> Connections<S> {
                 break;
             }
             let Some(id) = self.tasks.pop(queue) else { break };
-            host.engine.budget().charge(work::STEPS_PER_POLL);
+            host.engine.budget().charge(STEPS_PER_POLL);
             self.poll_task(host, id);
         }
         let left = mem::replace(host.engine.budget(), budget);

@@ -13,10 +13,10 @@ use std::sync::atomic::Ordering;
 use super::clients::programs::Programs;
 use super::coordinating::operations::Operations;
 use crate::serving::inbound_links::InboundLinks;
-use annulus_core::config::turn::{GOODBYE_WAIT_MAX, PROPOSALS_WAIT_MAX, STOP_TIMEOUT, VISITORS_WAIT_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_protocol::message::topology::ProtocolVersions;
+use annulus_reactor::config::turn::{GOODBYE_WAIT_MAX, PROPOSALS_WAIT_MAX, STOP_TIMEOUT, VISITORS_WAIT_MAX};
 use annulus_shared::cluster::ClusterHandle;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -13,6 +13,7 @@
 #![expect(missing_docs, reason = "no user sees this crate, and its fields and accessors name themselves")]
 
 mod clients;
+pub mod config;
 mod coordinating;
 mod departure;
 mod links;
@@ -29,6 +30,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mio::Token;
 
+use crate::config::recovery::RETRY_PAUSE;
 use crate::serving::inbound_link::{Host, ReplicaRequests};
 use crate::serving::inbound_links::{InboundLinks, InboundMessages};
 use annulus_cluster::background::OtherWork;
@@ -37,17 +39,17 @@ use annulus_cluster::expiry::ExpiryGrace;
 use annulus_cluster::forwarding::Forwarded;
 use annulus_cluster::replica::{Replica, ReplicaRole};
 use annulus_cluster::view::RoutingView;
-use annulus_core::config::link::TICK_INTERVAL;
-use annulus_core::config::recovery::RETRY_PAUSE;
-use annulus_core::config::{CoordinatorConfig, DRIFT_MAX_DEFAULT, work};
+use annulus_core::config::DRIFT_MAX_DEFAULT;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, WallTime, WriterId};
 use annulus_execute::engine::Engine;
+use annulus_link::config::link::TICK_INTERVAL;
 use annulus_link::{INBOUND, LINKS, Link, LinkEvent, PEER_LISTENER};
 use annulus_machine::clock::Clock;
 use annulus_machine::sockets::{Event, Registry, TcpListener};
-use annulus_protocol::config::Limits;
+use annulus_protocol::config::coordinator::CoordinatorConfig;
+use annulus_protocol::config::{Limits, work};
 use annulus_protocol::message::trace::ConnectionStep;
 use annulus_protocol::metrics::Recorder;
 use annulus_protocol::ring::Ring;
@@ -514,7 +516,7 @@ impl RingWorker {
     pub fn give_back(&mut self, mut finished: Vec<Finished>, mut bytes: Vec<u8>) {
         finished.clear();
         bytes.clear();
-        bytes.shrink_to(annulus_core::config::link::KEPT_BYTES_MAX);
+        bytes.shrink_to(annulus_cluster::config::link::KEPT_BYTES_MAX);
         self.operations.outbox.replies = Replies { finished, bytes };
     }
 

@@ -9,6 +9,7 @@
 //!                +-- connections handed to another worker, queries that need data from every worker
 //! ```
 
+pub mod config;
 mod embedded;
 mod http;
 mod listeners;
@@ -28,9 +29,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use annulus_cluster::topology::Leadership;
+use annulus_control::config::control::{self, READY_PAUSE};
 use annulus_control::waiting::ClientPorts;
 use annulus_control::{Beginning, Control, FinalBound, Ports};
-use annulus_core::config::{self, CoordinatorConfig, HugePages, Password, StoreConfig, turn};
+use annulus_core::config::{HugePages, Password, StoreConfig};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::types::{ProcessId, Timestamp, WriterId};
 use annulus_execute::engine::Engine;
@@ -40,11 +42,13 @@ use annulus_machine::threads::{self, JoinHandle};
 use annulus_machine::{huge_pages, purge};
 use annulus_mirror::Mirroring;
 use annulus_protocol::codec::handshake::{Handshake, Purpose};
+use annulus_protocol::config::coordinator::CoordinatorConfig;
 use annulus_protocol::config::settings::NodeSettings;
 use annulus_protocol::config::{ClusterConfig, Config, Limits};
 use annulus_protocol::message::consensus::VoterSet;
 use annulus_protocol::tls::CurrentIdentity;
 use annulus_reactor::acceptor::Listener;
+use annulus_reactor::config::turn;
 use annulus_reactor::event_loop::WAKER;
 use annulus_reactor::net::account::LinkBuffers;
 use annulus_ring::RingWorker;
@@ -224,7 +228,8 @@ impl RunningNode {
         peers: Option<TcpListener>,
     ) -> io::Result<()> {
         // In a cluster, the coordinator's clock issues all versions.
-        let writer = WriterId::new(WriterId::STANDALONE, index as u32).expect("config.rs bounds the workers");
+        let writer =
+            WriterId::new(WriterId::STANDALONE, index as u32).expect("WorkerCount bounds the workers");
         let layout = self.layout(config, peers, index as u32);
         let engine = Engine::new(Arc::clone(&self.shared), HybridClock::new(writer), time);
         let spin = config.spin;
@@ -343,7 +348,7 @@ impl RunningNode {
             if self.shared.is_ready() {
                 return true;
             }
-            annulus_machine::clock::pause(config::control::READY_PAUSE);
+            annulus_machine::clock::pause(READY_PAUSE);
         }
         false
     }
@@ -496,7 +501,7 @@ fn meet(
         file.retire(&beginning.users())?;
     }
     let waker = Waker::new(beginning.poll.registry(), annulus_control::WAKER)?;
-    let mailbox = Mailbox::new(config::control::MAILBOX_MESSAGES, waker);
+    let mailbox = Mailbox::new(control::MAILBOX_MESSAGES, waker);
     let topology = beginning.topology().clone();
     let (node, id) = (beginning.metadata.number, topology.cluster);
     let own = Handshake { purpose: Purpose::Hello, cluster: id, node, process_id };

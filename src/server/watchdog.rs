@@ -7,11 +7,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_core::config::metrics::COLLECTION_PAUSE;
 use annulus_machine::threads;
 use annulus_shared::Shared;
 use annulus_shared::clients::census::{Wanted, collect};
 use annulus_shared::cluster::ClusterHandle;
+use annulus_shared::config::metrics::COLLECTION_PAUSE;
 use annulus_shared::messages::ToControl;
 
 /// Starts to call `report` at this interval.

@@ -10,8 +10,8 @@ use std::task::Waker;
 
 use crate::Shared;
 use crate::messages::ToWorker;
-use annulus_core::config::program::SPARE_HELPERS;
 use annulus_machine::threads;
+use annulus_program::config::program::SPARE_HELPERS;
 use annulus_program::script::Interpreter;
 use annulus_protocol::message::trace::Culprit;
 

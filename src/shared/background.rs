@@ -7,8 +7,8 @@
 use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 
 use annulus_cluster::background::{Background, ClientTurns, Job};
-use annulus_core::config::turn::SWEEP_PAUSE;
 use annulus_core::types::Timestamp;
+use annulus_reactor::config::turn::SWEEP_PAUSE;
 
 /// The budget.
 #[derive(Debug)]

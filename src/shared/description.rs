@@ -11,9 +11,9 @@ use std::sync::PoisonError;
 use crate::Shared;
 use crate::cluster::ClusterHandle;
 use annulus_cluster::anti_entropy::{ReplicaSet, ReplicaSets};
+use annulus_cluster::config::anti_entropy::DESCRIBED_SETS_MAX;
 use annulus_cluster::membership::Liveness;
 use annulus_cluster::view::RoutingView;
-use annulus_core::config::anti_entropy::DESCRIBED_SETS_MAX;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_protocol::message::description::{
     Cluster, ClusterNode, LossDescription, RebalanceDescription, ReplicaSetDescription, RoundsDescription,

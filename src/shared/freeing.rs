@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
-use annulus_core::config::purge;
+use crate::config::purge;
 use annulus_machine::threads;
 use annulus_store::Garbage;
 use annulus_store::defragmentation::Defragmentation;

@@ -16,9 +16,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::messages::ToWorker;
 use annulus_cluster::mirror::Lease;
-use annulus_core::config::mirror::LEASE;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp, WallTime};
 use annulus_machine::clock::Clock;
+use annulus_protocol::config::mirror::LEASE;
 use annulus_protocol::message::topology::{GroupPosition, MirrorChange, Standing};
 use annulus_reactor::net::mailbox::Mailbox;
 

@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use crate::config::blocking::BUCKETS;
+use crate::config::metrics::AWAITED_COMPARED_MAX;
 use annulus_command::blocking::{Form, Shape, only_consumes};
 use annulus_command::spec::{entry, find};
 use annulus_core::cells::change::CellAction;
-use annulus_core::config::blocking::BUCKETS;
-use annulus_core::config::metrics::AWAITED_COMPARED_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Timestamp, ValueType, Version, WallTime};

@@ -8,6 +8,7 @@
 //! as its counters and its blocked clients, the accessor leaves to that owner's [`Rules`].
 
 use crate::cell::Cell;
+use crate::config::turn::KEYS_AHEAD;
 use crate::entry::Entry;
 use crate::observers::Observers;
 use crate::read_shards::ReadShards;
@@ -16,7 +17,6 @@ use crate::{
     Access, ClaimId, Garbage, LiveCell, LockedShards, Need, OutOfMemory, Patience, ShardTaken, Store,
     Updated, is_live,
 };
-use annulus_core::config::turn::KEYS_AHEAD;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use crate::cell::Cell;
 use crate::cell_page::{CellPage, RECORD_HEAD_BYTES_MAX};
+use crate::config::capture::{NAME_BYTES, SAVED_PAGE_BYTES};
 use crate::holdings::Account;
-use annulus_core::config::capture::{NAME_BYTES, SAVED_PAGE_BYTES};
 use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::Stamp;

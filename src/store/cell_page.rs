@@ -11,12 +11,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cell::Cell;
+use crate::config::capture::VALUE_SEGMENT_BYTES;
 use crate::holdings::{Account, Charge};
 use crate::journal::Records;
 use crate::peer_cell::describe;
 use crate::segments::ValueReader;
 use crate::sharing::is_long;
-use annulus_core::config::capture::VALUE_SEGMENT_BYTES;
 use annulus_core::encoding::record::{Generation, Record};
 use annulus_core::space::{Space, Spaces};
 

@@ -10,9 +10,9 @@ use std::sync::{Mutex, PoisonError};
 
 use crossbeam::utils::CachePadded;
 
+use crate::config::store::DOMAINS;
+use crate::config::tracking::{CHANGES_BYTES_MAX, NAME_BYTES};
 use crate::memory::own_domain;
-use annulus_core::config::store::DOMAINS;
-use annulus_core::config::tracking::{CHANGES_BYTES_MAX, NAME_BYTES};
 use annulus_core::space::Space;
 use annulus_core::types::Version;
 

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Rw
 
 use hashbrown::HashTable;
 
+use crate::config::program::{CLAIM_PARTS, CLAIMED_PATTERN_STEPS_MAX, CLAIMED_PATTERNS_MAX};
 use annulus_core::config::KEY_BYTES_MAX;
-use annulus_core::config::program::{CLAIM_PARTS, CLAIMED_PATTERN_STEPS_MAX, CLAIMED_PATTERNS_MAX};
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::KeyHash;
 use annulus_value::budget::Budget;

@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::changes::{Changes, PendingChanges};
+use crate::config::retired::{KEPT_ITEMS_MAX, UNDO_PAGE_WORDS};
 use crate::lock_free::undo::{Before, Mark, Undo};
 use crate::retired::{Retired, Retiree};
 use crate::space_counts::SpaceCounts;
-use annulus_core::config::retired::{KEPT_ITEMS_MAX, UNDO_PAGE_WORDS};
 use annulus_core::types::KeyHash;
 
 /// The parts of a store through which its commits reach other threads.

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::{Defragmented, Defragmenter, SlabUsage, Store};
-use annulus_core::config::defragmentation::{
+use crate::config::defragmentation::{
     GROWTH_SHARE, HOLE_BYTES_MIN, HOLE_SHARE, MEASURING_PAUSE, PAUSE_MAX, PAUSE_MIN,
 };
-use annulus_core::config::purge::CHANGE_BYTES_MIN;
+use crate::config::purge::CHANGE_BYTES_MIN;
+use crate::{Defragmented, Defragmenter, SlabUsage, Store};
 use annulus_core::types::Timestamp;
 
 /// The passes over a store.

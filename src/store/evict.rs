@@ -12,13 +12,13 @@ use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use crossbeam::utils::CachePadded;
 
+use crate::config::cache::{EVICTED_AHEAD_BYTES_MAX, EVICTED_AHEAD_SHARE};
+use crate::config::store::{BLOCKED_SAMPLES_MAX, DOMAINS, LUMP_BYTES};
 use crate::eviction_credits::EvictionCredits;
 use crate::memory::{Exchange, Memory, OutOfMemory, own_domain};
 use crate::table::{Evictable, Patience, Search, ShardTaken, Table, sample_number};
 use annulus_core::cells::Source;
 use annulus_core::config::Eviction;
-use annulus_core::config::cache::{EVICTED_AHEAD_BYTES_MAX, EVICTED_AHEAD_SHARE};
-use annulus_core::config::store::{BLOCKED_SAMPLES_MAX, DOMAINS, LUMP_BYTES};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Version};
 

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock};
 
+use crate::config::anti_entropy::FLOORS_MAX;
 use annulus_core::cells::ranges::CollectionFloor;
-use annulus_core::config::anti_entropy::FLOORS_MAX;
 use annulus_core::types::{Stamp, Token, TokenSpan};
 
 /// Marks that tokens have different floors.

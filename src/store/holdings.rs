@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use annulus_core::config::capture::FREED_DECAY_SHARE;
+use crate::config::capture::FREED_DECAY_SHARE;
 
 #[derive(Default, Debug)]
 struct Total {

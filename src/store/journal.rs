@@ -24,14 +24,14 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, TryLockError};
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 
+use crate::config::durability::{CROWDED_BYTES, UNSAVED_BYTES_MAX};
+use crate::config::store::DOMAINS;
 use crate::memory::{OutOfMemory, own_domain};
 use crate::observers::{ActiveObservers, Observers};
 use crate::patience::Patience;
 use crate::sharing::{Shareable, is_long};
 use crate::unsaved_keys::UnsavedKeys;
 use annulus_core::cells::cell::{Cell, Content};
-use annulus_core::config::durability::{CROWDED_BYTES, UNSAVED_BYTES_MAX};
-use annulus_core::config::store::DOMAINS;
 use annulus_core::encoding::record::{Generation, Record};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Spaces;

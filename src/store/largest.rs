@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 
 use crate::Store;
-use annulus_core::config::store::{LARGE_BYTES_MIN, LARGEST_WALKED_MAX};
+use crate::config::store::{LARGE_BYTES_MIN, LARGEST_WALKED_MAX};
 use annulus_core::types::ValueType;
 
 /// A stored key, with its type and the length of its name and value.

@@ -17,6 +17,7 @@ mod select;
 use std::collections::HashMap;
 
 use crate::cell::{Cell, DeadCellKind};
+use crate::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
 use crate::entry::Entry;
 use crate::memory::{Exchange, hollow_bytes};
 use crate::peer_cell::rank;
@@ -25,7 +26,6 @@ use crate::{Garbage, Store};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::Source;
 use annulus_core::cells::cell::{Cell as PeerCell, Content};
-use annulus_core::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
 use annulus_core::encoding::record::Record;
 use annulus_core::patch::Difference;
 use annulus_core::position::GroupPosition;

@@ -8,8 +8,8 @@
 use std::ptr::{NonNull, null_mut};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use annulus_core::config::purge::{RETIRED_BYTES_KEPT, RETIRED_FOR, RETIRED_MAX};
-use annulus_core::config::store::SPARE_SHARE;
+use crate::config::purge::{RETIRED_BYTES_KEPT, RETIRED_FOR, RETIRED_MAX};
+use crate::config::store::SPARE_SHARE;
 use annulus_core::types::Timestamp;
 
 /// The length of every mapping is a multiple of this, so that the kernel can move whole page tables. It is also the

@@ -16,10 +16,10 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use crossbeam::utils::CachePadded;
 
 use crate::cell::Cell;
+use crate::config::store::{DOMAINS, LUMP_BYTES, SPARE_LUMPS_MAX};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::Source;
 use annulus_core::cells::cell::Room;
-use annulus_core::config::store::{DOMAINS, LUMP_BYTES, SPARE_LUMPS_MAX};
 use annulus_core::config::{
     AMPLE_BYTES, DEAD_SHARE_DEFAULT, RESERVE_BYTES_MAX, RESERVE_SHARE, RESIDENT_BYTES_FREE,
     RESIDENT_PERCENT_MAX,

@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 
-use annulus_core::config::store::{LOCK_TRIES, LOCK_TRIES_PER_TURN, PAUSES_PER_LOCK_TRY};
+use crate::config::store::{LOCK_TRIES, LOCK_TRIES_PER_TURN, PAUSES_PER_LOCK_TRY};
 
 /// What a thread does if another one holds a shard that it needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -5,6 +5,13 @@
 
 use crate::Store;
 use crate::cell::Cell;
+use crate::config::anti_entropy::CROWDED_SHARE;
+use crate::config::cache::{
+    CLOSE_HEADROOM_BYTES, CLOSE_HEADROOM_SHARE, DEAD_PERCENT_MAX, HEADROOM_SHARE, PACED_ABOVE_PERCENT,
+    PACED_UP_TO_PERCENT, RESERVED_PERCENT_MAX, SHOWN_FOREIGN_READ_INTERVAL, SHOWN_READ_INTERVAL, SHOWN_USES,
+    WAITS_BELOW_PERCENT,
+};
+use crate::config::store::EVICTED_ON_WORKER_BYTES_MAX;
 use crate::evict::{Pressure, Unstored, Victim, WRITE_SHARE_MAX};
 use crate::memory::{Exchange, OutOfMemory};
 use crate::shard::Found;
@@ -12,13 +19,6 @@ use crate::table::{Evictable, Patience, Search, ShardTaken, slept};
 use crate::uses::Uses;
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::config::Eviction;
-use annulus_core::config::anti_entropy::CROWDED_SHARE;
-use annulus_core::config::cache::{
-    CLOSE_HEADROOM_BYTES, CLOSE_HEADROOM_SHARE, DEAD_PERCENT_MAX, HEADROOM_SHARE, PACED_ABOVE_PERCENT,
-    PACED_UP_TO_PERCENT, RESERVED_PERCENT_MAX, SHOWN_FOREIGN_READ_INTERVAL, SHOWN_READ_INTERVAL, SHOWN_USES,
-    WAITS_BELOW_PERCENT,
-};
-use annulus_core::config::store::EVICTED_ON_WORKER_BYTES_MAX;
 use annulus_core::types::KeyHash;
 
 impl Store {

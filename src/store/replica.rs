@@ -7,6 +7,7 @@
 use bytes::Bytes;
 
 use crate::cell::{Cell, DeadCellKind};
+use crate::config::coordinator::BUSY_KEY_TIME;
 use crate::entry::Entry;
 use crate::memory::{Allowance, Exchange, OutOfMemory};
 use crate::peer_cell::{describe, rank};
@@ -20,8 +21,7 @@ use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::cell::{Cell as PeerCell, Content, Kind, Rank, Room, Summary, Supersession};
 use annulus_core::cells::series::Series;
 use annulus_core::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
-use annulus_core::config::PROMISE_HOLDS_OFF_MS;
-use annulus_core::config::coordinator::BUSY_KEY_TIME;
+use annulus_core::config::coordinator::PROMISE_HOLDS_OFF_MS;
 use annulus_core::patch::{Difference, Patch};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, ValueType, Version, WallTime};

@@ -11,12 +11,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use crossbeam::utils::CachePadded;
 
 use crate::cell::Cell;
+use crate::config::retired::{BATCH_BYTES, BATCH_ITEMS, BYTES_MAX, BYTES_MIN, KEPT_ITEMS_MAX, SHARE};
+use crate::config::store::DOMAINS;
 use crate::congestion::Congestion;
 use crate::grace::Grace;
 use crate::lock_free::slots::{OwnedView, bytes_of};
 use crate::memory::own_domain;
-use annulus_core::config::retired::{BATCH_BYTES, BATCH_ITEMS, BYTES_MAX, BYTES_MIN, KEPT_ITEMS_MAX, SHARE};
-use annulus_core::config::store::DOMAINS;
 
 /// Memory that a reader may still look at.
 pub(crate) enum Retiree {

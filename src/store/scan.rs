@@ -5,12 +5,12 @@
 //! each only while its keys are copied. A caller that holds all shards sees one moment instead.
 
 use crate::cell::Cell;
+use crate::config::store::SHARDS_PER_PAGE;
+use crate::config::work::PASSED_OVER_MAX;
 use crate::peer_cell::describe;
 use crate::table::{Access, HeldShards, Patience};
 use crate::{LiveCell, Store, is_live};
 use annulus_core::cells::cell::Cell as PeerCell;
-use annulus_core::config::store::SHARDS_PER_PAGE;
-use annulus_core::config::work::PASSED_OVER_MAX;
 use annulus_core::space::{IMPORT_KEY, Spaces};
 use annulus_core::types::{CURSOR_SHIFT, Token, WallTime};
 use annulus_value::hash::times;

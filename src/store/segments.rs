@@ -21,9 +21,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 
+use crate::config::capture::VALUE_SEGMENT_BYTES;
+use crate::config::store::SPARE_SHARE;
 use crate::holdings::{Account, Charge};
-use annulus_core::config::capture::VALUE_SEGMENT_BYTES;
-use annulus_core::config::store::SPARE_SHARE;
 use annulus_core::patch::Difference;
 
 /// The allocator rounds a long value up to a multiple of this, at most.

@@ -8,10 +8,10 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::cell::{Cell, CellRef, with_uses};
+use crate::config::store::SHRINK_BUCKETS_MIN;
 use crate::lock_free::slots::{
     self, OwnedView, Published, View, WINDOW_PLACES, WINDOW_SLOTS, buckets_for, bytes_of,
 };
-use annulus_core::config::store::SHRINK_BUCKETS_MIN;
 use annulus_core::types::KeyHash;
 
 /// DashMap's table of a shard.

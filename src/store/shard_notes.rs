@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use crossbeam::utils::CachePadded;
 
+use crate::config::store::LARGE_BYTES_MIN;
 use crate::space_counts::SpaceCounts;
 use crate::timed_hashes::TimedHashes;
-use annulus_core::config::store::LARGE_BYTES_MIN;
 use annulus_core::types::{Stamp, WallTime};
 
 /// The notes of all shards, each kind in an array of its own, so that what is only read stays in every core's cache.

@@ -22,10 +22,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crossbeam::utils::CachePadded;
 
+use crate::config::defragmentation::SPARSE_SHARE;
+use crate::config::store::{DOMAINS, IDLE_SLAB_BYTES_MAX};
 use crate::memory::own_domain;
 use annulus_core::cell_size::{SIZE_CLASSES, SLAB_BLOCK_BYTES_MAX, SMALL_BLOCK_BYTES_MAX, size_class};
-use annulus_core::config::defragmentation::SPARSE_SHARE;
-use annulus_core::config::store::{DOMAINS, IDLE_SLAB_BYTES_MAX};
 
 const SMALL_SLAB_BYTES: usize = 64 << 10;
 const LARGE_SLAB_BYTES: usize = 512 << 10;

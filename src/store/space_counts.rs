@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use crossbeam::utils::CachePadded;
 
 use crate::cell::Cell;
+use crate::config::store::{COUNT_TRIES, COUNTED_STRIPES, DOMAINS};
 use crate::memory::own_domain;
-use annulus_core::config::store::{COUNT_TRIES, COUNTED_STRIPES, DOMAINS};
 use annulus_core::space::{Space, Spaces};
 
 /// Numbers of cells.

@@ -6,14 +6,15 @@
 
 use crate::cell::{Cell, CellRef};
 use crate::compare::hash_of;
+use crate::config::recovery::PAGE_BYTES;
+use crate::config::store::SHARDS_PER_PAGE;
+use crate::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, PAGE_CELLS_MAX};
 use crate::memory::hollow_bytes;
 use crate::peer_cell::describe;
 use crate::{CellPage, Store};
 use annulus_core::cells::cell::Cell as PeerCell;
 use annulus_core::cells::ranges::HeldSpan;
-use annulus_core::config::recovery::PAGE_BYTES;
-use annulus_core::config::store::SHARDS_PER_PAGE;
-use annulus_core::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, HELD_SPANS_MAX, PAGE_CELLS_MAX};
+use annulus_core::config::streaming::HELD_SPANS_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, ValueType, Version};

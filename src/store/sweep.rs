@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::cell::{Cell, DeadCellKind};
+use crate::config::store::FREED_AT_ONCE_MAX;
 use crate::memory::Memory;
 use crate::sweeper::{Step, Sweeper};
 use crate::table::spaces::{Taken, TakenBytes};
 use crate::table::sweeping::Replaced;
 use crate::table::{Patience, ShardTaken, slept};
 use crate::{Access, Store};
-use annulus_core::config::store::FREED_AT_ONCE_MAX;
 use annulus_core::notification::KeyEvent;
 use annulus_core::patch::PATCHED_BYTES_ABOVE;
 use annulus_core::seeded_bug::seeded_bug;

@@ -4,8 +4,8 @@
 //! that it has skipped a few times in a row is *overdue*, and a thread that may sleep then waits for it in its queue.
 //! So a bounded number of requests pass the work on a shard.
 
+use crate::config::store::{SKIPS_MAX, SLOTS_PER_SKIP};
 use crate::patience::{Patience, ShardTaken};
-use annulus_core::config::store::{SKIPS_MAX, SLOTS_PER_SKIP};
 
 /// One thread's sweep over its share of the shards.
 #[derive(Debug)]

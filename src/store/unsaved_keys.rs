@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use annulus_core::config::durability::KEY_BUCKETS;
+use crate::config::durability::KEY_BUCKETS;
 use annulus_core::types::KeyHash;
 
 const FINGERPRINT_BITS: u32 = u16::BITS;

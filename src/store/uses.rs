@@ -11,11 +11,11 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::cell::{Cell, USES_MAX};
-use crate::shard::{Found, prefetch};
-use annulus_core::config::cache::{
+use crate::config::cache::{
     AGED_SAMPLE_INTERVAL, CHOSEN_MAX, OBSERVED_EVENTS, OBSERVED_KEY_INTERVAL, SAMPLE_STEPS_MAX,
     SAMPLED_CELLS, SAMPLED_UNUSED_MIN, UNUSED_PER_CHOSEN,
 };
+use crate::shard::{Found, prefetch};
 use annulus_core::types::{KeyHash, Version};
 
 /// A share of 1.

@@ -4,6 +4,7 @@
 
 pub mod budget;
 pub mod collection;
+pub mod config;
 pub mod demand;
 pub mod glob;
 pub mod hash;

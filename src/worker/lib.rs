@@ -22,6 +22,7 @@
 pub mod admin;
 mod blocking;
 mod clients;
+pub mod config;
 mod local;
 mod login;
 mod native;

@@ -11,9 +11,9 @@ use serde_json::json;
 
 use super::operator::Operator;
 use crate::clock::{now, pause};
+use crate::config::local::{ANSWERS_WITHIN, WATCH_PERIOD};
 use crate::output::{CliError, EXIT_NO, note, print};
 use crate::target::Target;
-use annulus_core::config::local::{ANSWERS_WITHIN, WATCH_PERIOD};
 use annulus_protocol::message::description::survey::Survey;
 
 /// The default of `--timeout` for a command that waits, in seconds.

@@ -11,9 +11,9 @@ use super::super::output::write;
 use super::operator::Operator;
 use super::status::overview;
 use crate::clock::{now, now_in_utc, pause};
+use crate::config::local::WATCH_PERIOD;
 use crate::output::CliError;
 use crate::target::Target;
-use annulus_core::config::local::WATCH_PERIOD;
 use annulus_protocol::message::description::survey::Survey;
 
 /// The values that are compared: by node and property; the name is empty for the cluster.

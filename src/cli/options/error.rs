@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 
 use annulus_client::arguments::credentials::UnusableFile;
-use annulus_core::config::mirror::MEMBERS_MAX;
+use annulus_protocol::config::mirror::MEMBERS_MAX;
 use annulus_protocol::message::topology::Name;
 use annulus_protocol::tls::authority::SECRET_BYTES_MIN;
 

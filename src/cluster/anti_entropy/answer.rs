@@ -2,11 +2,9 @@
 //!
 //! Invariant: a request of another epoch, or with a floor that is too recent by this replica's clock, changes nothing.
 
+use crate::config::anti_entropy::{CELLS_PER_STEP, COPIED_VALUE_BYTES_MAX, COPY_BYTES, INVENTORY_BYTES};
 use crate::replica::{Cells, Replica};
 pub use annulus_core::cells::ComparedCells;
-use annulus_core::config::anti_entropy::{
-    CELLS_PER_STEP, COPIED_VALUE_BYTES_MAX, COPY_BYTES, INVENTORY_BYTES,
-};
 use annulus_core::types::Stamp;
 use annulus_protocol::codec::page::{begin_inventory, encode_digests};
 use annulus_protocol::codec::peer::encode_answer;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::anti_entropy::parts::RingPart;
-use annulus_core::config::anti_entropy::{FAILURES_MIN, LACKING_MIN, PATIENCE};
+use crate::config::anti_entropy::{FAILURES_MIN, LACKING_MIN, PATIENCE};
 use annulus_core::types::{NodeNumber, Timestamp, Token};
 
 /// Failures without a success in between.

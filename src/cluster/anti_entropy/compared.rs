@@ -10,14 +10,15 @@ use crate::anti_entropy::answer::ComparedCells;
 use crate::anti_entropy::copying::{self, Copying, Returned, Route};
 use crate::anti_entropy::pass::PartWork;
 use crate::anti_entropy::status::{ReplicaSet, share_of};
+use crate::config::anti_entropy::{JOINED_CELLS_MIN, LISTED_IF_ONE_IN};
 use crate::view::RoutingView;
-use annulus_core::config::anti_entropy::{
-    DIGEST_BITS, DIGEST_BITS_MAX, DIGEST_BITS_MORE, JOINED_CELLS_MIN, LISTED_CELLS_MAX, LISTED_IF_ONE_IN,
-};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Stamp, Token, TokenSpan};
 use annulus_protocol::codec::page::{EncodedCells, RangeDigests, RangeInventory};
 use annulus_protocol::codec::range_copy::CopyStep;
+use annulus_protocol::config::anti_entropy::{
+    DIGEST_BITS, DIGEST_BITS_MAX, DIGEST_BITS_MORE, LISTED_CELLS_MAX,
+};
 use annulus_protocol::message::peer::{Cell, Kind, RangeStep, SliceDigest, Summary};
 
 /// The answer of a replica.

@@ -25,8 +25,8 @@ mod status;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::config::anti_entropy::{SOON, STEP_TIMEOUT};
 use crate::view::RoutingView;
-use annulus_core::config::anti_entropy::{SOON, STEP_TIMEOUT};
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Stamp, Timestamp};

@@ -10,11 +10,12 @@ use super::compared::{self, Heard, conclude};
 use super::copying::Copying;
 use super::parts::RingPart;
 use super::{ReplicaSets, RoundCounts, RoundOrder};
+use crate::config::anti_entropy::{KEYS_MAX, REPAIRS_MAX, STEP_TIMEOUT, TRIES_MAX};
 use crate::view::RoutingView;
-use annulus_core::config::anti_entropy::{DIGEST_BITS, KEYS_MAX, REPAIRS_MAX, STEP_TIMEOUT, TRIES_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Stamp, Timestamp};
 use annulus_protocol::codec::range_copy::{CopyHead, CopyStep};
+use annulus_protocol::config::anti_entropy::DIGEST_BITS;
 use annulus_protocol::message::peer::{CollectionFloor, OperationId, RangeRequest, RangeStep};
 
 /// A comparison of all parts.

@@ -14,9 +14,10 @@ mod slewed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use annulus_core::config::control::{
-    CLOCK_BOUND_AHEAD, CLOCK_KNOWN_MAX, CLOCK_STEP_REST, PERSISTED_AHEAD_MAX, SLEW_LEAD_MAX, SLEW_SHARE,
+use crate::config::control::{
+    CLOCK_BOUND_AHEAD, CLOCK_KNOWN_MAX, CLOCK_STEP_REST, PERSISTED_AHEAD_MAX, SLEW_LEAD_MAX,
 };
+use annulus_core::config::control::SLEW_SHARE;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Stamp, Timestamp, WallTime};
 use annulus_protocol::message::control::ClockReadings;

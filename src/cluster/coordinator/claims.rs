@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use annulus_core::config::coordinator::DRIFTS_MAX;
+use crate::config::coordinator::DRIFTS_MAX;
 use annulus_core::types::{Stamp, WallTime};
 use annulus_protocol::message::peer::ReplicaResult;
 
@@ -34,12 +34,12 @@ mod tests {
     use crate::coordinator::ask::{Action, Ask, ClientTag};
     use crate::coordinator::effects::Effect;
     use crate::view::RoutingView;
-    use annulus_core::config::CoordinatorConfig;
     use annulus_core::hybrid_clock::HybridClock;
     use annulus_core::types::{
         Epoch, KeyHash, Level, NodeNumber, RequestContext, Stamp, Timestamp, Version, WallTime, WriterId,
         Zone,
     };
+    use annulus_protocol::config::coordinator::CoordinatorConfig;
     use annulus_protocol::message::peer::{
         OperationId, ReplicaResponse, ReplicaResult, ReplicaTask, Supersession,
     };

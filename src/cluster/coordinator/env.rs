@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use crate::config::coordinator::KEEPS_MAX;
 use crate::coordinator::counts::Counts;
 use crate::coordinator::handover::Handover;
 use crate::coordinator::patience::Patience;
 use crate::view::RoutingView;
-use annulus_core::config::coordinator::KEEPS_MAX;
-use annulus_core::config::{CRAMPED_FOR, CoordinatorConfig};
+use annulus_core::config::CRAMPED_FOR;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Timestamp, WallTime};
+use annulus_protocol::config::coordinator::CoordinatorConfig;
 
 /// State shared by all operations of a worker.
 pub(super) struct Common {

@@ -5,12 +5,12 @@
 //! The answer of the local replica that travels with a change is of the present epoch, and its ballot is sent only
 //! once.
 
+use crate::config::coordinator::EXTENSIONS_MAX;
 use crate::coordinator::context::{NoAnswer, OperationContext, Owed, State, Step};
 use crate::coordinator::effects::{Effect, Effects};
 use crate::coordinator::env::Env;
 use crate::coordinator::proposer::{Traces, Wanted};
 use crate::coordinator::read::{self, Confirmed, Read};
-use annulus_core::config::coordinator::EXTENSIONS_MAX;
 use annulus_core::invariant::first_violation;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, Level, NodeNumber, Stamp, Version, WriterId};

@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
+use crate::config::coordinator::{HANDOVER_LASTS, HANDOVER_PAUSE};
 use crate::coordinator::replicas::Replicas;
 use crate::view::RoutingView;
-use annulus_core::config::coordinator::{HANDOVER_LASTS, HANDOVER_PAUSE};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Timestamp};
 

@@ -40,12 +40,12 @@ mod tests {
 
     use super::*;
     use crate::coordinator::{Action, Ask, ClientTag, Effect};
-    use annulus_core::config::CoordinatorConfig;
     use annulus_core::hybrid_clock::HybridClock;
     use annulus_core::invariant::violated;
     use annulus_core::types::{
         Epoch, KeyHash, Level, NodeNumber, RequestContext, Timestamp, WallTime, WriterId, Zone,
     };
+    use annulus_protocol::config::coordinator::CoordinatorConfig;
     use annulus_protocol::ring::{Member, Ring};
 
     fn view(epoch: u64, own: u16, copies: usize) -> RoutingView {

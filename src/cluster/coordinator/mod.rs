@@ -51,13 +51,13 @@ use std::time::Duration;
 
 use slab::Slab;
 
+use crate::config::coordinator::CONTENDED_FOR_HEDGES;
+use crate::config::link::UNANSWERED_TENTHS;
 use crate::view::RoutingView;
-use annulus_core::config::CoordinatorConfig;
-use annulus_core::config::coordinator::CONTENDED_FOR_HEDGES;
-use annulus_core::config::link::UNANSWERED_TENTHS;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Level, NodeNumber, Timestamp, Version, WallTime, WriterId};
+use annulus_protocol::config::coordinator::CoordinatorConfig;
 use annulus_protocol::message::failure::{Cause, Failure};
 use annulus_protocol::message::peer::{
     LastAcceptance, OperationId, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,

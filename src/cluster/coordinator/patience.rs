@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use annulus_core::config::coordinator::{ANSWER_TIME_KEPT_FOR, HEDGES_IN_TIMEOUT};
+use crate::config::coordinator::{ANSWER_TIME_KEPT_FOR, HEDGES_IN_TIMEOUT};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 

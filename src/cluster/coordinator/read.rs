@@ -4,6 +4,8 @@
 //! expired value is reported as absent only after as many replicas hold its expiry mark. A read changes no client's
 //! data, so a failed read is always *refused*.
 
+use crate::config::coordinator::PROMISE_IS_FRESH_FOR;
+use crate::config::link::BULKY_VALUE_BYTES_MIN;
 use crate::coordinator::context::{NoAnswer, OperationContext, State, Step};
 use crate::coordinator::effects::{Effects, KeyReply};
 use crate::coordinator::env::Env;
@@ -11,8 +13,6 @@ use crate::coordinator::newest::Newest;
 use crate::coordinator::replicas::Set;
 use crate::coordinator::write_back::WriteBack;
 use annulus_core::cells::lock::Lock;
-use annulus_core::config::coordinator::PROMISE_IS_FRESH_FOR;
-use annulus_core::config::link::BULKY_VALUE_BYTES_MIN;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Version, WallTime};

@@ -3,7 +3,7 @@
 //! Invariant: these are a share of all reads. The share falls while replicas agree and answer in time, and is restored
 //! when some do not, or when the set of reachable nodes changes.
 
-use annulus_core::config::coordinator::{COMPARED_LEAST, COMPARED_LESS};
+use crate::config::coordinator::{COMPARED_LEAST, COMPARED_LESS};
 
 /// The present share.
 pub(super) struct ReadRepairSampler {

@@ -2,9 +2,9 @@
 //!
 //! Invariant: a set has one bit for each place in the preference list, so it is copied like a number.
 
+use crate::config::coordinator::PLACES_MAX;
 use crate::view::RoutingView;
 use annulus_core::config::REPLICAS_MAX;
-use annulus_core::config::coordinator::PLACES_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, NodeNumber, Token, Version};
 

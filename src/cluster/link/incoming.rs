@@ -8,16 +8,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::link::stall::Stall;
-use annulus_core::config::link::{
-    KEPT_BYTES_MAX, MESSAGE_BYTES_A_SECOND_MIN, MESSAGE_TIME_MIN, READ_BYTES, TOGETHER_MAX, TURN_BYTES,
+use crate::config::link::{
+    KEPT_BYTES_MAX, MESSAGE_BYTES_A_SECOND_MIN, MESSAGE_TIME_MIN, TOGETHER_MAX, TURN_BYTES,
 };
+use crate::link::stall::Stall;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::types::Timestamp;
 use annulus_protocol::codec::chunk::{Assembly, is_chunk};
 use annulus_protocol::codec::frame::{Frame, Split, split_frame};
 use annulus_protocol::codec::handshake::{HANDSHAKE_BYTES, extension_bytes};
 use annulus_protocol::codec::{FrameLimits, ProtocolError};
+use annulus_protocol::config::link::READ_BYTES;
 use annulus_protocol::message::peer::OperationId;
 
 /// A complete message.

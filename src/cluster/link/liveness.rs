@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use annulus_core::config::link::{HEARTBEAT_AFTER_SILENCE, HEARTBEAT_INTERVAL, SILENCE_MAX};
+use crate::config::link::{HEARTBEAT_AFTER_SILENCE, HEARTBEAT_INTERVAL, SILENCE_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IoSlice};
 use std::mem;
 
-use annulus_core::config::passing::{OVERTAKING_BYTES_MAX, SHORT_WRITE_BYTES_MAX, TRUNK_QUEUED_BYTES_HIGH};
-use annulus_core::config::turn::ALL_WRITTEN_BYTES;
+use crate::config::passing::{OVERTAKING_BYTES_MAX, SHORT_WRITE_BYTES_MAX, TRUNK_QUEUED_BYTES_HIGH};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_protocol::codec::trunk::{
     CircuitFrame, CircuitId, HEAD_BYTES, PAYLOAD_BYTES_MAX, TrunkFrame, WINDOW_BYTES, data_head,
     encode_trunk_frame,
 };
+use annulus_protocol::config::turn::ALL_WRITTEN_BYTES;
 
 /// The other end has ignored a window, sent bytes after their end, or used an id again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,16 +9,16 @@ use std::io::{self, ErrorKind, IoSlice, Write};
 
 use bytes::Bytes;
 
-use crate::link::staged::Staged;
-use crate::link::stall::Stall;
-use annulus_core::config::buffers::COMPACTED_BYTES_MIN;
-use annulus_core::config::link::{
+use crate::config::link::{
     ANSWERS_BYTES_HIGH, CHUNK_BYTES, KEPT_BYTES_MAX, LONG_ANSWERS_BYTES_HIGH, OUTPUT_STALLED_MAX, TURN_BYTES,
 };
+use crate::link::staged::Staged;
+use crate::link::stall::Stall;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::types::Timestamp;
 use annulus_protocol::codec::chunk::{CHUNK_HEAD_BYTES, chunk_head};
 use annulus_protocol::codec::frame::LENGTH_BYTES;
+use annulus_protocol::config::buffers::COMPACTED_BYTES_MIN;
 use annulus_protocol::message::peer::OperationId;
 
 /// A message that is sent in parts.

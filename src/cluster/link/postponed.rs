@@ -7,7 +7,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
-use annulus_core::config::link::POSTPONED_BYTES_MAX;
+use crate::config::link::POSTPONED_BYTES_MAX;
 use annulus_core::types::Timestamp;
 use annulus_protocol::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
 

@@ -8,13 +8,13 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use annulus_core::config::blocking::NOTICE_BYTES_MAX;
-use annulus_core::config::channels::{
-    BACKLOG_BYTES_HIGH, BACKLOG_BYTES_MAX, MESSAGE_BYTES, NODE_BYTES_MAX, PART_BYTES, SUBSCRIPTION_BYTES,
-    WINDOW_BYTES,
+use crate::config::blocking::NOTICE_BYTES_MAX;
+use crate::config::channels::{
+    BACKLOG_BYTES_HIGH, BACKLOG_BYTES_MAX, MESSAGE_BYTES, PART_BYTES, WINDOW_BYTES,
 };
 use annulus_core::types::{KeyHash, Version};
 use annulus_protocol::codec::peer::encode_relayed;
+use annulus_protocol::config::channels::{NODE_BYTES_MAX, SUBSCRIPTION_BYTES};
 use annulus_protocol::message::peer::{Publication, Receipt, Relayed, StreamId, Subscription};
 
 /// Messages that wait for a worker or a link, in their order.

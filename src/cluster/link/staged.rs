@@ -4,8 +4,8 @@
 //! patient one waits for an urgent one, or for a bounded time. So a write at `quorum` wakes only one other node, and
 //! the third copy travels with the next message.
 
+use crate::config::link::{COMPANY_BYTES_MAX, COMPANY_TIME_MAX};
 use crate::link::outgoing::Long;
-use annulus_core::config::link::{COMPANY_BYTES_MAX, COMPANY_TIME_MAX};
 use annulus_core::types::Timestamp;
 
 /// Messages to one node.

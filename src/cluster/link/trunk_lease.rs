@@ -3,7 +3,7 @@
 //! Invariant: the primary counts from the sending of a probe, and the follower from its arrival and for longer. So when
 //! a follower gives up its clients for silence, the primary has ceased to serve them, and a later job is not lost.
 
-use annulus_core::config::passing::{PROBE_INTERVAL, TRUNK_LEASE, TRUNK_LEASE_WAIT};
+use crate::config::passing::{PROBE_INTERVAL, TRUNK_LEASE, TRUNK_LEASE_WAIT};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use annulus_core::config::gossip::{MISSED_MIN, REPORT_INTERVAL, REPORT_VALID};
+use crate::config::gossip::{MISSED_MIN, REPORT_INTERVAL, REPORT_VALID};
 use annulus_core::types::{NodeNumber, Timestamp};
 
 /// Pairs of nodes that do not reach each other, the lower number first.

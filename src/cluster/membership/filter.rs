@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 use foca::{Codec, Identity, Member, Message, State};
 
-use annulus_core::config::gossip::{MESSAGE_BYTES_MAX, RENEWAL_JUMP_MAX};
+use crate::config::gossip::{MESSAGE_BYTES_MAX, RENEWAL_JUMP_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::NodeNumber;
 use annulus_protocol::message::gossip::Peer;

@@ -44,7 +44,7 @@ mod tests {
 
     use super::super::{Input, Suspicion};
     use super::*;
-    use annulus_core::config::MembershipConfig;
+    use crate::config::gossip::MembershipConfig;
     use annulus_core::types::{Incarnation, NodeNumber, Timestamp};
 
     /// A codec that is never used.

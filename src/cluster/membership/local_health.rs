@@ -12,7 +12,7 @@
 //! suspicions, and depends on delays of the local thread instead of missing answers, because the library times its
 //! probes itself.
 
-use annulus_core::config::gossip::{LOCAL_HEALTH_MAX, RECOVERY_NS};
+use crate::config::gossip::{LOCAL_HEALTH_MAX, RECOVERY_NS};
 use annulus_core::types::Timestamp;
 
 /// The doubt of a node in its own observations.

@@ -29,12 +29,11 @@ use std::collections::BTreeMap;
 
 use foca::{Codec, Foca, Header, Member, Message, NoCustomBroadcast, State, Timer};
 
-use crate::rate_limit::RateLimit;
-use annulus_core::config::MembershipConfig;
-use annulus_core::config::gossip::{
-    HELPERS, MESSAGE_BYTES_MAX, RENEWAL_INTERVAL, RENEWAL_JUMP_BY_OTHERS_MAX, RENEWAL_JUMP_MAX, RENEWALS_MAX,
-    SOUGHT_MAX, TRANSMISSIONS_MAX,
+use crate::config::gossip::{
+    HELPERS, MESSAGE_BYTES_MAX, MembershipConfig, RENEWAL_INTERVAL, RENEWAL_JUMP_BY_OTHERS_MAX,
+    RENEWAL_JUMP_MAX, RENEWALS_MAX, SOUGHT_MAX, TRANSMISSIONS_MAX,
 };
+use crate::rate_limit::RateLimit;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Incarnation, NodeNumber, Timestamp};
 use annulus_protocol::message::gossip::Peer;

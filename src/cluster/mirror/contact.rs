@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use annulus_core::config::mirror::{BUSY_MAX, ISOLATION_MAX, TURN_GAP_MAX};
+use crate::config::mirror::{BUSY_MAX, ISOLATION_MAX, TURN_GAP_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_protocol::codec::heartbeat::MirrorHeartbeat;

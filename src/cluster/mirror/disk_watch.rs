@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::{Contact, Signs};
-use annulus_core::config::mirror::{DISK_BYTES_PER_SECOND_MIN, DISK_SILENCE_MAX};
+use crate::config::mirror::{DISK_BYTES_PER_SECOND_MIN, DISK_SILENCE_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use annulus_core::config::mirror::{GATHER_MAX, GATHER_SILENCE};
+use crate::config::mirror::{GATHER_MAX, GATHER_SILENCE};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 

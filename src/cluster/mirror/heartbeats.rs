@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::{Grants, Lease, Signs};
-use annulus_core::config::mirror::TURN_GAP_MAX;
+use crate::config::mirror::TURN_GAP_MAX;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};

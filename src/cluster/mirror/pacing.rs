@@ -6,7 +6,7 @@
 //! Invariant: with a slower network or disk nothing is delayed, so a write there takes one round trip. No group is kept
 //! from a follower unless the thread `mirror` is about to wake by itself. A worker wakes it sooner if a commit is late.
 
-use annulus_core::config::mirror::{BEAT_INTERVAL, NEAR_ROUND_TRIP, PACED_DELAY_MAX, PACED_FLUSH_INTERVAL};
+use crate::config::mirror::{BEAT_INTERVAL, NEAR_ROUND_TRIP, PACED_DELAY_MAX, PACED_FLUSH_INTERVAL};
 use annulus_core::types::Timestamp;
 
 /// The state of one term.

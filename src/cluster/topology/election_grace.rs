@@ -8,7 +8,7 @@
 
 use raft::{INVALID_ID, Raft, StateRole, Storage};
 
-use annulus_core::config::topology::{ELECTION_GRACE_HALVED_AFTER, ELECTION_GRACE_TICKS_MAX, TICK};
+use crate::config::topology::{ELECTION_GRACE_HALVED_AFTER, ELECTION_GRACE_TICKS_MAX, TICK};
 use annulus_core::types::Timestamp;
 
 /// The longest recent delay of this node.

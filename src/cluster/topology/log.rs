@@ -6,7 +6,7 @@
 use raft::{GetEntriesContext, RaftState, Storage, StorageError, eraftpb};
 
 use super::convert;
-use annulus_core::config::topology::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
+use crate::config::topology::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::NodeNumber;
 use annulus_protocol::message::consensus::{Index, PersistentState, Snapshot, Term, VoterSet};

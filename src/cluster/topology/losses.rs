@@ -10,8 +10,8 @@
 //! lost nodes that return stay apart from it.
 
 use super::{TopologyLog, convert};
-use annulus_core::config::topology::SURVIVOR_SKIPS;
 use annulus_core::types::NodeNumber;
+use annulus_protocol::config::topology::SURVIVOR_SKIPS;
 use annulus_protocol::message::consensus::{Message, MessageKind, PersistentState, Snapshot, VoterSet};
 use annulus_protocol::message::topology::Name;
 

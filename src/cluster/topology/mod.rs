@@ -28,14 +28,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use raft::eraftpb;
 use raft::{INVALID_ID, ProgressState, RawNode, SnapshotStatus, StateRole};
 
-use crate::rate_limit::RateLimit;
-use annulus_core::config::topology::{
+use crate::config::topology::{
     ELECTION_TICKS_MAX, ELECTION_TICKS_MIN, HEARTBEAT_TICKS, INFLIGHT_MAX, LATE_TICKS_MAX, MESSAGE_BYTES_MAX,
     PROPOSAL_INTERVAL, PROPOSALS_MAX, SNAPSHOT_INTERVAL, SNAPSHOTS_MAX, TERM_JUMP_MAX, TICK,
-    UNCOMMITTED_BYTES_MAX, UNCOMMITTED_ENTRIES_MAX,
+    UNCOMMITTED_BYTES_MAX,
 };
+use crate::rate_limit::RateLimit;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Timestamp, WallTime};
+use annulus_protocol::config::topology::UNCOMMITTED_ENTRIES_MAX;
 use annulus_protocol::message::consensus::{Change, Message, MessageKind, PersistentState, Term, VoterSet};
 use annulus_protocol::message::topology::{Denial, MirrorChange, Topology, TopologyChange};
 

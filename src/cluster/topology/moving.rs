@@ -4,8 +4,8 @@
 //! majority of the voters, and a leader. The rules of the topology are in `rules`.
 
 use super::{TopologyLog, convert};
-use annulus_core::config::control::REQUEST_STANDS_FOR;
-use annulus_core::config::topology::{LEAVE_LASTS_MIN, TRANSFER_INTERVAL};
+use crate::config::control::REQUEST_STANDS_FOR;
+use crate::config::topology::{LEAVE_LASTS_MIN, TRANSFER_INTERVAL};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_protocol::message::consensus::{Change, VoterSet};

@@ -1,9 +1,10 @@
 //! Why a command about channels, or MONITOR, can fail, in the words that its client reads.
 
-use annulus_core::config::channels::{
-    CONNECTION_BYTES_MAX, NAME_BYTES_MAX, NODE_BYTES_MAX, PATTERN_BYTES_MAX, PATTERNS_MAX, SUBSCRIPTION_BYTES,
+use crate::config::channels::PATTERNS_MAX;
+use crate::config::monitor::MONITORS_MAX;
+use annulus_protocol::config::channels::{
+    CONNECTION_BYTES_MAX, NAME_BYTES_MAX, NODE_BYTES_MAX, PATTERN_BYTES_MAX, SUBSCRIPTION_BYTES,
 };
-use annulus_core::config::monitor::MONITORS_MAX;
 
 /// Why a command about channels failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -6,8 +6,8 @@
 
 use super::{Replies, refusal};
 use crate::argument::{integer, word};
+use crate::config::work::{PATTERN_BYTES_MAX, SCAN_KEYS};
 use crate::error::CommandError;
-use annulus_core::config::work::{PATTERN_BYTES_MAX, SCAN_KEYS};
 use annulus_core::types::ValueType;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;

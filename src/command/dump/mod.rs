@@ -8,10 +8,10 @@ pub mod payload;
 mod restore;
 
 use crate::cells::Cells;
+use crate::config::work::STEPS_PER_PAYLOAD_BYTE;
 use crate::multi_key::Dump;
 use crate::parse::{Bounds, Parsed, multi_key, word};
 use crate::{CommandError, MultiKey, Reply};
-use annulus_core::config::work::STEPS_PER_PAYLOAD_BYTE;
 use annulus_protocol::codec::resp::request::Arguments;
 
 use restore::Restoring;

@@ -6,12 +6,12 @@
 use super::payload::{self, TRAILER_BYTES};
 use crate::cells::Cells;
 use crate::collections::refusal;
+use crate::config::work::STEPS_PER_PAYLOAD_BYTE;
 use crate::multi_key::KEY_OF_PARTS;
 use crate::parse::{Bounds, integer, moment, word};
 use crate::program_error::ProgramError;
 use crate::{CommandError, Reply};
 use annulus_core::config::VALUE_BYTES_MAX_BOUND;
-use annulus_core::config::work::STEPS_PER_PAYLOAD_BYTE;
 use annulus_core::notification::KeyEvent;
 use annulus_core::types::{ValueType, WallTime};
 use annulus_protocol::codec::resp::request::Arguments;

@@ -15,7 +15,7 @@ mod error;
 mod header;
 mod subcommands;
 
-use annulus_core::config::script::FUNCTION_NAME_BYTES_MAX;
+use crate::config::script::FUNCTION_NAME_BYTES_MAX;
 use annulus_core::space::Space;
 
 pub use super::rdb::libraries::{open_libraries, seal_libraries};

@@ -5,10 +5,11 @@
 //! of its store, a coordinator those of all nodes.
 
 use crate::Command;
+use crate::config::{turn, work};
 use crate::error::{CommandError, capitals};
 use crate::parse::{Bounds, Parsed, integer};
 use crate::render::Dialect;
-use annulus_core::config::{KEY_BYTES_MAX, turn, work};
+use annulus_core::config::KEY_BYTES_MAX;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::ValueType;
 use annulus_protocol::codec::client::{encode_page_head, encode_page_key};
@@ -403,18 +404,19 @@ impl Listing {
 mod tests {
     use super::*;
     use annulus_protocol::codec::resp::RespVersion;
+    use annulus_protocol::config::work::STEPS;
 
     const RESP: Option<Dialect> = Some(Dialect::Resp(RespVersion::Two));
 
     fn told(mut listing: Listing) -> String {
-        assert_eq!(listing.resume(&mut Budget::new(work::STEPS)), Ok(Needs::Nothing));
+        assert_eq!(listing.resume(&mut Budget::new(STEPS)), Ok(Needs::Nothing));
         let (head, keys) = listing.into_answer();
         String::from_utf8([head, keys].concat()).unwrap()
     }
 
     #[test]
     fn a_page_ends_when_it_was_given_one_and_a_list_at_the_end_of_the_ring() {
-        let budget = &mut Budget::new(work::STEPS);
+        let budget = &mut Budget::new(STEPS);
         let mut page = Listing::of_page(RESP, KeyFilter::matching(b"a*").unwrap(), 7, 10);
         assert_eq!(page.resume(budget), Ok(Needs::Keys(7)));
         for key in [&b"ab"[..], b"b"] {

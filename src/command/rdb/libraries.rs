@@ -10,8 +10,8 @@ use std::borrow::Cow;
 
 use super::input::Input;
 use super::{ValueError, crc64};
+use crate::config::script::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX};
 use crate::functions::FunctionError;
-use annulus_core::config::script::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX};
 
 const LIBRARY: u8 = 245;
 

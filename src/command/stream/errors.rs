@@ -5,8 +5,8 @@
 use std::borrow::Cow;
 
 use crate::collections::{name_of, refusal};
+use crate::config::work::{QUOTED_BYTES_MAX, QUOTED_OPTION_BYTES_MAX};
 use crate::error::{CommandError, quoted};
-use annulus_core::config::work::{QUOTED_BYTES_MAX, QUOTED_OPTION_BYTES_MAX};
 
 fn quotation(word: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(quoted(word, QUOTED_OPTION_BYTES_MAX))

@@ -1,11 +1,11 @@
 //! BITOP: combines several values bit by bit and stores the result.
 
 use crate::cells::Cells;
+use crate::config::work::BYTES_PER_STEP;
 use crate::error::CommandError;
 use crate::program_error::ProgramError;
 use crate::reply::Reply;
 use crate::string::bits::{self, Combination, Operator};
-use annulus_core::config::work::BYTES_PER_STEP;
 use annulus_core::notification::KeyEvent;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::topology::ProtocolVersions;

@@ -6,12 +6,12 @@
 use std::ops::Range;
 
 use crate::cells::Cells;
+use crate::config::work::{BIT_FIELDS_MAX, STEPS_PER_ADDED_BYTE, UNMETERED_BYTES_MAX};
 use crate::error::{CommandError, capitals};
 use crate::parse::{Bounds, Parsed, integer, multi_key, word};
 use crate::string::error::StringError;
 use crate::string::{bits, parse_integer};
 use crate::{MultiKey, Reply};
-use annulus_core::config::work::{BIT_FIELDS_MAX, STEPS_PER_ADDED_BYTE, UNMETERED_BYTES_MAX};
 use annulus_core::notification::KeyEvent;
 use annulus_core::patch::View;
 use annulus_protocol::codec::resp::request::Arguments;

@@ -1,5 +1,6 @@
 //! Parses the commands about strings.
 
+use crate::config::work::OPTIONS_MAX;
 use crate::error::{CommandError, capitals};
 use crate::multi_key::PutAll;
 use crate::parse::{Bounds, Parsed, bit_offset, each, integer, moment, multi_key, read, update, word};
@@ -10,7 +11,6 @@ use crate::string::subsequence::Subsequence;
 use crate::string::{parse_integer, versions};
 use crate::update::SetReply;
 use crate::{MultiKey, PerKey, Read, Update};
-use annulus_core::config::work::OPTIONS_MAX;
 use annulus_core::types::WallTime;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::{Condition, ExpiryChange};

@@ -10,10 +10,10 @@ use bytes::Bytes;
 
 use crate::cells::Cells;
 use crate::collections::refusal;
+use crate::config::work::LCS_PRODUCT_MAX;
 use crate::error::CommandError;
 use crate::reply::Reply;
 use crate::string::error::StringError;
-use annulus_core::config::work::LCS_PRODUCT_MAX;
 use annulus_protocol::codec::resp::request::Arguments;
 
 const WORD_BITS: usize = u64::BITS as usize;

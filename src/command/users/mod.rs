@@ -14,6 +14,8 @@ pub mod password;
 mod pattern;
 pub mod selector;
 
+use crate::config::users::{CLEAR_PASSWORDS_MAX, PASSWORDS_MAX, SELECTORS_MAX};
+use crate::config::work::STEPS_OF_ONE_KEY;
 use crate::error::{CommandError, WrongWord};
 use crate::level::Leveled;
 use crate::role::ChannelUse;
@@ -23,8 +25,6 @@ use crate::users::error::{Forbidden, RuleError, UserError};
 use crate::users::password::{PasswordHash, Salt};
 use crate::users::selector::{OtherRights, Selector};
 use annulus_core::config::PASSWORD_BYTES_MAX;
-use annulus_core::config::users::{CLEAR_PASSWORDS_MAX, PASSWORDS_MAX, SELECTORS_MAX};
-use annulus_core::config::work::STEPS_OF_ONE_KEY;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::Level;
@@ -536,7 +536,7 @@ pub fn join_selectors(rules: &[String]) -> Result<Vec<String>, CommandError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::config::work::STEPS_OF_PERMISSION;
+    use crate::config::work::STEPS_OF_PERMISSION;
     use annulus_protocol::codec::client::RequestBatchWriter;
     use annulus_protocol::codec::resp::request;
     use annulus_protocol::message::{ExpiryChange, RequestId};

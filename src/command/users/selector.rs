@@ -4,6 +4,8 @@
 
 use std::fmt::Write;
 
+use crate::config::users::{PATTERNS_MAX, RULE_BYTES_MAX};
+use crate::config::work::STEPS_PER_PATTERN;
 use crate::spec::{CommandId, GET, KeyAccess, entry, find, named};
 use crate::unsupported;
 use crate::users::actions::{Action, Actions};
@@ -12,8 +14,6 @@ use crate::users::databases::{AllowedDatabases, NeededDatabases};
 use crate::users::error::{Forbidden, RuleError};
 use crate::users::foreign::{is_foreign, was_refused};
 use crate::users::pattern::{KeyPattern, first_word};
-use annulus_core::config::users::{PATTERNS_MAX, RULE_BYTES_MAX};
-use annulus_core::config::work::STEPS_PER_PATTERN;
 use annulus_core::space::Space;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::peer::Subscription;

@@ -9,15 +9,15 @@ use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use crate::config::control::{JOINING_SILENCE_MAX, PROBE_TIMEOUT};
 use crate::waiting::callers;
-use annulus_core::config::control::{JOINING_SILENCE_MAX, PROBE_TIMEOUT};
-use annulus_core::config::topology::NODES_MAX;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp};
 use annulus_machine::sockets::{BlockingStream, TcpListener, block_for};
 use annulus_protocol::codec::addresses::{NodeAddress, decode_addresses, encode_address};
 use annulus_protocol::codec::handshake::{
     HANDSHAKE_BYTES, Handshake, Purpose, decode_handshake, encode_extended, extension_bytes,
 };
+use annulus_protocol::config::topology::NODES_MAX;
 use annulus_protocol::tls::Identity;
 use annulus_reactor::net::stream::{Blocking, accept_blocking};
 

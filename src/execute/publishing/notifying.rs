@@ -6,12 +6,12 @@
 
 use crate::engine::Engine;
 use crate::publishing::Publishing;
-use annulus_core::config::channels::NAME_BYTES_MAX;
 use annulus_core::notification::{EventList, KeyEvent};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::Version;
 use annulus_machine::clock::Clock;
+use annulus_protocol::config::channels::NAME_BYTES_MAX;
 use annulus_protocol::message::peer::Publication;
 use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_shared::Shared;

@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use annulus_core::config::tracking::{KEY_BYTES, READER_BYTES};
+use annulus_command::config::tracking::{KEY_BYTES, READER_BYTES};
 use annulus_core::types::{Stamp, Version};
 
 /// What a client knows of a key while its first read is under way: no report is above it.

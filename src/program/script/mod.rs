@@ -27,10 +27,10 @@ mod tests;
 
 use hashbrown::HashTable;
 
-use crate::library::Edition;
-use annulus_core::config::script::{
+use crate::config::script::{
     COMPILED_MAX, COMPILED_SOURCE_BYTES_MAX, COMPILER_BYTES_MAX, DEPTH_MAX, GARBAGE_BYTES_MAX,
 };
+use crate::library::Edition;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use native::{Kept, Raise};

@@ -2,9 +2,9 @@
 //!
 //! Invariant: arguments are coerced, and wrong ones are reported, in the same way as by Lua's own libraries.
 
+use crate::config::script::DEPTH_MAX;
 use crate::script::Stopped;
 use crate::script::state::Stack;
-use annulus_core::config::script::DEPTH_MAX;
 
 /// A place on the stack, from 1.
 pub(super) type Slot = i32;

@@ -8,8 +8,8 @@ use crate::script::native::{Kept, Kind, Outcome, Raise, Slot};
 use crate::script::sandbox::{protect, refuse_unknown_names};
 use crate::script::server::{self, throw};
 use crate::script::state::Stack;
+use annulus_command::config::script::{CATALOG_BYTES_MAX, FUNCTIONS_MAX};
 use annulus_command::functions::{Function, FunctionError, FunctionFlags, checked_name, quote};
-use annulus_core::config::script::{CATALOG_BYTES_MAX, FUNCTIONS_MAX};
 
 /// The elements of the table that is kept for each registered function.
 pub(super) const CALLBACK: usize = 1;

@@ -4,10 +4,10 @@
 //! the contents and refuses writes. The functions that bypass metatables are guarded here: those that read are given
 //! the contents, and those that write are refused.
 
+use crate::config::script::SHIFTED_HOLES_MAX;
 use crate::script::native::{Kept, Kind, Native, Outcome, Raise, Slot};
 use crate::script::state::{Stack, State};
 use crate::script::{Stopped, base, bit, coroutine, json, message_pack, packing, server, strings};
-use annulus_core::config::script::SHIFTED_HOLES_MAX;
 
 const READ_ONLY: &str = "Attempt to modify a readonly table";
 

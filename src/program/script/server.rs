@@ -2,12 +2,12 @@
 //!
 //! Invariant: its errors are tables with the field `err`, and they have Valkey's texts.
 
+use crate::config::script::WORK_PER_CHECK;
 use crate::script::native::{Buffer, Kind, Outcome, Raise, Slot, Word};
 use crate::script::run::Run;
 use crate::script::state::Stack;
 use crate::script::{HostStop, Sha, Stopped, convert, number};
 use annulus_command::{REDIS_VERSION, REDIS_VERSION_NUMBER};
-use annulus_core::config::script::WORK_PER_CHECK;
 use annulus_protocol::codec::resp::RespVersion;
 
 /// Buffers for a command and its reply are reused unless they have held more than this.

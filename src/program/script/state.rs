@@ -17,13 +17,13 @@ use std::ptr::{self, NonNull};
 
 use mlua_sys::{self as ffi, lua_State};
 
-use crate::script::native::{Kept, Kind, Native, Outcome, Raise, Slot, Word};
-use crate::script::run::Run;
-use crate::script::{Host, Stopped};
-use annulus_core::config::script::{
+use crate::config::script::{
     GARBAGE_BYTES_MAX, INSTRUCTIONS_PER_CHECK_MAX, MEMORY_BYTES_CEILING, SCANNED_BYTES_PER_CHECK,
     STACK_BYTES_MAX, WORK_PER_CHECK,
 };
+use crate::script::native::{Kept, Kind, Native, Outcome, Raise, Slot, Word};
+use crate::script::run::Run;
+use crate::script::{Host, Stopped};
 
 // These are in `additions.c`.
 unsafe extern "C" {

@@ -6,8 +6,9 @@ mod generated;
 use super::source::ScriptFlags;
 use super::state::Strain;
 use super::*;
+use crate::config::script::WORK_PER_CHECK;
+use annulus_command::config::script::SOURCE_BYTES_MAX;
 use annulus_command::words::Words;
-use annulus_core::config::script::{SOURCE_BYTES_MAX, WORK_PER_CHECK};
 
 const BYTES_MAX: usize = 128 << 20;
 

@@ -6,8 +6,8 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
+use crate::config::program::{ATTEMPTS_MAX, BATCH_KEYS_MAX, CLAIMED_KEYS_MAX};
 use crate::transaction::job::Job;
-use annulus_core::config::program::{ATTEMPTS_MAX, BATCH_KEYS_MAX, CLAIMED_KEYS_MAX};
 use annulus_core::types::{KeyHash, Timestamp};
 
 /// The keys that an attempt has declared.

@@ -4,6 +4,7 @@
 //! counts. A step whose answer contains the version that the round gives the key ends that round, so equal versions
 //! mean equal contents.
 
+use crate::config::program::SENT_VALUE_BYTES_MAX;
 use crate::evaluate::{Environment, Evaluator, Unfinished};
 use crate::source::{Found, Source};
 use crate::time::ProgramTime;
@@ -19,7 +20,6 @@ use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::change::{CellAction, ChangeInput, Evaluated, EvaluatedAside};
 use annulus_core::cells::lock::{AttemptId, LOCK_BYTES, Lock};
 use annulus_core::config::VALUE_BYTES_MAX_BOUND;
-use annulus_core::config::program::SENT_VALUE_BYTES_MAX;
 use annulus_core::notification::KeyEvent;
 use annulus_core::patch::{Edits, View};
 use annulus_core::seeded_bug::seeded_bug;

@@ -9,10 +9,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::transaction::interface::Surroundings;
-use annulus_core::config::program::{
+use crate::config::program::{
     CANDIDATES_MAX, CONTENDED_FOR, NOTED_KEYS_MAX, RENEWABLE_FOR, TRAVEL_BYTES_MIN,
 };
+use crate::transaction::interface::Surroundings;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, hash_tag};
 use annulus_core::types::{KeyHash, NodeNumber, Timestamp};

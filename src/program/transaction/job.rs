@@ -5,16 +5,16 @@
 use std::time::Duration;
 
 use crate::Program;
+use crate::config::program::{
+    ALLOWANCE_MAX, BATCH_PROGRAMS_MAX, CONTENDED_TIMEOUTS_MAX, DEADLINE_TENTHS, FAILURE_PAUSE, FAILURES_MAX,
+    TIME_PER_KEY, TIMEOUTS_MAX, VISITS_MAX,
+};
 use crate::transaction::homes::Route;
 use crate::transaction::interface::{ProgramTag, Surroundings};
 use crate::transaction::sink::Sink;
 use annulus_command::CommandError;
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::{Flags, Subject, entry, find};
-use annulus_core::config::program::{
-    ALLOWANCE_MAX, BATCH_PROGRAMS_MAX, CONTENDED_TIMEOUTS_MAX, DEADLINE_TENTHS, FAILURE_PAUSE, FAILURES_MAX,
-    TIME_PER_KEY, TIMEOUTS_MAX, VISITS_MAX,
-};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Timestamp};

@@ -41,12 +41,13 @@ use bytes::Bytes;
 use slab::Slab;
 
 use crate::Program;
+use crate::config::program::{ATTEMPTS_MAX, RESOLVE_PAUSE};
 use crate::evaluate::{Environment, Evaluator};
 use crate::listings::Listed;
 use annulus_command::CommandError;
+use annulus_command::config::program::PASSES_MAX;
 use annulus_command::program_error::ProgramError;
 use annulus_core::cells::lock::AttemptId;
-use annulus_core::config::program::{ATTEMPTS_MAX, PASSES_MAX, RESOLVE_PAUSE};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Timestamp};
 use annulus_protocol::message::failure::{Doubt, Failure};

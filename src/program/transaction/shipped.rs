@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::config::program::LARGE_FOR;
 use crate::evaluate::Environment;
 use crate::rights::Caller;
 use crate::script::{Script, Sha};
@@ -17,7 +18,6 @@ use crate::watch::Watch;
 use crate::{Outcome, Program};
 use annulus_command::CommandError;
 use annulus_command::spec::{Code, ProgramCommand, Subject, entry, find};
-use annulus_core::config::program::LARGE_FOR;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_protocol::message::failure::{Cause, Failure};
 

@@ -5,10 +5,10 @@
 
 use std::collections::VecDeque;
 
+use crate::config::program::STEPS_MAX;
 use crate::transaction::interface::{Output, Ticket};
 use crate::transaction::sink::Sink;
 use crate::transaction::step::{Step, StepTail};
-use annulus_core::config::program::STEPS_MAX;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::types::Version;
 

@@ -7,8 +7,8 @@ use super::frame::{LENGTH_BYTES, begin_frame, finish_frame};
 use super::peer::encode_answer;
 use super::peer_head::{kind, put_head};
 use super::{Fault, Field};
+use crate::config::wire::ACKNOWLEDGED_MAX;
 use crate::message::peer::{OperationId, ReplicaResponse, ReplicaResult};
-use annulus_core::config::wire::ACKNOWLEDGED_MAX;
 use annulus_core::encoding::codec::{Malformed, Reader};
 
 /// Length of an operation id, in bytes.

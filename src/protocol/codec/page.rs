@@ -8,10 +8,10 @@ use super::frame::{begin_frame, finish_frame};
 use super::peer::PeerMessage;
 use super::peer_head::put_head;
 use super::{Fault, Field, FrameLimits};
+use crate::config::anti_entropy::{DIGEST_BITS, DIGEST_BITS_MAX, SLICES_MAX};
 use crate::message::peer::{
     Cell, CollectionFloor, Fetch, HeldSpan, List, OperationId, RangeRequest, RangeStep, SliceDigest,
 };
-use annulus_core::config::anti_entropy::{DIGEST_BITS, DIGEST_BITS_MAX, SLICES_MAX};
 use annulus_core::config::streaming::HELD_SPANS_MAX;
 use annulus_core::encoding::cell::{keyed_cell, put_keyed_cell};
 use annulus_core::encoding::codec::{Malformed, Reader};

@@ -5,7 +5,7 @@
 
 use hdrhistogram::Histogram;
 
-use annulus_core::config::metrics::{LATENCY_NS_MAX, SIGNIFICANT_DIGITS};
+use crate::config::metrics::{LATENCY_NS_MAX, SIGNIFICANT_DIGITS};
 
 /// Latencies, in nanoseconds.
 #[derive(Clone, Debug, Default)]

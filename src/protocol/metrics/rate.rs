@@ -3,7 +3,7 @@
 //! Invariant: the rate is measured since a sample that is one to two intervals old, or older if there was none
 //! meanwhile.
 
-use annulus_core::config::metrics::RATE_INTERVAL;
+use crate::config::metrics::RATE_INTERVAL;
 use annulus_core::types::Timestamp;
 
 /// A time, and the number of requests until then.

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::{STALLED, STUCK, UNREACHABLE, percent};
-use crate::message::description::survey::{NodeReport, Survey, Usage};
-use crate::message::description::{ClusterNode, MemberDescription};
-use annulus_core::config::metrics::{
+use crate::config::metrics::{
     AT_LIMIT_SHARE, CLOCK_OFFSET_MS_MAX, LOSS_SHOWN_FOR, NEAR_LIMIT_SHARE, SNAPSHOT_ROOM_FACTOR,
 };
+use crate::message::description::survey::{NodeReport, Survey, Usage};
+use crate::message::description::{ClusterNode, MemberDescription};
 
 /// How bad a problem is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]

@@ -10,10 +10,10 @@ pub mod room;
 #[cfg(test)]
 mod tests;
 
+use crate::config::metrics::{BEHIND_CELLS_MAX, CULPRITS_SHOWN};
 use crate::message::description::ClusterNode;
 use crate::message::description::survey::{Culprits, KeyName, Survey};
 use crate::placement::Placement;
-use annulus_core::config::metrics::{BEHIND_CELLS_MAX, CULPRITS_SHOWN};
 use annulus_core::types::NodeNumber;
 use serde_json::{Value, json};
 

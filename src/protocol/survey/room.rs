@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
+use crate::config::metrics::{FILLED_SHARE_MAX, RECEIVED_DISK_FACTOR};
 use crate::message::description::RingPlan;
 use crate::message::description::survey::{NodeReport, Survey, Usage};
 use crate::message::topology::{RingMembers, Setting, Topology, TopologyChange};
 use crate::placement::Placement;
-use annulus_core::config::metrics::{FILLED_SHARE_MAX, RECEIVED_DISK_FACTOR};
 
 /// What a change would bring one node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]

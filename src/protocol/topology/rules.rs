@@ -13,6 +13,7 @@ mod terms;
 mod users;
 mod zones;
 
+use crate::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use crate::message::settings::ClusterRow;
 use crate::message::topology::{
     Denial, JoinRequest, Loss, MirrorChange, Name, Node, NodeState, ProtocolVersions, RingMembers, Setting,
@@ -20,7 +21,6 @@ use crate::message::topology::{
 };
 use crate::ring::{Member, Ring};
 use crate::topology::validate::is_time_of_a_stamp;
-use annulus_core::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use annulus_core::types::{ClusterId, Epoch, INCARNATIONS_MAX, Incarnation, NodeNumber, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;

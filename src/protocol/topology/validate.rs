@@ -6,16 +6,16 @@
 
 use std::collections::BTreeSet;
 
+use crate::config::topology::{
+    COUNTER_MAX, EPOCHS_AN_ENTRY_MAX, INCARNATIONS_JUMP_MAX, NODES_MAX, NUMBERS_JUMP_MAX,
+    UNCOMMITTED_ENTRIES_MAX, USERS_BYTES_MAX, USERS_MAX, VIRTUAL_NODES_MAX, VOTERS_MAX, ZONES_MAX,
+};
 use crate::message::consensus::{Change, LogEntry, Metadata, PersistentState, Role, Snapshot, VoterSet};
 use crate::message::settings::CLUSTER_ROWS;
 use crate::message::topology::{
     Node, NodeState, PREDECESSORS_MAX, Rebalance, Topology, TopologyChange, UserTable,
 };
 use annulus_core::config::REPLICAS_MAX;
-use annulus_core::config::topology::{
-    COUNTER_MAX, EPOCHS_AN_ENTRY_MAX, INCARNATIONS_JUMP_MAX, NODES_MAX, NUMBERS_JUMP_MAX,
-    UNCOMMITTED_ENTRIES_MAX, USERS_BYTES_MAX, USERS_MAX, VIRTUAL_NODES_MAX, VOTERS_MAX, ZONES_MAX,
-};
 use annulus_core::types::{INCARNATIONS_MAX, NodeNumber, Stamp, WallTime};
 
 /// Why a state is invalid.

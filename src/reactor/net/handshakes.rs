@@ -6,9 +6,9 @@
 use std::io;
 use std::time::Duration;
 
+use crate::config::turn::{HANDSHAKES_TIME_MAX, HANDSHAKES_TIME_MIN};
 use crate::net::stream::Stream;
 use crate::net::tls::Tls;
-use annulus_core::config::turn::{HANDSHAKES_TIME_MAX, HANDSHAKES_TIME_MIN};
 use annulus_machine::clock::Clock;
 
 /// The time that one turn has for handshakes.

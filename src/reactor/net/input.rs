@@ -5,10 +5,11 @@
 
 use bytes::{Buf, Bytes};
 
-use annulus_core::config::buffers::{
-    INPUT_KEPT_BYTES_MAX, LONG_ARGUMENT_BYTES_MIN, ROOM_BYTES_LEAST, ROOM_FACTOR, TRAILING_BYTES,
+use crate::config::buffers::{
+    INPUT_KEPT_BYTES_MAX, LONG_ARGUMENT_BYTES_MIN, ROOM_BYTES_LEAST, TRAILING_BYTES,
 };
 use annulus_protocol::codec::resp::request::ParseProgress;
+use annulus_protocol::config::buffers::ROOM_FACTOR;
 
 /// The unprocessed bytes of a connection.
 #[derive(Default)]

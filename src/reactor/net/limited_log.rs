@@ -6,7 +6,7 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 
-use annulus_core::config::link::LOG_LINES_A_SECOND_MAX;
+use crate::config::link::LOG_LINES_A_SECOND_MAX;
 use annulus_core::types::Timestamp;
 
 /// What log lines call a client. Those of the Unix socket have no address.

@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
-use annulus_core::config::process::{CLIENT_KEEPALIVE_AFTER, CLIENT_KEEPALIVE_PROBES};
+use crate::config::process::{CLIENT_KEEPALIVE_AFTER, CLIENT_KEEPALIVE_PROBES};
 use annulus_machine::simulate;
 use annulus_machine::sockets::TcpListener;
 

@@ -8,9 +8,8 @@ use std::io::{self, ErrorKind, IoSlice, Write};
 
 use bytes::Bytes;
 
-use annulus_core::config::buffers::{
-    COMPACTED_BYTES_MIN, KEPT_SHARED_MAX, OUTPUT_KEPT_BYTES_MAX, SET_ASIDE_BYTES_MIN, SLICES_MAX,
-};
+use crate::config::buffers::{KEPT_SHARED_MAX, OUTPUT_KEPT_BYTES_MAX, SET_ASIDE_BYTES_MIN, SLICES_MAX};
+use annulus_protocol::config::buffers::COMPACTED_BYTES_MIN;
 use annulus_store::{LiveCell, SharedCell, UnreadValue};
 
 /// Number of segments of an unread value that one write to the socket gets.

@@ -13,9 +13,10 @@ use rustls::unbuffered::{
     ConnectionState, EncodeError, EncodeTlsData, EncryptError, UnbufferedStatus, WriteTraffic,
 };
 
+use crate::config::link::TLS_UNSENT_BYTES_HIGH;
 use crate::net::stream::{Read, read};
-use annulus_core::config::link::{READ_BYTES, TLS_UNSENT_BYTES_HIGH};
 use annulus_machine::sockets::TcpStream;
+use annulus_protocol::config::link::READ_BYTES;
 use annulus_protocol::tls::{Identity, Principal, reason};
 
 /// The maximum payload of a record (RFC 8446, section 5.1).

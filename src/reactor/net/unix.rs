@@ -13,7 +13,7 @@ use rustix::fs::{Access, access};
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::listener::BACKLOG;
-use annulus_core::config::process::{SOCKET_LOCK_ATTEMPTS, SOCKET_LOCK_PAUSE};
+use crate::config::process::{SOCKET_LOCK_ATTEMPTS, SOCKET_LOCK_PAUSE};
 use annulus_machine::clock::pause;
 use annulus_machine::sockets::{TcpListener, TcpStream};
 use annulus_protocol::config::UnixConfig;

@@ -5,13 +5,13 @@
 //! message joins at `linearizable`, and otherwise only where it would often have to wait: by itself it costs far less.
 
 use crate::clients::requests::{Dispatch, Dispatcher};
+use crate::config::program::{
+    JOINING_REQUEST_BYTES_MAX, SERIES_BYTES_MAX, SERIES_REQUESTS_MAX, STALL_EVERY_MAX, STALLS_MIN,
+};
 use crate::operation::given::Given;
 use annulus_command::blocking::Shape;
 use annulus_command::spec::{Spec, entry, find};
 use annulus_command::{Command, CommandError, PerKey, Update};
-use annulus_core::config::program::{
-    JOINING_REQUEST_BYTES_MAX, SERIES_BYTES_MAX, SERIES_REQUESTS_MAX, STALL_EVERY_MAX, STALLS_MIN,
-};
 use annulus_core::notification::KeyEvent;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Level};

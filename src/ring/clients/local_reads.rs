@@ -6,13 +6,13 @@
 //! were sent. If the cell of a read is not confirmed, this read and the later ones go to their proposers.
 
 use crate::clients::series::{CommandSeries, FEW_ALIKE, SeriesCommand};
+use crate::config::program::{SERIES_ACROSS_KEYS_MIN, SERIES_REPLY_BYTES_MAX};
 use crate::coordinating::operations::Operations;
 use crate::operation::key_operation::KeyOperation;
 use crate::operation::reply_to::KeptReply;
 use crate::operation::waiting::Waiting;
 use annulus_cluster::coordinator::{Action, Ask};
 use annulus_command::Read;
-use annulus_core::config::program::{SERIES_ACROSS_KEYS_MIN, SERIES_REPLY_BYTES_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, RequestContext, WallTime};
 use annulus_program::Outcome;

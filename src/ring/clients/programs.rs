@@ -12,6 +12,9 @@ use crate::clients::requests::{Dispatch, Dispatcher};
 use crate::clients::scans::ClusterScans;
 use crate::clients::series::{AllSeries, SeriesCommand};
 use crate::clients::visitors::Visitors;
+use crate::config::program::{
+    EVALUATED_SCRIPT_BYTES_MAX, EVALUATED_SCRIPT_LIFETIME, EVALUATED_SCRIPT_SHARE, SERIES_COMMANDS_MAX,
+};
 use crate::coordinating::evaluation::OwnCells;
 use crate::coordinating::operations::Operations;
 use crate::operation::given::Given;
@@ -20,15 +23,12 @@ use crate::operation::reply_to::{Finished, KeptReply, Recipient, ReplyTo};
 use crate::operation::waiting::Waiting;
 use annulus_cluster::coordinator::{Action, Ask};
 use annulus_command::codec::encode;
+use annulus_command::config::program::LOADED_SCRIPTS_MAX;
 use annulus_command::functions::concerns_libraries;
 use annulus_command::spec::{Code, CommandId, Flags, ProgramCommand, Subject, entry, find};
 use annulus_command::update::SetReply;
 use annulus_command::words::{Commands, Words};
 use annulus_command::{CommandError, Reply, Update};
-use annulus_core::config::program::{
-    EVALUATED_SCRIPT_BYTES_MAX, EVALUATED_SCRIPT_LIFETIME, EVALUATED_SCRIPT_SHARE, LOADED_SCRIPTS_MAX,
-    SERIES_COMMANDS_MAX,
-};
 use annulus_core::space::Space;
 use annulus_core::types::{Level, RequestContext, Timestamp, Version, WriterId};
 use annulus_execute::preparation::{keys_to_watch, obstacle, prepare};

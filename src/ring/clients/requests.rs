@@ -6,6 +6,7 @@
 use crate::clients::lane::Outlook;
 use crate::clients::programs::Programs;
 use crate::clients::scans::ClusterScans;
+use crate::config::coordinator::KEYS_BESIDE_OTHERS_MAX;
 use crate::coordinating::operations::Operations;
 use crate::operation::given::Given;
 use crate::operation::key_operation::{KeyOperation, Part};
@@ -20,7 +21,6 @@ use annulus_command::parse::parse;
 use annulus_command::spec::{CommandId, Spec, Subject, entry};
 use annulus_command::words::Words;
 use annulus_command::{Command, CommandError, Dialect, PerKey, Read, Scan, ScanEnd};
-use annulus_core::config::coordinator::KEYS_BESIDE_OTHERS_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Level, RequestContext, Timestamp};
 use annulus_execute::engine::Engine;

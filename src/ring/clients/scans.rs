@@ -16,16 +16,17 @@ use crate::serving::requests::next_message;
 use annulus_cluster::scan::{ClusterPage, PageInProgress, ScanEntry, ScanPart, TooFew};
 use annulus_command::keyspace::scan::{Listing, Needs};
 use annulus_command::{CommandError, Dialect, Reply, Scan, ScanEnd};
-use annulus_core::config::link::TICK_INTERVAL;
-use annulus_core::config::work;
 use annulus_core::space::Space;
 use annulus_core::types::{CURSOR_SHIFT, NodeNumber, Timestamp, Version, WallTime};
+use annulus_link::config::link::TICK_INTERVAL;
+use annulus_program::config::work;
 use annulus_protocol::codec::page::{self, encode_list};
 use annulus_protocol::codec::peer::PeerMessage;
 use annulus_protocol::message::peer::{List, OperationId};
 use annulus_reactor::connection::{ConnectionId, Presence};
 use annulus_shared::Shared;
 use annulus_shared::cluster::slots::ListedSlots;
+use annulus_shared::config::work::AFTER_CLOSE;
 use annulus_store::Store;
 use annulus_value::budget::Budget;
 
@@ -267,7 +268,7 @@ impl ClusterScans {
             let client = client_at(task.reply_to.client);
             let since = |task: &mut Task| *task.closed_since.get_or_insert(now);
             if client == Presence::Gone
-                || client == Presence::Finished && now >= since(task).after(work::AFTER_CLOSE)
+                || client == Presence::Finished && now >= since(task).after(AFTER_CLOSE)
             {
                 given_up.push(slot);
             }

@@ -13,15 +13,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::clients::local_reads::LocalReads;
+use crate::config::program::{SERIES_ACROSS_KEYS_LEAST, SERIES_ACROSS_KEYS_MIN};
 use crate::coordinating::operations::Operations;
 use crate::operation::reply_to::ReplyTo;
 use annulus_command::CommandError;
-use annulus_core::config::program::{
-    SERIES_ACROSS_KEYS_LEAST, SERIES_ACROSS_KEYS_MIN, SERIES_SCRIPTS_MAX, SLOW_GROUP_PARTS,
-};
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
+use annulus_program::config::program::{SERIES_SCRIPTS_MAX, SLOW_GROUP_PARTS};
 use annulus_program::evaluate::SLOW_GROUP;
 use annulus_program::{Effect, Microseconds, Outcome, Program, Setting};
 use annulus_protocol::codec::resp::reply::array_head;

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use slab::Slab;
 
+use crate::config::program::{VISITOR_BYTES_MAX, VISITORS_MAX};
 use crate::coordinating::outbox::Outbox;
 use crate::operation::waiting::Waiting;
+use annulus_cluster::config::link::EXTENSION_MAX;
 use annulus_cluster::coordinator::Coordinator;
-use annulus_core::config::link::{EXTENSION_MAX, TICK_INTERVAL};
-use annulus_core::config::program::{VISITOR_BYTES_MAX, VISITORS_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, NodeNumber, Timestamp};
+use annulus_link::config::link::TICK_INTERVAL;
 use annulus_program::transaction::{Placement, ProgramTag};
 use annulus_protocol::message::peer::{ProposalOutcome, ReplicaResult};
 use annulus_protocol::message::topology::ProtocolVersions;

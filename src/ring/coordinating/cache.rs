@@ -9,6 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::config::cache::{
+    EVICTIONS_MAX, EVICTIONS_PER_TURN_MAX, PAUSE, ROOM_FACTOR, SHARDS_PER_TURN_MAX, WAIT_MAX, WANTED_FOR,
+};
 use crate::coordinating::outbox::Outbox;
 use crate::operation::key_operation::KeyOperation;
 use crate::operation::waiting::{OwnOperation, Waiting};
@@ -18,9 +21,6 @@ use annulus_cluster::tombstone_pace::TombstonePace;
 use annulus_command::Update;
 use annulus_command::codec::{encode, updates};
 use annulus_core::cell_size::cell_bytes;
-use annulus_core::config::cache::{
-    EVICTIONS_MAX, EVICTIONS_PER_TURN_MAX, PAUSE, ROOM_FACTOR, SHARDS_PER_TURN_MAX, WAIT_MAX, WANTED_FOR,
-};
 use annulus_core::config::{Eviction, VALUE_BYTES_MAX_BOUND};
 use annulus_core::types::{KeyHash, Level, RequestContext, Timestamp, WallTime};
 use annulus_program::transaction::step::Step;

@@ -7,8 +7,9 @@
 use crate::coordinating::replica_requests::ReplicaRequests;
 use crate::coordinating::turn::Turn;
 use annulus_cluster::link::{Long, Staged};
-use annulus_core::config::link::{LONG_VALUE_BYTES_MIN, OUTPUT_BYTES_MAX, OUTPUT_VALUES_MAX};
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_link::config::link::{OUTPUT_BYTES_MAX, OUTPUT_VALUES_MAX};
 use annulus_protocol::codec::peer::{encode_proposal, encode_replica_request};
 use annulus_protocol::message::peer::{OperationId, Proposal, ReplicaRequest, ReplicaTask};
 

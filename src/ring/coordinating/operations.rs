@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::config::coordinator::READERS_MAX;
 use crate::coordinating::cache::{Cache, ClientWrite, ClusterSize};
 use crate::coordinating::outbox::Outbox;
 use crate::operation::combining::CombinedWrites;
@@ -27,7 +28,6 @@ use annulus_cluster::forwarding::{Forwarded, Forwarding, OwnedProposal, split_wo
 use annulus_cluster::link::Long;
 use annulus_cluster::replica::{Replica, ReplicaRole};
 use annulus_cluster::view::RoutingView;
-use annulus_core::config::coordinator::READERS_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
 use annulus_program::transaction::step::Step;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use annulus_core::config::work;
+use annulus_command::config::work;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_store::Shareable;
 use annulus_value::budget::Budget;

@@ -12,12 +12,13 @@ use crate::operation::key_operation::Part;
 use annulus_command::counted::operation_of;
 use annulus_command::owned::OwnedCommand;
 use annulus_command::{Command, Dialect, PerKey};
-use annulus_core::config::work;
 use annulus_core::types::{KeyHash, RequestContext, Timestamp, WallTime};
+use annulus_program::config::work::STEPS_PER_KEY;
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::RequestBatch;
 use annulus_reactor::connection::Presence;
+use annulus_shared::config::work;
 use annulus_store::Store;
 use annulus_value::budget::Budget;
 
@@ -86,7 +87,7 @@ impl KeyParts {
                 continue;
             }
             passed_over += 1;
-            budget.charge(work::STEPS_PER_KEY);
+            budget.charge(STEPS_PER_KEY);
             // Some progress is made even without a budget.
             if budget.is_spent() && passed_over >= work::PASSED_OVER_MIN {
                 break;

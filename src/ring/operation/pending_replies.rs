@@ -6,20 +6,20 @@
 
 use std::collections::VecDeque;
 
+use crate::config::coordinator::COMBINING_REQUESTS;
 use crate::operation::multi_key::KeptRequest;
 use crate::operation::reply_to::{KeptReply, OperationResult};
 use crate::operation::window::Window;
 use annulus_command::{CommandError, Dialect, PerKey, refuse};
-use annulus_core::config::buffers::OUTCOME_BYTES_MAX;
-use annulus_core::config::coordinator::COMBINING_REQUESTS;
-use annulus_core::config::work::SLOW_ARGUMENT_BYTES_MAX;
 use annulus_core::types::{KeyHash, Timestamp};
 use annulus_protocol::codec::client::BatchWriter;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::message::RequestId;
 use annulus_protocol::metrics::ErrorKind;
+use annulus_reactor::config::buffers::OUTCOME_BYTES_MAX;
 use annulus_reactor::connection::Presence;
 use annulus_reactor::net::output::Output;
+use annulus_shared::config::work::SLOW_ARGUMENT_BYTES_MAX;
 use annulus_shared::session::readiness::Until;
 use annulus_shared::statistics::slow_log::shown;
 

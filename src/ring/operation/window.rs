@@ -3,7 +3,7 @@
 //! Invariant: the size of a value is not known before it is read, so the last replies stand for the next ones. A client
 //! that pipelines reads of large values then waits in its socket, and not in the links that all clients share.
 
-use annulus_core::config::coordinator::{WINDOW_BYTES, WINDOW_FIRST};
+use crate::config::coordinator::{WINDOW_BYTES, WINDOW_FIRST};
 
 /// The window of a connection.
 pub(crate) struct Window {

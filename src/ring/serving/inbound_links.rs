@@ -16,9 +16,9 @@ use crate::serving::inbound_link::{Host, InboundLink, ReplicaRequests, Said, Wel
 use crate::serving::pages::{WantedPage, WantedPages};
 use annulus_cluster::forwarding::OwnedProposal;
 use annulus_cluster::link::Long;
-use annulus_core::config::link::INBOUND_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_link::config::link::INBOUND_MAX;
 use annulus_link::{INBOUND, LinkError, PEER_LISTENER};
 use annulus_machine::process::spares_files;
 use annulus_machine::sockets::{Event, Registry, TcpListener};

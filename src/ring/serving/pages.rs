@@ -11,12 +11,11 @@ use crate::serving::busy_values::Noted;
 use crate::serving::inbound_links::InboundLinks;
 use crate::serving::requests::LocalReplica;
 use annulus_cluster::background::{Background, Job};
+use annulus_cluster::config::background::QUIET_PAGE_BYTES;
+use annulus_cluster::config::streaming::BUSY_VALUE_BYTES_MIN;
 use annulus_cluster::replica::{Replica, ReplicaRole};
 use annulus_cluster::view::RoutingView;
-use annulus_core::config::background::QUIET_PAGE_BYTES;
-use annulus_core::config::recovery::PAGE_BYTES;
-use annulus_core::config::streaming::BUSY_VALUE_BYTES_MIN;
-use annulus_core::config::turn;
+use annulus_command::config::turn;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{Epoch, NodeNumber, Timestamp, Token, Version};
@@ -28,6 +27,7 @@ use annulus_protocol::message::peer::{
 };
 use annulus_shared::cluster::ClusterHandle;
 use annulus_store::Store;
+use annulus_store::config::recovery::PAGE_BYTES;
 
 /// A request for a page, and the link that it came from.
 pub(crate) struct WantedPage {

@@ -7,14 +7,14 @@ mod doubted;
 use std::sync::atomic::Ordering;
 
 use crate::RingWorker;
+use crate::config::recovery::{LEFTOVER_SHARDS, PAGE_TIMEOUT};
 use crate::coordinating::operations::Operations;
 use annulus_cluster::background::Job;
+use annulus_cluster::config::control::WAIT_LOG_INTERVAL;
 use annulus_cluster::coordinator::Effects;
 use annulus_cluster::recovery::{MergedPage, Recovery};
 use annulus_cluster::replica::ReplicaRole;
 use annulus_core::config::CLOCK_AHEAD_MAX;
-use annulus_core::config::control::WAIT_LOG_INTERVAL;
-use annulus_core::config::recovery::{LEFTOVER_SHARDS, PAGE_TIMEOUT};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Timestamp, Version, WallTime};
 use annulus_machine::clock::Clock;

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use crate::config::program::LOOK_PAUSE_PER_LOCK;
 use annulus_core::cells::lock::{AttemptId, Lock};
-use annulus_core::config::program::LOOK_PAUSE_PER_LOCK;
 use annulus_core::types::{Timestamp, WallTime};
 use annulus_program::transaction::Transactions;
 use annulus_program::transaction::step::attempt_of_record;

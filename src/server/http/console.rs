@@ -15,10 +15,8 @@ use tokio::time::{sleep, timeout};
 
 use super::debug::slow;
 use super::{Endpoint, health};
+use crate::config::metrics::{WATCH_INTERVAL, WATCH_WINDOW, WATCHER_TIMEOUT, WATCHERS_MAX};
 use annulus_command::counted::operation_name;
-use annulus_core::config::metrics::{
-    KEYS_SHOWN, WATCH_INTERVAL, WATCH_WINDOW, WATCHER_TIMEOUT, WATCHERS_MAX,
-};
 use annulus_core::types::{Level, NodeNumber, Timestamp, ValueType, WallTime};
 use annulus_protocol::message::control::{ControlMessage, CopyState, KeyCopy};
 use annulus_protocol::message::description::survey::Survey;
@@ -28,6 +26,7 @@ use annulus_protocol::placement::{Placement, replicas};
 use annulus_shared::Shared;
 use annulus_shared::clients::census::{Collected, Sought, Wanted, collect, copy_of, search};
 use annulus_shared::cluster::ClusterHandle;
+use annulus_shared::config::metrics::KEYS_SHOWN;
 use annulus_shared::description::culprits::own_culprits;
 use annulus_shared::description::survey::{health_of, own_report, survey};
 use annulus_shared::statistics::stalls::Stall;

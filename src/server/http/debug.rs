@@ -7,14 +7,15 @@ use std::collections::HashMap;
 
 use serde_json::{Value, json};
 
-use annulus_core::config::metrics::{CELLS_PER_PLACE, KEYS_SHOWN, PLACES_SAMPLED};
-use annulus_core::config::work::REQUESTS_PER_SAMPLE;
+use crate::config::metrics::{CELLS_PER_PLACE, PLACES_SAMPLED};
 use annulus_core::space::Space;
 use annulus_core::types::{CURSOR_SHIFT, KeyHash, WallTime};
 use annulus_protocol::message::control::{ControlMessage, SlowEntry};
 use annulus_protocol::metrics::Latencies;
 use annulus_shared::clients::census::{Collected, Sought, search};
 use annulus_shared::cluster::ClusterHandle;
+use annulus_shared::config::metrics::KEYS_SHOWN;
+use annulus_shared::config::work::REQUESTS_PER_SAMPLE;
 use annulus_shared::statistics::slow_log::cut;
 use annulus_store::{Around, Store};
 

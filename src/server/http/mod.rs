@@ -36,9 +36,7 @@ use tokio::task::AbortHandle;
 
 use console::Updates;
 
-use annulus_core::config::metrics::{
-    COLLECTION_PAUSE, HTTP_CONNECTIONS_MAX, HTTP_HEADER_TIMEOUT, KEYS_SHOWN,
-};
+use crate::config::metrics::{HTTP_CONNECTIONS_MAX, HTTP_HEADER_TIMEOUT};
 use annulus_core::space::Space;
 use annulus_machine::clock::Clock;
 use annulus_machine::process::spares_files;
@@ -46,6 +44,7 @@ use annulus_protocol::config::HttpConfig;
 use annulus_protocol::metrics::Histograms;
 use annulus_shared::Shared;
 use annulus_shared::clients::census::{Wanted, collect};
+use annulus_shared::config::metrics::{COLLECTION_PAUSE, KEYS_SHOWN};
 
 /// What requests are answered from.
 struct Endpoint {

@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crossbeam::queue::ArrayQueue;
 
 use crate::cluster::ClusterHandle;
+use crate::config::metrics::{COLLECTION_PAUSE, COLLECTION_TIMEOUT};
 use crate::messages::{ToControl, ToWorker};
 use crate::session::client_filter::ClientFilter;
-use annulus_core::config::metrics::{COLLECTION_PAUSE, COLLECTION_TIMEOUT};
 use annulus_core::types::{KeyHash, NodeNumber, ValueType};
 use annulus_program::wait::Unblocking;
 use annulus_protocol::message::control::{ControlMessage, CopyState, KeyCopy, SlowEntry};

@@ -8,7 +8,7 @@ use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
-use annulus_core::config::monitor::{ALL_BACKLOGS_BYTES_MAX, BACKLOG_BYTES_MAX, MONITORS_MAX};
+use annulus_command::config::monitor::{ALL_BACKLOGS_BYTES_MAX, BACKLOG_BYTES_MAX, MONITORS_MAX};
 
 /// The lines that wait for a monitor, and the number of those that were dropped behind them.
 #[derive(Default)]

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crossbeam::atomic::AtomicCell;
 use crossbeam::utils::CachePadded;
 
+use crate::config::balancing::LOAD_AGE_MAX;
 use crate::session::Session;
-use annulus_core::config::balancing::LOAD_AGE_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_reactor::net::input::Input;

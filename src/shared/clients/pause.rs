@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crossbeam::atomic::AtomicCell;
 
-use annulus_core::config::capture::HOLD_INTERVAL;
 use annulus_core::types::Timestamp;
 use annulus_machine::log_queue::{AuditRoom, audit_room};
+use annulus_protocol::config::capture::HOLD_INTERVAL;
 use annulus_protocol::message::trace::Culprit;
 
 /// The requests that wait. The later variant includes the earlier one.

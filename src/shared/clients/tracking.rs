@@ -12,7 +12,8 @@ use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 
 use crate::clients::moves::Survey;
-use annulus_core::config::tracking::{HELD_BYTES_MAX, NAME_BYTES};
+use annulus_command::config::tracking::HELD_BYTES_MAX;
+use annulus_store::config::tracking::NAME_BYTES;
 use annulus_store::{Changes, Store};
 
 /// The keys that a client must drop from its cache.

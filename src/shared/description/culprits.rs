@@ -3,10 +3,11 @@
 //! Invariant: it takes a bounded time, because every survey asks for it. Names of keys are cut, and are only text.
 
 use crate::Shared;
+use crate::config::metrics::LOCK_STAYS_MS;
 use crate::statistics::slow_log::cut;
-use annulus_core::config::metrics::{CULPRITS_SHOWN, LOCK_STAYS_MS};
 use annulus_core::space::Space;
 use annulus_core::types::ValueType;
+use annulus_protocol::config::metrics::CULPRITS_SHOWN;
 use annulus_protocol::message::description::survey::{AwaitedKey, Culprits, KeyName, LargeKey, StayingLock};
 
 fn name_of(key: &[u8]) -> KeyName {

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use annulus_core::config::trace::COMMITS_REMEMBERED;
+use crate::config::trace::COMMITS_REMEMBERED;
 use annulus_core::types::NodeNumber;
 
 const MEMBER_BITS: u32 = u16::BITS;

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use annulus_cluster::mirror::GroupBacklog;
-use annulus_core::config::store::DOMAINS;
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_store::config::store::DOMAINS;
 use annulus_store::{Journal, Records};
 
 /// What the saver does with the files that it has left.

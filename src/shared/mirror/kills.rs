@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::session::client_filter::ClientFilter;
-use annulus_core::config::passing::{KILL_KEPT_FOR, KILLS_KEPT_MAX};
+use annulus_cluster::config::passing::{KILL_KEPT_FOR, KILLS_KEPT_MAX};
 use annulus_core::types::Timestamp;
 
 /// One command.

@@ -3,7 +3,7 @@
 //! Invariant: every [`REQUESTS_PER_SAMPLE`]th request is sampled, whatever the size of a turn, and only the hash of its
 //! key is kept. So sampling takes a few instructions per turn.
 
-use annulus_core::config::work::{KEY_SAMPLES_MAX, REQUESTS_PER_SAMPLE};
+use crate::config::work::{KEY_SAMPLES_MAX, REQUESTS_PER_SAMPLE};
 use annulus_core::types::KeyHash;
 
 /// The latest samples.

@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::ops::Range;
 
-use annulus_command::Reply;
-use annulus_core::config::work::{
+use crate::config::work::{
     SLOW_ARGUMENT_BYTES_MAX, SLOW_ENTRY_ARGUMENTS_MAX, SLOW_ENTRY_BYTES_MAX, SLOW_LOG_BYTES_MAX,
 };
+use annulus_command::Reply;
 use annulus_core::space::Space;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::control::SlowEntry;

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::cluster::ClusterHandle;
-use annulus_core::config::trace::{STALLS_DESCRIBED, STALLS_KEPT, STALLS_OPEN};
+use crate::config::trace::{STALLS_DESCRIBED, STALLS_KEPT, STALLS_OPEN};
 use annulus_core::types::{NodeNumber, Timestamp, WallTime};
 use annulus_protocol::message::trace::{Culprit, WaitReason};
 

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use annulus_core::config::trace::{READERS_MAX, UNREAD_BYTES_MAX};
+use crate::config::trace::{READERS_MAX, UNREAD_BYTES_MAX};
 use annulus_core::types::Timestamp;
 use annulus_protocol::message::trace::{EventKind, TraceRecord};
 

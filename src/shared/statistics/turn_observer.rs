@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::Shared;
 use crate::statistics::turns::Turns;
+use annulus_cluster::config::turn::WATCH_INTERVAL;
 use annulus_cluster::worker_watch::WorkerWatch;
-use annulus_core::config::turn::WATCH_INTERVAL;
 use annulus_core::types::Timestamp;
 use annulus_machine::clock::Clock;
 use annulus_machine::threads;

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
+use crate::config::users::LOGINS_SWEPT_MIN;
 use crate::messages::Requester;
 use crate::users::password::source;
 use crate::users::registry::Login;
-use annulus_core::config::users::LOGINS_SWEPT_MIN;
 
 /// A login, and who gets its answer.
 type Waiting = (Box<Login>, Requester);

@@ -14,8 +14,8 @@ use ring::hmac;
 use ring::rand::SystemRandom;
 use subtle::ConstantTimeEq;
 
+use annulus_command::config::users::PASSWORDS_MAX;
 use annulus_command::users::{DEFAULT_USER, User};
-use annulus_core::config::users::PASSWORDS_MAX;
 use annulus_core::config::{
     PASSWORD_BYTES_MAX, Password, WRONG_PASSWORD_ADDRESSES_MAX, WRONG_PASSWORD_DELAY, WRONG_PASSWORDS_BACKLOG,
 };

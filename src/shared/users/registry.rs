@@ -13,14 +13,15 @@ use std::time::Duration;
 
 use crossbeam::utils::CachePadded;
 
+use crate::config::users::{LOG_GROUPED_FOR, WAITING_MAX};
 use crate::messages::Requester;
 use crate::users::login_queue::LoginQueue;
 use crate::users::password::{Account, NodePassword, PasswordKey, WrongPasswords};
+use annulus_command::config::users::LOG_ENTRIES_MAX;
 use annulus_command::users::error::Forbidden;
 use annulus_command::users::{DEFAULT_RULES, DEFAULT_USER, User};
 use annulus_command::{CommandError, Dialect};
 use annulus_core::config::Password;
-use annulus_core::config::users::{LOG_ENTRIES_MAX, LOG_GROUPED_FOR, WAITING_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Timestamp, WallTime};
 use annulus_machine::clock::Clock;
@@ -393,7 +394,7 @@ impl UserRegistry {
         peer: Option<SocketAddr>,
         client: &str,
     ) {
-        let object = &object[..object.len().min(annulus_core::config::work::QUOTED_BYTES_MAX)];
+        let object = &object[..object.len().min(annulus_command::config::work::QUOTED_BYTES_MAX)];
         let mut records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
         let (category, what) = match reason {
             "auth" => ("login", "wrong password".into()),
@@ -535,7 +536,7 @@ impl AuditLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::config::users::LOGINS_SWEPT_MIN;
+    use crate::config::users::LOGINS_SWEPT_MIN;
     use annulus_protocol::message::topology::UserRules;
     use annulus_reactor::scheduler::TaskId;
 

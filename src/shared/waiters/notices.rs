@@ -8,7 +8,7 @@ use std::mem;
 
 use serde::{Deserialize, Serialize};
 
-use annulus_core::config::blocking::BATCH_BYTES;
+use crate::config::blocking::BATCH_BYTES;
 use annulus_core::types::{NodeNumber, Version};
 use annulus_program::transaction::step::Blob;
 use annulus_program::waiter::Waiter;

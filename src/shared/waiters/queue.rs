@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 
 use super::notices::{Notice, Notices};
+use crate::config::blocking::LEASE;
 use annulus_command::blocking::Lane;
-use annulus_core::config::blocking::LEASE;
 use annulus_core::types::{Timestamp, ValueType, Version};
 use annulus_program::transaction::step::Blob;
 use annulus_program::waiter::Waiter;

@@ -6,10 +6,10 @@
 
 use std::io;
 
+use crate::config::durability::SNAPSHOT_PIECE_BYTES;
 use crate::durability::block::{BlockFile, BlockHead, BlockKind, Format};
 use crate::durability::disk::DiskFile;
 use crate::{CellPage, Generation, Records};
-use annulus_core::config::durability::SNAPSHOT_PIECE_BYTES;
 
 /// The number of a file that no log follows: it is complete alone, like a backup.
 pub const NO_SEGMENT: u64 = 0;

@@ -8,12 +8,12 @@
 use std::io;
 
 use crate::Records;
+use crate::config::durability::{PREALLOCATED_BYTES_MAX, SEGMENT_BYTES, SHORT_SYNC_BYTES};
 use crate::durability::block::{BlockFile, BlockHead, BlockKind, Format};
 use crate::durability::disk::{Disk, DiskFile, LogEnd, is_full};
 use crate::durability::load::Loaded;
 use crate::durability::names::segment_name;
 use crate::durability::spares::{self, remove_spares};
-use annulus_core::config::durability::{PREALLOCATED_BYTES_MAX, SEGMENT_BYTES, SHORT_SYNC_BYTES};
 
 /// The commit log of a node.
 #[derive(Debug)]

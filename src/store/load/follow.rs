@@ -6,12 +6,12 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cell::Cell;
 use crate::compare::hash_of;
+use crate::config::mirror::DIGESTED_BYTES;
+use crate::config::turn::SLOTS_AHEAD;
 use crate::load::{Followed, Loader, Purpose, RECORD_BYTES_USUAL};
 use crate::peer_cell::describe;
 use crate::shard::prefetch;
 use crate::{CellPage, Garbage, Records, Store};
-use annulus_core::config::mirror::DIGESTED_BYTES;
-use annulus_core::config::turn::SLOTS_AHEAD;
 use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, WallTime};

@@ -6,13 +6,13 @@
 
 use super::{Patience, Table};
 use crate::cell::relocating::Relocation;
+use crate::config::defragmentation::{STEP_BYTES, STEP_SLOTS, TRIES_MAX};
 use crate::lock_free::slots::OwnedView;
 use crate::memory::in_domain;
 use crate::shard::prefetch;
 use crate::slabs::{self, IDLE_SLABS_MAX, InUse};
 use crate::table_blocks::table_destination;
 use crate::writer::{Exclusive, Writer};
-use annulus_core::config::defragmentation::{STEP_BYTES, STEP_SLOTS, TRIES_MAX};
 
 /// The state of one pass.
 #[derive(Default, Debug)]

@@ -13,10 +13,10 @@ use dashmap::{RwLockReadGuard, RwLockWriteGuard};
 
 use super::Table;
 use crate::commit::Commit;
+use crate::config::retired::WRITER_PAUSE;
 use crate::patience::{Patience, ShardTaken};
 use crate::shard::{Settled, Shard};
 use crate::writer::{Exclusive, Parts, Writer};
-use annulus_core::config::retired::WRITER_PAUSE;
 
 /// The result of an operation that [sleeps](Patience::Sleeps).
 #[inline(always)]

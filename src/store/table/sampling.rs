@@ -6,13 +6,13 @@
 
 use super::{Patience, ShardTaken, Table};
 use crate::cell::Cell;
+use crate::config::store::SKIPPED_SHARDS_MAX;
 use crate::lock_free::slots::WINDOW_PLACES;
 use crate::observers::Fate;
 use crate::shard::{Found, prefetch};
 use crate::unresolved::is_locked;
 use crate::uses::{Chosen, Sample, age};
 use crate::writer::{Exclusive, Writer, signed};
-use annulus_core::config::store::SKIPPED_SHARDS_MAX;
 use annulus_core::notification::KeyEvent;
 use annulus_core::types::{KeyHash, Token};
 

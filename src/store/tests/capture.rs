@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::config::capture::HELD_BYTES_LEAST;
 use crate::observers::Observers;
 use crate::{Capture, CaptureKind, Overrun};
-use annulus_core::config::capture::{CAPTURES_MAX, HELD_BYTES_LEAST};
+use annulus_core::config::capture::CAPTURES_MAX;
 use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::ValueType;

@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 
 use super::{Writer, free_retired, get, store};
+use crate::config::defragmentation::TRIES_MAX;
 use crate::{Defragmented, Defragmenter, Store};
 use annulus_core::condition::ExpiryChange;
-use annulus_core::config::defragmentation::TRIES_MAX;
 use annulus_core::types::WallTime;
 
 /// Writes `count` values and removes nine in ten; returns the remaining keys. Every second one of them expires.

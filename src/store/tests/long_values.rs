@@ -1,8 +1,8 @@
 //! Long values beside their readers: a write copies only what it touches, and what the readers hold is bounded.
 
 use super::*;
+use crate::config::capture::{HELD_BYTES_LEAST, SAVED_PAGE_BYTES, VALUE_SEGMENT_BYTES};
 use crate::{CaptureKind, CellPage, Overrun, Records};
-use annulus_core::config::capture::{HELD_BYTES_LEAST, SAVED_PAGE_BYTES, VALUE_SEGMENT_BYTES};
 use annulus_core::encoding::record::Record;
 use annulus_core::space::Spaces;
 use annulus_core::types::{Token, ValueType};

@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use super::{Writer, get, store};
+use crate::config::retired::{BATCH_BYTES, BYTES_MIN};
 use crate::{LiveCell, Need, Patience, ShardTaken, Store};
 use annulus_core::condition::ExpiryChange;
-use annulus_core::config::retired::{BATCH_BYTES, BYTES_MIN};
 use annulus_core::types::WallTime;
 use annulus_value::mutation::{Mutation, NewValue};
 

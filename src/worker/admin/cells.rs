@@ -6,11 +6,11 @@
 use crate::admin::capture::commands::check_reads_all;
 use crate::local::context::Context;
 use annulus_command::CommandError;
-use annulus_core::config::durability::PAGE_BYTES;
 use annulus_core::encoding::record::Record;
 use annulus_core::types::Token;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::config::durability::PAGE_BYTES;
 use annulus_protocol::message::topology::{Topology, UserTable};
 use annulus_store::Records;
 

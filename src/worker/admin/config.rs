@@ -12,14 +12,13 @@ use crate::admin::errand::{Errand, ErrandStep, living_members};
 use crate::admin::redis_settings::{self, NO_OR_YES};
 use crate::local::context::Context;
 use crate::queries::query::Query;
+use annulus_cluster::config::mirror::BEAT_INTERVAL;
 use annulus_command::admin_error::AdminError;
 use annulus_command::error::{
     CommandError, SettingError, WrongWord, check_names, name_pattern, small_letters,
 };
 use annulus_command::string;
 use annulus_command::subcommand::{Arities, Subcommands};
-use annulus_core::config::mirror::BEAT_INTERVAL;
-use annulus_core::config::process::other_descriptors;
 use annulus_core::config::{DEAD_BYTES_MAX_LEAST, Durability, Eviction, MEMORY_BYTES_MAX_LEAST};
 use annulus_core::notification::EventClasses;
 use annulus_core::space::DATABASES;
@@ -36,6 +35,7 @@ use annulus_protocol::message::settings::{CLUSTER_ROWS, DURABILITIES, NOTIFY_KEY
 use annulus_protocol::message::topology::{
     MEMORY_POLICIES, Setting, SharedSetting, SharedSettings, TopologyChange,
 };
+use annulus_reactor::config::process::other_descriptors;
 use annulus_shared::Shared;
 use annulus_shared::addressed::passing_member;
 use annulus_shared::cluster::ClusterHandle;

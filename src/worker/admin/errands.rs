@@ -17,7 +17,6 @@ use crate::local::flushes::actor;
 use crate::state::features::{Features, TaskContext};
 use annulus_command::admin_error::AdminError;
 use annulus_command::{CommandError, Dialect, write_resp};
-use annulus_core::config::metrics::COLLECTION_TIMEOUT;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_execute::engine::Engine;
 use annulus_protocol::codec::resp::{RespVersion, reply};
@@ -28,6 +27,7 @@ use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::task::{Cancellation, Poll, Task};
 use annulus_shared::clients::census::{ClusterSearch, Sought};
 use annulus_shared::cluster::events::audit::AuditedChange;
+use annulus_shared::config::metrics::COLLECTION_TIMEOUT;
 use annulus_shared::messages::ToControl;
 use annulus_shared::users::registry::Actor;
 

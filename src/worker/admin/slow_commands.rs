@@ -7,13 +7,13 @@
 use std::sync::atomic::Ordering;
 
 use crate::admin::errand::Errand;
+use crate::config::work::SLOW_ENTRIES_TOLD;
 use crate::local::context::Context;
 use crate::queries::query::Query;
 use annulus_command::admin_error::AdminError;
 use annulus_command::error::{CommandError, capitals};
 use annulus_command::subcommand::{Arities, Subcommands};
 use annulus_command::{Reply, string};
-use annulus_core::config::work::SLOW_ENTRIES_TOLD;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::member::MemberQuestion;
 use annulus_shared::addressed::passing_member;

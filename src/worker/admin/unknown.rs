@@ -3,12 +3,12 @@
 //! Invariant: clients pipeline the rest of a transaction without waiting for the reply to MULTI. If that is refused, no
 //! command is carried out until EXEC or DISCARD, so a client that reports a failure has changed nothing.
 
+use annulus_command::config::work::QUOTED_BYTES_MAX;
 use annulus_command::error::{WrongWord, quoted};
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::{CommandId, entry};
 use annulus_command::users::actions::Action;
 use annulus_command::{CommandError, Dialect, unsupported};
-use annulus_core::config::work::QUOTED_BYTES_MAX;
 use annulus_execute::engine::Engine;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::metrics::ErrorKind;

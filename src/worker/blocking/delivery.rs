@@ -6,9 +6,9 @@
 use std::mem;
 
 use crate::blocking::task::{BlockedCommand, blocked_command};
+use crate::config::blocking::{EXPIRY_INTERVAL, RENEWAL_INTERVAL, RENEWED_MAX};
 use crate::state::features::Connections;
 use crate::state::layout::{Layout, Tried};
-use annulus_core::config::blocking::{EXPIRY_INTERVAL, RENEWAL_INTERVAL, RENEWED_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Stamp, Version};
 use annulus_execute::engine::Engine;

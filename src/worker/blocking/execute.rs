@@ -6,6 +6,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::blocking::task::BlockedCommand;
+use crate::config::blocking::WAITED_KEYS_MAX;
 use crate::local::attempt::Attempt;
 use crate::local::context::Context;
 use crate::state::layout::Layout;
@@ -14,7 +15,6 @@ use annulus_command::blocking::Shape;
 use annulus_command::collections::refusal;
 use annulus_command::spec::{CommandId, entry};
 use annulus_command::words::Words;
-use annulus_core::config::blocking::WAITED_KEYS_MAX;
 use annulus_execute::commit::{Manner, carry_out};
 use annulus_execute::engine::Engine;
 use annulus_execute::preparation::prepare_admitted;

@@ -5,8 +5,8 @@
 
 use crate::clients::trace::trace_step;
 use crate::state::features::Connections;
-use annulus_core::config::trace::LONG_WAIT_NS_MIN;
 use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_execute::config::trace::LONG_WAIT_NS_MIN;
 use annulus_execute::engine::Engine;
 use annulus_execute::waits::Wait;
 use annulus_protocol::message::trace::{ConnectionStep, WaitReason};

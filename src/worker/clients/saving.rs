@@ -9,17 +9,17 @@ use crate::state::confirming::Confirming;
 use crate::state::features::{Connection, Connections};
 use crate::state::held_replies::{HeldReplies, HeldTurn, Waiting};
 use annulus_command::counted::operation_name;
-use annulus_core::config::durability::HELD_TURNS_MAX;
-use annulus_core::config::work::SLOW_ARGUMENT_BYTES_MAX;
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
 use annulus_execute::replies::log_if_slow;
 use annulus_protocol::metrics::{HeldRequests, Timing};
 use annulus_reactor::connection::{BySession, ConnectionId};
+use annulus_shared::config::work::SLOW_ARGUMENT_BYTES_MAX;
 use annulus_shared::saving::until_saved::UntilSaved;
 use annulus_shared::session::binding::Binding;
 use annulus_shared::session::readiness::{Readiness, Until};
 use annulus_shared::statistics::slow_log::{disk_note, majority_note, shown};
+use annulus_store::config::durability::HELD_TURNS_MAX;
 
 /// Has the replies of a connection wait for what this thread has changed or seen; returns the new entry, if any.
 pub(crate) fn enqueue<'q>(

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::state::features::{Connection, Connections};
 use crate::state::tracer::Tracer;
-use annulus_core::config::trace::PUBLISH_INTERVAL;
+use annulus_execute::config::trace::PUBLISH_INTERVAL;
 use annulus_execute::engine::Engine;
 use annulus_protocol::message::trace::ConnectionStep;
 use annulus_reactor::connection::{BySession, ConnectionId};

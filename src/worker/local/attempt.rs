@@ -10,19 +10,19 @@ use std::mem;
 use std::sync::Arc;
 use std::task::Waker;
 
+use crate::config::program::{EVALUATIONS_ASIDE_MAX, SETBACKS_MAX, TRIES_ON_WORKER_MAX};
+use crate::config::work::STEPS_PER_TAKEN_SHARD;
 use crate::local::continuation::Continuation;
 use annulus_command::CommandError;
-use annulus_core::config::program::{
-    EVALUATIONS_ASIDE_MAX, HELD_KEYS_MAX, SETBACKS_MAX, TRIES_ON_WORKER_MAX,
-};
-use annulus_core::config::work::{STEPS, STEPS_PER_TAKEN_SHARD};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::commit::{Manner, carry_out};
+use annulus_execute::config::program::HELD_KEYS_MAX;
 use annulus_execute::delegation::Delegated;
 use annulus_execute::engine::Engine;
 use annulus_execute::snapshot::{Claiming, Evaluated};
 use annulus_execute::stop::{Obstacle, Stop};
 use annulus_program::{Outcome, Program};
+use annulus_protocol::config::work::STEPS;
 use annulus_protocol::message::trace::{Culprit, WaitReason};
 use annulus_reactor::scheduler::commit::CommitState;
 use annulus_reactor::task::Cancellation;

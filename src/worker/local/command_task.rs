@@ -15,7 +15,6 @@ use crate::local::flushes;
 use crate::state::features::{Features, TaskContext};
 use annulus_command::program_error::ProgramError;
 use annulus_command::{CommandError, Dialect};
-use annulus_core::config::work;
 use annulus_core::types::{Level, Timestamp};
 use annulus_execute::engine::Engine;
 use annulus_execute::refusals::log_refusals;
@@ -23,6 +22,7 @@ use annulus_execute::replies::{count_error, fail, log_if_slow, prepare_reply, re
 use annulus_program::Outcome;
 use annulus_reactor::connection::{BySession, Presence};
 use annulus_reactor::task::{Cancellation, Poll, Task};
+use annulus_shared::config::work;
 use annulus_shared::session::transaction::Stage;
 use annulus_shared::users::registry::Actor;
 use annulus_store::Store;

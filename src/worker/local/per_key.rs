@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::config::work::{KEYS_ON_WORKER_MAX, STORED_ON_WORKER_BYTES_MAX};
 use crate::local::context::LocalContext;
+use annulus_command::config::work::BYTES_PER_STEP;
 use annulus_command::{CommandError, Dialect, PerKey};
 use annulus_core::config::retired::UNLOCKED_TRIES;
-use annulus_core::config::turn::KEYS_AHEAD;
-use annulus_core::config::work;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
 use annulus_execute::engine::Engine;
@@ -23,10 +23,12 @@ use annulus_execute::reads;
 use annulus_execute::rules::Keys;
 use annulus_execute::stop::{Obstacle, Stop};
 use annulus_machine::threads;
+use annulus_program::config::work;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_reactor::net::output::{Mark, Output};
 use annulus_store::accessor::{Precedence, Reader};
+use annulus_store::config::turn::KEYS_AHEAD;
 use annulus_store::{LiveCell, Need, Store};
 
 /// How long a helper sleeps before it looks again at a key that a woken client has locked.
@@ -106,7 +108,7 @@ impl Act {
             }
         };
         bytes += out.waiting_bytes() - before;
-        engine.budget.charge(numbers.len() * work::STEPS_PER_KEY + bytes / work::BYTES_PER_STEP);
+        engine.budget.charge(numbers.len() * work::STEPS_PER_KEY + bytes / BYTES_PER_STEP);
         // A command that would block queues for all its keys.
         if !matches!(result, Err(Stop::Retry(_))) {
             hashes.clear();
@@ -126,7 +128,7 @@ impl Act {
         let bytes_max = engine.shared.settings.output_bytes_max();
         let dialect = (self.each == PerKey::Get).then_some(self.dialect);
         let need = if dialect.is_some() { Need::Value } else { Need::Head };
-        let tries = if hashes.len() <= work::KEYS_ON_WORKER_MAX { UNLOCKED_TRIES } else { 0 };
+        let tries = if hashes.len() <= KEYS_ON_WORKER_MAX { UNLOCKED_TRIES } else { 0 };
         let Keys { accessor, store, sightings, .. } = engine.keys();
         let mut found = Found { store, mark: out.mark(), out, dialect, bytes_max };
         let hits = accessor.read_all(hashes, keys, need, tries, sightings, &mut found)?;
@@ -166,8 +168,8 @@ pub(super) fn run(
     let LocalContext { engine, out, dialect, .. } = local;
     let stored_bytes = engine.long_input.as_ref().filter(|_| each == PerKey::Put).map_or(0, Bytes::len);
     let is_long =
-        stored_bytes > work::STORED_ON_WORKER_BYTES_MAX || engine.shared.store.evicts_much_for(stored_bytes);
-    engine.leave_if(keys > work::KEYS_ON_WORKER_MAX || is_long)?;
+        stored_bytes > STORED_ON_WORKER_BYTES_MAX || engine.shared.store.evicts_much_for(stored_bytes);
+    engine.leave_if(keys > KEYS_ON_WORKER_MAX || is_long)?;
     let mut act = Act { each, dialect: *dialect, count: 0 };
     if each == PerKey::Get {
         reply::array_head(out.bytes(), keys);

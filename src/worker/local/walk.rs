@@ -4,17 +4,19 @@
 //! budget is spent. A page of SCAN visits about as many keys as requested. DBSIZE sees one moment, and so do KEYS and
 //! RANDOMKEY unless the database is large. No walk shows a key that a woken client has yet to take.
 
+use crate::config::work;
 use crate::local::context::LocalContext;
 use crate::local::continuation::Continuation;
+use annulus_command::config::work::BYTES_PER_STEP;
 use annulus_command::keyspace::scan::{Listing, Needs};
 use annulus_command::{Dialect, Reply, Scan};
-use annulus_core::config::work::{self, DRAWN_FROM};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{Version, WallTime};
 use annulus_execute::engine::Engine;
 use annulus_execute::replies::write_keys;
 use annulus_execute::stop::Stop;
+use annulus_program::config::work::{DRAWN_FROM, KEYS_AT_ONCE_MAX, STEPS_PER_KEY, STEPS_PER_PASSED_OVER};
 use annulus_protocol::codec::resp::reply;
 use annulus_reactor::net::output::Output;
 use annulus_store::accessor::{Accessor, WouldBlock};
@@ -24,9 +26,7 @@ use annulus_value::budget::Progress;
 
 /// The cost of a page in steps, with the bytes of the keys that were copied.
 fn steps_of(page: &ScannedPage, key_bytes: usize) -> usize {
-    page.visited * work::STEPS_PER_KEY
-        + page.passed_over * work::STEPS_PER_PASSED_OVER
-        + key_bytes / work::BYTES_PER_STEP
+    page.visited * STEPS_PER_KEY + page.passed_over * STEPS_PER_PASSED_OVER + key_bytes / BYTES_PER_STEP
 }
 
 /// KEYS, or a page of SCAN.
@@ -113,7 +113,7 @@ pub(super) fn run(local: &mut LocalContext<'_>, scan: Scan) -> Result<(), Stop> 
         Scan::Keys(space, filter) => {
             let bytes_max = local.engine.shared.settings.output_bytes_max();
             let listing = Some(Listing::of_all(Some(dialect), filter, bytes_max));
-            let begins_at_once = local.engine.shared.store.counts(space).cells <= work::KEYS_AT_ONCE_MAX;
+            let begins_at_once = local.engine.shared.store.counts(space).cells <= KEYS_AT_ONCE_MAX;
             seeded_bug!(KeysListedShardByShard => let begins_at_once = false);
             local.run_long(FromStore { listing, space, begins_at_once })
         }

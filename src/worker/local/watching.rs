@@ -4,9 +4,9 @@
 
 use crate::local::context::Context;
 use crate::local::continuation::Continuation;
-use annulus_core::config::work::STEPS_PER_KEY;
 use annulus_execute::engine::Engine;
 use annulus_execute::stop::{Obstacle, Stop};
+use annulus_program::config::work::STEPS_PER_KEY;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_reactor::net::output::Output;

@@ -14,17 +14,17 @@ use crate::local::continuation::Continuation;
 use crate::state::features::Spawn;
 use annulus_command::counted::operation_of;
 use annulus_command::{CommandError, Dialect};
-use annulus_core::config::turn::BATCH_KEYS_AHEAD;
-use annulus_core::config::work;
 use annulus_core::types::{Level, WallTime};
 use annulus_execute::engine::Engine;
 use annulus_execute::replies::fail;
 use annulus_execute::stop::{Obstacle, Stop};
+use annulus_program::config::work;
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::client::BatchWriter;
 use annulus_protocol::message::{Envelope, Request, RequestBatch, RequestId};
 use annulus_reactor::net::output::{Mark, Output};
 use annulus_store::accessor::Precedence;
+use annulus_store::config::turn::BATCH_KEYS_AHEAD;
 use annulus_value::budget::Progress;
 
 /// The incomplete response to a batch.

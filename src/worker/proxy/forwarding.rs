@@ -8,19 +8,18 @@ use std::io::{ErrorKind, IoSlice, Write};
 use std::mem;
 use std::sync::atomic::Ordering;
 
+use crate::config::passing::{ENDING_INTERVAL, ENDING_MAX, ENDING_SILENCE, TRUNK_SILENCE};
 use crate::proxy::handing_back::hold_returned;
 use crate::state::features::{Connection, Connections};
 use crate::state::passage::{Passage, Passing, Recall, Sending, Side, Trunk, Upstream};
-use annulus_core::config::passing::{
-    ENDING_INTERVAL, ENDING_MAX, ENDING_SILENCE, SHORT_WRITE_BYTES_MAX, TRUNK_SILENCE,
-};
-use annulus_core::config::turn::WRITTEN_BYTES;
+use annulus_cluster::config::passing::SHORT_WRITE_BYTES_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
 use annulus_link::trunk::Transport;
 use annulus_machine::sockets::Event;
 use annulus_protocol::message::trace::ConnectionStep;
+use annulus_reactor::config::turn::WRITTEN_BYTES;
 use annulus_reactor::connection::{BySession, Received};
 use annulus_reactor::net::input::Input;
 use annulus_shared::mirror::{PrimaryAddress, WorkerRole};

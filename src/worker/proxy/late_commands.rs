@@ -4,8 +4,8 @@
 //! Scripts and large commands are cancelled first, so that the commands which have waited for their keys still end.
 
 use crate::clients::killing::cut_off;
+use crate::config::passing::LARGE_COMMAND_WAIT_MAX;
 use crate::state::features::{Connections, Running};
-use annulus_core::config::passing::LARGE_COMMAND_WAIT_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::engine::Engine;
 use annulus_shared::session::readiness::Readiness;

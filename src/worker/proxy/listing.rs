@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use crate::clients::killing::list_clients;
+use crate::config::passing::KILL_WAIT_MAX;
 use crate::state::features::Connections;
 use crate::state::passage::Side;
-use annulus_core::config::passing::KILL_WAIT_MAX;
 use annulus_execute::engine::Engine;
 use annulus_link::LinkError;
 use annulus_protocol::codec::trunk::{PAYLOAD_BYTES_MAX, TrunkFrame};

@@ -16,10 +16,10 @@ use crate::proxy::sockets::{OPENING, PASSAGES, add_trunk, next_trunk_token, tole
 use crate::state::features::Connections;
 use crate::state::passage::{Opening, Outbound, Passage, Side, Upstream};
 use annulus_cluster::link::GrantedLease;
-use annulus_core::config::link::HANDSHAKE_TIMEOUT;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
+use annulus_link::config::link::HANDSHAKE_TIMEOUT;
 use annulus_link::trunk::Transport;
 use annulus_link::{LinkError, Wire};
 use annulus_machine::process::spares_files_and_links;

@@ -6,6 +6,7 @@
 use crate::blocking::delivery::wake_all_blocked;
 use crate::clients::moving::take_arrivals;
 use crate::clients::users::release_held_back;
+use crate::config::passing::ADOPTION_INTERVAL;
 use crate::proxy::forwarding::{attend_ending, end_passages};
 use crate::proxy::handing_back::hand_back;
 use crate::proxy::kills::catch_up_on_kills;
@@ -16,7 +17,6 @@ use crate::push::tracking::moving::resume_tracking;
 use crate::state::features::{Connection, Connections, Host};
 use crate::state::held_replies::HeldReplies;
 use crate::state::passage::NEVER;
-use annulus_core::config::passing::ADOPTION_INTERVAL;
 use annulus_execute::engine::Engine;
 use annulus_shared::mirror::{MirrorHandle, WorkerRole};
 use annulus_shared::session::binding::Binding;

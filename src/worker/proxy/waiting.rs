@@ -9,11 +9,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::opening::has_trunks;
+use crate::config::passing::{REFUSAL_PERIOD, WAIT_MIN};
 use crate::proxy::handing_back::{can_move, detach};
 use crate::proxy::opening::{open_passage, pass_on_trunk};
 use crate::state::features::{Connections, Features, TaskContext};
 use crate::state::passage::{NEVER, Passage};
-use annulus_core::config::passing::{REFUSAL_PERIOD, WAIT_MIN};
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
 use annulus_protocol::message::trace::WaitReason;

@@ -7,6 +7,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use crate::clients::killing::answer_kill;
+use crate::config::passing::{KILL_CHECK_INTERVAL, KILL_WAIT_MAX};
+use crate::config::work;
 use crate::local::context::Context;
 use crate::proxy::listing::list_others;
 use crate::queries::info;
@@ -15,11 +17,10 @@ use crate::state::census_rounds::Merged;
 use crate::state::features::{Features, TaskContext};
 use annulus_command::{Reply, write_resp};
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
-use annulus_core::config::passing::{KILL_CHECK_INTERVAL, KILL_WAIT_MAX};
-use annulus_core::config::work;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
+use annulus_program::config::work::STEPS_PER_ANSWER;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::message::trace::WaitReason;
 use annulus_protocol::metrics::Histograms;
@@ -145,7 +146,7 @@ impl Task<Features> for QueryTask {
             return waits;
         }
         let merged = self.merged.as_ref().and_then(|merged| merged.get()).expect("it has waited for it");
-        context.engine.budget.charge(work::STEPS_PER_ANSWER);
+        context.engine.budget.charge(STEPS_PER_ANSWER);
         context.reply(|engine, session, output| answer(engine, self, merged, session.resp, output))
     }
 

@@ -6,11 +6,11 @@
 use std::cell::Cell;
 use std::ops::Range;
 
+use crate::config::turn;
 use annulus_command::parse::database;
 use annulus_command::spec::{self, CommandId, GET, SET};
-use annulus_core::config::buffers::KEPT_ARGUMENTS_MAX;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
-use annulus_core::config::{BATCH_COUNT_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX, turn};
+use annulus_core::config::{BATCH_COUNT_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX};
 use annulus_core::space::Space;
 use annulus_core::types::KeyHash;
 use annulus_protocol::codec::client::key_of;
@@ -19,6 +19,7 @@ use annulus_protocol::codec::preamble::PREAMBLE_BYTES;
 use annulus_protocol::codec::resp::request::{self, Argument, ParseProgress, Parsed, RequestError, Short};
 use annulus_protocol::codec::{FrameLimits, ProtocolError};
 use annulus_protocol::config::Limits;
+use annulus_reactor::config::buffers::KEPT_ARGUMENTS_MAX;
 use annulus_shared::session::{Protocol, Session};
 
 const SELECT: CommandId = spec::named("select");

@@ -5,6 +5,7 @@
 use std::mem;
 
 use crate::admin::unknown;
+use crate::config::program::HELD_REPLIES_MAX;
 use crate::local::context::Context;
 use crate::native;
 use crate::push::channels::inbox::subscribe_at_once;
@@ -17,8 +18,6 @@ use crate::state::features::{Connection, Connections, Spawn};
 use crate::state::layout::{Dispatch, Layout};
 use annulus_command::spec;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
-use annulus_core::config::program::HELD_REPLIES_MAX;
-use annulus_core::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{PREFIX_BYTES, Space};
 use annulus_core::types::{KeyHash, Level};
@@ -29,6 +28,7 @@ use annulus_protocol::metrics::ErrorKind;
 use annulus_reactor::net::output::{Mark, Output};
 use annulus_shared::session::Session;
 use annulus_shared::session::transaction::Stage;
+use annulus_store::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
 use annulus_store::{LiveCell, Need, is_long};
 
 /// With this backoff, which falls in each turn, a pipeline of refused SELECTs is parsed only a few times in all.

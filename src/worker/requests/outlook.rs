@@ -5,9 +5,9 @@
 
 use crate::requests::batch::{Kind, Request};
 use annulus_command::spec::{CommandId, ProgramCommand, Subject, entry};
-use annulus_core::config::program::OUTLOOK_REQUESTS_MAX;
 use annulus_core::types::KeyHash;
 use annulus_ring::Outlook;
+use annulus_ring::config::program::OUTLOOK_REQUESTS_MAX;
 
 /// How a request runs by itself.
 #[derive(Clone, Copy, PartialEq, Eq)]

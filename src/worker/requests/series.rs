@@ -5,15 +5,15 @@
 //! blocked, and one that meets a limit or a key lock has changed nothing, and leaves its requests to run alone. If
 //! only a shard is taken, it first tries again in a few later turns.
 
+use crate::config::program::TRIES_ON_WORKER_MAX;
+use crate::config::turn::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_MEET_ONE_IN};
+use crate::config::work::STEPS_PER_TAKEN_SHARD;
 use crate::local::programs::run_series;
 use crate::push::channels::task::ChannelTask;
 use crate::requests::batch::{Kind, Ran, Request};
 use crate::requests::dispatch::time_request;
 use crate::state::features::{Features, Spawn, TaskContext};
 use annulus_command::spec::{CommandId, entry};
-use annulus_core::config::program::TRIES_ON_WORKER_MAX;
-use annulus_core::config::turn::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_MEET_ONE_IN};
-use annulus_core::config::work::STEPS_PER_TAKEN_SHARD;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::commit::access_of;
 use annulus_execute::engine::Engine;

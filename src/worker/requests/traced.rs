@@ -7,11 +7,11 @@ use crate::requests::intake::Intake;
 use crate::state::features::{Connection, Connections};
 use crate::state::layout::Layout;
 use crate::state::tracer::Tracer;
-use annulus_core::config::trace::REQUESTS_PER_TRACED_KEY;
-use annulus_core::config::turn;
+use annulus_execute::config::trace::REQUESTS_PER_TRACED_KEY;
 use annulus_execute::engine::Engine;
 use annulus_machine::sockets::Events;
 use annulus_protocol::message::trace::{ConnectionStep, TraceRecord, UsedKey, Work};
+use annulus_reactor::config::turn;
 use annulus_shared::statistics::slow_log::cut;
 
 impl Tracer {

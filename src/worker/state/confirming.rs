@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use annulus_core::config::passing::WAIT_MIN;
+use crate::config::passing::WAIT_MIN;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Timestamp};
 use annulus_execute::engine::Engine;

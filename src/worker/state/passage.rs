@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 
 use slab::Slab;
 
+use crate::config::passing::{CONNECTION_WAIT_MAX, IDLE_RETRY_INTERVAL, RETRY_INTERVAL};
 use annulus_cluster::link::{GrantedLease, HeldLease};
-use annulus_core::config::passing::{CONNECTION_WAIT_MAX, IDLE_RETRY_INTERVAL, RETRY_INTERVAL};
 use annulus_core::types::Timestamp;
 use annulus_link::Wire;
 use annulus_link::trunk::{Transport, TrunkEnd};

@@ -14,16 +14,17 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use crate::clients::moving::{depart, may_move};
+use crate::config::balancing::{
+    BUSY_LOAD_MIN, DEPARTURE_WAIT_MAX, FUTILE_PAUSE, LOAD_GAP_MIN, MOVED_MAX, TIMING,
+};
 use crate::requests::intake::Intake;
 use crate::state::features::{Connections, Host};
-use annulus_core::config::balancing::{
-    BUSY_LOAD_MIN, DEPARTURE_WAIT_MAX, FUTILE_PAUSE, LOAD_GAP_MIN, LOAD_INTERVAL, MOVED_MAX, TIMING,
-};
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
 use annulus_machine::simulate;
 use annulus_reactor::connection::{BySession, ConnectionId};
 use annulus_shared::clients::moves::Moves;
+use annulus_shared::config::balancing::LOAD_INTERVAL;
 
 /// A connection, and the worker to which it should move.
 type Departure = (ConnectionId, usize);

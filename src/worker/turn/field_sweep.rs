@@ -8,10 +8,10 @@
 use crate::local::expired_fields::{LocalRemovals, Removal};
 use crate::state::layout::Layout;
 use annulus_cluster::background::{Job, OtherWork};
-use annulus_core::config::turn;
 use annulus_core::notification::KeyEvent;
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
+use annulus_reactor::config::turn;
 use annulus_ring::upkeep::expired_fields::ProposedRemovals;
 use annulus_store::expired_fields::{DueHash, Expiring};
 use annulus_store::{Patience, Sweeper};

@@ -10,17 +10,19 @@ use std::sync::atomic::Ordering;
 
 use self::overdue::{OverdueJob, OverdueWork};
 use crate::clients::connection::is_late;
+use crate::config::turn::{DEADLINE_ROUNDS, SHARD_CELLS_MIN, SHARD_EXCESS, SHARDS_INTERVAL};
 use crate::state::features::Connections;
 use crate::state::layout::{Frees, Layout};
 use crate::turn::field_sweep::FieldSweep;
 use annulus_cluster::background::{Job, OtherWork};
-use annulus_core::config::store::SKIPS_MAX;
-use annulus_core::config::turn;
+use annulus_core::config::turn::{SWEEP_SLOTS, SWEEP_YIELD_MIN};
 use annulus_core::notification::KeyEvent;
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
 use annulus_machine::purge::Purge;
 use annulus_protocol::message::trace::Work;
+use annulus_reactor::config::turn;
+use annulus_store::config::store::SKIPS_MAX;
 use annulus_store::expired_fields::Expiring;
 use annulus_store::{Patience, Store, Sweeper};
 
@@ -176,7 +178,7 @@ impl Housekeeping {
         if self.index != 0 || engine.now < self.shards_at {
             return;
         }
-        self.shards_at = engine.now.after(turn::SHARDS_INTERVAL);
+        self.shards_at = engine.now.after(SHARDS_INTERVAL);
         let store = &engine.shared.store;
         let (shard, cells, shards) = store.greatest_shard();
         let mean = store.len() / shards;
@@ -194,7 +196,7 @@ impl Housekeeping {
         self.sweeper.set_patience(engine.patience);
         self.collector.set_patience(engine.patience);
         let collected = matches!(frees, Frees::Values { .. })
-            && engine.shared.store.collect(&mut self.collector, turn::SWEEP_SLOTS) > 0;
+            && engine.shared.store.collect(&mut self.collector, SWEEP_SLOTS) > 0;
         let is_due = engine.shared.store.had_expiring() && engine.now >= self.sweeps_at;
         is_due && self.free_expired(engine, frees) || collected
     }
@@ -207,11 +209,11 @@ impl Housekeeping {
             let store = &engine.shared.store;
             let swept = match frees {
                 Frees::Nothing => return false,
-                Frees::Values { until } => store.free_expired(&mut self.sweeper, until, turn::SWEEP_SLOTS),
-                Frees::Cells => store.sweep(&mut self.sweeper, engine.clock.wall(), turn::SWEEP_SLOTS),
+                Frees::Values { until } => store.free_expired(&mut self.sweeper, until, SWEEP_SLOTS),
+                Frees::Cells => store.sweep(&mut self.sweeper, engine.clock.wall(), SWEEP_SLOTS),
             };
             engine.recorder.totals.expired += swept;
-            fruitful |= swept * turn::SWEEP_YIELD_MIN > turn::SWEEP_SLOTS as u64;
+            fruitful |= swept * SWEEP_YIELD_MIN > SWEEP_SLOTS as u64;
             // The few expired cells may be anywhere, so all slots are visited within seconds.
             let now = engine.time.now();
             if self.sweeper.has_come_round() || now >= deadline {
@@ -256,7 +258,7 @@ impl Housekeeping {
         let own_timeout = engine.shared.settings.idle_timeout();
         let slots = connections.slab.capacity();
         let first = if self.deadline_slot < slots { self.deadline_slot } else { 0 };
-        let end = slots.min(first + slots.div_ceil(turn::DEADLINE_ROUNDS));
+        let end = slots.min(first + slots.div_ceil(DEADLINE_ROUNDS));
         for slot in first..end {
             connections.charge_anew(slot);
             let Some(connection) = connections.slab.get_mut(slot) else { continue };
@@ -277,7 +279,7 @@ impl Housekeeping {
 
 /// Whether a shard with this number of cells is logged.
 const fn is_far_above(cells: usize, mean: usize) -> bool {
-    cells >= turn::SHARD_CELLS_MIN && cells >= turn::SHARD_EXCESS * mean
+    cells >= SHARD_CELLS_MIN && cells >= SHARD_EXCESS * mean
 }
 
 #[cfg(test)]

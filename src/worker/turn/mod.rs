@@ -42,11 +42,11 @@ use crate::state::layout::Layout;
 use crate::turn::balancing::Balancing;
 use crate::turn::features::attend_features;
 use crate::turn::housekeeping::Housekeeping;
-use annulus_core::config::turn;
 use annulus_execute::engine::Engine;
 use annulus_machine::sockets::{Event, Events, Poll, Registry};
 use annulus_protocol::message::trace::Work;
 use annulus_reactor::acceptor::{Accepted, Listener};
+use annulus_reactor::config::turn;
 use annulus_reactor::event_loop::{EventLoop, Handler};
 use annulus_shared::messages::ToWorker;
 

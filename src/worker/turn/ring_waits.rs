@@ -3,8 +3,8 @@
 //! Invariant: a short wait is only counted. A replica is named only if its answer was late.
 
 use annulus_command::spec::{COMMANDS, Subject};
-use annulus_core::config::trace::LONG_WAIT_NS_MIN;
 use annulus_core::types::Timestamp;
+use annulus_execute::config::trace::LONG_WAIT_NS_MIN;
 use annulus_execute::engine::Engine;
 use annulus_execute::waits::{Origin, Wait};
 use annulus_protocol::message::trace::WaitReason;

@@ -1,8 +1,8 @@
 //! Invariants of a worker's proposers, checked whenever one has acted.
 
 use super::Proposers;
-use annulus_core::config::CoordinatorConfig;
 use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_protocol::config::coordinator::CoordinatorConfig;
 
 impl Proposers {
     #[inline]

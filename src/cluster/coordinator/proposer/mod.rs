@@ -14,14 +14,14 @@ mod round;
 
 use std::collections::VecDeque;
 
+use crate::config::coordinator::HISTORY_BYTES_MAX;
+use crate::config::link::EXTENSION_MAX;
 use crate::coordinator::ask::ClientTag;
 use crate::coordinator::effects::{Effect, Effects, EvaluatedAside};
 use crate::coordinator::env::Env;
 use crate::coordinator::replicas::Replicas;
 use crate::coordinator::timers::Timers;
 use crate::view::RoutingView;
-use annulus_core::config::coordinator::HISTORY_BYTES_MAX;
-use annulus_core::config::link::EXTENSION_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
 use annulus_protocol::message::failure::{Cause, Failure};

@@ -6,6 +6,7 @@
 use super::keys::{Key, Locking};
 use super::{Attempt, Member, Phase};
 use crate::Outcome;
+use crate::config::program::{CONTENDED_FOR, LARGE_FOR, NOTES_OF_CONFLICT_MAX, STEPS_MAX, TRAVEL_BYTES_MIN};
 use crate::evaluate::Unfinished;
 use crate::transaction::homes::Route;
 use crate::transaction::interface::Surroundings;
@@ -14,9 +15,6 @@ use crate::transaction::resolution::forget;
 use crate::transaction::sink::Sink;
 use annulus_command::CommandError;
 use annulus_command::program_error::ProgramError;
-use annulus_core::config::program::{
-    CONTENDED_FOR, LARGE_FOR, NOTES_OF_CONFLICT_MAX, STEPS_MAX, TRAVEL_BYTES_MIN,
-};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Level, Timestamp};
 use annulus_protocol::message::failure::Failure;

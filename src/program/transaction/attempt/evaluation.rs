@@ -8,14 +8,14 @@ use std::time::Duration;
 use super::keys::{Key, View};
 use super::{Attempt, Member};
 use crate::Outcome;
+use crate::config::program::{
+    ALLOWANCE_MAX, BATCH_TIME_MAX, BATCH_TIME_ON_WORKER_MAX, SERIES_TIME_MAX, SLOW_GROUP_PARTS,
+};
 use crate::evaluate::{Environment, Evaluator, Unfinished};
 use crate::overlay::WriteLimit;
 use crate::transaction::interface::LocalCells;
 use crate::transaction::job::Setback;
 use annulus_command::program_error::ProgramError;
-use annulus_core::config::program::{
-    ALLOWANCE_MAX, BATCH_TIME_MAX, BATCH_TIME_ON_WORKER_MAX, SERIES_TIME_MAX, SLOW_GROUP_PARTS,
-};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_value::demand::Portion;
 

@@ -9,18 +9,19 @@ use std::time::Duration;
 
 use super::keys::{Key, Locking, Miss};
 use super::{Attempt, Member};
+use crate::config::program::{
+    CANDIDATES_MAX, DEADLINE_TENTHS, DOUBLINGS_MAX, FETCHED_FOR_SERIES_BYTES_MAX, RANK_HUNDREDTHS, RANKS_MAX,
+    TIME_PER_KEY, TIME_PER_KIB, TIMEOUTS_MAX,
+};
 use crate::transaction::homes::Route;
 use crate::transaction::interface::Surroundings;
 use crate::transaction::job::Setback;
 use crate::transaction::sink::Sink;
 use crate::transaction::step::{Step, StepTail, record_key};
+use annulus_command::config::program::PASSES_MAX;
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::{KeyAccess, Spec};
 use annulus_core::cells::lock::AttemptId;
-use annulus_core::config::program::{
-    CANDIDATES_MAX, DEADLINE_TENTHS, DOUBLINGS_MAX, FETCHED_FOR_SERIES_BYTES_MAX, PASSES_MAX,
-    RANK_HUNDREDTHS, RANKS_MAX, TIME_PER_KEY, TIME_PER_KIB, TIMEOUTS_MAX,
-};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Stamp};

@@ -12,6 +12,7 @@ mod keys;
 use std::collections::BTreeMap;
 
 use crate::Outcome;
+use crate::config::program::TIMED_PASSES_MAX;
 use crate::evaluate::Unfinished;
 use crate::time::ProgramTime;
 use crate::transaction::batches::Claim;
@@ -24,7 +25,6 @@ use crate::transaction::window::Window;
 use crate::watch::Seen;
 use annulus_command::program_error::ProgramError;
 use annulus_core::cells::lock::AttemptId;
-use annulus_core::config::program::TIMED_PASSES_MAX;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::notification::KeyEvent;
 use annulus_core::seeded_bug::seeded_bug;
@@ -189,7 +189,7 @@ impl Attempt {
             }
             Ok(_) => {
                 key.locking = Locking::No;
-                self.fail(ProgramError::WritesTooMuch(annulus_core::config::program::WRITTEN_BYTES_BOUND));
+                self.fail(ProgramError::WritesTooMuch(crate::config::program::WRITTEN_BYTES_BOUND));
             }
             Err(failure) => {
                 if let Failure::Refused(_) = failure {

@@ -5,9 +5,9 @@
 use crate::codec::frame::{begin_frame, finish_frame};
 use crate::codec::peer_head::{NO_OPERATION, kind, put_head};
 use crate::codec::{Fault, Field, FrameLimits};
+use crate::config::channels::{ANNOUNCING_NAME_BYTES_MAX, NAME_BYTES_MAX, PATTERN_BYTES_MAX};
+use crate::config::tracking::PREFIX_BYTES_MAX;
 use crate::message::peer::{Receipt, Relayed, StreamId, Subscription};
-use annulus_core::config::channels::{ANNOUNCING_NAME_BYTES_MAX, NAME_BYTES_MAX, PATTERN_BYTES_MAX};
-use annulus_core::config::tracking::PREFIX_BYTES_MAX;
 use annulus_core::encoding::codec::{Malformed, Reader, version_bytes};
 use annulus_core::types::KeyHash;
 

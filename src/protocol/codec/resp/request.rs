@@ -6,7 +6,7 @@
 //! far it got; [`resume`] continues there. Each byte is therefore parsed at most twice, however the request is split.
 
 use crate::codec::resp::inline::next_word;
-use annulus_core::config::wire::{ARGUMENTS_LOOKED_AT, ARGUMENTS_MAX, INLINE_BYTES_MAX};
+use crate::config::wire::{ARGUMENTS_LOOKED_AT, ARGUMENTS_MAX, INLINE_BYTES_MAX};
 
 /// The shortest encoding of an argument: `$0\r\n\r\n`.
 const ARGUMENT_BYTES_MIN: usize = 6;

@@ -11,8 +11,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::config::topology::NODES_MAX;
 use crate::message::topology::{Flush, FlushedSpaces, NodeState, Topology};
-use annulus_core::config::topology::NODES_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{Epoch, Incarnation, NodeNumber, Timestamp};

@@ -12,10 +12,10 @@
 
 use std::collections::BTreeSet;
 
+use crate::config::topology::VIRTUAL_NODES_MAX;
 use crate::message::topology::{Denial, Node, NodeState, Rebalance, RingMembers, Topology, TopologyChange};
 use crate::ring::{gains, lacks, pairs, share};
 use annulus_core::config::REPLICAS_MAX;
-use annulus_core::config::topology::VIRTUAL_NODES_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, Incarnation, NodeNumber, Stamp, WallTime};
 

@@ -11,11 +11,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use crate::config::mirror::{LEASE, MEMBERS_MAX};
 use crate::message::topology::{
     ClusterLayout, Denial, GroupPosition, Loss, MemberProcess, MemberReport, Mirror, MirrorChange,
     ModeSetting, NodeState, Reign, Setting, Standing, Succession, Topology, TopologyChange,
 };
-use annulus_core::config::mirror::{LEASE, MEMBERS_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, NodeNumber, WallTime};
 
@@ -403,7 +403,7 @@ impl Topology {
             let mut named = mirror.members.iter().chain(&mirror.leaving).chain(&mirror.doubts);
             mirror.members.len() > MEMBERS_MAX
                 || mirror.members.is_empty() == self.open
-                || mirror.term > annulus_core::config::topology::COUNTER_MAX
+                || mirror.term > crate::config::topology::COUNTER_MAX
                 || mirror.primary_node().is_some_and(|node| !mirror.members.contains(&node))
                 || !mirror.settings.iter().all(|(setting, number)| setting.allows(*number))
                 || !named.all(|node| self.nodes.contains_key(node))

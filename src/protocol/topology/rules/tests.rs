@@ -4,10 +4,10 @@ mod mirror_changes;
 mod ring_changes;
 
 use super::*;
+use crate::config::topology::USERS_BYTES_MAX;
 use crate::message::topology::UserRules;
 use crate::topology::examples::{join, join_request, topology};
 use annulus_core::config::VALUE_BYTES_MAX_BOUND;
-use annulus_core::config::topology::USERS_BYTES_MAX;
 use annulus_core::types::Stamp;
 use std::collections::BTreeSet;
 

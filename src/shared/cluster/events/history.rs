@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use serde::Serialize;
 
-use annulus_core::config::metrics::EVENTS_KEPT;
+use crate::config::metrics::EVENTS_KEPT;
 use annulus_core::types::{Timestamp, WallTime};
 use annulus_protocol::message::description::{Cluster, ClusterNode};
 use annulus_protocol::message::trace::EventKind;

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
+use crate::config::capture::REPLY_BYTES_MAX;
 use annulus_command::rdb::{RdbFile, RdbFormat, is_disputed};
-use annulus_core::config::capture::REPLY_BYTES_MAX;
 use annulus_core::encoding::record::Record;
 use annulus_core::types::ValueType;
 use annulus_protocol::message::peer::{Cell, Content};

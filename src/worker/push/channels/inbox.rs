@@ -1,6 +1,7 @@
 //! The end of a worker's turn for channels: its inbox, changes of subscriptions, and the replies that have waited.
 
 use crate::clients::connection::{is_within_reply, note_refusal};
+use crate::config::channels::STEPS_PER_SUBSCRIPTION;
 use crate::push::channels::delivery::deliver_message;
 use crate::push::channels::task::ChannelTask;
 use crate::push::tracking::changes::begin_tracking;
@@ -9,11 +10,10 @@ use crate::state::channels::{Awaited, WorkerChannels};
 use crate::state::features::{Connections, Host, Spawn};
 use annulus_command::users::error::UserError;
 use annulus_command::{CommandError, Dialect, refuse};
-use annulus_core::config::channels::STEPS_PER_SUBSCRIPTION;
-use annulus_core::config::work;
 use annulus_execute::engine::Engine;
 use annulus_execute::publishing::ChannelQuery;
 use annulus_protocol::codec::resp::reply;
+use annulus_protocol::config::work;
 use annulus_protocol::metrics::ErrorKind;
 use annulus_reactor::connection::{ConnectionId, Presence};
 use annulus_reactor::net::output::Output;

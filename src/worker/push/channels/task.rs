@@ -6,11 +6,11 @@
 use std::sync::atomic::Ordering;
 
 use crate::clients::connection::is_within_reply;
+use crate::config::channels::WAIT_MAX;
 use crate::push::channels::delivery::release_messages;
 use crate::push::channels::inbox::confirm_query;
 use crate::state::channels::Awaited;
 use crate::state::features::{Features, TaskContext};
-use annulus_core::config::channels::WAIT_MAX;
 use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
 use annulus_execute::publishing::ChannelQuery;

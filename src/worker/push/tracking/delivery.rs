@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::clients::connection::is_within_reply;
 use crate::push::channels::delivery::release_messages;
 use crate::state::features::Connections;
-use annulus_core::config::tracking::{UNREAD_BYTES_HIGH, WORKER_HELD_BYTES_MAX};
+use annulus_command::config::tracking::{UNREAD_BYTES_HIGH, WORKER_HELD_BYTES_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::engine::Engine;
 use annulus_protocol::codec::resp::{RespVersion, reply};

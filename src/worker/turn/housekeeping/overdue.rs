@@ -6,7 +6,6 @@
 use std::sync::{Arc, Mutex};
 
 use crate::state::features::{Connections, Features, TaskContext};
-use annulus_core::config::store::FREED_AT_ONCE_MAX;
 use annulus_core::config::turn::SWEEP_SLOTS;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::WallTime;
@@ -17,6 +16,7 @@ use annulus_reactor::scheduler::commit::CommitState;
 use annulus_reactor::task::{Cancellation, Poll, Task};
 use annulus_shared::Shared;
 use annulus_shared::aside::{Aside, Lane};
+use annulus_store::config::store::FREED_AT_ONCE_MAX;
 use annulus_store::expired_fields::{DueHash, Expiring};
 use annulus_store::{Patience, Sweeper};
 

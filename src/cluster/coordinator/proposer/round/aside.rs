@@ -5,9 +5,9 @@
 //! evaluation takes. The other requests of the key stay in the queue, and cannot outdate the result.
 
 use super::{Phase, Proposer};
+use crate::config::link::EXTENSION_MAX;
 use crate::coordinator::effects::{Effects, EvaluatedAside};
 use crate::coordinator::env::Env;
-use annulus_core::config::link::EXTENSION_MAX;
 
 impl Proposer {
     /// Waits for the result of the present change, whose evaluation has begun.

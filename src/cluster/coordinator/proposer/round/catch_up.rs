@@ -9,10 +9,10 @@ use bytes::Bytes;
 
 use super::Proposer;
 use super::lag::{Lag, Transfer};
+use crate::config::coordinator::HISTORY_SLACK_BYTES;
 use crate::coordinator::effects::{Effect, Effects};
 use crate::coordinator::env::Env;
 use crate::coordinator::replicas::Set;
-use annulus_core::config::coordinator::HISTORY_SLACK_BYTES;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Timestamp, Version};
 use annulus_protocol::message::peer::{

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use annulus_core::config::coordinator::{CATCH_UP_PAUSE, CATCH_UP_PAUSE_DOUBLINGS_MAX};
+use crate::config::coordinator::{CATCH_UP_PAUSE, CATCH_UP_PAUSE_DOUBLINGS_MAX};
 use annulus_core::types::{NodeNumber, Timestamp, Version};
 use annulus_protocol::message::peer::{Kind, ReplicaRefusal, ReplicaResult, Summary};
 

@@ -13,14 +13,14 @@ use std::time::Duration;
 use super::super::Change;
 use super::Proposer;
 use super::promises::ample_bytes;
+use crate::config::coordinator::{PROMISE_IS_FRESH_FOR, PROMISED_BALLOT_AGE_MAX};
 use crate::coordinator::effects::Effects;
 use crate::coordinator::env::Env;
 use crate::coordinator::replicas::Set;
 use crate::view::RoutingView;
-use annulus_core::config::coordinator::{PROMISE_IS_FRESH_FOR, PROMISED_BALLOT_AGE_MAX};
-use annulus_core::config::work::CHANGES_PER_ROUND_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Stamp, Version};
+use annulus_protocol::config::work::CHANGES_PER_ROUND_MAX;
 use annulus_protocol::message::peer::{Proposed, Rank, Room, Summary};
 
 /// Where the promises of a round come from. `own` is the place of the local replica, if no other is asked.

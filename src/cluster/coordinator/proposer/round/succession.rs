@@ -8,10 +8,10 @@
 use super::super::{Change, PassedOn};
 use super::lag::OwedPatches;
 use super::{Phase, Proposer};
+use crate::config::coordinator::RESTS_FOR_PATCHES_MAX;
 use crate::coordinator::effects::{Effect, Effects};
 use crate::coordinator::env::Env;
 use crate::coordinator::replicas::Replicas;
-use annulus_core::config::coordinator::RESTS_FOR_PATCHES_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Stamp};
 use annulus_protocol::message::peer::{OperationId, ReplicaRequest, ReplicaResult, ReplicaTask};

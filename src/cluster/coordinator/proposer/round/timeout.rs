@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use super::acceptances::Acceptances;
 use super::{Change, Phase, Proposer};
+use crate::config::coordinator::{ACCEPT_REPEATED_AFTER, HANDOVER_PAUSE, HEDGES_IN_TIMEOUT};
+use crate::config::link::UNANSWERED_TENTHS;
 use crate::coordinator::effects::{Effect, Effects};
 use crate::coordinator::env::Env;
 use crate::coordinator::replicas::Set;
-use annulus_core::config::CoordinatorConfig;
-use annulus_core::config::coordinator::{ACCEPT_REPEATED_AFTER, HANDOVER_PAUSE, HEDGES_IN_TIMEOUT};
-use annulus_core::config::link::{LONG_VALUE_BYTES_MIN, UNANSWERED_TENTHS};
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_protocol::config::coordinator::CoordinatorConfig;
 use annulus_protocol::message::failure::{Cause, Failure};
 use annulus_protocol::message::peer::OperationId;
 

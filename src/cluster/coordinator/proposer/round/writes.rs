@@ -6,13 +6,14 @@
 
 use super::super::Change;
 use super::{AcceptAttempt, Phase, Proposer, RoundReplies};
+use crate::config::coordinator::{BUILT_ON_MAX, GATHERED_MAX};
+use crate::config::link::EXTENSION_MAX;
 use crate::coordinator::effects::{CellAction, Effect, Effects, KeyReply};
 use crate::coordinator::env::Env;
-use annulus_core::config::coordinator::{BUILT_ON_MAX, GATHERED_MAX};
-use annulus_core::config::link::{EXTENSION_MAX, LONG_VALUE_BYTES_MIN};
-use annulus_core::config::work::CHANGES_PER_ROUND_MAX;
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Version, WORKERS_MAX, WriterId};
+use annulus_protocol::config::work::CHANGES_PER_ROUND_MAX;
 use annulus_protocol::message::peer::{Content, Promise, Proposed, ReplicaResult};
 
 const _: () = assert!(CHANGES_PER_ROUND_MAX < WORKERS_MAX as usize);

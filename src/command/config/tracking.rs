@@ -1,0 +1,30 @@
+//! Limits of client-side caching.
+//!
+//! Invariant: whatever exceeds a limit of memory is replaced by an invalidation, so no change goes untold.
+
+/// Memory of the tracked keys of a node, of which each worker has an equal share.
+pub const TABLE_BYTES_MAX: usize = 128 << 20;
+
+/// Memory that is charged for a tracked key in addition to its name, and for each client that has read it.
+pub const KEY_BYTES: usize = 128;
+/// See [`KEY_BYTES`].
+pub const READER_BYTES: usize = 48;
+
+/// Maximum number of keys that one command or transaction adds to the table. After one with more, its client is told to
+/// drop its whole cache.
+pub const COMMAND_KEYS_MAX: usize = 10_000;
+
+/// Memory of the invalidations that wait for one client …
+pub const HELD_BYTES_MAX: usize = 1 << 20;
+
+/// … and for all clients of a worker.
+pub const WORKER_HELD_BYTES_MAX: usize = 32 << 20;
+
+/// Unsent bytes of a connection above which its invalidations wait.
+pub const UNREAD_BYTES_HIGH: usize = 1 << 20;
+
+/// Maximum number of prefixes of a connection …
+pub const CONNECTION_PREFIXES_MAX: usize = 256;
+
+/// … and of different prefixes of a worker's connections.
+pub const WORKER_PREFIXES_MAX: usize = 4096;

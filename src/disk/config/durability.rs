@@ -1,0 +1,60 @@
+//! Settings and constants of the commit log and of snapshots.
+
+use std::time::Duration;
+
+/// If synced groups are shorter than this on average, …
+pub const GATHERED_BYTES: u64 = 8 << 10;
+
+/// … although the log grows by so many bytes a second, …
+pub const GATHERED_RATE_MIN: u64 = 24 << 20;
+
+/// … the saver pauses so long between them, …
+pub const GATHERING_PAUSE: Duration = Duration::from_micros(100);
+
+/// … as long as that keeps this percentage of the throughput.
+pub const GATHERING_KEEPS_PERCENT: u64 = 85;
+
+/// The throughput is judged at this interval, …
+pub const GATHERING_WINDOW: Duration = Duration::from_millis(100);
+
+/// … and is measured without pauses again after so many of them.
+pub const GATHERING_WINDOWS: u32 = 20;
+
+/// Spares are removed if no segment of the commit log has begun for this long.
+pub const SPARES_UNUSED_MAX: Duration = Duration::from_secs(600);
+
+/// A snapshot rests only while it has written this many times what the commit log has grown by since its beginning.
+pub const SNAPSHOT_LEAD: u64 = 2;
+
+/// By how much a cell may be longer in a file than in memory.
+pub const CELL_BYTES_ON_DISK_MORE: u64 = 16;
+
+/// How often a node looks for old files that it need not keep any more.
+pub const HISTORY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The free space is also looked up whenever the commit log has grown by this much.
+pub const SPACE_INTERVAL_BYTES: u64 = 8 << 20;
+
+/// How often a starting node logs how much it has loaded.
+pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long the thread that writes the commit log sleeps if it is not woken.
+pub const IDLE: Duration = Duration::from_millis(100);
+
+/// How often a snapshot that is written looks whether the commit log has been synced as far.
+pub const SNAPSHOT_SYNC_PAUSE: Duration = Duration::from_millis(2);
+
+/// Maximum number of threads that load values. Each looks at every key, so more would gain little.
+pub const LOADERS_MAX: usize = 8;
+
+/// Bytes that these threads get at once, approximately …
+pub const LOAD_BATCH_BYTES: usize = 1 << 20;
+
+/// … and the share of the store's bytes that may wait for them while the next group is read …
+pub const LOAD_AHEAD_SHARE: usize = 32;
+
+/// … but at least so many bytes …
+pub const LOAD_AHEAD_BYTES_MIN: usize = 3 << 20;
+
+/// … and at most so many.
+pub const LOAD_AHEAD_BYTES_MAX: usize = 64 << 20;

@@ -1,0 +1,23 @@
+//! Limits of the trace that `LATENCY TRACE` returns, and of the stalls that a node keeps.
+
+use std::time::Duration;
+
+/// Maximum number of clients that read the trace of a node at once.
+pub const READERS_MAX: usize = 8;
+
+/// Maximum size of the records that one of them has not taken. A request that is not pipelined adds about 70 bytes.
+pub const UNREAD_BYTES_MAX: usize = 16 << 20;
+
+/// Number of the last commits of which a primary remembers whose answer has completed them.
+pub const COMMITS_REMEMBERED: usize = 64;
+
+/// Number of the last stalls of each event to which further waits can be added.
+pub const STALLS_OPEN: usize = 8;
+
+/// The time from which a sync of the commit log is an event.
+pub const SLOW_SYNC: Duration = Duration::from_millis(10);
+
+/// Number of the stalls of each kind that a node keeps, as in Redis, and of the worst ones that it describes.
+pub const STALLS_KEPT: usize = 160;
+/// See [`STALLS_KEPT`].
+pub const STALLS_DESCRIBED: usize = 10;

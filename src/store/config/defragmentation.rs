@@ -1,0 +1,26 @@
+//! Emptying sparse slabs by moving their cells.
+
+use std::time::Duration;
+
+/// A slab is sparse if its holes are at least its touched bytes divided by this.
+pub const SPARSE_SHARE: u32 = 10;
+/// A pass is worthwhile if the holes of all slabs exceed their used bytes divided by this, …
+pub const HOLE_SHARE: u64 = 6;
+/// … and this many bytes.
+pub const HOLE_BYTES_MIN: u64 = 2 << 20;
+/// It begins at once if the holes have grown since the last pass by the used bytes divided by this, and by
+/// [`HOLE_BYTES_MIN`].
+pub const GROWTH_SHARE: u64 = 16;
+/// Otherwise it begins only if the last pass has moved or skipped something, and after this pause, …
+pub const PAUSE_MIN: Duration = Duration::from_millis(250);
+/// … which doubles up to this after each pass that has gained less than [`HOLE_BYTES_MIN`].
+pub const PAUSE_MAX: Duration = Duration::from_secs(16);
+/// The shortest interval at which the slabs are measured.
+pub const MEASURING_PAUSE: Duration = Duration::from_millis(100);
+/// Slots that are visited under one lock of a shard, at most.
+pub const STEP_SLOTS: usize = 64;
+/// The lock is also released after this many bytes were moved. Each cell counts as at least a sixteenth of them,
+/// because it may be the last of a slab, whose memory is then returned to the system.
+pub const STEP_BYTES: usize = 128 << 10;
+/// The rest of a shard is skipped after so many steps in a row have found a lock taken.
+pub const TRIES_MAX: u32 = 4;

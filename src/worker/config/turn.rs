@@ -1,0 +1,38 @@
+//! Limits of an event loop's turn.
+//!
+//! Invariant: fixed, because they depend on CPU caches and not on the deployment.
+
+use std::time::Duration;
+
+use annulus_store::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
+
+/// Maximum number of commands of one connection in a turn, so that others are served too.
+pub const CONNECTION_COMMANDS_MAX: usize = 512;
+/// Maximum number of bytes in one read from a socket.
+pub const READ_BYTES: usize = 64 << 10;
+/// The first connection of a turn that sends a long argument may have so many read.
+pub const LONG_READ_BYTES: usize = 512 << 10;
+/// Input of all sockets that a worker reads before it executes requests.
+pub const INPUT_BYTES: usize = 512 << 10;
+/// Maximum number of requests of all connections that are collected before they are executed.
+pub const REQUESTS_MAX: usize = 512;
+/// Interval at which the store is checked for a shard with far more cells than the others.
+pub const SHARDS_INTERVAL: Duration = Duration::from_secs(10);
+/// A shard is logged if it holds this many times the mean and at least [`SHARD_CELLS_MIN`] cells.
+pub const SHARD_EXCESS: usize = 16;
+/// See [`SHARD_EXCESS`].
+pub const SHARD_CELLS_MIN: usize = 1024;
+/// Number of housekeeping rounds in which the deadlines of all connections are checked once.
+pub const DEADLINE_ROUNDS: usize = 8;
+
+const _: () = assert!(INPUT_BYTES >= 2 * READ_BYTES);
+const _: () = assert!(REQUESTS_MAX >= SLOTS_AHEAD && CELLS_AHEAD < SLOTS_AHEAD);
+
+/// Maximum number of pipelined commands on collections that run as one program.
+pub const SERIES_COMMANDS_MAX: usize = 32;
+
+/// Such a series has so few keys that at most one in so many meets that of another worker in a shard.
+pub const SERIES_MEET_ONE_IN: usize = 16;
+
+/// Maximum length of their requests. The buffers of such a program are kept for the next one.
+pub const SERIES_BYTES_MAX: usize = 4000;

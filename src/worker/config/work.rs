@@ -1,0 +1,22 @@
+//! Limits of work on many keys or long values: per turn and per command.
+
+/// Cost of trying the lock of a shard in vain, in steps.
+pub const STEPS_PER_TAKEN_SHARD: usize = 20_000;
+
+/// A helper runs these commands if they concern more keys than this, and so it does a flush of a larger store.
+pub const KEYS_ON_WORKER_MAX: usize = 4 << 10;
+
+/// A helper also runs an MSET of more bytes than this.
+pub const STORED_ON_WORKER_BYTES_MAX: usize = 2 << 20;
+
+/// Maximum size of the keys that KEYS copies at one moment.
+pub const LISTED_AT_ONCE_BYTES_MAX: usize = 16 << 20;
+
+/// Maximum number of connections of a worker that are compared to find those with the largest buffers.
+pub const CONNECTIONS_COMPARED_MAX: usize = 4 << 10;
+
+/// Maximum number of concurrent CLIENT LIST or CLIENT KILL requests with different filters.
+pub const FILTERS_AT_ONCE_MAX: usize = 4;
+
+/// Default number of entries that SLOWLOG GET returns.
+pub const SLOW_ENTRIES_TOLD: usize = 10;
