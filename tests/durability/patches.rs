@@ -6,11 +6,11 @@ use annulus::hybrid_clock::HybridClock;
 use annulus::message::peer::{Cell, Content};
 use annulus::patch::{Draft, Edits};
 use annulus::protocol::record::Record;
-#[cfg(debug_assertions)]
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::{Loader, Records, Store, Sweeper};
 use annulus::types::{Stamp, ValueType, Version, WallTime, WriterId};
 use support::disk::{Flaw, SimulatedDisk};
+#[cfg(debug_assertions)]
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::durability::{content_of, loaded, small_store, write_snapshot};
 

@@ -1,6 +1,9 @@
 //! Every seeded bug breaks production code, and has a test that finds it.
 
+use std::collections::HashSet;
 use std::path::Path;
+
+use annulus::seeded_bug::id_of;
 
 /// The text of all Rust files below a directory that is given relative to `tests`.
 fn sources(directory: &Path) -> String {
@@ -13,16 +16,36 @@ fn sources(directory: &Path) -> String {
     entries.expect("it is a directory").flatten().map(|entry| text(entry.path())).collect()
 }
 
+/// The names of the bugs in the list.
+fn listed() -> Vec<&'static str> {
+    let lines = include_str!("../support/seeded_bug.rs").lines();
+    let variants = lines.filter_map(|line| line.strip_prefix("    ")?.strip_suffix(','));
+    let mut bugs: Vec<&str> = variants.filter(|name| name.chars().all(char::is_alphanumeric)).collect();
+    assert!(bugs.len() > 50 && bugs.remove(0) == "None", "{bugs:?}");
+    bugs
+}
+
+/// The names that occur in `text` right after `prefix`, outside comments.
+fn names_after<'t>(text: &'t str, prefix: &str) -> Vec<&'t str> {
+    let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+    let rests = code.flat_map(|line| line.split(prefix).skip(1));
+    rests.filter_map(|rest| rest.split(|it: char| !it.is_alphanumeric()).next()).collect()
+}
+
 /// The names of the bugs that do not occur in `text` right after `prefix`.
 fn missing(text: &str, prefix: &str) -> Vec<&'static str> {
-    let lines = include_str!("../../src/core/seeded_bug.rs").lines();
-    let variants = lines.filter_map(|line| line.strip_prefix("    ")?.strip_suffix(','));
-    let bugs: Vec<&str> = variants.filter(|name| name.chars().all(char::is_alphanumeric)).collect();
-    assert!(bugs.len() > 50 && bugs[0] == "None", "{bugs:?}");
-    let names =
-        text.split(prefix).skip(1).filter_map(|rest| rest.split(|it: char| !it.is_alphanumeric()).next());
-    let names: Vec<&str> = names.collect();
-    bugs[1..].iter().filter(|bug| !names.contains(bug)).copied().collect()
+    let names = names_after(text, prefix);
+    listed().into_iter().filter(|bug| !names.contains(bug)).collect()
+}
+
+#[test]
+fn each_seeded_bug_in_production_code_is_listed_and_has_an_id_of_its_own() {
+    let listed = listed();
+    let code = sources("../src".as_ref());
+    let mut unlisted = names_after(&code, "seeded_bug!(");
+    unlisted.retain(|name| !listed.contains(name));
+    assert_eq!(unlisted, [""; 0]);
+    assert_eq!(listed.iter().map(|name| id_of(name)).collect::<HashSet<_>>().len(), listed.len());
 }
 
 #[test]

@@ -13,6 +13,8 @@ pub mod needs;
 pub mod power;
 pub mod programs;
 pub mod scratch;
+#[cfg(all(feature = "simulation", debug_assertions))]
+pub mod seeded_bug;
 pub mod stops;
 pub mod workload;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use annulus::seeded_bug::{SeededBug, with_bug};
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::agreement::world::{MS, World};
 use crate::seeds::number_in_environment;

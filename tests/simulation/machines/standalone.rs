@@ -9,10 +9,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use annulus::config::Durability;
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::server::simulated::Kernel;
 use fastrand::Rng;
 use support::harness::Reply;
+use support::seeded_bug::{SeededBug, with_bug};
 use support::workload::{Fault, Mix, Tally, Workload};
 
 use super::cluster::{Cluster, Layout, Verdict};

@@ -1,6 +1,6 @@
 //! Known bugs, injected on purpose. Each must be found by exactly the invariants that are meant to find it.
 
-use annulus::seeded_bug::{SeededBug, with_bug};
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::membership::invariants::Invariant::{
     self, CalmSuspectsNobody, EveryoneIsAliveOnceHealed, FalselyDeadReturn, OnlyThePresentAreSpokenTo,

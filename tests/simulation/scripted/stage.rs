@@ -26,13 +26,13 @@ use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::peer::{
     PeerMessage, decode_peer, encode_answer, encode_proposal, encode_replica_request,
 };
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::{Store, Sweeper};
 use annulus::types::{
     Epoch, KeyHash, Level, NodeNumber, RequestContext, Stamp, Timestamp, Token, Version, WallTime, WriterId,
     Zone,
 };
 use bytes::Bytes;
+use support::seeded_bug::{SeededBug, with_bug};
 
 pub(crate) const WALL: WallTime = WallTime(1_700_000_000_000);
 

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use annulus::config::Durability;
-use annulus::seeded_bug::SeededBug;
+use support::seeded_bug::SeededBug;
 
 use super::{Scenario, ensure, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict, name};

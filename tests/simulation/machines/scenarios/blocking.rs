@@ -7,8 +7,8 @@ use std::time::Duration;
 use annulus::config::Durability;
 use annulus::config::blocking::RENEWAL_INTERVAL;
 use annulus::config::turn::STOP_TIMEOUT;
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::transactions::key_at;
 use super::{Scenario, ensure, one_replica, saving};

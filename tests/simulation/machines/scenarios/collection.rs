@@ -4,8 +4,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use annulus::config::Durability;
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::{Scenario, ensure, hang_log, lose_unsynced, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict, name};

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use annulus::message::{Condition, ExpiryChange, Outcome, Request};
-use annulus::seeded_bug::SeededBug;
 use annulus::types::Level;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::exchanges::{ERROR, connect, exchange_beside, post_all, slow_down};
 use super::{Scenario, ensure, two_workers};

@@ -1,8 +1,8 @@
 //! A ring of three in which disks are full.
 
 use annulus::config::Durability;
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::{Scenario, ensure, saving};
 use crate::machines::cluster::{Cluster, Verdict};

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use annulus::config::Durability;
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::exchanges::{
     ERROR, TRANSFER, TWICE, are_different, connect, exchange, exchange_beside, pass_token, send_all,

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use annulus::config::Durability;
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::exchanges::{
     ADD_JOB, ERROR, Exchange, are_balanced, are_different, exchange, exchange_beside, line_of, pass_token,

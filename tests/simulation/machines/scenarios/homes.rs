@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use annulus::config::Durability;
-use annulus::seeded_bug::SeededBug;
+use support::seeded_bug::SeededBug;
 
 use super::exchanges::{ADD_JOB, exchange, slow_down, transfer};
 use super::{Scenario, ensure, saving};

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use annulus::seeded_bug::{SeededBug, with_bug};
 use support::harness::Reply;
+use support::seeded_bug::{SeededBug, with_bug};
 
 use super::exchanges::{connect, exchange, line_of, post_all, send_all, slow_down};
 use super::transactions::key_at;

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use annulus::config::Durability;
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::exchanges::{ERROR, connect, send_all};
 use super::transactions::key_at;

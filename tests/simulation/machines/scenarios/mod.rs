@@ -43,8 +43,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use annulus::config::Durability;
-use annulus::seeded_bug::{SeededBug, with_bug};
 use support::harness::Reply;
+use support::seeded_bug::{SeededBug, with_bug};
 
 use super::cluster::{Cluster, Layout, Verdict};
 use super::simulate;

@@ -5,8 +5,8 @@ use std::io;
 use std::rc::Rc;
 
 use annulus::config::Durability;
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::{Scenario, ensure};
 use crate::machines::cluster::{Cluster, Layout, Verdict};

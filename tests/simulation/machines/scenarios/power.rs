@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use annulus::config::Durability;
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::{Scenario, blackout, ensure, fill, hang_log, has_all_keys, lose_unsynced, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict};

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::exchanges::{connect, post_all, send_all};
 use super::{Scenario, ensure, keys};

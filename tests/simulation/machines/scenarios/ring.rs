@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use annulus::config::Durability;
 use annulus::config::topology::LEAVE_LASTS_MIN;
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::{Scenario, ensure, fill, has_all_keys, keys, saving};
 use crate::machines::clients::Clients;

@@ -6,8 +6,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::exchanges::{
     ADD_JOB, TRANSFER, are_balanced, connect, exchange, exchange_through, line_of, send_all, slow_down,

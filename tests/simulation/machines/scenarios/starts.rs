@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use annulus::config::{self, Config, Durability};
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::{Scenario, ensure, fill, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use annulus::config::Durability;
 use annulus::protocol::metadata::decode_metadata;
-use annulus::seeded_bug::SeededBug;
 use annulus::types::{Version, WallTime};
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::{Scenario, ensure, fill, saving};
 use crate::machines::cluster::{Cluster, Verdict};

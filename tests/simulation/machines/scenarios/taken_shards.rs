@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use annulus::config::Eviction;
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::{Scenario, ensure, fill, keys};
 use crate::machines::cluster::{Cluster, Layout, Verdict};

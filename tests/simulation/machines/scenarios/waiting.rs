@@ -5,8 +5,8 @@ mod every_command;
 use std::rc::Rc;
 use std::time::Duration;
 
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::{Scenario, ensure};
 use crate::machines::cluster::{Cluster, Layout, Verdict};

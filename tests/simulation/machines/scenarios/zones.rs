@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use annulus::seeded_bug::SeededBug;
+use support::seeded_bug::SeededBug;
 
 use super::Scenario;
 use crate::machines::cluster::{Cluster, Layout, Verdict, name};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use annulus::cluster::clock::ClusterClock;
 use annulus::message::control::ClockReadings;
-use annulus::seeded_bug::SeededBug;
 use annulus::types::{NodeNumber, Timestamp, WallTime};
+use support::seeded_bug::SeededBug;
 
 use crate::MS;
 use crate::scripted::stage::{WALL, differs};

@@ -4,8 +4,8 @@
 
 use annulus::cluster::replica::Cells;
 use annulus::message::peer::Cell;
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Timestamp, WallTime};
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::scripted::stage::{KEY, Stage, WALL, cell, change, changed_cell, coordinator, replicas, view};
 

@@ -7,9 +7,9 @@ use annulus::cluster::replica::{Cells, Merged, Source};
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, CollectionFloor, Content, RangeStep, SliceDigest};
 use annulus::protocol::peer::PeerMessage;
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
 use annulus::types::{Epoch, NodeNumber, Stamp, Timestamp, Token, TokenSpan, Version, WallTime, WriterId};
+use support::seeded_bug::{SeededBug, with_bug};
 
 use super::copies::{FLOOR, deliver_copy, deliver_request};
 use crate::MS;

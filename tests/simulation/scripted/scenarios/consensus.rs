@@ -7,8 +7,8 @@ use annulus::cluster::replica::Cells;
 use annulus::cluster::view::RoutingView;
 use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
 use annulus::message::peer::{Cell, Content};
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, NodeNumber, Timestamp, WallTime};
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::scripted::stage::{
     KEY, Stage, WALL, cell, change, coordinator, differs, former_owners, increment, moving_key, plain_cell,

@@ -10,11 +10,11 @@ use annulus::cluster::ring::{Member, Ring};
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, CollectionFloor, Content, RangeRequest};
 use annulus::protocol::peer::PeerMessage;
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
 use annulus::types::{
     Epoch, NodeNumber, Stamp, Timestamp, Token, TokenSpan, Version, WallTime, WriterId, Zone,
 };
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::MS;
 use crate::scripted::stage::{PART_BITS, active_replica, next_message, store};

@@ -1,8 +1,8 @@
 //! Values that have expired by some clocks: interleavings in which one comes back if a rule is omitted.
 
 use annulus::message::peer::{Cell, Content};
-use annulus::seeded_bug::SeededBug;
 use annulus::types::{NodeNumber, WallTime};
+use support::seeded_bug::SeededBug;
 
 use crate::scripted::stage::{KEY, Stage, WALL, cell, change, coordinator, differs, replicas, version, view};
 

@@ -4,8 +4,8 @@
 use annulus::cluster::coordinator::Action;
 use annulus::cluster::forwarding::Forwarding;
 use annulus::cluster::view::RoutingView;
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, Level, NodeNumber, WallTime};
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::scripted::stage::{
     FAR, KEY, Stage, WALL, active_replica, begin, cell, coordinator, decode_request, moving_key, put,

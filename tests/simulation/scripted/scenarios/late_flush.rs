@@ -2,8 +2,8 @@
 
 use annulus::cluster::topology::{RaftEffect, TopologyLog};
 use annulus::message::topology::TopologyChange;
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{NodeNumber, Timestamp};
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::MS;
 use crate::scripted::founding::founded;

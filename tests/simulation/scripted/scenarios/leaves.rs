@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use annulus::cluster::view::RoutingView;
 use annulus::message::topology::TopologyChange;
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, Level, Timestamp, WallTime};
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::MS;
 use crate::scripted::founding::founded;

@@ -2,8 +2,8 @@
 
 use annulus::cluster::replica::Cells;
 use annulus::message::peer::{OperationId, ReplicaRefusal, ReplicaResponse, ReplicaResult, ReplicaTask};
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{NodeNumber, Timestamp};
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::scripted::stage::{
     KEY, Sink, Stage, cell, change, coordinator, decode_request, increment, replicas, view,

@@ -7,8 +7,8 @@ use annulus::cluster::coordinator::{Action, Coordinator};
 use annulus::cluster::replica::{Cells, Source};
 use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
 use annulus::message::peer::{Cell, ReplicaTask};
-use annulus::seeded_bug::SeededBug;
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version};
+use support::seeded_bug::SeededBug;
 
 use crate::scripted::stage::{
     KEY, Sink, Stage, WALL, begin, cell, coordinator, decode_request, differs, increment, quick_coordinator,

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use annulus::cluster::coordinator::{Action, Ask, ClientTag, Coordinator, Effect, Effects, KeyReply};
 use annulus::message::peer::{Cell, Content, Summary};
-use annulus::seeded_bug::SeededBug;
 use annulus::store::Store;
 use annulus::types::{Epoch, KeyHash, Level, NodeNumber, RequestContext, Timestamp, WallTime};
+use support::seeded_bug::SeededBug;
 
 use crate::scripted::stage::{
     KEY, Sink, Stage, WALL, cell, coordinator, decode_answer, differs, replicas, version, view,

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use annulus::cluster::replica::Cells;
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, Proposed};
-use annulus::seeded_bug::SeededBug;
 use annulus::types::{Epoch, NodeNumber, Timestamp, Version, WallTime};
+use support::seeded_bug::SeededBug;
 
 use crate::MS;
 use crate::scripted::stage::{

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use annulus::cluster::coordinator::Action;
 use annulus::cluster::replica::Cells;
-use annulus::seeded_bug::SeededBug;
 use annulus::types::{Epoch, Level, WallTime};
+use support::seeded_bug::SeededBug;
 
 use crate::scripted::stage::{
     FAR, KEY, Stage, WALL, begin, cell, coordinator, decode_answer, differs, increment, put, replicas, view,

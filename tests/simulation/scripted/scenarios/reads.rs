@@ -10,8 +10,8 @@ use annulus::cluster::coordinator::{Action, Coordinator, Share};
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, Content};
 use annulus::message::topology::{RingMembers, TopologyChange};
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, WallTime};
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::scripted::founding::founded;
 use crate::scripted::stage::{

@@ -6,8 +6,8 @@ use annulus::cluster::topology::{RaftEffect, TopologyLog};
 use annulus::config::topology::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
 use annulus::message::consensus::{Change, LogEntry};
 use annulus::message::topology::{ProtocolVersions, TopologyChange};
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{NodeNumber, Timestamp, WallTime};
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::MS;
 use crate::scripted::founding::{founded, join_request};

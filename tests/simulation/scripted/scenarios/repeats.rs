@@ -8,8 +8,8 @@ use annulus::cluster::replica::ReplicaRole;
 use annulus::cluster::view::RoutingView;
 use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
 use annulus::message::peer::{Cell, Content, Proposal, Proposed};
-use annulus::seeded_bug::SeededBug;
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
+use support::seeded_bug::SeededBug;
 
 use crate::MS;
 use crate::panics::unless_asserted;

@@ -17,11 +17,11 @@ use annulus::config::CoordinatorConfig;
 use annulus::hybrid_clock::HybridClock;
 use annulus::message::peer::{Cell, Content, ReplicaResponse, ReplicaResult};
 use annulus::protocol::peer::encode_answer;
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
 use annulus::types::{
     Epoch, Level, NodeNumber, RequestContext, Stamp, Timestamp, Version, WallTime, WriterId, Zone,
 };
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::scripted::stage::{
     DRIFT_MAX, KEY, Sink, WALL, active_replica, decode_answer, decode_request, store,

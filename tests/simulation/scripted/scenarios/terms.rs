@@ -7,8 +7,8 @@ use annulus::message::topology::{
     GroupPosition, MemberReport, Mirror, MirrorChange, Standing, Succession, Topology, TopologyChange,
 };
 use annulus::protocol::mirror::{Beat, FollowerState};
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{ClusterId, NodeNumber, Timestamp, WallTime};
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::scripted::founding::join_request;
 

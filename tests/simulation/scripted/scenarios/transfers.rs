@@ -8,8 +8,8 @@ use annulus::cluster::replica::Cells;
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::Cell;
 use annulus::message::topology::TopologyChange;
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::MS;
 use crate::scripted::founding::{founded, join_request};

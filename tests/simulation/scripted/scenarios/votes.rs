@@ -8,8 +8,8 @@ use std::time::Duration;
 use annulus::cluster::coordinator::Action;
 use annulus::cluster::recovery::{MergedPage, Recovery};
 use annulus::cluster::view::RoutingView;
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, Level, NodeNumber, Timestamp, WallTime};
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::scripted::stage::{
     KEY, Stage, WALL, begin, cell, change, coordinator, former_owners, increment, moving_key, put, ring,

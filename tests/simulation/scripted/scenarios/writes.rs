@@ -6,8 +6,8 @@ use std::sync::Arc;
 use annulus::cluster::coordinator::Action;
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, Content};
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, Level, Stamp, Timestamp, Version, WallTime, WriterId};
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::scripted::stage::{
     FAR, KEY, LATER_MS, Stage, WALL, begin, cell, changed_cell, coordinator, differs, increment, put,

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use annulus::config::Durability;
-use annulus::seeded_bug::SeededBug;
+use support::seeded_bug::SeededBug;
 
 use super::catching_up::COPIED;
 use super::copies::fill_pages;

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use annulus::seeded_bug::SeededBug;
+use support::seeded_bug::SeededBug;
 
 use super::switch_overs::{ask, client, everywhere, expect, message, next, says, scenario, send};
 use super::{member, roles};

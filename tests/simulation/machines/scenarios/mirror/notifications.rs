@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use annulus::config::Durability;
-use annulus::seeded_bug::SeededBug;
+use support::seeded_bug::SeededBug;
 
 use super::super::notifications::{heard, listen};
 use super::super::{Scenario, ensure};

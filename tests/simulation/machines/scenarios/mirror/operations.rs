@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use annulus::config::Durability;
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::stalls::{Stalled, Stalls};
 use super::{

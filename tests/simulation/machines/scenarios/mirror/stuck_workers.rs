@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use annulus::config::Durability;
-use annulus::seeded_bug::SeededBug;
+use support::seeded_bug::SeededBug;
 
 use super::{LOST, crash, described, has_write, member, mirror, roles, stores_agree, tries_write, write};
 use crate::machines::cluster::{Cluster, Layout, Verdict};

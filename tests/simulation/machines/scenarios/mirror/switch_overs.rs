@@ -4,9 +4,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use annulus::config::Durability;
-use annulus::seeded_bug::SeededBug;
 use annulus::server::simulated::Kernel;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::stalls::{Stalled, Stalls};
 use super::{crash, mirror, post, reply_within, roles, successor, watch};

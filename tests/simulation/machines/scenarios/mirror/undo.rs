@@ -5,10 +5,10 @@ use std::rc::Rc;
 use annulus::config::Durability;
 use annulus::durability::LogCut;
 use annulus::protocol::record::Record;
-use annulus::seeded_bug::SeededBug;
 use annulus::server::simulated::Kernel;
 use annulus::server::{PastState, PastValues};
 use annulus::types::WallTime;
+use support::seeded_bug::SeededBug;
 
 use super::catching_up::die_with_an_own_write;
 use super::{DIFFER, copying, crash, member, mirror, roles, stores_agree, watch};

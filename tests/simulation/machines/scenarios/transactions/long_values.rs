@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::Pair;
 use crate::machines::cluster::{Cluster, Layout, Verdict};

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::{NOT_ONCE, Pair};
 use crate::machines::cluster::{Cluster, Layout, Verdict};

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use annulus::message::{Condition, ExpiryChange, Outcome, Reply as NativeReply, Request};
-use annulus::seeded_bug::SeededBug;
 use annulus::types::Level;
 use support::harness::Reply;
+use support::seeded_bug::SeededBug;
 
 use super::{node, replies, send};
 use crate::machines::cluster::{Cluster, Verdict};

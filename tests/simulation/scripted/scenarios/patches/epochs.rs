@@ -5,8 +5,8 @@ use std::sync::Arc;
 use annulus::cluster::replica::Cells;
 use annulus::cluster::view::RoutingView;
 use annulus::config::streaming::BUSY_VALUE_BYTES_MIN;
-use annulus::seeded_bug::SeededBug;
 use annulus::types::{Epoch, NodeNumber, Timestamp};
+use support::seeded_bug::SeededBug;
 
 use super::{Proposer, outcome};
 use crate::MS;

@@ -12,11 +12,11 @@ use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{
     Cell, Content, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult, ReplicaTask,
 };
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
 use annulus::types::{Epoch, KeyHash, NodeNumber, Timestamp, Version};
 use annulus::{decide, encode_update, resp_reply};
 use bytes::Bytes;
+use support::seeded_bug::{SeededBug, with_bug};
 
 use crate::scripted::stage::{
     KEY, Sink, Stage, WALL, cell, changed_cell, coordinator, decode_answer, decode_request, differs,
