@@ -31,10 +31,7 @@ pub mod config {
     pub use annulus_command::config::monitor;
     pub use annulus_core::config::*;
     pub use annulus_protocol::config::coordinator::CoordinatorConfig;
-    pub use annulus_protocol::config::{
-        BUFFERED_SHARE, ClientTls, ClusterConfig, Config, HttpConfig, Limits, LogLevel,
-        UNIX_PERMISSIONS_DEFAULT, UnixConfig, parse_duration, parse_number, parse_size, sentinel, settings,
-    };
+    pub use annulus_protocol::node::*;
     pub use annulus_server::config::metrics;
     pub use annulus_worker::config::blocking;
 

@@ -6,13 +6,12 @@
 mod destination;
 pub(crate) mod omissions;
 pub(crate) mod progress;
-mod restore;
 mod rotation;
-mod settings;
-mod source;
+pub(crate) mod settings;
+pub(crate) mod source;
 mod survivors;
 pub(crate) mod undo;
-mod users;
+pub(crate) mod users;
 
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -37,7 +36,6 @@ use annulus_protocol::message::address::Address;
 use annulus_store::durability::DiskFile;
 pub(crate) use destination::Destination;
 pub(crate) use progress::Progress;
-pub use restore::Restore;
 pub(crate) use source::{KeySource, Selection, TypeCounts, each_cell, is_data_dir};
 
 /// Options of the `backup` command.

@@ -24,6 +24,7 @@ mod options;
 mod output;
 mod program;
 mod redis_rules;
+mod restore;
 mod target;
 mod times;
 
@@ -33,9 +34,10 @@ use std::process::ExitCode;
 use clap::builder::FalseyValueParser;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
+pub use crate::backup::Backup;
+pub use crate::restore::Restore;
 pub use annulus_client::arguments::values::{Milliseconds, OutOfBounds, Seconds, Size, Time, Whole};
 pub use annulus_core::config::Durability;
-pub use backup::{Backup, Restore};
 pub use cert::CertCommand;
 pub use clock::now_in_utc;
 pub use cluster::ClusterCommand;

@@ -22,7 +22,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use super::options::LogFormat;
 use annulus_machine::log_queue::AUDIT_OF_CHANGE;
-use annulus_protocol::config::LogLevel;
+use annulus_protocol::node::LogLevel;
 use annulus_server::log_level;
 use queue::Priority;
 

@@ -22,8 +22,8 @@ use super::{Cli, CliError, Command, Configuration, log, wants_json};
 use annulus_client::arguments::values::with_home_in_paths;
 use annulus_core::config::HugePages;
 use annulus_machine::clock::pause;
-use annulus_protocol::config::Config;
 use annulus_protocol::message::topology::Denial;
+use annulus_protocol::node::Config;
 use annulus_reactor::config::process::{RENEWAL_INTERVAL, other_descriptors};
 use annulus_server::{
     BeginError, OldValues, RunningNode, StartError, Stopper, raise_open_files_for, set_log_level,

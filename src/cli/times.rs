@@ -14,7 +14,7 @@ use jiff::tz::{Offset, TimeZone};
 use jiff::{Timestamp, ToSpan};
 
 use annulus_core::types::WallTime;
-use annulus_protocol::config::parse_duration;
+use annulus_protocol::node::parse_duration;
 
 const EXAMPLES: &str = "expected a time such as `2026-03-01 14:05:30`, `2026-03-01T14:05:30.250Z`, `14:05`, \
                         `Mar 1 3pm`, `yesterday 23:00`, `10m ago`, or Unix seconds";

@@ -319,7 +319,7 @@ mod tests {
     use annulus_store::durability::layout::FILE_MODE;
 
     fn metadata(clock_bound: u64) -> Metadata {
-        let topology = Topology::new(ClusterId(7), 8, annulus_protocol::config::settings(3, None));
+        let topology = Topology::new(ClusterId(7), 8, annulus_protocol::node::settings(3, None));
         let snapshot = Snapshot { index: 0, term: 0, voter_set: VoterSet::default(), topology };
         let persistent_state =
             PersistentState { term: 3, vote: None, commit: 0, snapshot, entries: Vec::new() };

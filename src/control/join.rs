@@ -30,9 +30,9 @@ use annulus_protocol::codec::addresses::decode_layout;
 use annulus_protocol::codec::control::{decode_control, encode_control};
 use annulus_protocol::codec::frame::{Split, split_frame};
 use annulus_protocol::codec::handshake::{Handshake, Purpose};
-use annulus_protocol::config::ClusterConfig;
 use annulus_protocol::message::control::{ChangeResponse, ControlMessage};
 use annulus_protocol::message::topology::{Denial, JoinRequest, Topology, TopologyChange};
+use annulus_protocol::node::ClusterConfig;
 use annulus_reactor::net::stream::{Blocking, connect_blocking, explain};
 
 pub(super) use callers::Member;

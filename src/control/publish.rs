@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn a_loss_is_news_unless_the_node_began_with_it() {
-        let mut topology = Topology::new(ClusterId(1), 1, annulus_protocol::config::settings(3, None));
+        let mut topology = Topology::new(ClusterId(1), 1, annulus_protocol::node::settings(3, None));
         let mut lose = |publisher: &mut Publisher, losses, permille| {
             let loss = Loss { epoch: Epoch(u64::from(losses)), permille, reopened: BTreeSet::new() };
             (topology.losses, topology.greatest_loss) = (losses, (losses > 0).then_some(loss));

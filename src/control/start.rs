@@ -14,7 +14,6 @@ use super::waiting::Ports;
 use annulus_core::types::{ClusterId, Durability, NodeNumber, ProcessId, WallTime};
 use annulus_machine::files;
 use annulus_machine::sockets::Poll;
-use annulus_protocol::config::ClusterConfig;
 use annulus_protocol::message::consensus::{Change, LogEntry, Metadata, PersistentState};
 use annulus_protocol::message::endpoint::Endpoint;
 use annulus_protocol::message::settings::{ClusterRow, ModeSetting};
@@ -22,6 +21,7 @@ use annulus_protocol::message::topology::{
     ClusterLayout, Denial, JoinRequest, ProtocolVersions, Setting, Settings, Topology, TopologyChange,
     UserTable,
 };
+use annulus_protocol::node::ClusterConfig;
 
 /// The state with which a node starts.
 pub struct Beginning {

@@ -38,7 +38,7 @@ macro_rules! simulate {
 pub mod log_level {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use annulus_protocol::config::LogLevel;
+    use annulus_protocol::node::LogLevel;
 
     /// The index of the level.
     static LEVEL: AtomicUsize = AtomicUsize::new(LogLevel::Info as usize);

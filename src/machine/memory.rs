@@ -7,8 +7,8 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use annulus_core::config::{MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT};
-use annulus_protocol::config::settings::PROGRAM_BYTES_LEAST;
-use annulus_protocol::config::{BUFFERED_SHARE, Limits};
+use annulus_protocol::node::settings::PROGRAM_BYTES_LEAST;
+use annulus_protocol::node::{BUFFERED_SHARE, Limits};
 
 /// Where control groups are mounted: version 2, and the memory controller of version 1; and the files with their
 /// limits. Above `memory.high`, the kernel slows a process down until it hardly runs.

@@ -10,6 +10,8 @@ pub mod config;
 pub mod message;
 #[cfg(feature = "node")]
 pub mod metrics;
+#[cfg(feature = "node")]
+pub mod node;
 pub mod placement;
 pub mod ring;
 #[cfg(feature = "node")]

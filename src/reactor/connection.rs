@@ -19,7 +19,7 @@ use crate::service::{Service, SessionState};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::Registry;
-use annulus_protocol::config::Limits;
+use annulus_protocol::node::Limits;
 
 /// A connection.
 pub struct Connection<S: Service> {

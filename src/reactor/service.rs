@@ -14,9 +14,9 @@ use crate::scheduler::TaskId;
 use crate::task::Task;
 use annulus_core::types::Timestamp;
 use annulus_machine::clock::Clock;
-use annulus_protocol::config::Limits;
 use annulus_protocol::message::trace::{Culprit, WaitReason, Work};
 use annulus_protocol::metrics::Recorder;
+use annulus_protocol::node::Limits;
 use annulus_value::budget::Budget;
 
 /// The program behind the connections of one event loop. Its value is what it keeps about all of them.

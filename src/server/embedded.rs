@@ -11,7 +11,7 @@ pub use builder::NodeBuilder;
 
 use super::{RunningNode, StartError};
 use annulus_core::config::StoreConfig;
-use annulus_protocol::config::Config;
+use annulus_protocol::node::Config;
 
 /// A standalone node in this process, for tests and for programs with a built-in store.
 ///

@@ -8,7 +8,7 @@ use super::sentinel::SentinelPort;
 use super::start_error::StartError;
 use annulus_control::waiting::ClientPorts;
 use annulus_machine::sockets::TcpListener;
-use annulus_protocol::config::{ClientTls, Config, UnixConfig};
+use annulus_protocol::node::{ClientTls, Config, UnixConfig};
 use annulus_reactor::acceptor::Listener;
 use annulus_reactor::net::listener;
 use annulus_reactor::net::unix::UnixListener;

@@ -9,7 +9,7 @@ use annulus_control::{MetadataFileError, read_metadata};
 use annulus_core::config::Durability;
 use annulus_disk::inspect::check_values;
 use annulus_machine::clock::Clock;
-use annulus_protocol::config::Config;
+use annulus_protocol::node::Config;
 use annulus_store::ExpiredValues;
 
 /// What the directory of a node that would start has.

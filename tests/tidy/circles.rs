@@ -1,4 +1,4 @@
-//! Circles of files under `src` that import each other: each can be read only with all the others.
+//! Circles of files or folders under `src` that import each other: each can be read only with all the others.
 //!
 //! It reads paths as they are written (`crate::`, `super::`, `self::`, a module's own children) and takes each for the
 //! longest module that it names; what a module passes on from another counts as its own.
@@ -90,6 +90,28 @@ fn imports(module: &Module, code: &str) -> Vec<Module> {
     found
 }
 
+/// The modules that a file imports outside its tests.
+fn imports_of(module: &Module, source: &Source) -> Vec<Module> {
+    let lines = source.tests_line().map_or(usize::MAX, |line| line - 1);
+    imports(module, &source.code.lines().take(lines).collect::<Vec<_>>().join("\n"))
+}
+
+/// The sets of nodes that all reach each other. No node may have an edge to itself.
+fn circles<N: Ord + Clone>(edges: &BTreeMap<N, BTreeSet<N>>) -> BTreeSet<Vec<N>> {
+    // All that each can reach, found by going on from what is reached until nothing is new.
+    let mut reached = edges.clone();
+    for all in reached.values_mut() {
+        let mut next: Vec<N> = all.iter().cloned().collect();
+        while let Some(further) = next.pop() {
+            next.extend(edges[&further].iter().filter(|other| all.insert((*other).clone())).cloned());
+        }
+    }
+    let circle_of = |(node, all): (&N, &BTreeSet<N>)| -> Vec<N> {
+        all.iter().filter(|other| reached[other].contains(node)).cloned().collect()
+    };
+    reached.iter().map(circle_of).filter(|circle| !circle.is_empty()).collect()
+}
+
 /// Circles of more files than may be in one.
 pub(crate) fn long_circles(sources: &[(String, Source)]) -> Vec<Violation> {
     let modules: BTreeMap<Module, usize> = sources
@@ -98,39 +120,44 @@ pub(crate) fn long_circles(sources: &[(String, Source)]) -> Vec<Violation> {
         .filter_map(|(number, (path, _))| module_of(path).zip(Some(number)))
         .collect();
     let named = |path: &Module| (1..=path.len()).rev().find_map(|end| modules.get(&path[..end]).copied());
-    let mut reached: BTreeMap<usize, BTreeSet<usize>> = BTreeMap::new();
+    let mut edges = BTreeMap::new();
     for (module, &number) in &modules {
-        let source = &sources[number].1;
-        let lines = source.tests_line().map_or(usize::MAX, |line| line - 1);
-        let code = source.code.lines().take(lines).collect::<Vec<_>>().join("\n");
-        let found =
-            imports(module, &code).iter().filter_map(named).filter(|other| *other != number).collect();
-        reached.insert(number, found);
+        let imported = imports_of(module, &sources[number].1);
+        edges.insert(number, imported.iter().filter_map(named).filter(|other| *other != number).collect());
     }
-    // All that each can reach, found by going on from what is reached until nothing is new.
-    let direct = reached.clone();
-    for all in reached.values_mut() {
-        let mut next: Vec<usize> = all.iter().copied().collect();
-        while let Some(further) = next.pop() {
-            next.extend(direct[&further].iter().filter(|other| all.insert(**other)));
-        }
+    let violation = |circle: Vec<usize>| {
+        let files: Vec<&str> = circle.iter().map(|&number| sources[number].0.as_str()).collect();
+        let what = format!(
+            "a circle of {} files, {FILES_MAX} at most: {}; move what they share below them",
+            files.len(),
+            files.join(", ")
+        );
+        Violation::new(files[0], 1, what)
+    };
+    circles(&edges).into_iter().filter(|circle| circle.len() > FILES_MAX).map(violation).collect()
+}
+
+/// Folders at the top of a crate that import each other. A file beside a folder of its name is a part of that folder.
+pub(crate) fn circles_of_folders(sources: &[(String, Source)]) -> Vec<Violation> {
+    let modules: Vec<_> =
+        sources.iter().filter_map(|(path, source)| Some((module_of(path)?, source))).collect();
+    let inner = modules.iter().filter(|(module, _)| module.len() > 2);
+    let folders: BTreeSet<Module> = inner.map(|(module, _)| module[..2].to_vec()).collect();
+    let folder_of = |module: &Module| folders.get(module.get(..2)?).cloned();
+    let mut edges: BTreeMap<Module, BTreeSet<Module>> = BTreeMap::new();
+    for (module, source) in &modules {
+        let Some(own) = folder_of(module) else { continue };
+        let imported = imports_of(module, source);
+        let others = imported.iter().filter_map(folder_of).filter(|other| *other != own);
+        edges.entry(own.clone()).or_default().extend(others);
     }
-    let mut seen = BTreeSet::new();
-    let mut found = Vec::new();
-    for (&number, all) in &reached {
-        let circle: Vec<usize> =
-            all.iter().copied().filter(|other| reached[other].contains(&number)).collect();
-        if circle.len() > FILES_MAX && seen.insert(circle.clone()) {
-            let files: Vec<&str> = circle.iter().map(|&number| sources[number].0.as_str()).collect();
-            let what = format!(
-                "a circle of {} files, {FILES_MAX} at most: {}; move what they share below them",
-                files.len(),
-                files.join(", ")
-            );
-            found.push(Violation::new(files[0], 1, what));
-        }
-    }
-    found
+    let violation = |circle: Vec<Module>| {
+        let names: Vec<String> = circle.iter().map(|folder| format!("src/{}", folder.join("/"))).collect();
+        let what =
+            format!("folders import each other: {}; move what they share below them", names.join(", "));
+        Violation::new(&names[0], 1, what)
+    };
+    circles(&edges).into_iter().map(violation).collect()
 }
 
 #[cfg(test)]
@@ -157,6 +184,21 @@ mod tests {
             assert!(found.len() == 1 && found[0].what.contains("a circle of 6 files"), "{found:?}");
             assert_eq!(long_circles(&ring(5, way)), vec![]);
         }
+    }
+
+    #[test]
+    fn folders_that_import_each_other_are_caught() {
+        let found = |last: &str| {
+            let files = [
+                ("a/x.rs", "use crate::b::y::Y;"),
+                ("b/y.rs", ""),
+                ("b.rs", "use crate::c::Z;"),
+                ("c/z.rs", last),
+            ];
+            circles_of_folders(&files.map(|(path, text)| (format!("src/core/{path}"), Source::parse(text))))
+        };
+        assert!(found("use crate::a::x::X;")[0].what.contains("src/core/a, src/core/b, src/core/c;"));
+        assert_eq!(found("use crate::{Root, c::Other};"), vec![]);
     }
 
     #[test]

@@ -122,6 +122,8 @@ fn the_tree_is_tidy() {
     }
     found.extend(imports::many_public_names(&String::from_utf8_lossy(&read("src/lib.rs"))));
     found.extend(circles::long_circles(&sources));
+    found.extend(circles::circles_of_folders(&sources));
+    found.extend(shape::large_crates(&sources));
     found.extend(shape::doubled_types(&sources));
     let text = |path: &str| {
         let bytes = paths.iter().any(|known| known == path).then(|| read(path));

@@ -10,6 +10,9 @@ use crate::source::{Source, line_of, word_offsets};
 /// Characters of a line.
 const COLUMNS_MAX: usize = 120;
 
+/// Lines of a crate, with its tests. A larger one is slow to build, and has more than one job.
+const CRATE_LINES_MAX: usize = 25_000;
+
 /// Names that say nothing of what a module does.
 const FORBIDDEN_NAMES: [&str; 9] =
     ["util", "utils", "common", "helper", "helpers", "manager", "managers", "misc", "utilities"];
@@ -27,6 +30,19 @@ pub(crate) fn long_lines(path: &str, text: &str) -> Vec<Violation> {
             Violation::new(path, line, format!("{columns} columns, {COLUMNS_MAX} at most: break the line"))
         })
         .collect()
+}
+
+/// Crates that are too large.
+pub(crate) fn large_crates(sources: &[(String, Source)]) -> Vec<Violation> {
+    let mut lines: BTreeMap<&str, usize> = BTreeMap::new();
+    for (path, source) in sources {
+        if let Some((name, _)) = path.strip_prefix("src/").and_then(|below| below.split_once('/')) {
+            *lines.entry(name).or_default() += source.code.lines().count();
+        }
+    }
+    lines.retain(|_, count| *count > CRATE_LINES_MAX);
+    let what = |count| format!("{count} lines, {CRATE_LINES_MAX} at most: divide the crate");
+    lines.into_iter().map(|(name, count)| Violation::new(&format!("src/{name}"), 1, what(count))).collect()
 }
 
 /// A Rust file that does not begin by saying what it is for.
@@ -96,6 +112,16 @@ mod tests {
         let found = long_lines("a.rs", &format!("ok\n{}\n", "é".repeat(121)));
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].line, 2);
+    }
+
+    #[test]
+    fn large_crates_are_caught() {
+        let file = |path: &str| (path.to_owned(), Source::parse(&"a\n".repeat(CRATE_LINES_MAX / 2 + 1)));
+        assert_eq!(
+            large_crates(&["src/core/a.rs", "src/store/a.rs", "tests/a/a.rs", "tests/a/b.rs"].map(file)),
+            vec![]
+        );
+        assert_eq!(large_crates(&["src/core/a.rs", "src/core/b/c.rs"].map(file)).len(), 1);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use annulus_protocol::message::description::Cluster;
 use annulus_protocol::message::settings::NOTIFY_KEYSPACE_EVENTS;
 
 /// The values by their names.
-pub(super) type SavedSettings = BTreeMap<String, String>;
+pub(crate) type SavedSettings = BTreeMap<String, String>;
 
 /// The settings of a cluster, or those that a standalone node tells this user.
 pub(super) fn read(target: &Target, cluster: Option<&Cluster>) -> SavedSettings {
@@ -30,16 +30,16 @@ pub(super) fn read(target: &Target, cluster: Option<&Cluster>) -> SavedSettings 
 
 /// What a restoration has done with the settings of a backup.
 #[derive(Default)]
-pub(super) struct RestoredSettings {
-    pub(super) written: Vec<String>,
+pub(crate) struct RestoredSettings {
+    pub(crate) written: Vec<String>,
     /// The names of those that the target has refused.
-    pub(super) refused: Vec<String>,
+    pub(crate) refused: Vec<String>,
     /// Lines that follow a first one.
-    pub(super) remarks: String,
+    pub(crate) remarks: String,
 }
 
 /// Gives the target those settings that it has with other values; unless `writes`, only names them.
-pub(super) fn restore(
+pub(crate) fn restore(
     saved: &SavedSettings,
     target: &Target,
     writes: bool,

@@ -201,7 +201,7 @@ impl KeySource {
     }
 
     /// The same, if only this selection will be read.
-    pub(super) fn of_selected(
+    pub(crate) fn of_selected(
         paths: &[PathBuf],
         accepts_loss: bool,
         selection: &Selection,
@@ -275,7 +275,7 @@ impl KeySource {
     }
 
     /// The time whose state it has, if that is known.
-    pub(super) fn moment(&self, contents: &FileContents) -> Option<String> {
+    pub(crate) fn moment(&self, contents: &FileContents) -> Option<String> {
         match self {
             Self::Directories { moment, .. } => moment.map(in_utc),
             _ => contents.description.as_ref()?.moment.clone(),
@@ -422,7 +422,7 @@ impl TypeCounts {
         *self.0.entry(value_type.name()).or_default() += 1;
     }
 
-    pub(super) fn has_collections(&self) -> bool {
+    pub(crate) fn has_collections(&self) -> bool {
         self.0.keys().any(|name| *name != ValueType::String.name())
     }
 
@@ -438,7 +438,7 @@ impl TypeCounts {
 pub(crate) struct FileContents {
     pub(crate) keys: u64,
     keys_expiring: u64,
-    pub(super) types: TypeCounts,
+    pub(crate) types: TypeCounts,
     /// The number of keys in each database that has any.
     databases: BTreeMap<u8, u64>,
     /// The types of the keys that cannot be restored, and how many have each.
@@ -446,15 +446,15 @@ pub(crate) struct FileContents {
     /// Their names.
     pub(crate) named: Omissions,
     pub(crate) libraries: Vec<SavedLibrary>,
-    pub(super) scripts: Vec<SavedLibrary>,
+    pub(crate) scripts: Vec<SavedLibrary>,
     /// What it has besides keys, libraries and scripts.
-    pub(super) passed_over: Omissions,
-    pub(super) description: Option<BackupDescription>,
+    pub(crate) passed_over: Omissions,
+    pub(crate) description: Option<BackupDescription>,
 }
 
 impl FileContents {
     /// Whether it has keys outside database 0.
-    pub(super) fn has_databases(&self) -> bool {
+    pub(crate) fn has_databases(&self) -> bool {
         self.databases.keys().any(|number| *number > 0)
     }
 

@@ -59,21 +59,21 @@ pub(super) fn read_user_file(directories: &[PathBuf]) -> Result<Option<SavedUser
 }
 
 /// Whether a source has no users but the default one with its first rules.
-pub(super) fn are_initial(users: &SavedUsers) -> bool {
+pub(crate) fn are_initial(users: &SavedUsers) -> bool {
     users.iter().all(|(name, rules)| name == DEFAULT_USER && &*rules.0 == DEFAULT_RULES)
 }
 
 /// A restoration of users that is about to begin.
-pub(super) struct UserRestoration<'u> {
+pub(crate) struct UserRestoration<'u> {
     /// The users to write, in their order.
     changes: Vec<(&'u str, &'u UserRules)>,
     /// Number of users that exist and stay as they are.
-    pub(super) kept: usize,
+    pub(crate) kept: usize,
 }
 
 impl<'u> UserRestoration<'u> {
     /// Decides which users are written. The default user always exists, so it counts as absent until it is changed.
-    pub(super) fn plan(users: &'u SavedUsers, target: &Target, replaces: bool) -> Result<Self, CliError> {
+    pub(crate) fn plan(users: &'u SavedUsers, target: &Target, replaces: bool) -> Result<Self, CliError> {
         let mut client = target.commands()?;
         let refused =
             || CliError::NotDone("--users needs a user that may run ACL LIST and ACL SETUSER".into());
@@ -93,7 +93,7 @@ impl<'u> UserRestoration<'u> {
     }
 
     /// Writes the users, and returns their number; or says which one has failed.
-    pub(super) fn run(&self, target: &Target) -> Result<usize, String> {
+    pub(crate) fn run(&self, target: &Target) -> Result<usize, String> {
         let mut client = target.commands().map_err(|error| error.to_string())?;
         for (done, (name, rules)) in self.changes.iter().enumerate() {
             let reset = if *name == DEFAULT_USER { RESET_DEFAULT } else { "reset" };

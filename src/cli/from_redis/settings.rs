@@ -9,7 +9,7 @@ use super::conversion::{Conversion, Fate};
 use super::lines::{Line, Source};
 use crate::options::redis_names::option_for;
 use annulus_core::space::DATABASES;
-use annulus_protocol::config::parse_size;
+use annulus_protocol::node::parse_size;
 use annulus_server::is_tuning;
 
 /// The beginnings of the names of settings that no client notices, and why they have no effect.

@@ -18,7 +18,7 @@ use annulus_backup::{
 };
 use annulus_core::space::Space;
 use annulus_core::types::{Level, WallTime};
-use annulus_protocol::config::Limits;
+use annulus_protocol::node::Limits;
 use annulus_value::hash::times;
 
 /// What a target stores at most, in bytes.

@@ -8,10 +8,10 @@ use annulus_core::config::{
     DEAD_SHARE_DEFAULT, Durability, Eviction, HugePages, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT, SHARDS_DEFAULT,
     VALUE_BYTES_MAX_DEFAULT, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT,
 };
-use annulus_protocol::config::{LogLevel, UNIX_PERMISSIONS_DEFAULT, sentinel};
 use annulus_protocol::message::settings::Settings;
 use annulus_protocol::message::settings::row::Unit;
 use annulus_protocol::message::topology::ClusterLayout;
+use annulus_protocol::node::{LogLevel, UNIX_PERMISSIONS_DEFAULT, sentinel};
 
 /// The options that have a default, with its value on this machine.
 pub(crate) fn defaults() -> Value {

@@ -10,8 +10,8 @@ use annulus_client::arguments::credentials::{
     CERTIFICATE, explained, of_certificate, only_secret, password_of, read_file, unusable,
 };
 use annulus_core::config::Password;
-use annulus_protocol::config::sentinel::{NAME_DEFAULT, SentinelConfig};
-use annulus_protocol::config::{ClientTls, HttpConfig};
+use annulus_protocol::node::sentinel::{NAME_DEFAULT, SentinelConfig};
+use annulus_protocol::node::{ClientTls, HttpConfig};
 use annulus_protocol::tls::Identity;
 use annulus_protocol::tls::authority::Secret;
 

@@ -15,7 +15,7 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 use super::check::Found;
 use super::{Options, redis_names};
-use annulus_protocol::config::Config;
+use annulus_protocol::node::Config;
 
 /// The first part of the name of each environment variable.
 const PREFIX: &str = "ANNULUS_";

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Options, input};
 use annulus_core::config::Password;
-use annulus_protocol::config::Config;
+use annulus_protocol::node::Config;
 use annulus_protocol::tls::Identity;
 use annulus_server::RunningNode;
 

@@ -14,8 +14,8 @@ use bytesize::ByteSize;
 use clap::builder::{PathBufValueParser, PossibleValue, StringValueParser, TypedValueParser};
 use clap::{Arg, Command, ValueEnum};
 
-use annulus_protocol::config::{parse_number, parse_size};
 use annulus_protocol::message::settings::row::Unit;
+use annulus_protocol::node::{parse_number, parse_size};
 
 /// An invalid value.
 #[derive(Debug, thiserror::Error)]

@@ -56,7 +56,7 @@ mod tests {
             virtual_nodes: 4,
             protocol: ProtocolVersions::OWN,
         };
-        let topology = Topology::new(ClusterId(1), 7, annulus_protocol::config::settings(1, None));
+        let topology = Topology::new(ClusterId(1), 7, annulus_protocol::node::settings(1, None));
         let persistent_state = PersistentState::founding(topology, founder).unwrap();
         let mut log = TopologyLog::new(&persistent_state, NodeNumber(1), 1, Timestamp(0));
         log.handle_timeout(Timestamp(1), &mut Vec::new());

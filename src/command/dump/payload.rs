@@ -20,7 +20,7 @@ use crate::rdb::{Decoder, RdbFormat, ValueError, crc64};
 use crate::{CommandError, Reply, hash, list, set, sorted_set, stream};
 use annulus_core::patch::View;
 use annulus_core::types::ValueType;
-use annulus_protocol::config::Limits;
+use annulus_protocol::node::Limits;
 use annulus_value::collection::Collection;
 
 /// The number of this format, in little-endian order as the checksum is.

@@ -9,7 +9,6 @@
 use bytes::Bytes;
 
 use crate::cells::Cells;
-use crate::collections::refusal;
 use crate::config::work::LCS_PRODUCT_MAX;
 use crate::error::CommandError;
 use crate::reply::Reply;
@@ -48,7 +47,7 @@ pub(crate) fn table_bits([one, other]: [usize; 2]) -> usize {
 pub(crate) fn values(arguments: &Arguments<'_>, cells: &mut impl Cells) -> Result<[Bytes; 2], CommandError> {
     let keys = [&arguments[1], &arguments[2]];
     let [Some(one), Some(other)] = keys.map(|key| cells.string_bytes(key)) else {
-        return Err(refusal("ERR The specified keys must contain string values"));
+        return Err(CommandError::Collection("ERR The specified keys must contain string values".into()));
     };
     let lengths = [one, other];
     match table_bits(lengths) {

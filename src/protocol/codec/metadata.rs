@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn metadata_come_back_as_they_were_and_any_changed_byte_is_noticed() {
-        let topology = Topology::new(ClusterId(7), 8, crate::config::settings(3, None));
+        let topology = Topology::new(ClusterId(7), 8, crate::node::settings(3, None));
         let snapshot = Snapshot { index: 1, term: 1, voter_set: VoterSet::default(), topology };
         let persistent_state =
             PersistentState { term: 3, vote: Some(NodeNumber(2)), commit: 1, snapshot, entries: Vec::new() };

@@ -7,7 +7,7 @@ use annulus_core::types::{ClusterId, ProcessId};
 
 /// A cluster without nodes.
 pub fn topology(bootstrap_expect: u16) -> Topology {
-    Topology::new(ClusterId(7), 11, crate::config::settings(3, Some(bootstrap_expect)))
+    Topology::new(ClusterId(7), 11, crate::node::settings(3, Some(bootstrap_expect)))
 }
 
 /// The request of a new node.

@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn the_committed_users_have_a_password_that_needed_an_upgrade() {
-        let mut topology = Topology::new(ClusterId(7), 8, crate::config::settings(1, None));
+        let mut topology = Topology::new(ClusterId(7), 8, crate::node::settings(1, None));
         topology.apply(&join("n1", 1)).expect("it is let in");
         topology.protocol = ProtocolVersions::V21 - 1;
         let set = |name: &str| {
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn the_last_node_makes_a_cluster_of_its_own_with_the_settings_and_without_the_others() {
-        let mut topology = Topology::new(ClusterId(7), 8, crate::config::settings(3, None));
+        let mut topology = Topology::new(ClusterId(7), 8, crate::node::settings(3, None));
         for (process, name) in ["n1", "n2", "n3"].into_iter().enumerate() {
             topology.apply(&join(name, process as u64 + 1)).expect("it is let in");
         }

@@ -261,7 +261,7 @@ mod tests {
 
     /// The state of a cluster that has assigned 20 node numbers; the first three nodes vote.
     fn snapshot() -> Snapshot {
-        let mut topology = Topology::new(ClusterId(7), 11, crate::config::settings(3, None));
+        let mut topology = Topology::new(ClusterId(7), 11, crate::node::settings(3, None));
         topology.next_node = NodeNumber(21);
         let voters = [1, 2, 3].map(NodeNumber).to_vec();
         Snapshot { index: 5, term: 1, voter_set: VoterSet { voters, ..VoterSet::default() }, topology }

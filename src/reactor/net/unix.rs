@@ -16,8 +16,8 @@ use super::listener::BACKLOG;
 use crate::config::process::{SOCKET_LOCK_ATTEMPTS, SOCKET_LOCK_PAUSE};
 use annulus_machine::clock::pause;
 use annulus_machine::sockets::{TcpListener, TcpStream};
-use annulus_protocol::config::UnixConfig;
 use annulus_protocol::message::address::SocketPath;
+use annulus_protocol::node::UnixConfig;
 
 /// A listening socket. Its file is removed when it is dropped.
 pub struct UnixListener {

@@ -29,8 +29,8 @@ use annulus_protocol::codec::peer::{
     Heartbeat, PEER_OVERHEAD_BYTES_MAX, PeerMessage, decode_peer, summarized_operation,
 };
 use annulus_protocol::codec::range_copy::CopyStep;
-use annulus_protocol::config::Limits;
 use annulus_protocol::message::peer::{OperationId, Receipt, Relayed, ReplicaResponse};
+use annulus_protocol::node::Limits;
 use annulus_protocol::tls::Principal;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::cluster::published_view::PublishedView;

@@ -11,8 +11,8 @@ use std::time::Duration;
 use annulus_core::types::Timestamp;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::{Arguments, Parsed, RequestError, parse};
-use annulus_protocol::config::Limits;
-use annulus_protocol::config::sentinel::{REPLY_BYTES, REQUEST_BYTES_MAX, UNSENT_BYTES_MAX};
+use annulus_protocol::node::Limits;
+use annulus_protocol::node::sentinel::{REPLY_BYTES, REQUEST_BYTES_MAX, UNSENT_BYTES_MAX};
 use annulus_reactor::net::input::Input;
 use annulus_reactor::net::stream::Stream;
 

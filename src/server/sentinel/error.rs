@@ -3,7 +3,7 @@
 use annulus_command::CommandError;
 use annulus_core::types::Timestamp;
 use annulus_protocol::codec::resp::reply;
-use annulus_protocol::config::sentinel::{CHANNEL_BYTES_MAX, SUBSCRIPTIONS_MAX};
+use annulus_protocol::node::sentinel::{CHANNEL_BYTES_MAX, SUBSCRIPTIONS_MAX};
 use annulus_shared::description::sentinel::NoMaster;
 
 /// The reason for a refusal.

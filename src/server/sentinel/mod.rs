@@ -24,12 +24,12 @@ use annulus_machine::clock::Clock;
 use annulus_machine::process::spares_files_and_links;
 use annulus_machine::sockets::{Events, Poll, TcpListener, TcpStream, Waker, real};
 use annulus_machine::threads::{self, JoinHandle};
-use annulus_protocol::config::sentinel::{
-    CONNECTIONS_MAX, EVENTS_PER_TURN, SWEEP_INTERVAL, SentinelConfig, WATCH_INTERVAL,
-};
-use annulus_protocol::config::{Config, Limits};
 use annulus_protocol::message::endpoint::Endpoint;
 use annulus_protocol::message::topology::Name;
+use annulus_protocol::node::sentinel::{
+    CONNECTIONS_MAX, EVENTS_PER_TURN, SWEEP_INTERVAL, SentinelConfig, WATCH_INTERVAL,
+};
+use annulus_protocol::node::{Config, Limits};
 use annulus_protocol::tls::Identity;
 use annulus_reactor::net::handshakes::HandshakeBudget;
 use annulus_reactor::net::stream::Stream;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::codec::resp::{RespVersion, reply};
-use annulus_protocol::config::sentinel::{CHANNEL_BYTES_MAX, SUBSCRIPTIONS_MAX};
+use annulus_protocol::node::sentinel::{CHANNEL_BYTES_MAX, SUBSCRIPTIONS_MAX};
 use annulus_value::glob;
 
 use super::error::SentinelError;

@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn two_users_cannot_take_the_last_rights_from_each_other_through_two_nodes() {
-        let mut topology = Topology::new(ClusterId(1), 0, annulus_protocol::config::settings(3, None));
+        let mut topology = Topology::new(ClusterId(1), 0, annulus_protocol::node::settings(3, None));
         for (name, rules) in [("a", "on nopass +acl"), ("b", "on nopass +acl"), ("default", "off")] {
             let rules = UserRules(rules.into());
             topology.users.users.insert(name.into(), StoredUser { rules, created_at: 0, changed_at: 0 });

@@ -83,7 +83,7 @@ pub struct Search {
 
 /// What other workers ask of a worker.
 #[derive(Default)]
-pub struct Notices {
+pub struct TrackingRequests {
     pub searches: Vec<Arc<Search>>,
     /// The slots of its recipients that have got invalidations.
     pub recipients: Vec<usize>,
@@ -97,7 +97,7 @@ const COUNTED: [&str; 4] =
 pub struct SharedTracking {
     /// The changes that wait for each worker; `None` if it does not follow them.
     inboxes: Mutex<Box<[Option<Changes>]>>,
-    notices: Box<[Mutex<Notices>]>,
+    notices: Box<[Mutex<TrackingRequests>]>,
     /// The recipients that have come from the last primary, by the ids of their sessions.
     pub moved: Mutex<BTreeMap<u64, Weak<Recipient>>>,
     counts: Box<[CachePadded<[AtomicUsize; COUNTED.len()]>]>,
@@ -133,7 +133,7 @@ impl SharedTracking {
         (inboxes[worker].as_mut().map(mem::take).unwrap_or_default(), idle)
     }
 
-    pub fn notices(&self, worker: usize) -> MutexGuard<'_, Notices> {
+    pub fn notices(&self, worker: usize) -> MutexGuard<'_, TrackingRequests> {
         lock(&self.notices[worker])
     }
 

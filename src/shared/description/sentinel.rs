@@ -192,7 +192,7 @@ mod tests {
 
     /// An open ring of the nodes 1 to 3, whose ports are their numbers.
     fn ring() -> ClusterSnapshot {
-        let mut topology = Topology::new(ClusterId(1), 1, annulus_protocol::config::settings(3, None));
+        let mut topology = Topology::new(ClusterId(1), 1, annulus_protocol::node::settings(3, None));
         topology.open = true;
         for number in 1..=3 {
             let address = SocketAddr::from(([127, 0, 0, 1], number));

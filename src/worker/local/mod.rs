@@ -1,6 +1,6 @@
 //! Runs commands about keys on the store of this node: on a standalone node, and in a mirror.
 //!
-//! Invariant: a command ends in its first try, or becomes a [task](command_task) whose [attempt] makes the further ones.
+//! Invariant: a command ends in its first try, or becomes a [task](command_task) whose [attempt] makes further ones.
 
 pub(crate) mod attempt;
 pub(crate) mod command_task;

@@ -93,7 +93,9 @@ fn try_to_leave(
     if !is_between_commands(connections, slot) || session.listens() && !session.closing && has_messages {
         return false;
     }
-    seeded_bug!(MonitorDelaysHandOver => if session.monitoring.is_monitor && connections.slab[slot].waiting_bytes() > 0 {
+    seeded_bug!(MonitorDelaysHandOver => if session.monitoring.is_monitor
+        && connections.slab[slot].waiting_bytes() > 0
+    {
         return false;
     });
     send_last_monitor_lines(connections, engine, slot);

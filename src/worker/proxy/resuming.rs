@@ -150,13 +150,11 @@ fn is_awaited(connections: &Connections, bytes: usize, now: Timestamp) -> bool {
 
 /// Whether a session that the next primary waits for is still on its way from the last one.
 fn awaits_returns(connections: &Connections, now: Timestamp) -> bool {
-    let mut passages = connections
-        .service
-        .passing
-        .ending
-        .iter()
-        .filter_map(|it| connections.slab.client(*it)?.attachment.passage.as_deref());
-    passages.any(|it| matches!(it, Passage::Open(it) if it.may_return() && is_awaited(connections, it.recalled_bytes, now)))
+    connections.service.passing.ending.iter().any(|client| {
+        let passage = connections.slab.client(*client).and_then(|it| it.attachment.passage.as_deref());
+        let Some(Passage::Open(upstream)) = passage else { return false };
+        upstream.may_return() && is_awaited(connections, upstream.recalled_bytes, now)
+    })
 }
 
 /// Tells a primary that gathers which workers have no further session for it.

@@ -18,7 +18,7 @@ use annulus_protocol::codec::frame::{Split, split_frame};
 use annulus_protocol::codec::preamble::PREAMBLE_BYTES;
 use annulus_protocol::codec::resp::request::{self, Argument, ParseProgress, Parsed, RequestError, Short};
 use annulus_protocol::codec::{FrameLimits, ProtocolError};
-use annulus_protocol::config::Limits;
+use annulus_protocol::node::Limits;
 use annulus_reactor::config::buffers::KEPT_ARGUMENTS_MAX;
 use annulus_shared::session::{Protocol, Session};
 

@@ -3,8 +3,8 @@
 use std::process::Output;
 use std::time::Duration;
 
-use annulus_protocol::config::ClientTls;
 use annulus_protocol::message::topology::ClusterLayout;
+use annulus_protocol::node::ClientTls;
 use annulus_protocol::tls::Identity;
 use annulus_protocol::tls::authority::{Authority, Holder, Validity};
 use annulus_tools::servers::{Servers, Setup};

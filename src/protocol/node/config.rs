@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::config::coordinator::CoordinatorConfig;
-use crate::config::{Limits, sentinel};
 use crate::message::address::SocketPath;
 use crate::message::endpoint::Endpoint;
 use crate::message::topology::{Name, Setting, Settings, UserTable};
+use crate::node::{Limits, sentinel};
 use crate::tls::Identity;
 use annulus_core::config::coordinator::PROMISES_MAX;
 use annulus_core::config::{Durability, HugePages, LISTEN_DEFAULT, Password, StoreConfig, WorkerCount};

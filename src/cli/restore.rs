@@ -13,11 +13,11 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::json;
 
-use super::omissions::Omissions;
-use super::progress::Progress;
-use super::settings::{self, SavedSettings};
-use super::source::{Chosen, Entries, FileContents, KeySource, Selection};
-use super::users::{UserRestoration, are_initial};
+use crate::backup::omissions::Omissions;
+use crate::backup::progress::Progress;
+use crate::backup::settings::{self, SavedSettings};
+use crate::backup::source::{Chosen, Entries, FileContents, KeySource, Selection};
+use crate::backup::users::{UserRestoration, are_initial};
 use crate::clock::wall_time;
 use crate::database::{check_offered, parse_database};
 use crate::info::Info;
