@@ -31,6 +31,7 @@ pub mod config {
     pub use annulus_command::config::monitor;
     pub use annulus_core::config::*;
     pub use annulus_protocol::config::coordinator::CoordinatorConfig;
+    pub use annulus_protocol::message::settings::of_node as settings;
     pub use annulus_protocol::node::*;
     pub use annulus_server::config::metrics;
     pub use annulus_worker::config::blocking;

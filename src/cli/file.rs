@@ -14,7 +14,7 @@ use super::options::defaults::{defaults, examples};
 use super::options::given::{Given, Place, Problem};
 use super::options::{Options, input};
 
-use annulus_protocol::node::settings::unaliased;
+use annulus_protocol::message::settings::of_node::unaliased;
 
 /// Maximum number of syntax errors that are reported. A file with more is no configuration file.
 const ERRORS_MAX: usize = 50;

@@ -37,10 +37,10 @@ use annulus_protocol::config::coordinator::CoordinatorConfig;
 use annulus_protocol::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use annulus_protocol::message::address::SocketPath;
 use annulus_protocol::message::endpoint::Endpoint;
+use annulus_protocol::message::settings::of_node::{NODE_ROWS, aliases_of};
 use annulus_protocol::message::settings::row::{SettingRow, Unit};
 use annulus_protocol::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
 use annulus_protocol::message::topology::{ClusterLayout, Name, Setting, Settings, UserTable};
-use annulus_protocol::node::settings::{NODE_ROWS, aliases_of};
 use annulus_protocol::node::{ClusterConfig, Config, Limits, LogLevel, UNIX_PERMISSIONS_DEFAULT, UnixConfig};
 use annulus_protocol::tls::{ClientCertificates, Identity};
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use crate::files::Directory;
 use annulus_core::types::WallTime;
 use annulus_machine::files::create_directory;
-use annulus_protocol::node::settings::NodeSettings;
+use annulus_protocol::message::settings::of_node::NodeSettings;
 use annulus_store::durability::{Disk, Manifest, precedes, snapshot_in};
 
 /// The name of the directory, beside that of the values.

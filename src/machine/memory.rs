@@ -7,7 +7,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use annulus_core::config::{MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT};
-use annulus_protocol::node::settings::PROGRAM_BYTES_LEAST;
+use annulus_protocol::message::settings::of_node::PROGRAM_BYTES_LEAST;
 use annulus_protocol::node::{BUFFERED_SHARE, Limits};
 
 /// Where control groups are mounted: version 2, and the memory controller of version 1; and the files with their

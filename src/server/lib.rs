@@ -44,7 +44,7 @@ use annulus_mirror::Mirroring;
 use annulus_protocol::codec::handshake::{Handshake, Purpose};
 use annulus_protocol::config::coordinator::CoordinatorConfig;
 use annulus_protocol::message::consensus::VoterSet;
-use annulus_protocol::node::settings::NodeSettings;
+use annulus_protocol::message::settings::of_node::NodeSettings;
 use annulus_protocol::node::{ClusterConfig, Config, Limits};
 use annulus_protocol::tls::CurrentIdentity;
 use annulus_reactor::acceptor::Listener;

@@ -4,6 +4,8 @@
 //! follow from these rows, and a topology has no value outside their bounds.
 
 mod described;
+#[cfg(feature = "node")]
+pub mod of_node;
 mod redis_mode;
 pub mod row;
 

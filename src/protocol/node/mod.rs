@@ -5,11 +5,10 @@
 
 mod config;
 pub mod sentinel;
-pub mod settings;
 mod values;
 
+pub use crate::message::settings::of_node::{BUFFERED_SHARE, Limits};
 pub use config::{
     ClientTls, ClusterConfig, Config, HttpConfig, UNIX_PERMISSIONS_DEFAULT, UnixConfig, settings,
 };
-pub use settings::{BUFFERED_SHARE, Limits};
 pub use values::{LogLevel, parse_duration, parse_number, parse_size};

@@ -7,7 +7,7 @@
 use crate::RingWorker;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::{Link, LinkError, LinkEvent};
-use annulus_protocol::node::settings::PEER_MESSAGES_MIN;
+use annulus_protocol::message::settings::of_node::PEER_MESSAGES_MIN;
 use annulus_shared::cluster::events::ClusterEvent;
 
 impl RingWorker {

@@ -17,8 +17,8 @@ use annulus_core::types::WORKERS_MAX;
 use annulus_machine::memory;
 use annulus_protocol::message::address::SocketPath;
 use annulus_protocol::message::settings::NOTIFY_KEYSPACE_EVENTS;
+use annulus_protocol::message::settings::of_node::{NODE_ROWS, unaliased};
 use annulus_protocol::message::settings::row::Unit;
-use annulus_protocol::node::settings::{NODE_ROWS, unaliased};
 use annulus_protocol::node::{Config, UNIX_PERMISSIONS_DEFAULT, UnixConfig, parse_number};
 
 /// The settings of an [`EmbeddedNode`]. Each has the default and the bounds of its option of `annulus node`.

@@ -28,12 +28,12 @@ use annulus_machine::{memory, process};
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::message::member::{GivenSettings, MemberQuestion};
+use annulus_protocol::message::settings::of_node::{NODE_ROWS, NodeRow, Nodes, aliases_of, unaliased};
 use annulus_protocol::message::settings::row::Unit;
 use annulus_protocol::message::settings::{CLUSTER_ROWS, DURABILITIES, NOTIFY_KEYSPACE_EVENTS};
 use annulus_protocol::message::topology::{
     MEMORY_POLICIES, Setting, SharedSetting, SharedSettings, TopologyChange,
 };
-use annulus_protocol::node::settings::{NODE_ROWS, NodeRow, Nodes, aliases_of, unaliased};
 use annulus_protocol::node::{LogLevel, parse_duration, parse_size};
 use annulus_reactor::config::process::other_descriptors;
 use annulus_shared::Shared;

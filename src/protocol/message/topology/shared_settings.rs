@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::node::settings::{NODE_ROWS, NodeRow};
+use crate::message::settings::of_node::{NODE_ROWS, NodeRow};
 
 /// Values in the units of their rows. That of the memory policy is a place in [`MEMORY_POLICIES`].
 pub type SharedSettings = BTreeMap<SharedSetting, i64>;
