@@ -28,7 +28,7 @@ pub fn parse<'a>(parser: Parser, arguments: &Arguments<'a>, bounds: &Bounds) -> 
 }
 
 /// Checks the lengths of key and value of a command about one key.
-#[inline]
+#[inline(always)]
 fn check_sizes(command: &Command<'_>, bounds: &Bounds) -> Result<(), CommandError> {
     let (key, value_bytes) = match command {
         Command::Read { key, .. } => (key, 0),

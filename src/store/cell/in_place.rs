@@ -22,12 +22,15 @@ pub(crate) type Renewal = (Version, Option<WallTime>);
 /// Replaces 1 to 7 bytes of a word, from the byte `first` on.
 #[inline(always)]
 fn merge(word: &AtomicU64, first: usize, part: &[u8]) {
-    let (last, byte) = (part.len() - 1, |at: usize| u64::from(part[at]) << (8 * at));
+    let last = part.len() - 1;
     let bytes = match (part.first_chunk(), part.last_chunk()) {
         (Some(low), Some(high)) => {
             u64::from(u32::from_le_bytes(*low)) | u64::from(u32::from_le_bytes(*high)) << (8 * (last - 3))
         }
-        _ => byte(0) | byte(last / 2) | byte(last),
+        _ => {
+            let middle = last / 2;
+            u64::from(part[0]) | u64::from(part[middle]) << (8 * middle) | u64::from(part[last]) << (8 * last)
+        }
     };
     let mask = ((1 << (8 * part.len())) - 1) << (8 * first);
     let kept = u64::from_le(word.load(Ordering::Relaxed)) & !mask;
