@@ -12,8 +12,8 @@ use crate::state::{State, string_of};
 use annulus_core::config::retired::UNLOCKED_TRIES;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Version, WallTime};
-use annulus_store::accessor::{Precedence, Reader};
-use annulus_store::reading::Sightings;
+use annulus_store::access::accessor::{Precedence, Reader};
+use annulus_store::access::unlocked::Sightings;
 use annulus_store::{LiveCell, Need, Patience};
 
 /// The version of a string, and its value.

@@ -36,7 +36,8 @@ use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::Shared;
 use annulus_shared::session::transaction::{Watched, Watches};
 use annulus_shared::time::Moment;
-use annulus_store::accessor::{Accessor, Precedence, WouldBlock};
+use annulus_store::access::accessor::{Accessor, Precedence};
+use annulus_store::key_locks::WouldBlock;
 use annulus_store::{
     Access, Claim, Entitlement, LiveCell, LockedShards, Need, OutOfMemory, Patience, ShardTaken, Store,
 };

@@ -12,7 +12,7 @@ use annulus_command::config::program::KEPT_BYTES_MAX;
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
-use annulus_store::reading::Sightings;
+use annulus_store::access::unlocked::Sightings;
 use annulus_store::{LiveCell, Need, Store};
 use annulus_value::hash::times;
 use annulus_value::mutation::Current;

@@ -44,7 +44,8 @@ use annulus_shared::session::transaction::QueueLimit;
 use annulus_shared::statistics::key_samples::KeySamples;
 use annulus_shared::statistics::slow_log::SlowLog;
 use annulus_shared::waiters::notices::{Destination, Notices};
-use annulus_store::accessor::{Accessor, Precedence, WouldBlock};
+use annulus_store::access::accessor::{Accessor, Precedence};
+use annulus_store::key_locks::WouldBlock;
 use annulus_store::{Patience, Shareable};
 use annulus_value::budget::Budget;
 

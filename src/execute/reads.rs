@@ -18,7 +18,7 @@ use annulus_core::types::{KeyHash, Version};
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::metrics::ErrorKind;
 use annulus_reactor::net::output::Output;
-use annulus_store::accessor::WouldBlock;
+use annulus_store::key_locks::WouldBlock;
 use annulus_store::{LiveCell, Need, Patience, is_long};
 
 /// In the place of a number of copied bytes, these say that a read has failed. So a read that succeeds tests nothing

@@ -10,8 +10,8 @@ use annulus_core::types::{KeyHash, ValueType};
 use annulus_protocol::metrics::Totals;
 use annulus_shared::Shared;
 use annulus_shared::waiters::notices::Notices;
-use annulus_store::accessor::{Accessor, Rules};
-use annulus_store::reading::Sightings;
+use annulus_store::access::accessor::{Accessor, Rules};
+use annulus_store::access::unlocked::Sightings;
 use annulus_store::{Shareable, Store};
 
 /// The rules.

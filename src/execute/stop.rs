@@ -2,7 +2,7 @@
 
 use annulus_command::CommandError;
 use annulus_store::OutOfMemory;
-use annulus_store::accessor::WouldBlock;
+use annulus_store::key_locks::WouldBlock;
 
 /// The end of a try that has written no reply.
 #[derive(Debug)]

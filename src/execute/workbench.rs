@@ -6,7 +6,7 @@ use annulus_command::words::Words;
 use annulus_core::types::KeyHash;
 use annulus_program::evaluate::Evaluator;
 use annulus_program::{Microseconds, Outcome, Program};
-use annulus_store::reading::Sightings;
+use annulus_store::access::unlocked::Sightings;
 
 /// The state of one worker for programs. Its buffers serve one program after the other.
 #[derive(Default)]

@@ -18,7 +18,7 @@ use mio::Token;
 
 pub use sockets::Event;
 
-use annulus_store::switching::{set_contention, set_switch};
+use annulus_store::lock_free::switching::{set_contention, set_switch};
 
 /// The number by which a kernel knows a thread, a socket or a poll.
 pub type Handle = usize;

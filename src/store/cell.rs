@@ -11,12 +11,18 @@
 //! ```
 //! A long value may stay in the buffer in which it was received, shared by the cell and the messages that contain it.
 //! This file does not know hashes, locks or memory accounting.
+
 #![allow(unsafe_code)]
 
 pub(crate) mod copying;
+pub(crate) mod held_bytes;
 pub(crate) mod in_place;
+pub(crate) mod peer_cell;
 pub(crate) mod relocating;
+pub(crate) mod segments;
 mod shape;
+pub(crate) mod sharing;
+pub(crate) mod unresolved;
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::marker::PhantomData;
@@ -27,11 +33,11 @@ use std::sync::atomic::{AtomicU32, Ordering, fence};
 
 use bytes::Bytes;
 
+use crate::allocation::slabs;
+use crate::cell::segments::HeldValue;
+use crate::cell::sharing::Shareable;
 use crate::lock_free::slots::ADDRESS_BITS;
 use crate::lock_free::word::{address, pointer};
-use crate::segments::HeldValue;
-use crate::sharing::Shareable;
-use crate::slabs;
 use annulus_core::cell_size::{
     EXPIRY_BYTES, HEADER_BYTES, INLINE_VALUE_BYTES_MAX, SLAB_BLOCK_BYTES_MAX, WIDE_BYTES,
 };

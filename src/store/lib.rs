@@ -11,82 +11,43 @@
 //! The requests of a turn (one iteration of a worker's event loop) run in three steps, so that their cache misses
 //! overlap: [`Store::prefetch_slot`] for each key, then [`Store::prefetch_cells`], then the operations in
 //! order.
+//!
+//! Each folder uses only those that stand before it here:
+//!
+//! | folder | subject |
+//! |---|---|
+//! | `lock_free` | what lets a thread read a shard without its lock |
+//! | `shard_lock` | how a thread waits for that lock |
+//! | `allocation` | slabs, mappings, and the allocator of a node |
+//! | `cell` | one key with its value, in one allocation |
+//! | `memory` | the accounts and the limits of memory, and the counts of cells |
+//! | `observe` | whoever must learn of changes: the journal, captures, claims, watches and notifications |
+//! | `key_locks` | the keys that are kept for a woken client or a large command |
+//! | `table` | the shards, and the changes of their slots |
+//! | `cache` | eviction |
+//! | `access` | the ways of a command to its keys |
+//! | `expiry` | the removal of expired cells and fields |
+//! | `replica` | the store as a replica of a ring |
+//! | `load`, `durability` | filling a store, and its files |
 
-mod absences;
-pub mod accessor;
-#[cfg(feature = "allocator")]
-mod allocator;
-mod announcements;
-mod announcing;
-mod arcs;
-mod capture;
-mod capturing;
+pub mod access;
+mod allocation;
+mod cache;
 mod cell;
-mod cell_page;
-mod changes;
-mod claiming;
-mod claims;
-mod commit;
-mod compare;
 pub mod config;
-mod congestion;
 pub mod defragmentation;
 pub mod durability;
-mod entry;
-mod evict;
-mod eviction_credits;
-pub mod expired_fields;
-mod floors;
-mod grace;
-mod holdings;
-mod journal;
+pub mod expiry;
 pub mod key_locks;
-mod largest;
 mod load;
 #[doc(hidden)]
 pub mod lock_free;
-mod locked_shards;
-#[cfg(feature = "allocator")]
-mod mappings;
 mod memory;
-mod observers;
-mod observing;
-mod patching;
-mod patience;
-mod peer_cell;
-mod pressure;
-mod promises;
-mod put_all;
-pub mod read_shards;
-pub mod reading;
-mod replica;
-mod reserve;
-mod retired;
-mod scan;
-mod segments;
-mod shard;
-mod shard_notes;
+mod observe;
+pub mod replica;
+pub mod shard_lock;
 #[doc(hidden)]
-pub mod shard_queue;
-mod sharing;
-pub mod sharing_cells;
-mod shown_uses;
-mod slabs;
-mod space_counts;
-mod stream;
-mod sweep;
-mod sweeper;
-#[cfg(all(feature = "simulation", debug_assertions))]
-pub mod switching;
 mod table;
-mod table_blocks;
-mod timed_hashes;
-mod transactions;
-mod unresolved;
-mod unsaved_keys;
-mod uses;
-mod watch;
-mod writer;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -94,37 +55,44 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 
-pub use absences::Absence;
+pub use crate::access::locked_shards::{Entitlement, LockedShards};
+pub use crate::access::scan::{Around, ScannedPage, Scanner};
 #[cfg(feature = "allocator")]
-pub use allocator::Allocator;
+pub use crate::allocation::allocator::Allocator;
+#[cfg(feature = "allocator")]
+pub use crate::allocation::mappings::{MAPPINGS, Mappings};
+pub use crate::allocation::slabs::{SlabUsage, collapse_next_span};
+pub use crate::cache::evict::{Evictor, Pressure, Victim};
+pub use crate::cell::segments::UnreadValue;
+pub use crate::cell::sharing::{Shareable, is_long};
+pub use crate::expiry::cursor::Sweeper;
+pub use crate::expiry::sweep::Garbage;
+pub use crate::lock_free::grace::Pinned;
+pub use crate::memory::space_counts::CellCounts;
+pub use crate::observe::absences::Absence;
+pub use crate::observe::capture::{Capture, CaptureKind, Overrun};
+pub use crate::observe::cell_page::CellPage;
+pub use crate::observe::changes::{Changes, KeyChange};
+pub use crate::observe::claims::{Claim, ClaimId};
+#[cfg(all(feature = "simulation", debug_assertions))]
+pub use crate::observe::journal::swap_thread_state;
+pub use crate::observe::journal::{Journal, Records};
 pub use annulus_core::encoding::record::Generation;
-pub use capture::{Capture, CaptureKind, Overrun};
 pub use cell::SharedCell;
 pub use cell::copying::Need;
-pub use cell_page::CellPage;
-pub use changes::{Changes, KeyChange};
-pub use claims::{Claim, ClaimId};
-pub use evict::{Evictor, Pressure, Victim};
-pub use grace::Pinned;
-#[cfg(all(feature = "simulation", debug_assertions))]
-pub use journal::swap_thread_state;
-pub use journal::{Journal, Records};
 pub use load::{ExpiredValues, Followed, KeyFilter, Loader, Wanted};
-pub use locked_shards::{Entitlement, LockedShards};
-#[cfg(feature = "allocator")]
-pub use mappings::{MAPPINGS, Mappings};
 pub use memory::OutOfMemory;
-pub use scan::{Around, ScannedPage, Scanner};
-pub use segments::UnreadValue;
-pub use sharing::{Shareable, is_long};
-pub use slabs::{SlabUsage, collapse_next_span};
-pub use space_counts::CellCounts;
-pub use sweep::Garbage;
-pub use sweeper::Sweeper;
 pub use table::defragmenting::{Defragmented, Defragmenter};
 pub use table::{Access, Patience, ShardTaken};
 
+use crate::cache::evict::Unstored;
+use crate::cell::unresolved::Unresolved;
 use crate::config::retired::FREED_BATCHES_MAX;
+use crate::observe::flags::Observers;
+use crate::replica::floors::Floors;
+use crate::replica::promises::Promises;
+use crate::table::entry::{Entry, Freed};
+use crate::table::writer::Exclusive;
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::Source;
 use annulus_core::config::coordinator::PROMISES_MAX;
@@ -136,15 +104,8 @@ use annulus_core::types::{KeyHash, Stamp, ValueType, Version, WallTime};
 use annulus_value::demand::Portion;
 use annulus_value::mutation::{Current, Mutation, NewValue};
 use cell::{Cell, CellRef};
-use entry::{Entry, Freed};
-use evict::Unstored;
-use floors::Floors;
 use memory::{Exchange, Memory};
-use observers::Observers;
-use promises::Promises;
 use table::Table;
-use unresolved::Unresolved;
-use writer::Exclusive;
 
 /// A store of cells, shared by all workers.
 pub struct Store {

@@ -16,12 +16,12 @@ mod select;
 
 use std::collections::HashMap;
 
+use crate::cell::peer_cell::rank;
+use crate::cell::unresolved::is_unresolved;
 use crate::cell::{Cell, DeadCellKind};
 use crate::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
-use crate::entry::Entry;
 use crate::memory::{Exchange, hollow_bytes};
-use crate::peer_cell::rank;
-use crate::unresolved::is_unresolved;
+use crate::table::entry::Entry;
 use crate::{Garbage, Store};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::Source;

@@ -7,7 +7,10 @@
 //!                              └────────► view: DashMap's table, and a few recent keys
 //! ```
 
+pub(crate) mod grace;
 pub mod reader;
 pub mod slots;
+#[cfg(all(feature = "simulation", debug_assertions))]
+pub mod switching;
 pub mod undo;
 pub mod word;

@@ -11,10 +11,15 @@
 //! lumps are returned first. A write is refused too early only if other threads take memory at the same moment. No
 //! lump lies above the limit, where any write could take it. In a full cache each thread keeps what it has evicted.
 
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+pub(crate) mod retired;
+pub(crate) mod space_counts;
+pub(crate) mod timed_hashes;
+
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use crossbeam::utils::CachePadded;
 
+use crate::allocation::domain::own_domain;
 use crate::cell::Cell;
 use crate::config::store::{DOMAINS, LUMP_BYTES, SPARE_LUMPS_MAX};
 use annulus_core::cell_size::cell_bytes;
@@ -507,30 +512,4 @@ impl Memory {
     pub(crate) fn reserved_bytes(&self) -> i64 {
         self.reserved.load(Ordering::Relaxed)
     }
-}
-
-thread_local!(static OWN: std::cell::Cell<usize> = const { std::cell::Cell::new(usize::MAX) });
-
-/// The domain of this thread, below [`DOMAINS`]: data that all threads would share is divided into domains. A thread
-/// always has the same one. Several can have the same, so it does not give exclusive access.
-#[inline]
-pub(crate) fn own_domain() -> usize {
-    let own = OWN.get();
-    if own < DOMAINS { own } else { assign() }
-}
-
-/// Runs `allocate` as a thread of another domain. The global allocator cannot be given a domain in any other way.
-pub(crate) fn in_domain<R>(domain: usize, allocate: impl FnOnce() -> R) -> R {
-    let own = OWN.replace(domain);
-    let allocated = allocate();
-    OWN.set(own);
-    allocated
-}
-
-#[cold]
-fn assign() -> usize {
-    static THREADS: AtomicUsize = AtomicUsize::new(0);
-    let own = THREADS.fetch_add(1, Ordering::Relaxed) % DOMAINS;
-    OWN.set(own);
-    own
 }

@@ -4,18 +4,25 @@
 //! arrive, so merging is idempotent and commutative. A removed or expired key leaves a dead cell. This file does not
 //! know epochs, consistency levels or senders.
 
+pub(crate) mod compare;
+pub(crate) mod floors;
+pub mod for_request;
+pub(crate) mod promises;
+pub(crate) mod stream;
+pub(crate) mod transactions;
+
 use bytes::Bytes;
 
+use crate::cell::peer_cell::{describe, rank};
+use crate::cell::sharing::{Shareable, is_long};
+use crate::cell::unresolved::{is_locked, is_unresolved};
 use crate::cell::{Cell, DeadCellKind};
 use crate::config::coordinator::BUSY_KEY_TIME;
-use crate::entry::Entry;
 use crate::memory::{Allowance, Exchange, OutOfMemory};
-use crate::peer_cell::{describe, rank};
-use crate::promises::Bounds;
-use crate::sharing::{Shareable, is_long};
+use crate::replica::promises::Bounds;
+use crate::table::entry::Entry;
+use crate::table::writer::Exclusive;
 use crate::table::{Patience, slept};
-use crate::unresolved::{is_locked, is_unresolved};
-use crate::writer::Exclusive;
 use crate::{LiveCell, Store, is_live};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::cell::{Cell as PeerCell, Content, Kind, Rank, Room, Summary, Supersession};

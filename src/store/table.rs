@@ -2,16 +2,25 @@
 //!
 //! Invariant: a write locks one shard, once; one on several keys locks their shards in ascending order. A shard is an
 //! arc of the ring (`arcs`). This file does not know expiry, conditions or memory limits.
+
 #![allow(unsafe_code)]
 
+pub(crate) mod arcs;
+pub(crate) mod commit;
 pub(crate) mod defragmenting;
+pub(crate) mod entry;
 mod fields;
 mod locks;
+pub(crate) mod on_change;
 mod sampling;
 mod several;
+pub(crate) mod shard;
+pub(crate) mod shard_notes;
 pub(crate) mod spaces;
 pub(crate) mod sweeping;
 pub(crate) mod unlocked;
+pub(crate) mod uses;
+pub(crate) mod writer;
 
 use std::hash::RandomState;
 use std::ops::Range;
@@ -25,25 +34,25 @@ pub use self::locks::Access;
 pub(crate) use self::locks::{Writing, slept};
 pub(crate) use self::sampling::{Evictable, Search, sample_number};
 pub(crate) use self::several::{HeldShards, Locked};
-use crate::absences::Absences;
-use crate::announcements::Announcements;
-use crate::arcs::Arcs;
-use crate::capture::Captures;
 use crate::cell::{Cell, CellRef};
-use crate::claims::Claims;
-use crate::commit::Outlets;
 use crate::config::store::QUEUE_PASSES_MAX;
-use crate::entry::Entry;
-use crate::journal::Journal;
 use crate::key_locks::table::KeyLocks;
 use crate::lock_free::slots::Slot;
 use crate::lock_free::undo::Mark;
-use crate::observers::Observers;
-pub use crate::patience::{Patience, ShardTaken};
-use crate::shard::{Detached, Head, Settled, Shard, prefetch};
-use crate::shard_notes::ShardNotes;
-use crate::shard_queue::{ShardQueue, Standard};
-use crate::uses::Uses;
+use crate::observe::absences::Absences;
+use crate::observe::announcements::Announcements;
+use crate::observe::capture::Captures;
+use crate::observe::claims::Claims;
+use crate::observe::flags::Observers;
+use crate::observe::journal::Journal;
+pub use crate::shard_lock::patience::{Patience, ShardTaken};
+use crate::shard_lock::shard_queue::{ShardQueue, Standard};
+use crate::table::arcs::Arcs;
+use crate::table::commit::Outlets;
+use crate::table::entry::Entry;
+use crate::table::shard::{Detached, Head, Settled, Shard, prefetch};
+use crate::table::shard_notes::ShardNotes;
+use crate::table::uses::Uses;
 use annulus_core::cell_size::SLOT_BYTES;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Spaces;

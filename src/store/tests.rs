@@ -25,8 +25,8 @@ mod versions;
 
 use std::thread::{Scope, ScopedJoinHandle};
 
-use super::shard_queue::ShardQueue;
 use super::{OutOfMemory, Store, Updated};
+use crate::shard_lock::shard_queue::ShardQueue;
 use annulus_core::condition::{Condition, ExpiryChange};
 use annulus_core::config::{ShardCount, StoreConfig};
 use annulus_core::hybrid_clock::HybridClock;

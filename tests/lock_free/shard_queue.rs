@@ -9,7 +9,7 @@ use std::panic::catch_unwind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use annulus::store::shard_queue::{CLOSED, OPEN, Primitives, ShardQueue};
+use annulus::store::shard_lock::shard_queue::{CLOSED, OPEN, Primitives, ShardQueue};
 use loom::sync::atomic::AtomicU32;
 use loom::sync::{Condvar, Mutex};
 use loom::thread::{self, JoinHandle};

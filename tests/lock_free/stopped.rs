@@ -9,7 +9,7 @@ use annulus::command::mutation::{Mutation, NewValue};
 use annulus::config::{ShardCount, StoreConfig};
 use annulus::hybrid_clock::HybridClock;
 use annulus::space::Space;
-use annulus::store::accessor::Precedence;
+use annulus::store::access::accessor::Precedence;
 use annulus::store::{Patience, Shareable, Store};
 use annulus::types::{WallTime, WriterId};
 use support::stops::while_stopped;

@@ -8,7 +8,7 @@ use annulus_protocol::codec::frame::{Split, split_frame};
 use annulus_protocol::codec::peer::{PeerMessage, decode_peer};
 use annulus_protocol::message::peer::{ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult};
 use annulus_shared::cluster::ClusterHandle;
-use annulus_store::sharing_cells::SharingCells;
+use annulus_store::replica::for_request::SharingCells;
 use annulus_store::{Shareable, Store};
 
 /// The state that is needed to serve requests.

@@ -15,7 +15,7 @@ use annulus_core::types::{KeyHash, Level, RequestContext, Timestamp, Version, Wa
 use annulus_program::Program;
 use annulus_program::transaction::step::Step;
 use annulus_reactor::config::turn::HOUSEKEEPING_INTERVAL;
-use annulus_store::expired_fields::{DueHash, DueHashes, Expiring};
+use annulus_store::expiry::expired_fields::{DueHash, DueHashes, Expiring};
 use annulus_store::{Store, Sweeper};
 
 /// A worker begins no further step while so many of its removals are under way.

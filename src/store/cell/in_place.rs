@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::copying::{Details, WORD_BYTES};
 use super::{Cell, EXPIRES, HEADER_BYTES, SEALED, Shape, TYPE_SHIFT, Wide};
-use crate::segments::HeldValue;
+use crate::cell::segments::HeldValue;
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::patch::Difference;

@@ -7,9 +7,9 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::{Cell, HEADER_BYTES, SEALED, Wide, is_in_slab};
-use crate::memory::in_domain;
-use crate::segments::HeldValue;
-use crate::slabs::{self, InUse};
+use crate::allocation::domain::in_domain;
+use crate::allocation::slabs::{self, InUse};
+use crate::cell::segments::HeldValue;
 
 /// What should become of a cell.
 pub(crate) enum Relocation {

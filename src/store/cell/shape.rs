@@ -3,7 +3,7 @@
 //! Invariant: offsets and sizes follow from the lengths of key and value and from the flags. Nothing here touches
 //! memory.
 
-use crate::segments::HeldValue;
+use crate::cell::segments::HeldValue;
 use annulus_core::cell_size::{EXPIRY_BYTES, HEADER_BYTES, WIDE_BYTES, is_wide, size_class_bytes};
 
 /// The layout of a cell.

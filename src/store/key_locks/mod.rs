@@ -5,7 +5,7 @@
 //! its keys at once against writers, and a command about all keys stops the writes that would wake further clients.
 //!
 //! Invariant: nobody waits in a circle. The owner of a wake lock waits for no key lock, tickets get their keys in one
-//! order, and a ticket that has a lock waits only for wake locks. The [accessor](crate::accessor) checks the table.
+//! order, and a ticket that has a lock waits only for wake locks. The [accessor](crate::access::accessor) checks the table.
 //! While the table is empty, that costs the test of one bit, and the check of an unlocked key takes no mutex unless
 //! thousands of keys are locked.
 
@@ -13,15 +13,17 @@ mod index;
 pub(crate) mod table;
 mod ticket;
 mod wake_lock;
+mod would_block;
 
 use std::sync::Arc;
 
 use crate::Store;
-use crate::observers::Observers;
+use crate::observe::flags::Observers;
 
 pub use table::{KeyLocks, Label};
 pub use ticket::Ticket;
 pub use wake_lock::WakeLock;
+pub use would_block::WouldBlock;
 
 impl Store {
     /// The table of key locks. A store that never uses it does not allocate it.

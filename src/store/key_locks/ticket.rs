@@ -10,7 +10,7 @@ use std::task::Waker;
 
 use super::table::{KeyLocks, Label, State};
 use crate::Store;
-use crate::accessor::WouldBlock;
+use crate::key_locks::WouldBlock;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::KeyHash;
 

@@ -3,7 +3,7 @@
 //! Invariant: a pass runs only when the slabs outgrow their earlier size although they have many holes, which happens
 //! if the sizes of values change. Other logs cost only a few measurements.
 
-use crate::slabs::SlabUsage;
+use crate::allocation::slabs::SlabUsage;
 use crate::table::Table;
 use crate::table::defragmenting::{Defragmented, Defragmenter};
 

@@ -7,10 +7,10 @@
 use std::cell::Cell;
 use std::collections::HashSet;
 
+use crate::cell::unresolved::is_unresolved;
 use crate::load::expired_values::{ExpiredValues, Sweeps};
 use crate::load::{Loader, Wanted};
 use crate::table::{Patience, slept};
-use crate::unresolved::is_unresolved;
 use crate::{Store, Sweeper, charged};
 use annulus_core::config::StoreConfig;
 use annulus_core::encoding::record::Record;

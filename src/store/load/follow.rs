@@ -5,12 +5,12 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cell::Cell;
-use crate::compare::hash_of;
+use crate::cell::peer_cell::describe;
 use crate::config::mirror::DIGESTED_BYTES;
 use crate::config::turn::SLOTS_AHEAD;
 use crate::load::{Followed, Loader, Purpose, RECORD_BYTES_USUAL};
-use crate::peer_cell::describe;
-use crate::shard::prefetch;
+use crate::replica::compare::hash_of;
+use crate::table::shard::prefetch;
 use crate::{CellPage, Garbage, Records, Store};
 use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;

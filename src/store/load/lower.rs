@@ -5,9 +5,9 @@
 
 use crate::Store;
 use crate::cell::Cell;
+use crate::cell::peer_cell::describe;
 use crate::load::{cell_of, exchange_for};
 use crate::memory::OutOfMemory;
-use crate::peer_cell::describe;
 use annulus_core::cells::Source;
 use annulus_core::cells::cell::Cell as PeerCell;
 use annulus_core::types::{Stamp, Version};

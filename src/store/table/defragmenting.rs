@@ -5,14 +5,14 @@
 //! between two steps, which costs only memory. The caller decides when a pass is worthwhile.
 
 use super::{Patience, Table};
+use crate::allocation::domain::in_domain;
+use crate::allocation::slabs::{self, IDLE_SLABS_MAX, InUse};
+use crate::allocation::table_blocks::table_destination;
 use crate::cell::relocating::Relocation;
 use crate::config::defragmentation::{STEP_BYTES, STEP_SLOTS, TRIES_MAX};
 use crate::lock_free::slots::OwnedView;
-use crate::memory::in_domain;
-use crate::shard::prefetch;
-use crate::slabs::{self, IDLE_SLABS_MAX, InUse};
-use crate::table_blocks::table_destination;
-use crate::writer::{Exclusive, Writer};
+use crate::table::shard::prefetch;
+use crate::table::writer::{Exclusive, Writer};
 
 /// The state of one pass.
 #[derive(Default, Debug)]

@@ -7,10 +7,10 @@
 use std::ops::ControlFlow;
 
 use super::{Patience, ShardTaken, Table};
+use crate::cell::unresolved::is_locked;
 use crate::cell::{Cell, DeadCellKind};
 use crate::is_live;
-use crate::observers::Observers;
-use crate::unresolved::is_locked;
+use crate::observe::flags::Observers;
 use annulus_core::types::{ValueType, WallTime};
 use annulus_value::hash::REMOVED_AT_ONCE_MAX;
 use annulus_value::hash::times::{self, Outlook};

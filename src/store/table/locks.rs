@@ -1,7 +1,7 @@
 //! Locks the shards of the table.
 //!
 //! Invariant: only a caller whose [`Patience`] allows it sleeps on a lock, and only in the shard's
-//! [queue](crate::shard_queue). While any thread sleeps, every try heeds the queue of its shard, so no thread may lock
+//! [queue](crate::shard_lock::shard_queue). While any thread sleeps, every try heeds the queue of its shard, so no thread may lock
 //! a shard twice, not even to read. An exclusive lock has a [`Commit`], which takes effect before the lock is released,
 //! and retires what it has unlinked afterwards.
 #![allow(unsafe_code)]
@@ -12,11 +12,11 @@ use std::ops::Deref;
 use dashmap::{RwLockReadGuard, RwLockWriteGuard};
 
 use super::Table;
-use crate::commit::Commit;
 use crate::config::retired::WRITER_PAUSE;
-use crate::patience::{Patience, ShardTaken};
-use crate::shard::{Settled, Shard};
-use crate::writer::{Exclusive, Parts, Writer};
+use crate::shard_lock::patience::{Patience, ShardTaken};
+use crate::table::commit::Commit;
+use crate::table::shard::{Settled, Shard};
+use crate::table::writer::{Exclusive, Parts, Writer};
 
 /// The result of an operation that [sleeps](Patience::Sleeps).
 #[inline(always)]
@@ -286,7 +286,7 @@ impl Table {
     #[inline(always)]
     pub(crate) fn let_others_run(&self) {
         #[cfg(all(feature = "simulation", debug_assertions))]
-        if crate::switching::is_used() {
+        if crate::lock_free::switching::is_used() {
             self.switch_if_unlocked();
         }
     }
@@ -295,7 +295,7 @@ impl Table {
     #[inline(always)]
     pub(crate) fn before_lock(&self, patience: Patience) -> Result<(), ShardTaken> {
         #[cfg(all(feature = "simulation", debug_assertions))]
-        if crate::switching::is_used() {
+        if crate::lock_free::switching::is_used() {
             self.switch_if_unlocked();
             return Self::feign_taken(patience);
         }
@@ -307,7 +307,10 @@ impl Table {
     #[inline]
     pub(super) fn feign_taken(patience: Patience) -> Result<(), ShardTaken> {
         #[cfg(all(feature = "simulation", debug_assertions))]
-        if patience != Patience::Sleeps && crate::switching::is_used() && crate::switching::feigns_taken() {
+        if patience != Patience::Sleeps
+            && crate::lock_free::switching::is_used()
+            && crate::lock_free::switching::feigns_taken()
+        {
             return Err(ShardTaken);
         }
         let _ = patience;
@@ -319,8 +322,8 @@ impl Table {
     #[cold]
     #[inline(never)]
     fn switch_if_unlocked(&self) {
-        if let Some(switch) = crate::switching::switch()
-            && !crate::journal::is_collecting()
+        if let Some(switch) = crate::lock_free::switching::switch()
+            && !crate::observe::journal::is_collecting()
             && (0..self.shards()).all(|index| !self.lock(index).is_locked())
         {
             switch();

@@ -2,17 +2,17 @@
 //!
 //! Invariant: a [`Search`] either sleeps on shards, for a caller that holds none, or skips those that are taken,
 //! perhaps by the caller. It counts these, so that its caller can tell a store without evictable keys from one whose
-//! shards are taken. [`uses`](crate::uses) has the policy.
+//! shards are taken. [`uses`](crate::table::uses) has the policy.
 
 use super::{Patience, ShardTaken, Table};
 use crate::cell::Cell;
+use crate::cell::unresolved::is_locked;
 use crate::config::store::SKIPPED_SHARDS_MAX;
 use crate::lock_free::slots::WINDOW_PLACES;
-use crate::observers::Fate;
-use crate::shard::{Found, prefetch};
-use crate::unresolved::is_locked;
-use crate::uses::{Chosen, Sample, age};
-use crate::writer::{Exclusive, Writer, signed};
+use crate::observe::flags::Fate;
+use crate::table::shard::{Found, prefetch};
+use crate::table::uses::{Chosen, Sample, age};
+use crate::table::writer::{Exclusive, Writer, signed};
 use annulus_core::notification::KeyEvent;
 use annulus_core::types::{KeyHash, Token};
 

@@ -9,10 +9,10 @@ use std::sync::atomic::{Ordering, fence};
 use super::locks::{Committing, Guard};
 use super::{Access, Patience, ShardTaken, Table};
 use crate::cell::CellRef;
-use crate::commit::Commit;
-use crate::entry::Entry;
-use crate::shard::Shard;
-use crate::writer::Writer;
+use crate::table::commit::Commit;
+use crate::table::entry::Entry;
+use crate::table::shard::Shard;
+use crate::table::writer::Writer;
 use annulus_core::space::Spaces;
 use annulus_core::types::KeyHash;
 

@@ -11,12 +11,12 @@ use std::sync::atomic::{Ordering, fence};
 use super::{HeldShards, Locked, Patience, Table};
 use crate::cell::{Cell, CellRef};
 use crate::config::store::FREED_AT_ONCE_MAX;
-use crate::grace::Grace;
+use crate::lock_free::grace::Grace;
 use crate::memory::hollow_bytes;
-use crate::retired::{Retired, Retiree};
-use crate::shard::{Detached, Shard};
-use crate::space_counts::CellCounts;
-use crate::writer::signed;
+use crate::memory::retired::{Retired, Retiree};
+use crate::memory::space_counts::CellCounts;
+use crate::table::shard::{Detached, Shard};
+use crate::table::writer::signed;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Stamp, Token};
 

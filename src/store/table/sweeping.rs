@@ -5,8 +5,8 @@
 
 use super::{Patience, ShardTaken, Table};
 use crate::cell::Cell;
-use crate::observers::Fate;
-use crate::writer::{Exclusive, signed};
+use crate::observe::flags::Fate;
+use crate::table::writer::{Exclusive, signed};
 use annulus_core::types::{Token, WallTime};
 
 /// The result of sweeping one shard.

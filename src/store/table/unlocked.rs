@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::Table;
 use crate::cell::CellRef;
 use crate::cell::copying::{CellCopy, Need, has_key};
-use crate::grace::pin;
+use crate::lock_free::grace::pin;
 use crate::lock_free::reader::{self, Met};
 use crate::lock_free::undo::Look;
-use crate::observers::Observers;
-use crate::shard::{Found, prefetch};
+use crate::observe::flags::Observers;
+use crate::table::shard::{Found, prefetch};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::KeyHash;
 

@@ -127,7 +127,7 @@ fn the_threads_of_a_full_cache_rarely_write_its_memory_account() {
     let writes = (200_000..210_000).filter(|key| {
         let before = store.memory.shared_account();
         // Two domains take turns.
-        crate::memory::in_domain(*key as usize % 2, || client.put(*key));
+        crate::allocation::domain::in_domain(*key as usize % 2, || client.put(*key));
         store.memory.shared_account() != before
     });
     let writes = writes.count();
@@ -142,8 +142,9 @@ fn a_write_takes_what_another_thread_has_evicted_when_no_key_can_go() {
     let mut writer = Writer::new(&store, 0);
     let expiry = annulus_core::condition::ExpiryChange::AfterMs(1 << 30);
     writer.put_expiring(b"expiring", &[b'v'; 3000], expiry).unwrap();
-    let mut put =
-        |domain, key: u64| crate::memory::in_domain(domain, || writer.put(&key.to_be_bytes(), &[b'v'; 64]));
+    let mut put = |domain, key: u64| {
+        crate::allocation::domain::in_domain(domain, || writer.put(&key.to_be_bytes(), &[b'v'; 64]))
+    };
     let last = (0..).find(|key| put(0, *key).is_ok() && store.evictor().evicted() > 0).unwrap();
     let stored = (last + 1..last + 11).filter(|key| put(1, *key).is_ok()).count();
     assert!(stored > 0 && store.used_bytes() <= 16 << 20, "{stored}");

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::config::capture::HELD_BYTES_LEAST;
-use crate::observers::Observers;
+use crate::observe::flags::Observers;
 use crate::{Capture, CaptureKind, Overrun};
 use annulus_core::config::capture::CAPTURES_MAX;
 use annulus_core::encoding::record::Record;

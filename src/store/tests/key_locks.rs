@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Wake, Waker};
 
 use super::store;
-use crate::accessor::{Precedence, WouldBlock};
-use crate::key_locks::{Ticket, WakeLock};
+use crate::access::accessor::Precedence;
+use crate::key_locks::{Ticket, WakeLock, WouldBlock};
 use crate::{Access, Need, Patience, Store};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, WallTime};

@@ -70,15 +70,20 @@ fn a_thread_that_may_not_sleep_does_nothing_in_a_shard_that_is_taken() {
     store.prefetch_cells([taken.0].into_iter());
     assert_eq!(store.try_peek(taken, NOW, spins, |_| ()), Err(ShardTaken));
     assert_eq!(
-        store
-            .accessor(spins, crate::accessor::Precedence::Normal)
-            .update(taken, &mut writer.clock, |_| (Mutation::Remove, ())),
-        Err(crate::accessor::WouldBlock::Shard)
+        store.accessor(spins, crate::access::accessor::Precedence::Normal).update(
+            taken,
+            &mut writer.clock,
+            |_| (Mutation::Remove, ())
+        ),
+        Err(crate::key_locks::WouldBlock::Shard)
     );
     assert!(store.try_lock_shards(both.clone(), Access::Exclusive, spins).is_err());
     assert!(
         store.read_shards(both.clone(), spins).is_err()
-            && store.accessor(spins, crate::accessor::Precedence::Normal).flush(Spaces::ALL, NOW).is_err()
+            && store
+                .accessor(spins, crate::access::accessor::Precedence::Normal)
+                .flush(Spaces::ALL, NOW)
+                .is_err()
     );
     assert_eq!(store.count_at_once(Space::DEFAULT, spins), Err(ShardTaken), "a commit may be under way");
     assert!(store.scanner().with_patience(spins).scan_in(Spaces::ALL, 0, 10, NOW, |_| true).is_hindered);

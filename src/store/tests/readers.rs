@@ -93,7 +93,7 @@ fn writers_wait_at_the_bound_while_a_reader_stands_still() {
     let mut put = |value| {
         let decide = |_: Option<LiveCell<'_>>| (string(value), ());
         store
-            .accessor(Patience::Spins, crate::accessor::Precedence::Normal)
+            .accessor(Patience::Spins, crate::access::accessor::Precedence::Normal)
             .update((store.hash(b"key"), b"key"), &mut writer.clock, decide)
             .is_ok()
     };

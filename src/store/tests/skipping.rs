@@ -4,7 +4,7 @@ use std::thread::scope;
 
 use super::{Writer, spawn_sleeper, store};
 use crate::config::store::{SKIPS_MAX, SLOTS_PER_SKIP};
-use crate::expired_fields::Expiring;
+use crate::expiry::expired_fields::Expiring;
 use crate::{Access, Patience, ShardTaken, Store, Sweeper};
 use annulus_core::condition::ExpiryChange;
 use annulus_core::types::WallTime;

@@ -5,8 +5,9 @@ use std::iter::once;
 use std::thread::scope;
 
 use super::{Writer, get, spawn_sleeper, store};
-use crate::accessor::{Precedence, WouldBlock};
-use crate::read_shards::ReadShards;
+use crate::access::accessor::Precedence;
+use crate::access::read_shards::ReadShards;
+use crate::key_locks::WouldBlock;
 use crate::{OutOfMemory, Patience, ShardTaken, Shareable, Store};
 use annulus_core::config::Eviction;
 use annulus_core::hybrid_clock::HybridClock;

@@ -29,8 +29,8 @@ use annulus_reactor::task::Cancellation;
 use annulus_shared::aside::Lane;
 use annulus_shared::found_store::FoundStore;
 use annulus_shared::session::transaction::Watches;
-use annulus_store::accessor::{Precedence, WouldBlock};
-use annulus_store::key_locks::{Label, Ticket};
+use annulus_store::access::accessor::Precedence;
+use annulus_store::key_locks::{Label, Ticket, WouldBlock};
 use annulus_value::budget::{Budget, Progress};
 
 /// The result of a try: the outcome of a program, or `None` if a continuation is not finished.

@@ -16,7 +16,7 @@ use annulus_execute::stop::Stop;
 use annulus_program::{Outcome, Program};
 use annulus_reactor::task::{Cancellation, Poll, Task};
 use annulus_shared::session::transaction::Watches;
-use annulus_store::expired_fields::{DueHash, DueHashes, Expiring};
+use annulus_store::expiry::expired_fields::{DueHash, DueHashes, Expiring};
 use annulus_store::{Patience, Sweeper};
 
 /// Maximum number of a worker's removals that have become tasks.

@@ -27,7 +27,7 @@ use annulus_program::config::work;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_reactor::net::output::{Mark, Output};
-use annulus_store::accessor::{Precedence, Reader};
+use annulus_store::access::accessor::{Precedence, Reader};
 use annulus_store::config::turn::KEYS_AHEAD;
 use annulus_store::{LiveCell, Need, Store};
 

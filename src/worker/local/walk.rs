@@ -19,8 +19,9 @@ use annulus_execute::stop::Stop;
 use annulus_program::config::work::{DRAWN_FROM, KEYS_AT_ONCE_MAX, STEPS_PER_KEY, STEPS_PER_PASSED_OVER};
 use annulus_protocol::codec::resp::reply;
 use annulus_reactor::net::output::Output;
-use annulus_store::accessor::{Accessor, WouldBlock};
-use annulus_store::read_shards::ReadShards;
+use annulus_store::access::accessor::Accessor;
+use annulus_store::access::read_shards::ReadShards;
+use annulus_store::key_locks::WouldBlock;
 use annulus_store::{Around, LiveCell, ScannedPage, Scanner};
 use annulus_value::budget::Progress;
 

@@ -12,7 +12,7 @@ use annulus_protocol::codec::resp::request::Arguments;
 use annulus_reactor::net::output::Output;
 use annulus_shared::session::Session;
 use annulus_shared::session::transaction::Watched;
-use annulus_store::accessor::WouldBlock;
+use annulus_store::key_locks::WouldBlock;
 use annulus_value::budget::Progress;
 
 /// What there is to watch of a key.

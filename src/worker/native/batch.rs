@@ -23,7 +23,7 @@ use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::client::BatchWriter;
 use annulus_protocol::message::{Envelope, Request, RequestBatch, RequestId};
 use annulus_reactor::net::output::{Mark, Output};
-use annulus_store::accessor::Precedence;
+use annulus_store::access::accessor::Precedence;
 use annulus_store::config::turn::BATCH_KEYS_AHEAD;
 use annulus_value::budget::Progress;
 

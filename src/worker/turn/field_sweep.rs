@@ -13,7 +13,7 @@ use annulus_core::types::Timestamp;
 use annulus_execute::engine::Engine;
 use annulus_reactor::config::turn;
 use annulus_ring::upkeep::expired_fields::ProposedRemovals;
-use annulus_store::expired_fields::{DueHash, Expiring};
+use annulus_store::expiry::expired_fields::{DueHash, Expiring};
 use annulus_store::{Patience, Sweeper};
 
 /// The sweep continues soon if it has examined fewer cells than this for each expired field.

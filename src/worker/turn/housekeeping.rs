@@ -23,7 +23,7 @@ use annulus_machine::purge::Purge;
 use annulus_protocol::message::trace::Work;
 use annulus_reactor::config::turn;
 use annulus_store::config::store::SKIPS_MAX;
-use annulus_store::expired_fields::Expiring;
+use annulus_store::expiry::expired_fields::Expiring;
 use annulus_store::{Patience, Store, Sweeper};
 
 /// The state of the periodic work.

@@ -17,7 +17,7 @@ use annulus_reactor::task::{Cancellation, Poll, Task};
 use annulus_shared::Shared;
 use annulus_shared::aside::{Aside, Lane};
 use annulus_store::config::store::FREED_AT_ONCE_MAX;
-use annulus_store::expired_fields::{DueHash, Expiring};
+use annulus_store::expiry::expired_fields::{DueHash, Expiring};
 use annulus_store::{Patience, Sweeper};
 
 /// What a worker could not do.

@@ -1,0 +1,291 @@
+//! Operations that are atomic across several keys: their shards are locked together.
+//!
+//! Invariant: shards are locked in ascending order, so that there are no deadlocks. A caller that holds them waits for
+//! no other lock of the store, but may try further shards.
+
+use crate::cache::evict::Unstored;
+use crate::cell::Cell;
+use crate::memory::Exchange;
+use crate::observe::flags::Observers;
+use crate::table::{Access, Locked, Patience, ShardTaken, slept};
+use crate::{HybridClock, LiveCell, OutOfMemory, Scanner, Store, Updated, is_long, live};
+use annulus_core::cell_size::cell_bytes;
+use annulus_core::patch::{Difference, View};
+use annulus_core::types::{KeyHash, WallTime};
+use annulus_value::demand::Portion;
+use annulus_value::mutation::{Edited, Mutation};
+
+/// The locked shards of several keys.
+pub struct LockedShards<'s> {
+    pub(crate) store: &'s Store,
+    pub(crate) locked: Locked<'s>,
+}
+
+/// What writes may take beyond the memory that is free.
+#[derive(Clone, Copy, Debug)]
+pub struct Entitlement {
+    /// Their share of the reserve.
+    pub share: Portion,
+    /// Whether [`Store::make_room`] has evicted keys for them. They are then stored even if others have taken
+    /// that room.
+    pub has_made_room: bool,
+}
+
+impl Store {
+    /// Locks the shards of these hashes exclusively, however long that takes.
+    pub fn lock_shards(&self, hashes: impl Iterator<Item = KeyHash> + Clone) -> LockedShards<'_> {
+        slept(self.try_lock_shards(hashes, Access::Exclusive, Patience::Sleeps))
+    }
+
+    /// Locks the shards of these hashes. A cache counts that as a use of their keys.
+    ///
+    /// # Errors
+    /// [`ShardTaken`], here and below. No shard is locked then.
+    #[inline]
+    pub fn try_lock_shards(
+        &self,
+        hashes: impl Iterator<Item = KeyHash> + Clone,
+        access: Access,
+        patience: Patience,
+    ) -> Result<LockedShards<'_>, ShardTaken> {
+        let locked = self.table.lock_all(hashes.clone(), access, patience)?;
+        if self.table.has(Observers::USES) {
+            hashes.for_each(|hash| locked.count_use(hash));
+        }
+        Ok(self.holding(locked))
+    }
+
+    #[inline]
+    fn holding<'s>(&'s self, mut locked: Locked<'s>) -> LockedShards<'s> {
+        if locked.access == Access::Exclusive {
+            self.table.journal.begin_together();
+            locked.begin_counting();
+        }
+        LockedShards { store: self, locked }
+    }
+
+    /// Number of shards, a power of two.
+    #[inline]
+    pub fn shard_count(&self) -> usize {
+        self.table.shards()
+    }
+
+    /// Locks all shards.
+    ///
+    /// # Errors
+    /// [`ShardTaken`].
+    pub fn lock_all_shards(
+        &self,
+        access: Access,
+        patience: Patience,
+    ) -> Result<LockedShards<'_>, ShardTaken> {
+        Ok(self.holding(self.table.lock_all(self.table.every_shard(), access, patience)?))
+    }
+}
+
+impl Drop for LockedShards<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        // The changes take effect after this.
+        if self.locked.access == Access::Exclusive {
+            self.store.table.journal.end_together();
+        }
+    }
+}
+
+impl LockedShards<'_> {
+    /// Whether the shard of this hash is locked.
+    #[must_use]
+    #[inline]
+    pub fn covers(&self, hash: KeyHash) -> bool {
+        self.locked.covers(hash)
+    }
+
+    /// Whether no shard is locked.
+    #[must_use]
+    #[inline]
+    pub const fn is_empty(&self) -> bool {
+        self.locked.is_empty()
+    }
+
+    /// Locks the shard of a further key, which is not locked yet.
+    ///
+    /// # Errors
+    /// [`ShardTaken`]. The other shards stay locked.
+    pub fn add(&mut self, hash: KeyHash) -> Result<(), ShardTaken> {
+        self.locked.add(hash)?;
+        if self.store.table.has(Observers::USES) {
+            self.locked.count_use(hash);
+        }
+        Ok(())
+    }
+
+    /// Has readers wait for the changes that are made under these locks, instead of reading the state before them.
+    /// Returns whether a reader could still do that just now.
+    pub fn bar_readers(&mut self) -> bool {
+        self.locked.bar_readers()
+    }
+
+    /// A scanner of these shards, if they are all.
+    #[must_use]
+    pub fn scanner(&self) -> Option<Scanner<'_>> {
+        self.locked.covers_all().then_some(Scanner::holding(self.store, &self.locked))
+    }
+
+    /// The key's live cell.
+    ///
+    /// # Panics
+    /// If the shard of the key's hash is not locked, here and below.
+    #[must_use]
+    #[inline]
+    pub fn cell(&self, hash: KeyHash, key: &[u8], now: WallTime) -> Option<LiveCell<'_>> {
+        live(self.locked.cell(hash, key), now)
+    }
+
+    /// Stores or removes all of these keys, or none. `None` removes a key. `buffer` is for patches.
+    ///
+    /// # Errors
+    /// Together they need more memory than is free, or the disk is full: the reason, and how many bytes they need.
+    pub fn write_all<'w>(
+        &mut self,
+        writes: impl Iterator<Item = (KeyHash, &'w [u8], Option<&'w Edited>)> + Clone,
+        entitlement: Entitlement,
+        clock: &mut HybridClock,
+        buffer: &mut Vec<u8>,
+    ) -> Result<(), (OutOfMemory, usize)> {
+        let mut prepaid = self.growth(writes.clone()).max(0);
+        if writes.clone().any(|(_, _, new)| new.is_some()) {
+            self.charge(prepaid, entitlement).map_err(|full| (full, prepaid as usize))?;
+        }
+        let Self { store, locked, .. } = self;
+        for (hash, key, new) in writes {
+            let mut entry = locked.entry(hash, key);
+            let version = clock.issue_above(entry.last_stamp());
+            let Some(new @ &Edited { ref edits, expires_at, value_type, .. }) = new else {
+                if store.table.has(Observers::ALL) {
+                    entry.tell_of_fleeting_key(key);
+                }
+                store.remove(entry, version.stamp);
+                continue;
+            };
+            store.table.note_issued(version.stamp);
+            if let Some(value) = edits.whole()
+                && entry.overwrite((version, expires_at), value_type, (0, value))
+            {
+                entry.note_fields(value_type, value);
+                entry.record_change();
+                continue;
+            }
+            let (bytes, grows) =
+                (cell_bytes(key.len(), edits.value_bytes(), expires_at.is_some()), entry.growth_bytes());
+            prepaid -= Exchange::new(entry.cell(), bytes, false, grows).values_bytes();
+            if let Some(value) = new.shared_value() {
+                let cell = Cell::holding(version, expires_at, key, value.clone());
+                entry.note_fields(value_type, value);
+                store.put_cell(entry, cell.of_type(value_type), grows);
+                continue;
+            }
+            let base = entry.cell().filter(|cell| cell.value_type() == value_type && new.base.is_none());
+            let view = View::new(new.base.as_deref().or(base.map(Cell::value)).unwrap_or(&[]), Some(edits));
+            // Only the commit log gains by a short patch. If it begins just now, it takes the whole cell first.
+            let patch = match store.journal().is_on() && new.base.is_none() {
+                true => view.as_patch(buffer).map(Difference::Patch),
+                false => base.filter(|_| edits.whole().is_none()).map(|_| Difference::Edits(edits)),
+            };
+            if let Some(patch) = patch {
+                Store::patch(entry, version, expires_at, patch);
+                continue;
+            }
+            let cell = match view.whole() {
+                value if is_long(&value) => {
+                    Cell::holding(version, expires_at, key, value.into_owned().into())
+                }
+                value => Cell::new(version, expires_at, key, &[], &value),
+            };
+            entry.note_fields(value_type, cell.value());
+            store.put_cell(entry, cell.of_type(value_type), grows);
+        }
+        // The growth of tables was only estimated, and removed cells have released their memory by themselves.
+        store.memory.charge_anyway(-prepaid);
+        Ok(())
+    }
+
+    /// By how many bytes these writes change the cells and the tables.
+    fn growth<'w>(&mut self, writes: impl Iterator<Item = (KeyHash, &'w [u8], Option<&'w Edited>)>) -> i64 {
+        let (mut growth, mut grown_shards) = (0, Vec::new());
+        for (hash, key, new) in writes {
+            let size =
+                |new: &Edited| cell_bytes(key.len(), new.edits.value_bytes(), new.expires_at.is_some());
+            let before = self.locked.cell(hash, key).map(|cell| cell.charged_bytes());
+            growth += new.map_or(0, size) as i64 - before.unwrap_or(0) as i64;
+            if before.is_none() && new.is_some() {
+                let table = self.locked.entry(hash, key).growth_bytes();
+                let shard = self.store.shard_of(hash);
+                if table > 0
+                    && let Err(place) = grown_shards.binary_search(&shard)
+                {
+                    grown_shards.insert(place, shard);
+                    growth += table;
+                }
+            }
+        }
+        growth
+    }
+
+    /// Charges the growth of writes that store something. A cache makes room in the shards that are free. If that
+    /// fails, its caller must unlock these and [make room](Store::try_make_room), which has the last word.
+    #[inline]
+    pub fn charge(&self, bytes: i64, entitlement: Entitlement) -> Result<(), OutOfMemory> {
+        let charged = self.store.journal().check_space().and_then(|()| self.store.memory.charge(bytes));
+        charged.or_else(|error| self.charge_when_full(bytes, entitlement, error))
+    }
+
+    #[cold]
+    fn charge_when_full(
+        &self,
+        bytes: i64,
+        entitlement: Entitlement,
+        error: OutOfMemory,
+    ) -> Result<(), OutOfMemory> {
+        let Store { evictor, table, memory, .. } = self.store;
+        if entitlement.has_made_room && error == OutOfMemory::Values {
+            memory.charge_anyway(bytes);
+            return Ok(());
+        }
+        // The caller unlocks its shards before it has many keys evicted.
+        if error == OutOfMemory::Values && self.store.evicts_much_for(bytes as usize) {
+            return Err(error);
+        }
+        // The shard of an evicted key is unlocked at once, so its record must not wait for those of the writes.
+        table.journal.end_together();
+        let charged = evictor.make_room(table, memory, &Exchange::of_values(bytes), error);
+        table.journal.begin_together();
+        charged.or_else(|unstored| self.store.charge_reserve(bytes, entitlement.share, unstored.limit()))
+    }
+
+    /// Has the changes take effect before the shards are unlocked, so that messages can follow them and wait for their
+    /// group. If there are events, readers wait instead: one who has seen a change must not add a later event first.
+    pub fn end_changes(&mut self, has_events: bool) {
+        self.store.table.journal.end_together();
+        if has_events {
+            self.locked.bar_readers();
+        } else {
+            self.locked.show_before_messages();
+        }
+    }
+
+    /// Changes a key as [`Store::update`] does.
+    ///
+    /// # Errors
+    /// [`OutOfMemory`] if the effect needs memory beyond the limit; then nothing was changed. For a cache that is no
+    /// more final than the error of [`charge`](Self::charge).
+    pub fn update<'v, R>(
+        &mut self,
+        hash: KeyHash,
+        key: &[u8],
+        clock: &mut HybridClock,
+        decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
+    ) -> Result<Updated<R>, OutOfMemory> {
+        self.store.update_entry(self.locked.entry(hash, key), key, clock, decide).map_err(Unstored::limit)
+    }
+}

@@ -1,0 +1,18 @@
+//! The ways of a command to its keys.
+//!
+//! A command begins at the [`accessor`]. `unlocked` is its read without a lock, and `read_shards` and `locked_shards` hold
+//! several keys at one moment. The other files are single operations.
+
+pub mod accessor;
+pub(crate) mod large_reads;
+pub(crate) mod largest;
+pub(crate) mod locked_shards;
+pub(crate) mod patching;
+pub(crate) mod point_in_time;
+pub(crate) mod put_all;
+pub mod read_shards;
+pub(crate) mod reserve;
+pub(crate) mod scan;
+pub mod unlocked;
+pub(crate) mod watch;
+pub(crate) mod with_events;

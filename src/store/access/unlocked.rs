@@ -1,0 +1,198 @@
+//! Reads keys for clients, without a lock where that is possible.
+//!
+//! Invariant: a read takes the lock only for a long value that is edited, for a cell that has expired, while a program
+//! bars readers or may have an exclusive claim on the key, while a woken client has locked the key, and just after a
+//! listener was switched on. An expired cell needs it because a writer with an earlier time may be about to prolong its
+//! life. Several keys were as they were [read](Sightings::read) at one moment if all are unchanged afterwards.
+
+use crate::cell::copying::{CellCopy, CopySpace};
+use crate::cell::{Cell, CellRef};
+use crate::lock_free::grace::{is_simulated, pin};
+use crate::lock_free::undo::Look;
+use crate::table::unlocked::Seen;
+use crate::table::{Patience, ShardTaken, slept};
+use crate::{LiveCell, Need, Pinned, Store, is_live};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, Version, WallTime};
+
+/// What a read without a lock has found of a key.
+#[derive(Clone, Copy, Debug)]
+pub struct Sighting {
+    look: Look,
+    /// Its version, or the number of removals in its shard if it is absent.
+    state: Result<Version, u32>,
+}
+
+/// The keys that a command has read without locks.
+#[derive(Default)]
+pub struct Sightings(Vec<Sighting>);
+
+impl Sightings {
+    /// Forgets them.
+    #[inline]
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    /// Passes the live cell of a further key to `read`. Returns `None` instead if that needs the key's lock.
+    #[inline(always)]
+    pub fn read<R>(
+        &mut self,
+        store: &Store,
+        key: (KeyHash, &[u8]),
+        (now, need): (WallTime, Need),
+        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
+    ) -> Option<R> {
+        let (result, sighting) = store.sight(key, (now, need), || true, read)?;
+        self.0.push(sighting);
+        Some(result)
+    }
+
+    /// Forgets the last key.
+    #[inline]
+    pub fn pop(&mut self) {
+        self.0.pop();
+    }
+
+    /// Whether the keys, which are given in the order of their reads, are all still as they were read.
+    #[inline]
+    pub fn are_unchanged<'k>(&self, store: &Store, keys: impl Iterator<Item = (KeyHash, &'k [u8])>) -> bool {
+        keys.zip(&self.0).all(|(key, sighting)| store.is_unchanged(key, *sighting))
+    }
+}
+
+#[inline(always)]
+fn state_of(seen: Seen<'_>) -> Result<Version, u32> {
+    seen.map(|cell| cell.version())
+}
+
+impl Store {
+    /// Makes the next reads of this thread cheaper. It must drop the result before it writes, waits or computes long.
+    #[inline]
+    #[must_use]
+    pub fn pin(&self) -> Option<Pinned> {
+        // A simulated thread may wait before any read.
+        (!is_simulated()).then(pin)
+    }
+
+    /// Passes the key's live cell to `read`. A cache counts that as a use. `read` may run under the shard's shared
+    /// lock, and must not use the store.
+    #[inline]
+    pub fn get<R>(
+        &self,
+        hash: KeyHash,
+        key: &[u8],
+        now: WallTime,
+        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
+    ) -> R {
+        // Fetches the cache lines of shard and slot together, not one after the other.
+        self.table.prefetch_slot(hash, false);
+        self.get_prefetched(hash, key, now, read)
+    }
+
+    /// The same for a key whose slot was prefetched. Inlined, `read` is specialised for its command.
+    #[inline(always)]
+    pub fn get_prefetched<R>(
+        &self,
+        hash: KeyHash,
+        key: &[u8],
+        now: WallTime,
+        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
+    ) -> R {
+        slept(self.try_get((hash, key), (now, Need::Value), Patience::Sleeps, read))
+    }
+
+    /// Does what [`get_prefetched`](Self::get_prefetched) does, with any need and patience.
+    ///
+    /// # Errors
+    /// [`ShardTaken`].
+    #[inline(always)]
+    pub fn try_get<R>(
+        &self,
+        key: (KeyHash, &[u8]),
+        (now, need): (WallTime, Need),
+        patience: Patience,
+        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
+    ) -> Result<R, ShardTaken> {
+        self.table.before_lock(patience)?;
+        self.read_unlocked_or(key, (now, need), read, |read| self.read_locked(key, now, patience, read))
+    }
+
+    /// Passes the key's live cell to `read` if that needs no lock, and otherwise passes `read` to `locked`.
+    #[inline(always)]
+    pub(crate) fn read_unlocked_or<R, E, F: FnOnce(Option<LiveCell<'_>>) -> R>(
+        &self,
+        key: (KeyHash, &[u8]),
+        (now, need): (WallTime, Need),
+        read: F,
+        locked: impl FnOnce(F) -> Result<R, E>,
+    ) -> Result<R, E> {
+        let mut space = CopySpace::uninit();
+        let mut copy = CellCopy::new(&mut space);
+        match self.table.read_unlocked(key, (&mut copy, need), || true) {
+            Some((seen, _)) if self.is_live_or_absent(seen, now) => Ok(read(seen.ok().map(LiveCell))),
+            _ => locked(read),
+        }
+    }
+
+    #[inline(never)]
+    pub(crate) fn read_locked<R>(
+        &self,
+        key: (KeyHash, &[u8]),
+        now: WallTime,
+        patience: Patience,
+        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
+    ) -> Result<R, ShardTaken> {
+        self.table.read_counted(key, patience, |cell| {
+            read(cell.filter(|cell| self.is_live_now(cell, now)).map(|cell| LiveCell(cell.lend())))
+        })
+    }
+
+    #[inline(always)]
+    fn is_live_or_absent(&self, seen: Seen<'_>, now: WallTime) -> bool {
+        seen.ok().is_none_or(|cell: CellRef<'_>| cell.never_expires() || self.is_live_now(&cell, now))
+    }
+
+    /// Whether a cell is live at `now`, and at the store's time.
+    #[inline]
+    fn is_live_now(&self, cell: &Cell, now: WallTime) -> bool {
+        seeded_bug!(ExpiryByTimeOfTurn => return is_live(cell, now));
+        is_live(cell, self.time().max(now))
+    }
+
+    /// Passes the key's live cell to `read`, which runs without a lock and without a pin. Returns `None` instead if
+    /// the read needs the lock, or if `accept` returns `false` at a moment at which the key is as it was found.
+    #[inline(always)]
+    pub fn sight<R>(
+        &self,
+        key: (KeyHash, &[u8]),
+        (now, need): (WallTime, Need),
+        accept: impl Fn() -> bool,
+        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
+    ) -> Option<(R, Sighting)> {
+        self.table.let_others_run();
+        let mut space = CopySpace::uninit();
+        let mut copy = CellCopy::new(&mut space);
+        let (seen, look) = self.table.read_unlocked(key, (&mut copy, need), accept)?;
+        let sighting = Sighting { look, state: state_of(seen) };
+        self.is_live_or_absent(seen, now).then(|| (read(seen.ok().map(LiveCell)), sighting))
+    }
+
+    /// Whether a key has surely been as it was sighted ever since, apart from its expiry.
+    #[inline]
+    #[must_use]
+    pub fn is_unchanged(&self, (hash, key): (KeyHash, &[u8]), sighting: Sighting) -> bool {
+        self.table.let_others_run();
+        self.table.is_as_at(hash, sighting.look) || self.has_state((hash, key), sighting.state)
+    }
+
+    #[inline(never)]
+    fn has_state(&self, key: (KeyHash, &[u8]), state: Result<Version, u32>) -> bool {
+        let mut space = CopySpace::uninit();
+        let mut copy = CellCopy::new(&mut space);
+        let present =
+            self.table.read_unlocked(key, (&mut copy, Need::Head), || true).map(|it| state_of(it.0));
+        seeded_bug!(AbsenceUncounted => return present.map(Result::ok) == Some(state.ok()));
+        present == Some(state)
+    }
+}

@@ -1,0 +1,619 @@
+//! Allocates blocks for cells, each of exactly its size class: small ones, of up to 8 KiB, from slabs of 64 KiB, and
+//! larger ones from slabs of 512 KiB.
+//!
+//! Invariant: a slab has blocks of one size class, for one domain, and only the thread that holds the lock of that
+//! class and domain changes it. If a lock is taken, a thread allocates from another domain, and defers a block that it
+//! frees; it waits only if all domains are busy. The memory of empty slabs is returned to the system, their address
+//! space is not. If the process uses the store's allocator, hash tables are allocated here too.
+//!
+//! Allocations fill the first open slab of their class until it is full. So a block that is allocated anew leaves a
+//! sparse slab for one that becomes dense, and [`destination`] says where that is worthwhile.
+//!
+//! ```text
+//! span, 2 MiB, so that it fits a huge page: | records of its slabs | blocks of slab 0 | slab 1 | ... |
+//! ```
+#![allow(unsafe_code)]
+
+use std::alloc::{GlobalAlloc, Layout, System, handle_alloc_error};
+use std::cell::Cell;
+use std::ptr::{NonNull, null_mut};
+use std::sync::atomic::{AtomicPtr, AtomicU8, AtomicU32, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crossbeam::utils::CachePadded;
+
+use crate::allocation::domain::own_domain;
+use crate::config::defragmentation::SPARSE_SHARE;
+use crate::config::store::{DOMAINS, IDLE_SLAB_BYTES_MAX};
+use annulus_core::cell_size::{SIZE_CLASSES, SLAB_BLOCK_BYTES_MAX, SMALL_BLOCK_BYTES_MAX, size_class};
+
+const SMALL_SLAB_BYTES: usize = 64 << 10;
+const LARGE_SLAB_BYTES: usize = 512 << 10;
+const SPAN_BYTES: usize = 2 << 20;
+/// Address space that is requested from the system at once. Untouched pages take no memory.
+const REGION_BYTES: usize = if cfg!(miri) { SPAN_BYTES } else { 16 * SPAN_BYTES };
+/// Bytes of the slab records at the start of a span, in whole cache lines.
+const RECORDS_BYTES: usize = (SPAN_BYTES / SMALL_SLAB_BYTES * size_of::<Slab>()).next_multiple_of(64);
+
+/// The most slabs that are idle at one time.
+pub(crate) const IDLE_SLABS_MAX: usize =
+    IDLE_SLAB_BYTES_MAX / SMALL_SLAB_BYTES + IDLE_SLAB_BYTES_MAX / LARGE_SLAB_BYTES;
+
+/// Marks the end of a list of free blocks.
+const NONE: u32 = u32::MAX;
+
+/// How often [`destination`] tries the lock of a class, which is held only for a moment.
+const LOCK_TRIES: usize = 64;
+
+const _: () = assert!(SMALL_BLOCK_BYTES_MAX * 4 <= SMALL_SLAB_BYTES - RECORDS_BYTES);
+const _: () = assert!(SLAB_BLOCK_BYTES_MAX * 4 <= LARGE_SLAB_BYTES - RECORDS_BYTES);
+const _: () = assert!(DOMAINS <= u8::MAX as usize);
+
+/// The size of the slabs that have blocks of `bytes`.
+#[inline]
+const fn slab_bytes(bytes: usize) -> usize {
+    if bytes <= SMALL_BLOCK_BYTES_MAX { SMALL_SLAB_BYTES } else { LARGE_SLAB_BYTES }
+}
+
+/// A number that is changed under a lock, and that measurements read without it.
+#[derive(Default)]
+struct Gauge(AtomicU32);
+
+impl Gauge {
+    #[inline]
+    fn get(&self) -> u32 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    fn set(&self, number: u32) {
+        self.0.store(number, Ordering::Relaxed);
+    }
+}
+
+/// The record of a slab.
+struct Slab {
+    blocks: NonNull<u8>,
+    /// Bytes that are available for blocks.
+    room: u32,
+    domain: AtomicU8,
+    next: Cell<Option<&'static Slab>>,
+    previous: Cell<Option<&'static Slab>>,
+    /// Offset of the first free block; it contains the offset of the next one.
+    free: Cell<u32>,
+    /// Offset of the first block that was never used.
+    fresh: Gauge,
+    /// Bytes of the blocks in use.
+    used: Gauge,
+}
+
+// SAFETY: the cells are read and written under one lock at a time, which orders them: that of the slab's class, or that
+// of the pool. The rest is constant or atomic.
+unsafe impl Sync for Slab {}
+
+impl Slab {
+    /// The slab of `slab_bytes` that `block` lies in.
+    #[inline]
+    fn of(block: NonNull<u8>, slab_bytes: usize) -> &'static Self {
+        let address = block.addr().get();
+        let (span, slab) = (address & !(SPAN_BYTES - 1), address % SPAN_BYTES / slab_bytes);
+        let record = block.as_ptr().with_addr(span + slab * size_of::<Self>()).cast::<Self>();
+        // SAFETY: callers pass addresses in slabs of this size, with the provenance of their whole region. The record
+        // was written before the first block of the slab was taken. Regions are never freed.
+        unsafe { &*record }
+    }
+
+    /// Bytes of the blocks that were used and are free now. An empty slab has none, because it is in the pool.
+    fn hole_bytes(&self) -> u32 {
+        let used = self.used.get();
+        if used == 0 { 0 } else { self.fresh.get().saturating_sub(used) }
+    }
+
+    #[inline]
+    fn is_full(&self, bytes: usize) -> bool {
+        self.free.get() == NONE && self.fresh.get() + bytes as u32 > self.room
+    }
+
+    /// Returns the memory of an unused slab to the system.
+    fn purge(&self) {
+        #[cfg(not(miri))]
+        {
+            let start = self.blocks.addr().get();
+            let first = start.next_multiple_of(rustix::param::page_size());
+            let end = start + self.room as usize;
+            // SAFETY: no block is in use, and the pages hold nothing but blocks. A failure leaves the memory as it is.
+            _ = unsafe {
+                let from = self.blocks.as_ptr().with_addr(first).cast();
+                libc::madvise(from, end.saturating_sub(first), libc::MADV_DONTNEED)
+            };
+        }
+    }
+}
+
+/// Slabs of one class and domain with free blocks.
+struct Open(Option<&'static Slab>);
+
+impl Open {
+    #[inline]
+    fn link(&mut self, slab: &'static Slab) {
+        slab.previous.set(None);
+        slab.next.set(self.0);
+        if let Some(next) = self.0 {
+            next.previous.set(Some(slab));
+        }
+        self.0 = Some(slab);
+    }
+
+    #[inline]
+    fn unlink(&mut self, slab: &'static Slab) {
+        let (previous, next) = (slab.previous.get(), slab.next.get());
+        match previous {
+            Some(previous) => previous.next.set(next),
+            None => self.0 = next,
+        }
+        if let Some(next) = next {
+            next.previous.set(previous);
+        }
+    }
+
+    #[inline]
+    fn allocate(&mut self, domain: usize, bytes: usize) -> NonNull<u8> {
+        let slab = match self.0 {
+            Some(slab) => slab,
+            None => self.open(domain, bytes),
+        };
+        let free = slab.free.get();
+        let offset = if free == NONE { slab.fresh.get() } else { free };
+        // SAFETY: the slab is open, so that the offset is one of a block within it.
+        let block = unsafe { slab.blocks.add(offset as usize) };
+        if free == NONE {
+            slab.fresh.set(offset + bytes as u32);
+        } else {
+            // SAFETY: the block is free: `release` wrote the offset of the next there.
+            slab.free.set(unsafe { block.cast::<u32>().read() });
+        }
+        slab.used.set(slab.used.get() + bytes as u32);
+        if slab.is_full(bytes) {
+            self.unlink(slab);
+        }
+        block
+    }
+
+    #[cold]
+    fn open(&mut self, domain: usize, bytes: usize) -> &'static Slab {
+        let slab = lock(pool_of(bytes)).take();
+        slab.domain.store(domain as u8, Ordering::Relaxed);
+        self.link(slab);
+        slab
+    }
+
+    #[inline]
+    fn release(&mut self, slab: &'static Slab, block: NonNull<u8>, bytes: usize) {
+        if slab.is_full(bytes) {
+            self.link(slab);
+        }
+        // SAFETY: the caller gives the block up; it is aligned to 8 bytes and longer than the offset.
+        unsafe { block.cast::<u32>().write(slab.free.get()) };
+        slab.free.set((block.addr().get() - slab.blocks.addr().get()) as u32);
+        let used = slab.used.get() - bytes as u32;
+        slab.used.set(used);
+        if used == 0 {
+            self.unlink(slab);
+            close(slab, bytes);
+        }
+    }
+}
+
+/// Blocks of one size class in one domain.
+struct Class {
+    open: Mutex<Open>,
+    /// Blocks that were freed while another thread held the lock: each contains the address of the next one.
+    deferred: AtomicPtr<u8>,
+}
+
+impl Class {
+    /// Takes the lock if it is free, and releases the deferred blocks first.
+    #[inline]
+    fn try_lock(&self, bytes: usize) -> Option<MutexGuard<'_, Open>> {
+        let mut open = self.open.try_lock().ok()?;
+        if !self.deferred.load(Ordering::Relaxed).is_null() {
+            self.release_deferred(&mut open, bytes);
+        }
+        Some(open)
+    }
+
+    #[cold]
+    fn release_deferred(&self, open: &mut Open, bytes: usize) {
+        let mut first = self.deferred.swap(null_mut(), Ordering::Acquire);
+        while let Some(block) = NonNull::new(first) {
+            // SAFETY: `defer` wrote the address of the next block there; this thread took the list and owns its blocks.
+            first = unsafe { block.cast::<*mut u8>().read() };
+            open.release(Slab::of(block, slab_bytes(bytes)), block, bytes);
+        }
+    }
+
+    #[cold]
+    fn defer(&self, block: NonNull<u8>) {
+        let mut first = self.deferred.load(Ordering::Relaxed);
+        loop {
+            // SAFETY: the caller gives the block up; it is aligned to 8 bytes and longer than an address.
+            unsafe { block.cast::<*mut u8>().write(first) };
+            let pushed = self.deferred.compare_exchange_weak(
+                first,
+                block.as_ptr(),
+                Ordering::Release,
+                Ordering::Relaxed,
+            );
+            match pushed {
+                Ok(_) => return,
+                Err(now) => first = now,
+            }
+        }
+    }
+}
+
+static CLASSES: [CachePadded<[Class; SIZE_CLASSES]>; DOMAINS] = [const {
+    CachePadded::new(
+        [const { Class { open: Mutex::new(Open(None)), deferred: AtomicPtr::new(null_mut()) } };
+            SIZE_CLASSES],
+    )
+}; DOMAINS];
+
+/// All slabs of one size that were ever made, and the empty ones among them.
+struct Pool {
+    slab_bytes: usize,
+    /// The first slab of each region.
+    regions: Vec<&'static Slab>,
+    /// Slabs that still have memory, and their number.
+    idle: Option<&'static Slab>,
+    idle_count: usize,
+    /// Slabs whose memory was returned to the system.
+    purged: Option<&'static Slab>,
+    /// Start of the address space that was never used, and its size.
+    region: *mut u8,
+    region_bytes: usize,
+}
+
+// SAFETY: the region is the pool's own.
+unsafe impl Send for Pool {}
+
+static SMALL_POOL: Mutex<Pool> = Mutex::new(Pool::new(SMALL_SLAB_BYTES));
+static LARGE_POOL: Mutex<Pool> = Mutex::new(Pool::new(LARGE_SLAB_BYTES));
+
+/// The pool of the slabs that have blocks of `bytes`.
+fn pool_of(bytes: usize) -> &'static Mutex<Pool> {
+    if bytes <= SMALL_BLOCK_BYTES_MAX { &SMALL_POOL } else { &LARGE_POOL }
+}
+
+impl Pool {
+    const fn new(slab_bytes: usize) -> Self {
+        let regions = Vec::new();
+        Self {
+            slab_bytes,
+            regions,
+            idle: None,
+            idle_count: 0,
+            purged: None,
+            region: null_mut(),
+            region_bytes: 0,
+        }
+    }
+
+    fn take_idle(&mut self) -> Option<&'static Slab> {
+        let slab = self.idle?;
+        (self.idle, self.idle_count) = (slab.next.get(), self.idle_count - 1);
+        Some(slab)
+    }
+
+    fn take(&mut self) -> &'static Slab {
+        let slab = if let Some(slab) = self.take_idle() {
+            slab
+        } else if let Some(slab) = self.purged {
+            self.purged = slab.next.get();
+            slab
+        } else {
+            self.carve()
+        };
+        slab.free.set(NONE);
+        slab.fresh.set(0);
+        slab
+    }
+
+    /// Creates a slab from unused address space.
+    fn carve(&mut self) -> &'static Slab {
+        let begins_region = self.region_bytes == 0;
+        if begins_region {
+            let layout =
+                Layout::from_size_align(REGION_BYTES, SPAN_BYTES).expect("a power of two, and small");
+            // SAFETY: the layout is not empty.
+            self.region = unsafe { System.alloc(layout) };
+            if self.region.is_null() {
+                handle_alloc_error(layout);
+            }
+            self.region_bytes = REGION_BYTES;
+        }
+        let start = self.region;
+        let is_first = start.addr().is_multiple_of(SPAN_BYTES);
+        let span = start.map_addr(|address| address & !(SPAN_BYTES - 1));
+        let index = (start.addr() - span.addr()) / self.slab_bytes;
+        self.region = start.wrapping_add(self.slab_bytes);
+        self.region_bytes -= self.slab_bytes;
+        let records_bytes = if is_first { RECORDS_BYTES } else { 0 };
+        let record = span.cast::<Slab>().wrapping_add(index);
+        // SAFETY: slab and record lie within the region, the record where blocks never are; nothing refers to them.
+        let slab = unsafe {
+            record.write(Slab {
+                blocks: NonNull::new_unchecked(start.add(records_bytes)),
+                room: (self.slab_bytes - records_bytes) as u32,
+                domain: AtomicU8::new(0),
+                next: Cell::new(None),
+                previous: Cell::new(None),
+                free: Cell::new(NONE),
+                fresh: Gauge::default(),
+                used: Gauge::default(),
+            });
+            &*record
+        };
+        if begins_region {
+            // The list does not have the alignment of a hash table, so its memory does not come from this pool.
+            self.regions.push(slab);
+        }
+        slab
+    }
+}
+
+/// Returns an empty slab, which had blocks of `bytes`, to the pool.
+#[cold]
+fn close(slab: &'static Slab, bytes: usize) {
+    let mut pool = lock(pool_of(bytes));
+    if pool.idle_count * pool.slab_bytes < IDLE_SLAB_BYTES_MAX {
+        slab.next.set(pool.idle);
+        (pool.idle, pool.idle_count) = (Some(slab), pool.idle_count + 1);
+        return;
+    }
+    drop(pool);
+    purge_into(pool_of(bytes), slab);
+}
+
+/// Returns the memory of an empty slab, which is in no list, to the system, and the slab to its pool.
+fn purge_into(pool: &Mutex<Pool>, slab: &'static Slab) {
+    slab.purge();
+    let mut pool = lock(pool);
+    slab.next.set(pool.purged);
+    pool.purged = Some(slab);
+}
+
+/// Returns the memory of one idle slab to the system; `false` if there is none.
+pub(crate) fn purge_idle() -> bool {
+    [&LARGE_POOL, &SMALL_POOL].into_iter().any(|pool| {
+        let slab = lock(pool).take_idle();
+        slab.map(|slab| purge_into(pool, slab)).is_some()
+    })
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Allocates a block of `bytes`, which must be the size of a size class, aligned to 8 bytes.
+#[inline]
+pub(crate) fn allocate(bytes: usize) -> NonNull<u8> {
+    let (own, class) = (own_domain(), size_class(bytes));
+    if let Some(mut open) = CLASSES[own][class].try_lock(bytes) {
+        return open.allocate(own, bytes);
+    }
+    allocate_elsewhere(own, class, bytes)
+}
+
+#[cold]
+fn allocate_elsewhere(own: usize, class: usize, bytes: usize) -> NonNull<u8> {
+    for domain in (own + 1..DOMAINS).chain(0..own) {
+        if let Some(mut open) = CLASSES[domain][class].try_lock(bytes) {
+            return open.allocate(domain, bytes);
+        }
+    }
+    lock(&CLASSES[own][class].open).allocate(own, bytes)
+}
+
+/// Frees a block of `bytes`.
+///
+/// # Safety
+/// `allocate` returned it for as many bytes, and nothing uses it any more.
+#[inline]
+pub(crate) unsafe fn free(block: NonNull<u8>, bytes: usize) {
+    // Two calls, so that each divides by a constant.
+    let slab = match bytes <= SMALL_BLOCK_BYTES_MAX {
+        true => Slab::of(block, SMALL_SLAB_BYTES),
+        false => Slab::of(block, LARGE_SLAB_BYTES),
+    };
+    let class = &CLASSES[usize::from(slab.domain.load(Ordering::Relaxed))][size_class(bytes)];
+    match class.try_lock(bytes) {
+        Some(mut open) => open.release(slab, block, bytes),
+        None => class.defer(block),
+    }
+}
+
+/// Whether `address` lies in a slab of small blocks.
+pub(crate) fn contain_small(address: NonNull<u8>) -> bool {
+    let offset = |first: &Slab| address.addr().get().wrapping_sub(first.blocks.addr().get());
+    lock(&SMALL_POOL).regions.iter().any(|first| offset(first) < REGION_BYTES - RECORDS_BYTES)
+}
+
+/// Another thread holds a lock that a move needs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct InUse;
+
+/// The domain in which a block in a sparse slab should be allocated anew; `None` if it should stay. It is a domain that
+/// has an open slab, so that moving takes no more memory.
+///
+/// # Safety
+/// `allocate` returned the block for as many bytes, and it is in use.
+pub(crate) unsafe fn destination(block: NonNull<u8>, bytes: usize) -> Result<Option<usize>, InUse> {
+    let slab = Slab::of(block, slab_bytes(bytes));
+    if slab.hole_bytes() * SPARSE_SHARE < slab.fresh.get() {
+        return Ok(None);
+    }
+    let (own, class) = (usize::from(slab.domain.load(Ordering::Relaxed)), size_class(bytes));
+    let open = (0..LOCK_TRIES).find_map(|_| {
+        CLASSES[own][class].try_lock(bytes).or_else(|| {
+            std::hint::spin_loop();
+            None
+        })
+    });
+    let open = open.ok_or(InUse)?;
+    let Some(first) = open.0.filter(|_| !slab.is_full(bytes)) else { return Ok(None) };
+    if !std::ptr::eq(first, slab) {
+        return Ok(Some(own));
+    }
+    if slab.next.get().is_some() {
+        return Ok(None);
+    }
+    drop(open);
+    // The last open slabs of the domains are merged too: downwards, so that no block moves back and forth.
+    Ok((0..own).find(|domain| CLASSES[*domain][class].try_lock(bytes).is_some_and(|open| open.0.is_some())))
+}
+
+/// What the slabs of the process hold.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct SlabUsage {
+    /// Bytes of the blocks in use.
+    pub used_bytes: u64,
+    /// Bytes of the freed blocks between them, which only blocks of the same size can reuse.
+    pub hole_bytes: u64,
+}
+
+impl SlabUsage {
+    /// Reads the record of every slab, while other threads go on: about 16,000 records for each GiB.
+    #[must_use]
+    pub fn measure() -> Self {
+        let mut usage = Self::default();
+        for pool in [&SMALL_POOL, &LARGE_POOL] {
+            let pool = lock(pool);
+            let (regions, slab_bytes) = (pool.regions.clone(), pool.slab_bytes);
+            let carved_bytes = regions.len() * REGION_BYTES - pool.region_bytes;
+            drop(pool);
+            for offset in (0..carved_bytes).step_by(slab_bytes) {
+                // SAFETY: the address lies in a slab of this region, which was carved before the lock was released.
+                let block = unsafe { regions[offset / REGION_BYTES].blocks.add(offset % REGION_BYTES) };
+                let slab = Slab::of(block, slab_bytes);
+                usage.used_bytes += u64::from(slab.used.get());
+                usage.hole_bytes += u64::from(slab.hole_bytes());
+            }
+        }
+        usage
+    }
+}
+
+/// Has the kernel back the first dense span of small blocks from this number on by a huge page, which spares reads a
+/// miss of the TLB. Returns the number of the next span; `None` after the last one. Threads that touch the span wait
+/// for about a millisecond, unless it is such a page already.
+pub fn collapse_next_span(from: usize) -> Option<usize> {
+    let pool = lock(&SMALL_POOL);
+    let (regions, carved_bytes) =
+        (pool.regions.clone(), pool.regions.len() * REGION_BYTES - pool.region_bytes);
+    drop(pool);
+    // SAFETY: callers pass offsets of slabs that were carved before the lock was released.
+    let block_at =
+        |offset: usize| unsafe { regions[offset / REGION_BYTES].blocks.add(offset % REGION_BYTES) };
+    let is_dense = |span: &usize| {
+        let slabs = (span * SPAN_BYTES..(span + 1) * SPAN_BYTES).step_by(SMALL_SLAB_BYTES);
+        let used: u32 = slabs.map(|offset| Slab::of(block_at(offset), SMALL_SLAB_BYTES).used.get()).sum();
+        used as usize >= SPAN_BYTES / 16 * 15
+    };
+    let span = (from..carved_bytes / SPAN_BYTES).find(is_dense)?;
+    let start = block_at(span * SPAN_BYTES).as_ptr().map_addr(|address| address & !(SPAN_BYTES - 1));
+    #[cfg(all(target_os = "linux", target_env = "gnu", not(miri)))]
+    // SAFETY: the call changes physical pages, and neither addresses nor contents. A failure leaves them as they are.
+    unsafe {
+        libc::madvise(start.cast(), SPAN_BYTES, libc::MADV_COLLAPSE);
+    }
+    let _ = start;
+    Some(span + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use super::*;
+    use annulus_core::cell_size::size_class_bytes;
+
+    const BLOCKS: usize = if cfg!(miri) { 200 } else { 30_000 };
+
+    /// A block filled with a byte, to detect overlaps.
+    struct Filled(NonNull<u8>, usize, u8);
+
+    // SAFETY: nothing else refers to the block.
+    unsafe impl Send for Filled {}
+
+    impl Filled {
+        fn new(bytes: usize, byte: u8) -> Self {
+            let block = allocate(bytes);
+            assert!(block.addr().get().is_multiple_of(8));
+            // SAFETY: the block is ours and has so many bytes.
+            unsafe { block.write_bytes(byte, bytes) };
+            Self(block, bytes, byte)
+        }
+    }
+
+    impl Drop for Filled {
+        fn drop(&mut self) {
+            let Self(block, bytes, byte) = *self;
+            // SAFETY: as in `new`; it is not used again.
+            let whole = unsafe { std::slice::from_raw_parts(block.as_ptr(), bytes) };
+            let is_whole = whole == vec![byte; bytes];
+            // SAFETY: as above.
+            unsafe { free(block, bytes) };
+            assert!(is_whole, "{bytes} bytes at {block:?} were another's too");
+        }
+    }
+
+    #[test]
+    fn no_block_overlaps_another_whichever_thread_frees_it() {
+        let work = |seed: u64| {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let mut blocks: Vec<Filled> = Vec::new();
+            for step in 0..BLOCKS {
+                // Few sizes, so that threads compete; sometimes any size.
+                let bytes = match step % 64 {
+                    0 => random.usize(16..=SLAB_BLOCK_BYTES_MAX),
+                    1..8 => random.usize(16..=SMALL_BLOCK_BYTES_MAX),
+                    _ => 4000,
+                };
+                blocks.push(Filled::new(size_class_bytes(bytes), random.u8(..)));
+                if step % 3 > 0 {
+                    blocks.swap_remove(random.usize(..blocks.len()));
+                }
+            }
+            blocks
+        };
+        let left: Vec<_> = thread::scope(|scope| {
+            let threads: Vec<_> = (0..4).map(|seed| scope.spawn(move || work(seed))).collect();
+            threads.into_iter().map(|thread| thread.join().expect("it does not panic")).collect()
+        });
+        thread::scope(|scope| {
+            left.into_iter().for_each(|blocks| drop(scope.spawn(move || drop(blocks))));
+        });
+    }
+
+    #[test]
+    fn a_block_that_is_freed_while_its_class_is_locked_is_released_later() {
+        // No cell has this size, so that no other test allocates it.
+        let bytes = 8;
+        let blocks = [allocate(bytes), allocate(bytes), allocate(bytes)];
+        let slab = Slab::of(blocks[0], SMALL_SLAB_BYTES);
+        let domain = usize::from(slab.domain.load(Ordering::Relaxed));
+        let class = &CLASSES[domain][size_class(bytes)];
+        let open = class.open.lock().unwrap();
+        for block in &blocks[..2] {
+            // SAFETY: allocated above, and not used.
+            unsafe { free(*block, bytes) };
+        }
+        let elsewhere = allocate(bytes);
+        assert_ne!(usize::from(Slab::of(elsewhere, SMALL_SLAB_BYTES).domain.load(Ordering::Relaxed)), domain);
+        assert_eq!(slab.used.get(), 3 * 8);
+        drop(open);
+        assert!([blocks[0], blocks[1]].contains(&allocate(bytes)));
+        assert_eq!(slab.used.get(), 2 * 8);
+    }
+}

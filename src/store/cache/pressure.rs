@@ -1,0 +1,221 @@
+//! Cache mode apart from single writes: how near the store is to its limits, and which keys go.
+//!
+//! Invariant: a replica only chooses the keys that its node evicts from all replicas. Only a standalone node removes
+//! them here.
+
+use crate::Store;
+use crate::cache::evict::{Pressure, Unstored, Victim, WRITE_SHARE_MAX};
+use crate::cell::Cell;
+use crate::config::anti_entropy::CROWDED_SHARE;
+use crate::config::cache::{
+    CLOSE_HEADROOM_BYTES, CLOSE_HEADROOM_SHARE, DEAD_PERCENT_MAX, HEADROOM_SHARE, PACED_ABOVE_PERCENT,
+    PACED_UP_TO_PERCENT, RESERVED_PERCENT_MAX, SHOWN_FOREIGN_READ_INTERVAL, SHOWN_READ_INTERVAL, SHOWN_USES,
+    WAITS_BELOW_PERCENT,
+};
+use crate::config::store::EVICTED_ON_WORKER_BYTES_MAX;
+use crate::memory::{Exchange, OutOfMemory};
+use crate::table::shard::Found;
+use crate::table::uses::Uses;
+use crate::table::{Evictable, Patience, Search, ShardTaken, slept};
+use annulus_core::cell_size::cell_bytes;
+use annulus_core::config::Eviction;
+use annulus_core::types::KeyHash;
+
+impl Store {
+    /// How near this replica is to its limits, if it is to store `wanted_bytes` more. All replicas are about as near
+    /// if each `has_all_keys`.
+    #[must_use]
+    pub fn pressure(&self, wanted_bytes: usize, has_all_keys: bool) -> Pressure {
+        let headroom = |max: i64| {
+            let close = has_all_keys.then_some(CLOSE_HEADROOM_BYTES + max / CLOSE_HEADROOM_SHARE);
+            close.unwrap_or(max).min(max / HEADROOM_SHARE)
+        };
+        let (max, dead_max) = self.memory.limits();
+        let (used, dead) = (self.used_bytes() as i64, self.dead_bytes() as i64);
+        let set_max = self.memory.bytes_max().map_or(i64::MAX, u64::cast_signed);
+        let reserved = self.memory.reserved_bytes();
+        let excess = used + wanted_bytes as i64 - (max - headroom(max));
+        let bytes = |bytes: i64| usize::try_from(bytes).unwrap_or(0);
+        Pressure {
+            excess_bytes: bytes(excess.max(reserved - dead_max / 100 * RESERVED_PERCENT_MAX)),
+            needs_expiring: excess <= 0 || self.evictor.policy() == Eviction::Volatile,
+            used_bytes: bytes(used),
+            waits_above_bytes: [max, set_max]
+                .map(|max| bytes(max - headroom(max) / 100 * WAITS_BELOW_PERCENT)),
+            saved_bytes: bytes((set_max / HEADROOM_SHARE - headroom(set_max)) / 100 * WAITS_BELOW_PERCENT),
+            is_crowded: dead + reserved > dead_max / 100 * DEAD_PERCENT_MAX,
+            dead_room_bytes: (dead + reserved > dead_max / 100 * PACED_ABOVE_PERCENT)
+                .then(|| bytes(dead_max / 100 * PACED_UP_TO_PERCENT - dead - reserved)),
+            write_bytes_max: bytes(set_max / WRITE_SHARE_MAX),
+        }
+    }
+
+    /// Whether dead cells take so much of their limit that they should be collected without delay.
+    #[must_use]
+    pub fn is_crowded(&self) -> bool {
+        self.dead_bytes_max().is_some_and(|bytes_max| self.dead_bytes() > bytes_max / CROWDED_SHARE)
+    }
+
+    /// Chooses the least used of a few keys, other than those that are `evicted` already; `None` if no key is left, or
+    /// no `expiring` one. Adds the shards that it has looked at to `shards`: all of them, if few keys are left.
+    /// It sleeps on a shard only if those that are free have yielded no key.
+    #[must_use]
+    pub fn victim(
+        &self,
+        expiring: bool,
+        evicted: impl Fn(KeyHash) -> bool,
+        shards: &mut usize,
+    ) -> Option<Victim> {
+        let may_go = |cell: &Cell| !evicted(self.hash(cell.key()));
+        let evictable = Evictable { must_expire: expiring };
+        let mut search = Search::skipping(evictable);
+        loop {
+            if search.has_skipped() {
+                search = Search::sleeping(evictable);
+            }
+            let sample = self.table.sample(&mut search, self.evictor.begin_sample(), may_go, shards);
+            let chosen = match sample.chosen().next() {
+                None if search.has_skipped() => continue,
+                chosen => chosen?,
+            };
+            let victim = self.table.with_chosen(&mut search, chosen, |_, Found { cell, .. }| Victim {
+                key: cell.key().into(),
+                hash: chosen.hash,
+                version: cell.version(),
+                bytes: cell.charged_bytes(),
+                expires: cell.expires(),
+            });
+            if victim.is_some() {
+                return victim;
+            }
+        }
+    }
+
+    /// Draws whether a read that one replica answers is shown to the others, which would otherwise evict its key as
+    /// unused. In cache mode it is until the key's count here is at its maximum, and otherwise now and then.
+    #[inline]
+    #[must_use]
+    pub fn shows_read(&self, hash: KeyHash, key: &[u8], random: &mut fastrand::Rng) -> bool {
+        self.evictor.evicts()
+            && match self.table.read(hash, key, |cell| cell.map(Uses::would_count)) {
+                Some(would_count) => would_count || random.u32(..SHOWN_READ_INTERVAL) == 0,
+                // Other nodes may hold the key.
+                None => random.u32(..SHOWN_FOREIGN_READ_INTERVAL) == 0,
+            }
+    }
+
+    /// Whether a read that a majority answers is shown to the other replicas too, because its key has had few uses
+    /// here. They would otherwise evict it as unused.
+    #[inline]
+    #[must_use]
+    pub fn shows_read_of_majority(&self, hash: KeyHash, key: &[u8]) -> bool {
+        self.table.read(hash, key, |cell| cell.is_some_and(|it| !it.is_dead() && it.uses() < SHOWN_USES))
+    }
+
+    /// In cache mode, the size of the largest write for which room is made.
+    #[must_use]
+    pub fn evicted_bytes_max(&self) -> Option<usize> {
+        let bytes_max = self.memory.bytes_max().unwrap_or(u64::MAX) / WRITE_SHARE_MAX as u64;
+        self.evictor.evicts().then(|| usize::try_from(bytes_max).unwrap_or(usize::MAX))
+    }
+
+    /// In cache mode, asks for room for a write that was refused for memory and will be tried again.
+    #[cold]
+    pub fn note_refused(&self, key_bytes: usize, value_bytes: usize) {
+        if self.evicted_bytes_max().is_some_and(|most| key_bytes + value_bytes <= most) {
+            self.evictor.note_refused(cell_bytes(key_bytes, value_bytes, true));
+        }
+    }
+
+    /// In cache mode, makes room for cells that are about to be stored under the locks of their shards, in which no
+    /// keys can be removed any more. `bytes` is their size. The caller holds no shard, because this may sleep on any.
+    ///
+    /// # Errors
+    /// [`OutOfMemory`] if no room can be made; then nothing was removed.
+    pub fn make_room(&self, bytes: usize) -> Result<(), OutOfMemory> {
+        slept(self.try_make_room(bytes, Patience::Sleeps))
+    }
+
+    /// Does what [`make_room`](Self::make_room) does, with any patience.
+    ///
+    /// # Errors
+    /// The outer error is [`ShardTaken`]: the shards that were free had too few keys, and those may be gone.
+    pub fn try_make_room(
+        &self,
+        bytes: usize,
+        patience: Patience,
+    ) -> Result<Result<(), OutOfMemory>, ShardTaken> {
+        let bytes = bytes as i64;
+        if self.evictor.policy() == Eviction::Never || self.memory.has_room(bytes) {
+            return Ok(Ok(()));
+        }
+        let free = |()| self.evictor.free_for(&self.table, &self.memory, bytes, patience);
+        match self.journal().check_space().and_then(free) {
+            Ok(_) if self.memory.has_room(bytes) => Ok(Ok(())),
+            Ok(evicted) => evicted.check(bytes).map(Ok),
+            Err(full) => Ok(Err(full)),
+        }
+    }
+
+    /// Charges a client's write of one key, which the account has refused with `error`, after evicting for it.
+    #[cold]
+    pub(crate) fn charge_evicting(
+        &self,
+        key: &[u8],
+        exchange: &Exchange,
+        error: OutOfMemory,
+    ) -> Result<(), Unstored> {
+        match self.evictor.make_room(&self.table, &self.memory, exchange, error) {
+            Err(Unstored::EvictionBlocked(bytes)) if self.evictor.credits.redeem(self.hash(key), bytes) => {
+                self.memory.charge_anyway(bytes);
+                Ok(())
+            }
+            charged => charged,
+        }
+    }
+
+    /// Ends a write of one key that was not stored, after its shard was unlocked. If it may sleep, it makes the room
+    /// for its next try.
+    #[cold]
+    pub(crate) fn end_unstored(
+        &self,
+        hash: KeyHash,
+        unstored: Unstored,
+        patience: Patience,
+    ) -> Result<OutOfMemory, ShardTaken> {
+        match unstored {
+            Unstored::Full(full) => return Ok(full),
+            Unstored::EvictionBlocked(bytes) if patience == Patience::Sleeps => {
+                if let Err(full) = self.make_room(bytes as usize) {
+                    return Ok(full);
+                }
+                self.evictor.credits.grant(hash, bytes);
+            }
+            Unstored::EvictionBlocked(_) => {}
+        }
+        Err(ShardTaken)
+    }
+
+    /// Whether a write of so many bytes would have more keys evicted than an event loop should.
+    #[inline]
+    #[must_use]
+    pub fn evicts_much_for(&self, bytes: usize) -> bool {
+        bytes > EVICTED_ON_WORKER_BYTES_MAX
+            && self.evicted_bytes_max().is_some_and(|bytes_max| bytes <= bytes_max)
+            && (bytes - EVICTED_ON_WORKER_BYTES_MAX) as i64 > self.memory.free_bytes()
+    }
+
+    /// In cache mode, removes a key if more memory is in use than the limit allows; returns whether it has. Only a
+    /// standalone node may call this.
+    ///
+    /// # Errors
+    /// [`ShardTaken`], unless it sleeps.
+    pub fn evict_excess(&self, patience: Patience) -> Result<bool, ShardTaken> {
+        if !self.evictor.evicts() || self.used_bytes() <= self.memory.max_in_force().cast_unsigned() {
+            return Ok(false);
+        }
+        let evicted =
+            self.evictor.evict(&self.table, 1, patience, |freed| self.memory.release_at_once(freed));
+        evicted.check(1).map(|()| evicted.bytes > 0)
+    }
+}

@@ -1,0 +1,266 @@
+//! Reads the cells of ranges page by page, in token order, for a recovery, a rebalance or a snapshot.
+//!
+//! Invariant: a cell that exists from the first page to the last is visited, including dead ones. A page locks one
+//! shard after another, each only while its cells are visited. It may leave out cells of which the receiver has
+//! shown by a digest that it holds the same versions.
+
+use crate::cell::peer_cell::describe;
+use crate::cell::{Cell, CellRef};
+use crate::config::recovery::PAGE_BYTES;
+use crate::config::store::SHARDS_PER_PAGE;
+use crate::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, PAGE_CELLS_MAX};
+use crate::memory::hollow_bytes;
+use crate::replica::compare::hash_of;
+use crate::{CellPage, Store};
+use annulus_core::cells::cell::Cell as PeerCell;
+use annulus_core::cells::ranges::HeldSpan;
+use annulus_core::config::streaming::HELD_SPANS_MAX;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, ValueType, Version};
+
+/// The end of the ring.
+const LAST: Token = Token(u64::MAX);
+
+/// A digest with one more cell.
+fn and_cell(digest: u64, token: Token, cell: &Cell) -> u64 {
+    digest.wrapping_add(hash_of(KeyHash(token.0), cell))
+}
+
+impl Store {
+    /// Drops the cells whose tokens this node does not own, from `shards` shards beginning with `first`. Returns the
+    /// next shard; `None` at the end.
+    pub fn drop_unowned(&self, first: usize, shards: usize, own: impl Fn(Token) -> bool) -> Option<usize> {
+        let end = self.table.shards().min(first + shards);
+        for shard in first..end {
+            let mut foreign: Vec<Box<[u8]>> = Vec::new();
+            self.table.for_each(shard, |cells| {
+                foreign.extend(cells.filter(|(token, _)| !own(*token)).map(|(_, cell)| cell.key().into()));
+            });
+            for key in foreign {
+                let entry = self.table.entry(self.hash(&key), &key);
+                let Some(cell) = entry.cell() else { continue };
+                let (stamp, expires) = (cell.version().stamp, cell.expires());
+                self.remove(entry, stamp);
+                if expires {
+                    self.memory.release_reserved(hollow_bytes(key.len()));
+                }
+            }
+        }
+        (end < self.table.shards()).then_some(end)
+    }
+
+    /// Passes the spans to `changed` in which cells have changed since the last call. It knows of stored cells only if
+    /// the journal has recorded them, or they were loaded from the commit log.
+    pub fn take_changed(&self, changed: impl FnMut(TokenSpan)) {
+        let shards = (0..self.table.shards()).filter(|shard| self.table.notes.take_changed(*shard));
+        let span =
+            |shard| TokenSpan { first: self.table.first_token(shard), last: self.table.last_token(shard) };
+        shards.map(span).for_each(changed);
+    }
+
+    /// The values of a space that never expire, and whose keys are `wanted`.
+    pub fn lasting_values(&self, space: Space, wanted: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
+        let mut values = Vec::new();
+        for shard in (0..self.table.shards()).filter(|shard| !self.table.lacks(*shard, None, space.into())) {
+            self.table.for_each_in(shard, None, space.into(), |cells| {
+                let cells = cells.filter(|(_, cell)| cell.never_expires() && wanted(cell.key()));
+                values.extend(cells.map(|(_, cell)| cell.value().to_vec()));
+            });
+        }
+        values
+    }
+
+    /// Whether `holds` for any value of this type in the databases. It is called without a lock, and at no one moment.
+    pub fn has_value(&self, value_type: ValueType, holds: impl Fn(&[u8]) -> bool) -> bool {
+        (0..self.table.shards()).any(|shard| {
+            let mut values = Vec::new();
+            self.table.for_each_in(shard, None, Spaces::DATABASES, |cells| {
+                for (_, cell) in cells.filter(|(_, cell)| cell.value_type() == value_type) {
+                    values.push(cell.shareable().share(cell.value()));
+                }
+            });
+            values.iter().any(|value| holds(value))
+        })
+    }
+
+    /// The highest stamp of a cell that was removed without a tombstone.
+    #[must_use]
+    pub fn removed_until(&self) -> Stamp {
+        self.table.notes.all_removed()
+    }
+
+    /// Visits the cells from `from` on whose tokens are wanted, until `visit` returns `false`. Cells with the same
+    /// token are never separated. Returns the token to continue from; `None` at the end of the ring.
+    pub fn stream(
+        &self,
+        from: Token,
+        wants: impl Fn(Token) -> bool,
+        visit: impl FnMut(&[u8], PeerCell<'_>) -> bool,
+    ) -> Option<Token> {
+        self.stream_missing(from, &[], wants, visit)
+    }
+
+    /// A page of about `bytes_max` bytes with the cells of `span` as [`Self::stream`] visits them. Also returns the
+    /// token to continue from, and the number of cells.
+    pub(crate) fn record_page(&self, span: TokenSpan, bytes_max: usize) -> (CellPage, Option<Token>, u64) {
+        let (wants, mut page, mut cells) = (|token| token <= span.last, self.empty_page(), 0);
+        let last = self.in_order((span.first, LAST), PAGE_CELLS_MAX, wants, |_, cell| {
+            page.push_cell(cell);
+            cells += 1;
+            page.bytes() < bytes_max
+        });
+        (page, last.0.checked_add(1).map(Token), cells)
+    }
+
+    /// Streams cells without the spans in `held` that have the same cells here. It ends with the last of them.
+    pub fn stream_missing(
+        &self,
+        from: Token,
+        held: &[HeldSpan],
+        wants: impl Fn(Token) -> bool,
+        mut visit: impl FnMut(&[u8], PeerCell<'_>) -> bool,
+    ) -> Option<Token> {
+        let place_of = |token| held.partition_point(|span| span.last < token);
+        let (mut digests, mut last) = (vec![0; held.len()], held.last().map_or(LAST, |span| span.last));
+        if let Some(filled) = held.iter().rfind(|span| span.digest != 0) {
+            // Bytes that differ before the present span, and those of that span. More than a page is not compared.
+            let (mut place, mut differing_bytes, mut span_bytes) = (0, 0, 0);
+            let compared = self.in_order((from, filled.last), PAGE_CELLS_MAX, &wants, |token, cell| {
+                if token > held[place].last {
+                    differing_bytes += if digests[place] == held[place].digest { 0 } else { span_bytes };
+                    (place, span_bytes) = (place_of(token), 0);
+                }
+                let has_room = differing_bytes + span_bytes < PAGE_BYTES;
+                digests[place] = and_cell(digests[place], token, cell);
+                span_bytes += cell.key().len() + describe(cell).value().len();
+                has_room
+            });
+            last = if compared < filled.last { compared } else { last };
+        }
+        seeded_bug!(HeldNotCompared => let digests = held.iter().map(|span| span.digest).collect());
+        let is_held = |place: usize| {
+            held.get(place).is_some_and(|span| span.digest != 0 && span.digest == digests[place])
+        };
+        let is_missing = |token| !is_held(place_of(token)) && wants(token);
+        let visit = |_, cell: &Cell| visit(cell.key(), describe(cell));
+        self.in_order((from, last), PAGE_CELLS_MAX, is_missing, visit).0.checked_add(1).map(Token)
+    }
+
+    /// The version of the cell with this token, if there is only one.
+    #[must_use]
+    pub fn version_at(&self, token: Token) -> Option<Version> {
+        let mut cells = Vec::new();
+        self.in_order(
+            (token, token),
+            HELD_CELLS_MAX,
+            |it| it == token,
+            |_, cell| {
+                cells.push(cell.version());
+                true
+            },
+        );
+        if let [version] = cells[..] { Some(version) } else { None }
+    }
+
+    /// Digests of the next cells from `from` on whose tokens are wanted, for [`Self::stream_missing`] on another node.
+    pub fn held_spans(&self, from: Token, wants: impl Fn(Token) -> bool) -> Vec<HeldSpan> {
+        let (mut spans, mut bytes) = (Vec::<HeldSpan>::new(), 0);
+        let last = self.in_order((from, LAST), HELD_CELLS_MAX, wants, |token, cell| {
+            let open = spans.pop_if(|span| bytes < HELD_SPAN_BYTES || span.last == token);
+            bytes = open.map_or(0, |_| bytes) + cell.key().len() + describe(cell).value().len();
+            spans.push(HeldSpan {
+                last: token,
+                digest: and_cell(open.map_or(0, |span| span.digest), token, cell),
+            });
+            spans.len() + 1 < HELD_SPANS_MAX
+        });
+        if spans.last().is_none_or(|span| span.last < last) {
+            spans.push(HeldSpan { last, digest: 0 });
+        }
+        spans
+    }
+
+    /// Visits the wanted cells of a span in the order of their tokens, until `visit` returns `false` or about
+    /// `cells_max` cells were looked at. Returns the token up to which all were visited.
+    fn in_order(
+        &self,
+        (from, last): (Token, Token),
+        cells_max: usize,
+        wants: impl Fn(Token) -> bool,
+        mut visit: impl FnMut(Token, &Cell) -> bool,
+    ) -> Token {
+        let (mut seen, mut reached) = (0, last);
+        for shard in (self.table.shard_of(from)..=self.table.shard_of(last)).take(SHARDS_PER_PAGE) {
+            let mut enough_at = None;
+            reached = self.table.last_token(shard).min(last);
+            self.table.for_each(shard, |cells| {
+                let wanted =
+                    |(token, _): &(Token, CellRef<'_>)| (from..=last).contains(token) && wants(*token);
+                let mut cells: Vec<_> = cells.inspect(|_| seen += 1).filter(wanted).collect();
+                cells.sort_unstable_by_key(|&(token, _)| token);
+                for (token, cell) in cells {
+                    if enough_at.is_some_and(|enough_at| enough_at < token) {
+                        reached = Token(token.0 - 1);
+                        break;
+                    }
+                    if !visit(token, &cell) {
+                        enough_at.get_or_insert(token);
+                    }
+                }
+            });
+            if enough_at.is_some() || seen >= cells_max {
+                break;
+            }
+        }
+        reached
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::tests::store;
+    use annulus_core::cells::cell::Content;
+    use annulus_core::types::{Stamp, Version, WallTime, WriterId};
+
+    #[test]
+    fn pages_have_all_that_the_receiver_lacks_and_little_else() {
+        const KEYS: u32 = 30_000;
+        let put = |store: &Store, key: u32, stamp| {
+            let (key, version) = (key.to_le_bytes(), Version { stamp: Stamp(stamp), writer: WriterId(1) });
+            let cell = PeerCell { version, content: Content::string(&[0; 252], None) };
+            store.merge_streamed(store.hash(&key), &key, cell, WallTime(0)).expect("there is no limit");
+        };
+        // Of so many keys, the receiver lacks one and has an older version of another.
+        for period in [1, 3, 1000, KEYS] {
+            let (source, receiver) = (store(64, None), store(1024, None));
+            (0..KEYS).for_each(|key| put(&source, key, 2));
+            (0..KEYS)
+                .filter(|key| key % period > 0)
+                .for_each(|key| put(&receiver, key, (key % period).min(2).into()));
+            let (mut sent, mut next) = (BTreeSet::new(), Some(Token(0)));
+            while let Some(from) = next {
+                let held = receiver.held_spans(from, |_| true);
+                assert!(held.len() <= HELD_SPANS_MAX);
+                next = source.stream_missing(
+                    from,
+                    &held,
+                    |_| true,
+                    |key, _| {
+                        assert!(sent.insert(u32::from_le_bytes(key.try_into().unwrap())), "it is sent once");
+                        sent.len() % 500 != 0
+                    },
+                );
+            }
+            let lacking: BTreeSet<u32> = (0..KEYS).filter(|key| key % period < 2).collect();
+            assert!(
+                sent.is_superset(&lacking) && sent.len() <= 9 * lacking.len(),
+                "{period}: {}",
+                sent.len()
+            );
+        }
+    }
+}

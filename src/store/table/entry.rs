@@ -1,0 +1,293 @@
+//! The slot of one key in the hash table, with the lock of its shard.
+//!
+//! Invariant: the slot was found under the lock that the entry holds or borrows, and any change consumes the entry. The
+//! notes about the shard are updated with every change.
+#![allow(unsafe_code)]
+
+use std::sync::atomic::AtomicU64;
+
+use crate::cell::in_place::Renewal;
+use crate::cell::peer_cell::describe;
+use crate::cell::segments::HeldValue;
+use crate::cell::{Cell, CellRef};
+use crate::lock_free::slots::bytes_of;
+use crate::observe::flags::{Fate, Observers};
+use crate::table::shard::{Found, Shard};
+use crate::table::writer::{Exclusive, Writer, signed};
+use crate::table::{Table, Writing};
+use annulus_core::encoding::record::Record;
+use annulus_core::patch::{Difference, PATCHED_BYTES_ABOVE};
+use annulus_core::types::{KeyHash, Stamp, ValueType, Version};
+use annulus_value::hash::times;
+
+/// The version from which a cell was made and the difference, if it was patched.
+type Patched<'p> = Option<&'p (Version, Difference<'p>)>;
+
+/// Keeps a cell readable while it is changed in place.
+struct Saver<'w> {
+    writer: Writer<'w>,
+    hash: KeyHash,
+    cell: CellRef<'w>,
+}
+
+impl Saver<'_> {
+    #[inline(always)]
+    fn save(mut self, words: &[AtomicU64]) {
+        self.writer.save(self.hash, self.cell, words);
+    }
+}
+
+/// The slot of a key in its shard, occupied or not. It holds the shard's lock, or borrows from the holder.
+pub(crate) struct Entry<'t, G = Writing<'t>> {
+    table: &'t Table,
+    lock: G,
+    /// Neither of these is lent beyond a borrow of the entry.
+    shard: &'t Shard,
+    found: Option<Found<'t>>,
+    index: usize,
+    hash: KeyHash,
+}
+
+/// What a removal frees, in bytes.
+#[derive(Default)]
+pub(crate) struct Freed {
+    pub(crate) values: i64,
+    pub(crate) dead: i64,
+}
+
+impl<'t, G: Exclusive> Entry<'t, G> {
+    #[inline(always)]
+    pub(crate) fn find(table: &'t Table, mut lock: G, hash: KeyHash, key: &[u8]) -> Self {
+        let writer = lock.writer();
+        // SAFETY: the shard belongs to the table, and the entry keeps its lock.
+        let (shard, index) = (unsafe { &*std::ptr::from_ref(writer.shard()) }, writer.index);
+        if table.has(Observers::OF_LOOKUPS) {
+            table.tell_of_entry(shard, hash, key);
+        }
+        Self { table, lock, shard, found: shard.find(hash, key), index, hash }
+    }
+
+    #[inline(always)]
+    pub(crate) fn cell(&self) -> Option<&Cell> {
+        self.found.as_ref().map(|found| &*found.cell)
+    }
+
+    /// Does what dropping it does, but inlined.
+    #[inline(always)]
+    pub(crate) fn unlock(self) {
+        self.lock.unlock();
+    }
+
+    /// Passes the cell to `change`, with what saves its words for readers.
+    #[inline(always)]
+    fn in_place<R>(&mut self, change: impl FnOnce(&mut Cell, Saver<'_>) -> R) -> Option<R> {
+        let (mut cell, hash) = (self.found?.cell, self.hash);
+        let saver = Saver { writer: self.lock.writer(), hash, cell };
+        // SAFETY: the lock is exclusive, and `&mut self` excludes references into the cell.
+        Some(change(unsafe { cell.as_mut() }, saver))
+    }
+
+    /// Does what [`Cell::change_in_place`] does, if there is a cell. The caller then [records](Self::record_change) it.
+    #[inline(always)]
+    pub(crate) fn overwrite(
+        &mut self,
+        renewal: Renewal,
+        value_type: ValueType,
+        value: (usize, &[u8]),
+    ) -> bool {
+        self.in_place(
+            #[inline(always)]
+            |cell, saver| {
+                cell.change_in_place(
+                    renewal,
+                    value_type,
+                    value,
+                    #[inline(always)]
+                    |words| saver.save(words),
+                )
+            },
+        ) == Some(true)
+    }
+
+    /// Does what [`Cell::patch_in_place`] does. The caller then [records](Self::record_patch) it.
+    pub(crate) fn patch_in_place(&mut self, renewal: Renewal, difference: Difference<'_>) -> Option<usize> {
+        self.in_place(|cell, saver| cell.patch_in_place(renewal, difference, |words| saver.save(words)))?
+    }
+
+    /// Applies a difference to a value outside the cell, and takes that away. The caller then replaces the cell.
+    pub(crate) fn take_patched(&mut self, difference: Difference<'_>) -> Option<(usize, HeldValue)> {
+        self.in_place(|cell, _| {
+            let value = cell.held_value_mut()?;
+            Some((value.patch(difference)?, std::mem::take(value)))
+        })?
+    }
+
+    /// Bytes by which the table would grow if a cell were stored here.
+    #[inline]
+    pub(crate) fn growth_bytes(&self) -> i64 {
+        if self.found.is_some() || self.shard.view().is_some_and(|view| view.vacancy(self.hash.0).is_some()) {
+            return 0;
+        }
+        signed(bytes_of(self.shard.grown_buckets())) - signed(self.shard.bytes())
+    }
+
+    /// Stores `cell`; returns the growth of the table in bytes.
+    #[inline]
+    pub(crate) fn put(mut self, mut cell: Cell) -> i64 {
+        if self.table.has(Observers::ALL) {
+            cell = self.tell_of_new_cell(cell, None);
+        }
+        self.replace(cell)
+    }
+
+    /// Takes the present cell out of the count of hashes with expiring fields, before it is replaced or patched.
+    #[inline]
+    pub(crate) fn uncount(&self) {
+        self.cell().into_iter().for_each(|cell| self.table.count_if_timed(cell, -1));
+    }
+
+    /// Stores a `cell` that `patch` has made of the present one, which has the version `base`.
+    pub(crate) fn put_patched(mut self, mut cell: Cell, base: Version, patch: Difference<'_>) {
+        self.note_fields(cell.value_type(), cell.value());
+        if self.table.has(Observers::ALL) {
+            cell = self.tell_of_new_cell(cell, Some(&(base, patch)));
+        }
+        self.replace(cell);
+    }
+
+    #[inline]
+    fn replace(mut self, cell: Cell) -> i64 {
+        self.note_expiry(&cell);
+        self.table.notes.note_size(self.index, cell.charged_bytes());
+        let Some(found) = self.found else { return self.lock.writer().insert(self.hash, cell) };
+        self.lock.writer().replace(self.hash, found, cell);
+        0
+    }
+
+    #[inline(always)]
+    fn note_expiry(&self, cell: &Cell) {
+        if let Some(at) = cell.expires_at() {
+            self.table.notes.note_expiry(self.index, at);
+        }
+    }
+
+    /// Records when the fields of a value expire that the key gets, before that change is recorded. A patch does this
+    /// by itself. Other changes leave it to their callers, so that those which store only strings pay nothing.
+    #[inline]
+    pub(crate) fn note_fields(&self, value_type: ValueType, value: &[u8]) {
+        if times::are_in(value_type, value) {
+            self.table.note_fields(self.index, value);
+        }
+    }
+
+    /// Records for the sweep and the commit log that the cell was changed in place.
+    #[inline(always)]
+    pub(crate) fn record_change(&mut self) {
+        if let Some(cell) = self.cell() {
+            self.note_expiry(cell);
+        }
+        if self.table.has(Observers::OF_OVERWRITES) {
+            self.tell_of_change_in_place(None);
+        }
+    }
+
+    /// Records for the sweep and the commit log that `patch` was applied in place, to the version `base`.
+    pub(crate) fn record_patch(&mut self, base: Version, patch: Difference<'_>) {
+        if let Some(cell) = self.cell() {
+            self.note_expiry(cell);
+            self.note_fields(cell.value_type(), cell.value());
+            self.table.notes.note_size(self.index, cell.charged_bytes());
+        }
+        if self.table.has(Observers::ALL) {
+            self.cell().into_iter().for_each(|cell| self.table.count_if_timed(cell, 1));
+            self.tell_of_change_in_place(Some(&(base, patch)));
+        }
+    }
+
+    /// Tells the observers of a `cell` that is about to be stored here, and returns it with its count of uses.
+    #[cold]
+    fn tell_of_new_cell(&mut self, mut cell: Cell, patched: Patched<'_>) -> Cell {
+        if self.table.has(Observers::USES) {
+            self.table.uses.count_stored(self.hash, self.cell(), &mut cell);
+        }
+        self.tell_of_stored(&cell, patched);
+        if self.found.is_none() {
+            self.table.absences.count_creation(self.hash);
+        } else if patched.is_none() {
+            self.uncount();
+        }
+        self.table.count_if_timed(&cell, 1);
+        cell
+    }
+
+    #[cold]
+    fn tell_of_change_in_place(&mut self, patched: Patched<'_>) {
+        let Some(found) = self.found else { return };
+        if self.table.has(Observers::USES) {
+            self.table.uses.count(self.hash, found);
+        }
+        self.tell_of_stored(&found.cell, patched);
+    }
+
+    /// Tells of a key that a program removes, and may have created too.
+    pub(crate) fn tell_of_fleeting_key(&mut self, key: &[u8]) {
+        self.table.tell_of_fleeting_key(self.lock.writer().commit, self.hash, key, self.found.is_some());
+    }
+
+    #[inline(always)]
+    fn tell_of_stored(&mut self, cell: &Cell, patched: Patched<'_>) {
+        self.table.tell_observers(self.lock.writer().commit, cell, Fate::Stored);
+        let journal = &self.table.journal;
+        if !journal.is_on() {
+            return;
+        }
+        self.table.notes.note_changed(self.index);
+        // Edits in the place of a patch mean that the journal has begun just now.
+        if let Some(&(base, Difference::Patch(patch))) = patched
+            && cell.value().len() > PATCHED_BYTES_ABOVE
+            && patch.bytes().len() <= cell.value().len() / 2
+            && journal.takes_patch(self.hash)
+        {
+            let (key, version, expires_at) = (cell.key(), cell.version(), cell.expires_at());
+            journal.record_patched(self.hash, &Record::Patched { key, base, version, expires_at, patch });
+        } else {
+            journal.record_stored(self.hash, cell.key(), describe(cell), cell.shareable());
+        }
+    }
+
+    /// Records that a replica changes the cell.
+    #[inline]
+    pub(crate) fn note_written(&self) {
+        self.table.notes.note_written(self.index);
+    }
+
+    /// The highest stamp that the key may have had: that of its cell, or the highest one that was removed from its
+    /// shard.
+    #[inline]
+    pub(crate) fn last_stamp(&self) -> Stamp {
+        match self.cell() {
+            Some(cell) => cell.version().stamp,
+            None => self.table.notes.removed(self.index),
+        }
+    }
+
+    /// Removes the cell, if there is one, at `stamp`.
+    #[inline]
+    pub(crate) fn remove(mut self, stamp: Stamp) -> Freed {
+        self.table.notes.note_removed(self.index, stamp);
+        let Some(found @ Found { cell, .. }) = self.found else { return Freed::default() };
+        let mut writer = self.lock.writer();
+        if self.table.has(Observers::ALL) {
+            self.table.tell_observers(writer.commit, &cell, Fate::Removed);
+            if self.table.journal.is_on() {
+                self.table.journal.record_dropped(self.hash, cell.key(), stamp);
+            }
+        }
+        writer.remove(self.hash, found);
+        let (bytes, table_bytes) = (signed(cell.charged_bytes()), -writer.shrink_if_sparse());
+        match cell.is_dead() {
+            true => Freed { values: table_bytes, dead: bytes },
+            false => Freed { values: table_bytes + bytes, dead: 0 },
+        }
+    }
+}
