@@ -15,7 +15,7 @@ use crate::lines::Source;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_protocol::message::control::ControlMessage;
 use annulus_protocol::message::topology::{NodeState, ProtocolVersions};
-use annulus_shared::clients::census::{Census, ClusterSearch, Sought, Wanted, copy_of};
+use annulus_shared::clients::scatter_gather::{ClusterSearch, ScatterGather, Sought, Wanted, copy_of};
 use annulus_shared::config::metrics::KEYS_SHOWN;
 use annulus_shared::description::culprits::own_culprits;
 use annulus_shared::description::mirror::describe_member;
@@ -29,9 +29,9 @@ use chronicle::Chronicle;
 pub(super) struct Inspection {
     last_id: u32,
     searches: BTreeMap<u32, Weak<ClusterSearch>>,
-    /// The latest request of each node for the slow log, and the census that answers them all.
+    /// The latest request of each node for the slow log, and the scatter-gather that answers them all.
     slow_requests: BTreeMap<NodeNumber, u32>,
-    slow_log: Option<Arc<Census>>,
+    slow_log: Option<Arc<ScatterGather>>,
     tell_at: Timestamp,
     /// The progress that the others know, in thousandths.
     told_permille: u16,
@@ -116,10 +116,10 @@ impl Inspection {
     /// Collects the slow logs of the workers, and sends the latest entries to the nodes that have asked.
     fn send_slow_log(&mut self, core: &mut Core) {
         self.slow_log.get_or_insert_with(|| {
-            Census::begin(None, Wanted { slow_log: true, ..Wanted::default() }, &core.shared.mailboxes)
+            ScatterGather::begin(None, Wanted { slow_log: true, ..Wanted::default() }, &core.shared.mailboxes)
         });
-        let Some(census) = self.slow_log.take_if(|census| census.is_complete()) else { return };
-        let mut entries = census.merged_parts().unwrap_or_default().slow;
+        let Some(gather) = self.slow_log.take_if(|gather| gather.is_complete()) else { return };
+        let mut entries = gather.merged_parts().unwrap_or_default().slow;
         entries.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.id));
         entries.truncate(KEYS_SHOWN);
         for (node, id) in std::mem::take(&mut self.slow_requests) {

@@ -8,8 +8,8 @@ use crate::Engine;
 use crate::config::engine::{BYTES_PER_SHARD, MEMORY_BYTES_LEAST, SHARDS_LEAST};
 use crate::directory::Directory;
 use crate::error::EngineError;
-use crate::keeper::Keeper;
 use crate::log::Log;
+use crate::maintenance::Maintenance;
 use crate::snapshots::Snapshots;
 use crate::state::{State, wall_time};
 use annulus_core::config::{Durability, Eviction, SHARDS_DEFAULT, ShardCount, StoreConfig};
@@ -78,8 +78,8 @@ impl EngineBuilder {
         };
         state.now();
         let state = Arc::new(state);
-        let keeper = Keeper::start(Arc::clone(&state), snapshots).map_err(EngineError::Thread)?;
-        Ok(Engine { state, keeper: Some(keeper) })
+        let maintenance = Maintenance::start(Arc::clone(&state), snapshots).map_err(EngineError::Thread)?;
+        Ok(Engine { state, maintenance: Some(maintenance) })
     }
 
     fn check(&self) -> Result<(), &'static str> {

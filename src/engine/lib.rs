@@ -6,7 +6,7 @@
 //! ```text
 //! callers ─► store ─► journal ─► log: written by whichever caller waits for it
 //!              ▲                  ▲
-//!              └───── keeper ─────┘  one thread: expiry, freed memory, syncs, snapshots
+//!              └── maintenance ───┘  one thread: expiry, freed memory, syncs, snapshots
 //! ```
 #![allow(clippy::disallowed_methods, reason = "no event loop tells an engine the time")]
 
@@ -15,8 +15,8 @@ mod builder;
 pub mod config;
 mod directory;
 mod error;
-mod keeper;
 mod log;
+pub(crate) mod maintenance;
 mod read;
 mod snapshots;
 mod state;
@@ -30,9 +30,9 @@ pub use error::EngineError;
 pub use read::Entries;
 pub use write::Change;
 
+use crate::maintenance::Maintenance;
 use annulus_core::space::Space;
-use annulus_store::Patience;
-use keeper::Keeper;
+use annulus_store::LockMode;
 use state::State;
 
 /// A key-value store in this process, whose keys and values are bytes.
@@ -45,7 +45,7 @@ use state::State;
 /// engine's keys are then the strings of database 0 for a node with that `--data-dir`.
 pub struct Engine {
     state: Arc<State>,
-    keeper: Option<Keeper>,
+    maintenance: Option<Maintenance>,
 }
 
 impl Engine {
@@ -59,7 +59,7 @@ impl Engine {
     /// remove keys, it may lock all shards for a moment.
     #[must_use]
     pub fn len(&self) -> usize {
-        let count = self.state.store.count_at_once(Space::DEFAULT, Patience::Sleeps).expect("it has slept");
+        let count = self.state.store.count_at_once(Space::DEFAULT, LockMode::Sleeps).expect("it has slept");
         // The writers report a change that cannot be saved.
         let _ = self.state.await_saved();
         count
@@ -94,8 +94,8 @@ impl Engine {
     }
 
     fn stop(&mut self) -> Result<(), EngineError> {
-        let Some(keeper) = self.keeper.take() else { return Ok(()) };
-        keeper.stop();
+        let Some(maintenance) = self.maintenance.take() else { return Ok(()) };
+        maintenance.stop();
         self.state.log.as_ref().map_or(Ok(()), |log| log.end(&self.state.store))
     }
 }

@@ -13,8 +13,8 @@ use annulus_core::config::retired::UNLOCKED_TRIES;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Version, WallTime};
 use annulus_store::access::accessor::{Precedence, Reader};
-use annulus_store::access::unlocked::Sightings;
-use annulus_store::{LiveCell, Need, Patience};
+use annulus_store::access::unlocked::ReadStamps;
+use annulus_store::{LiveCell, LockMode, Need};
 
 /// The version of a string, and its value.
 pub(crate) type Versioned<'v> = Option<(Version, &'v [u8])>;
@@ -46,7 +46,7 @@ impl Engine {
         let (key, now) = ((state.hash(key)?, key), state.now());
         let expiry = |cell: Option<LiveCell<'_>>| cell.map(LiveCell::expires_at);
         let found =
-            state.store.try_get(key, (now, Need::Head), Patience::Sleeps, expiry).expect("it has slept");
+            state.store.try_get(key, (now, Need::Head), LockMode::Sleeps, expiry).expect("it has slept");
         state.await_saved()?;
         Ok(found.map(|at| at.map_or(Duration::MAX, |at| Duration::from_millis(at.0 - now.0))))
     }
@@ -58,9 +58,9 @@ impl Engine {
         let keys = keys.iter().map(K::as_ref);
         let hashes = keys.clone().map(|key| state.hash(key)).collect::<Result<Vec<_>, _>>()?;
         let mut copies = Copies { state, values: Vec::with_capacity(hashes.len()), failure: None };
-        let accessor = state.store.accessor(Patience::Sleeps, Precedence::Normal);
+        let accessor = state.store.accessor(LockMode::Sleeps, Precedence::Normal);
         accessor
-            .read_all(&hashes, keys, Need::Value, UNLOCKED_TRIES, &mut Sightings::default(), &mut copies)
+            .read_all(&hashes, keys, Need::Value, UNLOCKED_TRIES, &mut ReadStamps::default(), &mut copies)
             .expect("it sleeps on shards, and an engine locks no key");
         state.await_saved()?;
         copies.failure.map_or(Ok(copies.values), Err)

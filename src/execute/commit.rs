@@ -13,11 +13,11 @@ use bytes::Bytes;
 use crate::config::program::{HELD_KEYS_MAX, PASSES_BEFORE_ALL_SHARDS, STEPS_ON_WORKER_MAX};
 use crate::config::retired::UNLOCKED_KEYS_MAX;
 use crate::copies::Copies;
-use crate::engine::Engine;
 use crate::environment::Node;
 use crate::snapshot::Evaluated;
 use crate::stop::{Obstacle, Stop};
 use crate::workbench::Workbench;
+use crate::worker_context::WorkerContext;
 use annulus_command::CommandError;
 use annulus_command::config::program::KEPT_BYTES_MAX;
 use annulus_command::config::work::BYTES_PER_STEP;
@@ -39,13 +39,13 @@ use annulus_shared::time::Moment;
 use annulus_store::access::accessor::{Accessor, Precedence};
 use annulus_store::key_locks::WouldBlock;
 use annulus_store::{
-    Access, Claim, Entitlement, LiveCell, LockedShards, Need, OutOfMemory, Patience, ShardTaken, Store,
+    Access, Claim, Entitlement, LiveCell, LockMode, LockedShards, Need, OutOfMemory, ShardTaken, Store,
 };
 use annulus_value::budget::Budget;
 
 /// How a program gets its result.
 #[derive(Clone, Copy)]
-pub enum Manner<'e> {
+pub enum ExecutionMode<'e> {
     /// It is evaluated, unless it turns out to be large.
     Metered,
     /// It is evaluated, however large it is.
@@ -54,7 +54,7 @@ pub enum Manner<'e> {
     Evaluated(&'e Evaluated),
 }
 
-impl<'e> Manner<'e> {
+impl<'e> ExecutionMode<'e> {
     /// The claim under which a helper has evaluated the program.
     fn claim(self) -> Option<&'e Claim> {
         if let Self::Evaluated(evaluated) = self { Some(&evaluated.claiming.claim) } else { None }
@@ -185,7 +185,7 @@ impl Keyspace for Locked<'_, '_> {
 struct Pass<'a> {
     program: &'a mut Program,
     watches: Option<&'a Watches>,
-    manner: Manner<'a>,
+    mode: ExecutionMode<'a>,
     access: Access,
     locks_all: bool,
     has_made_room: bool,
@@ -200,28 +200,28 @@ struct Pass<'a> {
 /// Evaluates a program and stores what it writes, unless a key that the transaction watches has changed. After an
 /// obstacle nothing was done, and the workbench has the hashes of the keys that the program is known to use.
 pub fn carry_out(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     program: &mut Program,
     watches: Option<&Watches>,
-    manner: Manner<'_>,
+    mode: ExecutionMode<'_>,
     outcome: &mut Outcome,
 ) -> Result<(), Stop> {
-    let (store, Workbench { hashes, key, .. }) = (&engine.shared.store, &mut *engine.workbench);
+    let (store, Workbench { hashes, key, .. }) = (&worker.shared.store, &mut *worker.workbench);
     hashes.clear();
     hashes.shrink_to(KEPT_BYTES_MAX);
     let mut add = |key: &[u8]| hashes.push(store.hash(key));
     watches.iter().flat_map(|watches| watches.keys()).for_each(|key| add(key));
     let locks_all = matches!(
-        manner,
-        Manner::Whole { locks_all: true } | Manner::Evaluated(Evaluated { hashes: None, .. })
+        mode,
+        ExecutionMode::Whole { locks_all: true } | ExecutionMode::Evaluated(Evaluated { hashes: None, .. })
     );
     if !locks_all {
         program.for_each_declared(key, &mut add);
     }
-    if let Manner::Evaluated(evaluated) = manner {
+    if let ExecutionMode::Evaluated(evaluated) = mode {
         hashes.extend(evaluated.hashes.iter().flatten());
     }
-    if hashes.len() > HELD_KEYS_MAX && matches!(manner, Manner::Metered) {
+    if hashes.len() > HELD_KEYS_MAX && matches!(mode, ExecutionMode::Metered) {
         return Err(Stop::LARGE);
     }
     prefetch(store, hashes);
@@ -236,9 +236,9 @@ pub fn carry_out(
     let needs_locks = has_script
         || watches.is_some_and(|watches| !watches.is_empty())
         || hashes.len() > UNLOCKED_KEYS_MAX
-        || matches!(manner, Manner::Whole { .. } | Manner::Evaluated(_));
+        || matches!(mode, ExecutionMode::Whole { .. } | ExecutionMode::Evaluated(_));
     let pass = Pass::new(program, access, needs_locks);
-    run_passes(engine, Pass { watches, manner, locks_all, ..pass }, outcome)
+    run_passes(worker, Pass { watches, mode, locks_all, ..pass }, outcome)
 }
 
 /// The locks that a command needs.
@@ -260,30 +260,30 @@ fn prefetch(store: &Store, hashes: &mut Vec<KeyHash>) {
 /// Does what [`carry_out`] does, for a program without watches that names only the keys with these hashes.
 #[inline]
 pub fn carry_out_at(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     program: &mut Program,
     hashes: impl IntoIterator<Item = KeyHash>,
     access: Access,
     outcome: &mut Outcome,
 ) -> Result<(), Stop> {
-    engine.workbench.hashes.clear();
-    engine.workbench.hashes.extend(hashes);
-    prefetch(&engine.shared.store, &mut engine.workbench.hashes);
-    run_passes(engine, Pass::new(program, access, false), outcome)
+    worker.workbench.hashes.clear();
+    worker.workbench.hashes.extend(hashes);
+    prefetch(&worker.shared.store, &mut worker.workbench.hashes);
+    run_passes(worker, Pass::new(program, access, false), outcome)
 }
 
-fn run_passes(engine: &mut Engine, mut pass: Pass<'_>, outcome: &mut Outcome) -> Result<(), Stop> {
+fn run_passes(worker: &mut WorkerContext, mut pass: Pass<'_>, outcome: &mut Outcome) -> Result<(), Stop> {
     let mut misses = 0;
     loop {
-        let passed = pass.run(engine, outcome);
-        engine.workbench.evaluator.writes.clear();
-        engine.wake_receivers();
+        let passed = pass.run(worker, outcome);
+        worker.workbench.evaluator.writes.clear();
+        worker.wake_receivers();
         let passed = passed?;
         pass.unlocked_tries =
             if matches!(passed, Some(Again::Outdated)) { pass.unlocked_tries - 1 } else { 0 };
         match passed {
             None => {
-                engine
+                worker
                     .keys()
                     .accessor
                     .count_lookups(outcome.lookups.hits.into(), outcome.lookups.misses.into());
@@ -298,15 +298,15 @@ fn run_passes(engine: &mut Engine, mut pass: Pass<'_>, outcome: &mut Outcome) ->
             Some(Again::AllShards) => pass.locks_all = true,
             Some(Again::Exclusively) => pass.access = Access::Exclusive,
             Some(Again::InOrder) => pass.is_in_order = true,
-            Some(Again::Room(bytes)) if !engine.is_helper && engine.shared.store.evicts_much_for(bytes) => {
+            Some(Again::Room(bytes)) if !worker.is_helper && worker.shared.store.evicts_much_for(bytes) => {
                 return Err(Stop::LARGE);
             }
             Some(Again::Room(bytes)) => {
-                engine.shared.store.try_make_room(bytes, engine.patience).map_err(WouldBlock::from)??;
+                worker.shared.store.try_make_room(bytes, worker.lock_mode).map_err(WouldBlock::from)??;
                 pass.has_made_room = true;
             }
         }
-        if !matches!(pass.manner, Manner::Evaluated(_)) {
+        if !matches!(pass.mode, ExecutionMode::Evaluated(_)) {
             outcome.reply.clear();
             outcome.effects.clear();
         }
@@ -321,7 +321,7 @@ impl<'a> Pass<'a> {
         Self {
             program,
             watches: None,
-            manner: Manner::Metered,
+            mode: ExecutionMode::Metered,
             access,
             locks_all: false,
             has_made_room: false,
@@ -332,19 +332,24 @@ impl<'a> Pass<'a> {
     }
 
     /// Evaluates the program once, under the locks of the shards that it is known to need.
-    fn run(&mut self, engine: &mut Engine, outcome: &mut Outcome) -> Result<Option<Again>, CommandError> {
-        let Engine { shared, clock, time, budget, ends_turn, workbench, notices, publishing, .. } = engine;
+    fn run(
+        &mut self,
+        worker: &mut WorkerContext,
+        outcome: &mut Outcome,
+    ) -> Result<Option<Again>, CommandError> {
+        let WorkerContext { shared, clock, time, budget, ends_turn, workbench, notices, publishing, .. } =
+            worker;
         let Workbench { evaluator, hashes, copies, key: buffer, .. } = &mut **workbench;
         let store = &shared.store;
-        let Ok(mut shards) = self.lock(store, hashes, engine.patience) else {
+        let Ok(mut shards) = self.lock(store, hashes, worker.lock_mode) else {
             return Ok(Some(Again::Stopped(Obstacle::SHARD)));
         };
         let mut order = self.is_in_order.then(|| shared.channels.in_order());
         let now = clock.catch_up(store.time());
         self.program.setting.now = now;
         let program = &*self.program;
-        let precedence = if program.is_woken_try() { Precedence::Woken } else { engine.precedence };
-        let keys = store.accessor(engine.patience, precedence);
+        let precedence = if program.is_woken_try() { Precedence::Woken } else { worker.precedence };
+        let keys = store.accessor(worker.lock_mode, precedence);
         if let Some(Err(cause)) = keys.may_block().then(|| self.check_earlier_reads(store, keys)) {
             return Ok(Some(cause.into()));
         }
@@ -352,18 +357,20 @@ impl<'a> Pass<'a> {
             *outcome = Outcome::aborted(program.setting.resp);
             return Ok(None);
         }
-        let (writes, moment) = if let Manner::Evaluated(evaluated) = self.manner {
+        let (writes, moment) = if let ExecutionMode::Evaluated(evaluated) = self.mode {
             let Some(moment) = moment_of(evaluated, store, (now, order.as_deref()), budget)? else {
                 return Ok(Some(Again::Stopped(Obstacle::Large)));
             };
             (&evaluated.writes, moment)
         } else {
             let mut node = Node::with_all_keys(shared, *time);
-            node.steps_max = (!matches!(self.manner, Manner::Whole { .. })).then_some(STEPS_ON_WORKER_MAX);
+            node.steps_max =
+                (!matches!(self.mode, ExecutionMode::Whole { .. })).then_some(STEPS_ON_WORKER_MAX);
             let mut source = Locked::new(shared, &mut shards, now, keys, hashes);
             source.copies = (self.unlocked_tries > 0).then(|| copies.cleared());
             // No script runs without locks, and a worker neither sleeps nor works long.
-            let pinned = (self.unlocked_tries > 0 && engine.patience == Patience::Spins).then(|| store.pin());
+            let pinned =
+                (self.unlocked_tries > 0 && worker.lock_mode == LockMode::Spins).then(|| store.pin());
             let result = evaluator.evaluate(program, &mut source, &mut node, outcome);
             drop(pinned);
             source.charge(budget, outcome.reply.len() + evaluator.writes.bytes(), &result);
@@ -395,7 +402,7 @@ impl<'a> Pass<'a> {
                 return again_with_room(store, lack);
             }
         }
-        shared.waiters.note_program(program, outcome.blocked.is_some(), writes, store, engine.now, notices);
+        shared.waiters.note_program(program, outcome.blocked.is_some(), writes, store, worker.now, notices);
         publishing.set_due(publishing.is_due() || !notices.is_empty());
         if !outcome.effects.is_empty() {
             post_and_unlock(shared, shards, order, (program, outcome.announces()), || {
@@ -411,12 +418,12 @@ impl<'a> Pass<'a> {
         &self,
         store: &'s Store,
         hashes: &[KeyHash],
-        patience: Patience,
+        lock_mode: LockMode,
     ) -> Result<LockedShards<'s>, ShardTaken> {
         let hashes = if self.unlocked_tries > 0 { &[] } else { hashes };
         let mut shards = match self.locks_all {
-            true => store.lock_all_shards(self.access, patience),
-            false => store.try_lock_shards(hashes.iter().copied(), self.access, patience),
+            true => store.lock_all_shards(self.access, lock_mode),
+            false => store.try_lock_shards(hashes.iter().copied(), self.access, lock_mode),
         };
         if self.bars_readers {
             shards.iter_mut().for_each(|shards| _ = shards.bar_readers());
@@ -432,10 +439,10 @@ impl<'a> Pass<'a> {
             return Ok(());
         }
         let watched = self.watches.iter().flat_map(|watches| watches.keys()).map(|key| store.hash(key));
-        let evaluated = match self.manner {
-            Manner::Evaluated(Evaluated { hashes: Some(hashes), .. }) => &hashes[..],
-            Manner::Evaluated(_) => return keys.check_keyspace(),
-            Manner::Metered | Manner::Whole { .. } => &[],
+        let evaluated = match self.mode {
+            ExecutionMode::Evaluated(Evaluated { hashes: Some(hashes), .. }) => &hashes[..],
+            ExecutionMode::Evaluated(_) => return keys.check_keyspace(),
+            ExecutionMode::Metered | ExecutionMode::Whole { .. } => &[],
         };
         let woken = watched.chain(evaluated.iter().copied()).find(|hash| store.key_locks().is_woken(*hash));
         woken.map(WouldBlock::Woken).map_or(Ok(()), Err)
@@ -471,7 +478,7 @@ impl<'a> Pass<'a> {
     #[inline]
     fn note_watches(&self, store: &Store) {
         if let Some(watches) = self.watches {
-            watches.keys().for_each(|key| store.note_watched(key, self.manner.claim()));
+            watches.keys().for_each(|key| store.note_watched(key, self.mode.claim()));
         }
     }
 }
@@ -539,7 +546,7 @@ fn post_and_unlock(
     }
     seeded_bug!(MessagesQueuedAfterUnlock => {
         drop((shards, order));
-        drop(shared.store.read_all_shards(Patience::Sleeps));
+        drop(shared.store.read_all_shards(LockMode::Sleeps));
         return post();
     });
     post();

@@ -12,7 +12,7 @@ use annulus_command::config::program::KEPT_BYTES_MAX;
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
-use annulus_store::access::unlocked::Sightings;
+use annulus_store::access::unlocked::ReadStamps;
 use annulus_store::{LiveCell, Need, Store};
 use annulus_value::hash::times;
 use annulus_value::mutation::Current;
@@ -35,14 +35,14 @@ struct Copied {
 pub(super) struct Copies {
     keys: Vec<Copied>,
     bytes: Vec<u8>,
-    sightings: Sightings,
+    read_stamps: ReadStamps,
 }
 
 impl Copies {
     #[inline]
     pub(super) fn cleared(&mut self) -> &mut Self {
         self.keys.clear();
-        self.sightings.clear();
+        self.read_stamps.clear();
         self.bytes.clear();
         self.bytes.shrink_to(16 * KEPT_BYTES_MAX);
         self
@@ -94,7 +94,7 @@ impl Copies {
 
     #[inline(always)]
     fn read(&mut self, store: &Store, (hash, key): (KeyHash, &[u8]), (now, need): (WallTime, Need)) -> bool {
-        let Self { keys, bytes, sightings } = self;
+        let Self { keys, bytes, read_stamps } = self;
         let copy = |live: Option<LiveCell<'_>>| {
             let cell = live.map(LiveCell::current);
             let mut value = cell.filter(|_| need == Need::Value).map_or(&[][..], |cell| cell.value);
@@ -122,8 +122,8 @@ impl Copies {
             keys.push(Copied { hash, key: start..start + key.len(), end: bytes.len(), cell, shared, need });
             Some(())
         };
-        match sightings.read(store, (hash, key), (now, need), copy) {
-            Some(None) => sightings.pop(),
+        match read_stamps.read(store, (hash, key), (now, need), copy) {
+            Some(None) => read_stamps.pop(),
             copied => return copied.is_some(),
         }
         false
@@ -138,7 +138,8 @@ impl Copies {
     /// Whether all keys are still as they were read.
     pub(super) fn are_unchanged(&self, store: &Store) -> bool {
         seeded_bug!(ProgramReadsOnce => return true);
-        self.sightings.are_unchanged(store, self.keys.iter().map(|it| (it.hash, &self.bytes[it.key.clone()])))
+        self.read_stamps
+            .are_unchanged(store, self.keys.iter().map(|it| (it.hash, &self.bytes[it.key.clone()])))
     }
 }
 
@@ -147,7 +148,7 @@ fn long_strings_and_the_heads_of_long_values_are_read_while_a_writer_has_their_s
     use annulus_core::config::StoreConfig;
     use annulus_core::hybrid_clock::HybridClock;
     use annulus_core::types::{ValueType, WriterId};
-    use annulus_store::{Access, Patience};
+    use annulus_store::{Access, LockMode};
     use annulus_value::mutation::{Mutation, NewValue};
     let (store, long) = (Store::new(&StoreConfig::default()), vec![b'v'; 100_000]);
     let mut clock = HybridClock::new(WriterId::default());
@@ -156,7 +157,7 @@ fn long_strings_and_the_heads_of_long_values_are_read_while_a_writer_has_their_s
         let mutation = Mutation::Store { value: NewValue::Bytes(&long), expires_at: None, value_type };
         store.update(hash, key, &mut clock, |_| (mutation, ())).expect("there is no limit");
     }
-    let _writer = store.lock_all_shards(Access::Exclusive, Patience::Spins).expect("they are free");
+    let _writer = store.lock_all_shards(Access::Exclusive, LockMode::Spins).expect("they are free");
     let mut copies = Copies::default();
     assert_eq!(copies.add(&store, string, (WallTime(0), Need::Value)), Some(0));
     assert_eq!(copies.cell(0).map(|cell| cell.value), Some(&long[..]));

@@ -1,6 +1,6 @@
-//! Runs a part of a request on a helper, in an engine of its own that may sleep on shards and has no budget.
+//! Runs a part of a request on a helper, in a context of its own that may sleep on shards and has no budget.
 //!
-//! Invariant: the result is the same as if the worker had done that work. What the helper's thread or engine has noted
+//! Invariant: the result is the same as if the worker had done that work. What the helper's thread or context has noted
 //! for the reply passes to the worker together with the result. The helper issues versions as the worker's writer, each
 //! above the last one of its key.
 
@@ -8,17 +8,17 @@ use std::mem;
 use std::sync::Arc;
 use std::task::Waker;
 
-use crate::engine::Engine;
+use crate::worker_context::WorkerContext;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::KeyHash;
 use annulus_shared::Shared;
-use annulus_shared::aside::{Aside, Lane};
+use annulus_shared::offload::{Aside, Lane};
 use annulus_shared::waiters::notices::Notices;
-use annulus_store::{Patience, Store};
+use annulus_store::{LockMode, Store};
 use annulus_value::budget::Budget;
 
-/// What a job has left in the engine and the thread of its helper.
+/// What a job has left in the context and the thread of its helper.
 struct Traces {
     /// The group of the commit log for which its reply waits.
     awaited: Option<u64>,
@@ -33,36 +33,37 @@ struct Traces {
 /// A job that a helper runs for a worker.
 pub struct Delegated<T>(Aside<(T, Traces)>);
 
-impl Engine {
+impl WorkerContext {
     /// Has a helper run a job for the request that this thread is running.
     pub fn delegate<T: Send + 'static>(
         &self,
         lane: Lane,
         job: impl FnOnce(&mut Self) -> T + Send + 'static,
     ) -> Delegated<T> {
-        let (worker, time, now, clock) = (self.publishing.worker, self.time, self.now, self.clock.fork());
+        let (worker_index, time, now, clock) =
+            (self.publishing.worker, self.time, self.now, self.clock.fork());
         let (earlier, author) = (self.shared.store.journal().awaited(), Store::author());
         Delegated(self.shared.run_in_lane(lane, move |shared| {
             let (begun, journal) = (time.now(), shared.store.journal());
-            let mut engine = Self::new(Arc::clone(shared), clock, time);
-            (engine.publishing.worker, engine.now, engine.budget) = (worker, now, Budget::unlimited());
-            (engine.is_helper, engine.patience) = (true, Patience::Sleeps);
+            let mut worker = Self::new(Arc::clone(shared), clock, time);
+            (worker.publishing.worker, worker.now, worker.budget) = (worker_index, now, Budget::unlimited());
+            (worker.is_helper, worker.lock_mode) = (true, LockMode::Sleeps);
             // An evaluation that this thread has made before may have left a group of another term.
             journal.take_awaited();
             earlier.into_iter().for_each(|group| journal.wait_for(group));
             Store::set_author(author);
-            engine.workbench.evaluator.interpreter = shared.helpers.take_interpreter();
-            let result = job(&mut engine);
-            shared.helpers.keep_interpreter(mem::take(&mut engine.workbench.evaluator.interpreter));
+            worker.workbench.evaluator.interpreter = shared.helpers.take_interpreter();
+            let result = job(&mut worker);
+            shared.helpers.keep_interpreter(mem::take(&mut worker.workbench.evaluator.interpreter));
             Store::set_author(None);
             let traces = Traces {
                 awaited: journal.take_awaited(),
-                hashes: mem::take(&mut engine.workbench.hashes),
-                reached: engine.publishing.reached.into_iter().collect(),
-                hits_and_misses: (engine.recorder.totals.hits, engine.recorder.totals.misses),
+                hashes: mem::take(&mut worker.workbench.hashes),
+                reached: worker.publishing.reached.into_iter().collect(),
+                hits_and_misses: (worker.recorder.totals.hits, worker.recorder.totals.misses),
                 spent_ns: time.now().nanos_since(begun),
-                notices: engine.notices,
-                clock: engine.clock,
+                notices: worker.notices,
+                clock: worker.clock,
             };
             (result, traces)
         }))
@@ -77,18 +78,18 @@ impl<T> Delegated<T> {
 
     /// The result of the job if it has ended, and how long it has taken in nanoseconds. Otherwise the waker is called
     /// when it has.
-    pub fn poll(&self, engine: &mut Engine, waker: &Waker) -> Option<(T, u64)> {
+    pub fn poll(&self, worker: &mut WorkerContext, waker: &Waker) -> Option<(T, u64)> {
         let (result, mut traces) = self.0.poll(waker)?;
         let awaited = traces.awaited;
         seeded_bug!(HelperForgetsGroup => let awaited = None);
-        awaited.into_iter().for_each(|group| engine.shared.store.journal().wait_for(group));
-        engine.clock.join(&traces.clock);
-        engine.workbench.hashes = traces.hashes;
-        engine.notices.append(&mut traces.notices);
-        engine.publishing.reached.extend(traces.reached);
-        engine.publishing.set_due(true);
-        engine.recorder.totals.hits += traces.hits_and_misses.0;
-        engine.recorder.totals.misses += traces.hits_and_misses.1;
+        awaited.into_iter().for_each(|group| worker.shared.store.journal().wait_for(group));
+        worker.clock.join(&traces.clock);
+        worker.workbench.hashes = traces.hashes;
+        worker.notices.append(&mut traces.notices);
+        worker.publishing.reached.extend(traces.reached);
+        worker.publishing.set_due(true);
+        worker.recorder.totals.hits += traces.hits_and_misses.0;
+        worker.recorder.totals.misses += traces.hits_and_misses.1;
         Some((result, traces.spent_ns))
     }
 }

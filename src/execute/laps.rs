@@ -13,7 +13,7 @@ use crate::config::trace::{
     ABSENCE_MIN, AFTER_STALL_NS, AFTER_STALL_PARTS, CPU_READINGS_PER_STALL, WATCH_AFTER_STALL,
     WORK_STRETCH_MAX,
 };
-use crate::engine::Engine;
+use crate::worker_context::WorkerContext;
 use annulus_core::types::Timestamp;
 use annulus_machine::clock::thread_time;
 use annulus_machine::simulate;
@@ -82,7 +82,7 @@ impl Default for Laps {
     }
 }
 
-impl Engine {
+impl WorkerContext {
     /// Ends the last lap of a turn, before a poll with this timeout.
     #[inline]
     pub fn end_laps(&mut self, timeout: Duration) {

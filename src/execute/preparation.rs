@@ -1,6 +1,6 @@
 //! What a program or a WATCH takes from its session before it runs, in any layout.
 
-use crate::engine::Engine;
+use crate::worker_context::WorkerContext;
 use annulus_command::CommandError;
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::{entry, named};
@@ -11,13 +11,18 @@ use annulus_shared::session::Session;
 use annulus_shared::session::transaction::{Stage, Transaction};
 
 /// Notes in a program the circumstances of its client, at this moment.
-pub fn prepare(program: &mut Program, engine: &mut Engine, session: &Session, is_block: bool) {
-    prepare_admitted(program, engine, session, is_block);
+pub fn prepare(program: &mut Program, worker: &mut WorkerContext, session: &Session, is_block: bool) {
+    prepare_admitted(program, worker, session, is_block);
     program.user = session.caller();
 }
 
 /// Prepares a program whose commands need no further check of their user's rules.
-pub fn prepare_admitted(program: &mut Program, engine: &mut Engine, session: &Session, is_block: bool) {
+pub fn prepare_admitted(
+    program: &mut Program,
+    worker: &mut WorkerContext,
+    session: &Session,
+    is_block: bool,
+) {
     let (space, resp, level) = (session.database(), session.resp, session.context.level);
     let durable = program.setting.durable || session.context.durable;
     program.setting = Setting {
@@ -27,10 +32,10 @@ pub fn prepare_admitted(program: &mut Program, engine: &mut Engine, session: &Se
         level,
         durable,
         seed: fastrand::u64(..),
-        lot: engine.publishing.monitored.lot,
+        lot: worker.publishing.monitored.lot,
         ..Setting::default()
     };
-    engine.workbench.microseconds.stamp(&mut program.setting, engine.clock.wall(), 1);
+    worker.workbench.microseconds.stamp(&mut program.setting, worker.clock.wall(), 1);
 }
 
 /// Why EXEC does not run its transaction, if it does not: an error, or `None` for the reply nil.
@@ -45,17 +50,17 @@ pub fn obstacle(session: &Session) -> Result<(), Option<ProgramError>> {
 
 /// The stored keys of a WATCH, in `words`. Until they are watched, EXEC would fail.
 pub fn keys_to_watch<'w>(
-    engine: &Engine,
+    worker: &WorkerContext,
     session: &mut Session,
     words: &'w mut Words,
     arguments: &Arguments<'w>,
 ) -> Result<Arguments<'w>, CommandError> {
     let space = session.database();
     let keys = words.in_space(space, entry(const { named("watch") }), arguments).behind(1);
-    let (bounds, transaction) = (engine.bounds(space), session.transaction.get_or_insert_default());
+    let (bounds, transaction) = (worker.bounds(space), session.transaction.get_or_insert_default());
     let checked = keys.iter_from(0, 1).try_for_each(|key| bounds.check_key(key));
     let checked =
-        checked.and_then(|()| Ok(transaction.check_watches(keys.iter_from(0, 1), engine.queue_limit())?));
+        checked.and_then(|()| Ok(transaction.check_watches(keys.iter_from(0, 1), worker.queue_limit())?));
     transaction.misses_watch |= checked.is_err();
     checked.map(|()| keys)
 }

@@ -16,8 +16,8 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::engine::Engine;
 use crate::publishing::script_calls::MonitoredScript;
+use crate::worker_context::WorkerContext;
 use annulus_cluster::link::{Backlog, StreamSender};
 use annulus_command::CommandError;
 use annulus_command::channels::check_name;
@@ -113,7 +113,8 @@ impl Publishing {
     }
 
     /// Queues the messages and events among the effects of a program, and removes them there. If there is a message,
-    /// the caller holds the order of the node's messages, and then [wakes its receivers](Engine::wake_receivers).
+    /// the caller holds the order of the node's messages, and then [wakes its
+    /// receivers](WorkerContext::wake_receivers).
     pub(crate) fn post_effects(
         &mut self,
         shared: &Shared,
@@ -147,7 +148,7 @@ impl Publishing {
     }
 }
 
-impl Engine {
+impl WorkerContext {
     /// Checks that a message may be published.
     ///
     /// # Errors

@@ -4,9 +4,9 @@
 //! shared with the store, not copied. [`Read`] computes the reply.
 
 use crate::config::program::STEPS_ON_WORKER_MAX;
-use crate::engine::Engine;
 use crate::rules::Keys;
 use crate::stop::Stop;
+use crate::worker_context::WorkerContext;
 use annulus_command::config::work::BYTES_PER_STEP;
 use annulus_command::error::WRONG_TYPE;
 use annulus_command::spec::{GET, named};
@@ -19,7 +19,7 @@ use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::metrics::ErrorKind;
 use annulus_reactor::net::output::Output;
 use annulus_store::key_locks::WouldBlock;
-use annulus_store::{LiveCell, Need, Patience, is_long};
+use annulus_store::{LiveCell, LockMode, Need, is_long};
 
 /// In the place of a number of copied bytes, these say that a read has failed. So a read that succeeds tests nothing
 /// more than whether it has copied much.
@@ -28,11 +28,11 @@ const HAS_FAILED: usize = usize::MAX - 1;
 
 /// Charges the bytes that a read has copied, or counts its error.
 #[inline(never)]
-fn account(engine: &mut Engine, operation: u16, bytes: usize) {
+fn account(worker: &mut WorkerContext, operation: u16, bytes: usize) {
     match bytes {
-        HAS_WRONG_TYPE => engine.recorder.error_reply(ErrorKind::State, Some(operation), b"-WRONGTYPE"),
-        HAS_FAILED => engine.recorder.error(ErrorKind::State, Some(operation)),
-        _ => engine.charge_bytes(bytes),
+        HAS_WRONG_TYPE => worker.recorder.error_reply(ErrorKind::State, Some(operation), b"-WRONGTYPE"),
+        HAS_FAILED => worker.recorder.error(ErrorKind::State, Some(operation)),
+        _ => worker.charge_bytes(bytes),
     }
 }
 
@@ -119,7 +119,7 @@ fn answer_long(out: &mut Output, dialect: Dialect, view: LiveCell<'_>, part: &[u
 /// Replies to a read of one key. Specialised for each type of protocol, so that GET needs no runtime checks.
 #[inline(always)]
 pub fn read_one(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     operation: u16,
     hash: KeyHash,
     key: &[u8],
@@ -128,9 +128,9 @@ pub fn read_one(
     out: &mut Output,
 ) -> Result<(), WouldBlock> {
     if matches!(read, Read::Versioned) {
-        return read_versioned(engine, hash, key, dialect.into(), out);
+        return read_versioned(worker, hash, key, dialect.into(), out);
     }
-    let Keys { accessor, store, clock, .. } = engine.keys();
+    let Keys { accessor, store, clock, .. } = worker.keys();
     let now = clock.wall();
     let need = if read.needs_only_head() { Need::Head } else { Need::Value };
     let bytes = accessor.read(
@@ -151,37 +151,37 @@ pub fn read_one(
         },
     )?;
     if bytes > 0 {
-        account(engine, operation, bytes);
+        account(worker, operation, bytes);
     }
     Ok(())
 }
 
 /// Leaves a read to a helper if it examines or copies much of a long string.
 #[inline(never)]
-pub fn leave_if_large(engine: &Engine, hash: KeyHash, key: &[u8], read: Read) -> Result<(), Stop> {
+pub fn leave_if_large(worker: &WorkerContext, hash: KeyHash, key: &[u8], read: Read) -> Result<(), Stop> {
     let bytes_max = STEPS_ON_WORKER_MAX as usize * BYTES_PER_STEP;
     let is_large = |cell: LiveCell<'_>| {
         let is_long_string = cell.value().len() > bytes_max && !cell.value_type().is_collection();
         is_long_string && read.touched_bytes(cell.value().into()) > bytes_max
     };
     // The workers that sleep on shards have no helpers.
-    if engine.patience == Patience::Sleeps {
+    if worker.lock_mode == LockMode::Sleeps {
         return Ok(());
     }
-    let wanted = (engine.clock.wall(), Need::Value);
-    engine.leave_if(engine.keys_without_rules().read((hash, key), wanted, |it| it.is_some_and(is_large))?)
+    let wanted = (worker.clock.wall(), Need::Value);
+    worker.leave_if(worker.keys_without_rules().read((hash, key), wanted, |it| it.is_some_and(is_large))?)
 }
 
 /// GETV. Its reply is written in parts, so that a long value is shared as for GET.
 #[inline(never)]
 fn read_versioned(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     hash: KeyHash,
     key: &[u8],
     dialect: Dialect,
     out: &mut Output,
 ) -> Result<(), WouldBlock> {
-    let Keys { accessor, clock, .. } = engine.keys();
+    let Keys { accessor, clock, .. } = worker.keys();
     let copied_bytes = accessor.read((hash, key), (clock.wall(), Need::Value), |view| {
         let Some(cell) = view else { return answer(out, dialect, &Reply::Nil, None) };
         if cell.value_type().is_collection() {
@@ -193,7 +193,7 @@ fn read_versioned(
         copied_bytes
     })?;
     if copied_bytes > 0 {
-        account(engine, const { named("getv").0 }, copied_bytes);
+        account(worker, const { named("getv").0 }, copied_bytes);
     }
     Ok(())
 }
@@ -201,14 +201,14 @@ fn read_versioned(
 /// GET.
 #[inline(always)]
 pub fn get(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     hash: KeyHash,
     (space, key): (Space, &[u8]),
     version: RespVersion,
     out: &mut Output,
 ) -> Result<(), Stop> {
-    engine.check_key(space, key)?;
-    let Keys { accessor, clock, .. } = engine.keys();
+    worker.check_key(space, key)?;
+    let Keys { accessor, clock, .. } = worker.keys();
     let bytes = accessor.read(
         (hash, key),
         (clock.wall(), Need::Value),
@@ -216,7 +216,7 @@ pub fn get(
         move |view| answer_value(out, version.into(), view, true),
     )?;
     if bytes > 0 {
-        account(engine, GET.0, bytes);
+        account(worker, GET.0, bytes);
     }
     Ok(())
 }

@@ -5,24 +5,28 @@
 use std::net::SocketAddr;
 
 use crate::client_line::{Traffic, describe};
-use crate::engine::Engine;
+use crate::worker_context::WorkerContext;
 use annulus_program::rights::Refused;
 use annulus_shared::session::Session;
 
 /// Logs refusals for the client with this session and address, if it is still there.
 #[inline]
-pub fn log_refusals(engine: &Engine, client: Option<(&Session, Option<SocketAddr>)>, refusals: &[Refused]) {
+pub fn log_refusals(
+    worker: &WorkerContext,
+    client: Option<(&Session, Option<SocketAddr>)>,
+    refusals: &[Refused],
+) {
     if !refusals.is_empty() {
-        log(engine, client, refusals);
+        log(worker, client, refusals);
     }
 }
 
 #[cold]
-fn log(engine: &Engine, client: Option<(&Session, Option<SocketAddr>)>, refusals: &[Refused]) {
-    let users = &engine.shared.users;
-    let Some((session, peer)) = client else { return users.note_without_client(engine.time, refusals) };
-    let line = describe(session, &Traffic::of(session, peer, engine.now, &engine.shared));
+fn log(worker: &WorkerContext, client: Option<(&Session, Option<SocketAddr>)>, refusals: &[Refused]) {
+    let users = &worker.shared.users;
+    let Some((session, peer)) = client else { return users.note_without_client(worker.time, refusals) };
+    let line = describe(session, &Traffic::of(session, peer, worker.now, &worker.shared));
     for refused in refusals {
-        users.note_refusal(engine.now, engine.time.wall(), refused.into(), peer, &line);
+        users.note_refusal(worker.now, worker.time.wall(), refused.into(), peer, &line);
     }
 }

@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::atomic::Ordering;
 
-use crate::engine::Engine;
+use crate::worker_context::WorkerContext;
 use annulus_command::config::program::KEPT_BYTES_MAX;
 use annulus_command::counted::{operation_name, tells_secrets};
 use annulus_command::keyspace::scan::Listing;
@@ -19,12 +19,18 @@ use annulus_shared::session::transaction::Stage;
 
 /// Replies with an error, and counts it for `operation`.
 #[cold]
-pub fn fail(engine: &mut Engine, out: &mut Output, dialect: Dialect, operation: u16, error: &CommandError) {
+pub fn fail(
+    worker: &mut WorkerContext,
+    out: &mut Output,
+    dialect: Dialect,
+    operation: u16,
+    error: &CommandError,
+) {
     let (out, name) = (out.bytes(), operation_name(usize::from(operation)));
     let start = out.len();
     refuse(dialect, name, error, out);
     let reply = if matches!(dialect, Dialect::Resp(_)) { &out[start..] } else { &[] };
-    engine.recorder.error_reply(error.kind(), Some(operation), reply);
+    worker.recorder.error_reply(error.kind(), Some(operation), reply);
 }
 
 /// Writes the reply.
@@ -37,9 +43,9 @@ pub fn reply_with(outcome: &mut Outcome, out: &mut Output) {
 
 /// Counts the error of a command that has run as a program, if that is its reply.
 #[inline]
-pub fn count_error(engine: &mut Engine, outcome: &Outcome, operation: u16) {
+pub fn count_error(worker: &mut WorkerContext, outcome: &Outcome, operation: u16) {
     if outcome.reply.first() == Some(&b'-') {
-        engine.recorder.error_reply(ErrorKind::State, Some(operation), &outcome.reply);
+        worker.recorder.error_reply(ErrorKind::State, Some(operation), &outcome.reply);
     }
 }
 
@@ -86,23 +92,23 @@ pub fn prepare_reply(session: &mut Session, result: Result<Outcome, CommandError
 
 /// Logs a request of this duration if that counts as slow.
 pub fn log_if_slow(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &Session,
     operation: u16,
     duration_us: u64,
     excerpt: impl FnOnce() -> Vec<Vec<u8>>,
 ) {
-    if engine.is_slow(duration_us) && !tells_secrets(operation) {
+    if worker.is_slow(duration_us) && !tells_secrets(operation) {
         let entry = SlowEntry {
-            id: engine.shared.run.next_slow_entry.fetch_add(1, Ordering::Relaxed),
-            at: engine.clock.wall(),
+            id: worker.shared.run.next_slow_entry.fetch_add(1, Ordering::Relaxed),
+            at: worker.clock.wall(),
             duration_us,
             arguments: excerpt(),
-            peer: engine.peer,
+            peer: worker.peer,
             client_name: session.details.name.clone(),
         };
         // SLOWLOG is logged before it reads the log, and must not displace an entry that it returns.
-        let entries_max = engine.shared.settings.slow_entries_max();
-        engine.slow_log.add(entry, entries_max + usize::from(entries_max > 0));
+        let entries_max = worker.shared.settings.slow_entries_max();
+        worker.slow_log.add(entry, entries_max + usize::from(entries_max > 0));
     }
 }

@@ -1,9 +1,9 @@
 //! The node's rules for a key, which the store's accessor applies: hits and misses, and waking blocked clients.
 //!
-//! Invariant: a command that reaches a key through [`Engine::keys`] needs no code of its own for them.
+//! Invariant: a command that reaches a key through [`WorkerContext::keys`] needs no code of its own for them.
 
-use crate::engine::Engine;
 use crate::publishing::Publishing;
+use crate::worker_context::WorkerContext;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::space::Spaces;
 use annulus_core::types::{KeyHash, ValueType};
@@ -11,7 +11,7 @@ use annulus_protocol::metrics::Totals;
 use annulus_shared::Shared;
 use annulus_shared::waiters::notices::Notices;
 use annulus_store::access::accessor::{Accessor, Rules};
-use annulus_store::access::unlocked::Sightings;
+use annulus_store::access::unlocked::ReadStamps;
 use annulus_store::{Shareable, Store};
 
 /// The rules.
@@ -41,27 +41,27 @@ impl Rules for NodeRules<'_> {
     }
 }
 
-/// The running request's way to its keys, and the parts of its engine that it needs at the same time.
+/// The running request's way to its keys, and the parts of its context that it needs at the same time.
 pub struct Keys<'e> {
     pub accessor: Accessor<'e, NodeRules<'e>>,
     pub store: &'e Store,
     pub clock: &'e mut HybridClock,
     /// The bytes that the arguments of the request may be a part of.
     pub shareable: Shareable<'e>,
-    pub sightings: &'e mut Sightings,
+    pub read_stamps: &'e mut ReadStamps,
 }
 
-impl Engine {
+impl WorkerContext {
     #[inline(always)]
     pub fn keys(&mut self) -> Keys<'_> {
         let Self { shared, recorder, notices, publishing, clock, .. } = self;
         let rules = NodeRules { shared, totals: &mut recorder.totals, notices, publishing };
         Keys {
-            accessor: shared.store.accessor(self.patience, self.precedence).with_rules(rules),
+            accessor: shared.store.accessor(self.lock_mode, self.precedence).with_rules(rules),
             store: &shared.store,
             clock,
             shareable: Shareable(self.long_input.as_ref()),
-            sightings: &mut self.workbench.sightings,
+            read_stamps: &mut self.workbench.read_stamps,
         }
     }
 }

@@ -24,7 +24,7 @@ use annulus_program::source::{Found, Keyspace, Source, Visited};
 use annulus_program::{Outcome, Program};
 use annulus_shared::Shared;
 use annulus_shared::time::Moment;
-use annulus_store::{Claim, Patience};
+use annulus_store::{Claim, LockMode};
 use annulus_value::hash::times::Outlook;
 use annulus_value::mutation::Current;
 
@@ -146,7 +146,7 @@ impl Source for Snapshot<'_> {
         if self.claim.add_scan(space, pattern) {
             self.timing.fixed_at = None;
             // A scan passes an empty shard without its lock, so writers that have not seen the pattern must end first.
-            drop(self.shared.store.read_all_shards(Patience::Sleeps));
+            drop(self.shared.store.read_all_shards(LockMode::Sleeps));
         }
         Some(self)
     }

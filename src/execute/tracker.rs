@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::engine::Engine;
+use crate::worker_context::WorkerContext;
 use annulus_command::config::tracking::{TABLE_BYTES_MAX, WORKER_HELD_BYTES_MAX, WORKER_PREFIXES_MAX};
 use annulus_command::tracking_error::TrackingError;
 use annulus_core::types::Version;
@@ -240,7 +240,7 @@ impl Tracker {
     }
 }
 
-impl Engine {
+impl WorkerContext {
     /// Passes the latest changes of this node's store to all workers that follow them. Invalidates these keys for the
     /// clients of this worker, and returns the changes.
     pub fn collect_changes(&mut self) -> Changes {

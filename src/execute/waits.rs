@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use crate::config::trace::LONG_WAIT_NS_MIN;
-use crate::engine::Engine;
+use crate::worker_context::WorkerContext;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_protocol::message::trace::{Culprit, RecordedWait, TraceRecord, WaitReason};
 use annulus_shared::statistics::stalls::{Cause, Waiting};
@@ -50,7 +50,7 @@ impl Wait<'_> {
     }
 }
 
-impl Engine {
+impl WorkerContext {
     /// Records a wait of a request of the session with this id. The culprit is the request that has caused it.
     ///
     /// A wait for the log is here that of a request for its own snapshot. Replies that await a commit are recorded by

@@ -6,7 +6,7 @@ use annulus_command::words::Words;
 use annulus_core::types::KeyHash;
 use annulus_program::evaluate::Evaluator;
 use annulus_program::{Microseconds, Outcome, Program};
-use annulus_store::access::unlocked::Sightings;
+use annulus_store::access::unlocked::ReadStamps;
 
 /// The state of one worker for programs. Its buffers serve one program after the other.
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub struct Workbench {
     pub hashes: Vec<KeyHash>,
     /// What a program, and what MGET or EXISTS, has read without locks.
     pub(super) copies: Copies,
-    pub sightings: Sightings,
+    pub read_stamps: ReadStamps,
     pub(super) key: Vec<u8>,
     /// For the stored keys of a command outside database 0.
     pub words: Option<Box<Words>>,

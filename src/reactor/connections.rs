@@ -123,10 +123,10 @@ impl<S: Service> Connections<S> {
     }
 
     /// Writes the unsent output of a connection.
-    pub fn write(&mut self, engine: &mut S::Engine, slot: usize) {
+    pub fn write(&mut self, worker: &mut S::Context, slot: usize) {
         let connection = &mut self.slab[slot];
         if let Some(output) = connection.output.take() {
-            self.send(engine, slot, output);
+            self.send(worker, slot, output);
         } else {
             connection.broken |= connection.stream.flush().is_err();
         }
@@ -134,14 +134,14 @@ impl<S: Service> Connections<S> {
 
     /// Writes `output` to a connection, and keeps the unsent rest.
     #[inline]
-    pub fn send(&mut self, engine: &mut S::Engine, slot: usize, output: Box<Output>) {
-        S::before_send(self, engine, slot);
-        self.send_unless_held(engine, slot, output);
+    pub fn send(&mut self, worker: &mut S::Context, slot: usize, output: Box<Output>) {
+        S::before_send(self, worker, slot);
+        self.send_unless_held(worker, slot, output);
     }
 
     /// Writes the part of `output` that waits for no commit, and keeps the rest.
     #[inline]
-    pub fn send_unless_held(&mut self, engine: &mut S::Engine, slot: usize, mut output: Box<Output>) {
+    pub fn send_unless_held(&mut self, worker: &mut S::Context, slot: usize, mut output: Box<Output>) {
         let connection = &mut self.slab[slot];
         let free_bytes = if connection.unsaved > 0 { output.hold(connection.unsaved) } else { usize::MAX };
         // Short replies are always sent.
@@ -152,8 +152,8 @@ impl<S: Service> Connections<S> {
                 connection.writable = written >= bytes_max;
                 self.written_bytes += written;
                 if written > 0 {
-                    connection.active_at = engine.now();
-                    engine.recorder().totals.bytes_written += written as u64;
+                    connection.active_at = worker.now();
+                    worker.recorder().totals.bytes_written += written as u64;
                 }
                 if output.waiting_bytes() > 0 {
                     connection.output = Some(output);
@@ -171,17 +171,17 @@ impl<S: Service> Connections<S> {
 
     /// Updates a connection after its turn: closes it, charges its buffers, or queues it again.
     #[inline]
-    pub fn settle(&mut self, engine: &mut S::Engine, slot: usize) {
+    pub fn settle(&mut self, worker: &mut S::Context, slot: usize) {
         let connection = &mut self.slab[slot];
         let flushed = connection.waiting_bytes() == 0;
         let ended = |connection: &Connection<S>| {
             connection.finished && flushed && !(connection.has_requests() || connection.awaits_answer())
         };
         if connection.broken || ended(connection) {
-            return self.close(engine, slot);
+            return self.close(worker, slot);
         }
         if connection.session.is_closing() && flushed && !connection.session.waits() {
-            return self.half_close(engine, slot);
+            return self.half_close(worker, slot);
         }
         let held_bytes = connection.held_bytes();
         if held_bytes != connection.charged_bytes {
@@ -196,7 +196,7 @@ impl<S: Service> Connections<S> {
         let has_more = if flushed && connection.input.is_empty() {
             connection.readable && !connection.session.waits()
         } else {
-            connection.has_more(engine.limits())
+            connection.has_more(worker.limits())
         };
         if has_more {
             connection.queued = true;
@@ -207,28 +207,28 @@ impl<S: Service> Connections<S> {
     /// Reads input of a connection whose requests are not executed now: it is kept, or discarded if the connection is
     /// closing.
     #[cold]
-    pub fn read_ahead(&mut self, engine: &mut S::Engine, slot: usize, space: &mut [u8]) {
+    pub fn read_ahead(&mut self, worker: &mut S::Context, slot: usize, space: &mut [u8]) {
         let connection = &mut self.slab[slot];
         let closing = connection.session.is_closing();
-        if !closing && connection.input.len() >= engine.limits().request_bytes_max {
+        if !closing && connection.input.len() >= worker.limits().request_bytes_max {
             let answered = !connection.awaits_answer();
-            return if answered { self.refuse_more(engine, slot) } else { self.settle(engine, slot) };
+            return if answered { self.refuse_more(worker, slot) } else { self.settle(worker, slot) };
         }
         if connection.readable {
-            let Received::Bytes(count) = connection.receive(space) else { return self.close(engine, slot) };
-            engine.recorder().totals.bytes_read += count as u64;
+            let Received::Bytes(count) = connection.receive(space) else { return self.close(worker, slot) };
+            worker.recorder().totals.bytes_read += count as u64;
             // Discarded input does not reset the timeout: the client must read.
             if count > 0 && !closing {
-                (connection.active_at, connection.received_at) = (engine.now(), engine.now());
+                (connection.active_at, connection.received_at) = (worker.now(), worker.now());
                 connection.input.extend(&space[..count]);
             }
         }
-        self.settle(engine, slot);
+        self.settle(worker, slot);
     }
 
     /// Refuses further requests of a client that does not read replies, and closes its connection when it has read the
     /// error.
-    fn refuse_more(&mut self, engine: &mut S::Engine, slot: usize) {
+    fn refuse_more(&mut self, worker: &mut S::Context, slot: usize) {
         let connection = &mut self.slab[slot];
         let why = format!(
             "it sends without reading: {} bytes of requests and {} bytes of replies wait",
@@ -240,44 +240,44 @@ impl<S: Service> Connections<S> {
         let mut output = connection.output.take().unwrap_or_default();
         S::refuse(&connection.session, Overload::RepliesUnread, output.bytes());
         connection.output = Some(output);
-        self.note_cut(engine, slot, &why);
-        engine.recorder().error(ErrorKind::Overloaded, None);
-        self.settle(engine, slot);
+        self.note_cut(worker, slot, &why);
+        worker.recorder().error(ErrorKind::Overloaded, None);
+        self.settle(worker, slot);
     }
 
     /// Counts and logs a closed connection with the reason.
-    pub fn note_cut(&mut self, engine: &mut S::Engine, slot: usize, why: &str) {
-        engine.recorder().totals.connections_cut += 1;
-        self.limited_log.log_client(engine.now(), "closed", self.slab[slot].peer, &why);
+    pub fn note_cut(&mut self, worker: &mut S::Context, slot: usize, why: &str) {
+        worker.recorder().totals.connections_cut += 1;
+        self.limited_log.log_client(worker.now(), "closed", self.slab[slot].peer, &why);
     }
 
     /// Closes connections while those of all workers exceed the memory limit.
     #[inline]
-    pub(super) fn bound_buffers(&mut self, engine: &mut S::Engine) {
-        engine.buffers().report(self.index, self.buffered_bytes);
-        if self.buffered_bytes > engine.limits().buffered_bytes_max && self.holds_too_much(engine) {
-            self.cut(engine);
+    pub(super) fn bound_buffers(&mut self, worker: &mut S::Context) {
+        worker.buffers().report(self.index, self.buffered_bytes);
+        if self.buffered_bytes > worker.limits().buffered_bytes_max && self.holds_too_much(worker) {
+            self.cut(worker);
         }
     }
 
-    fn holds_too_much(&self, engine: &S::Engine) -> bool {
-        let account = engine.buffers();
+    fn holds_too_much(&self, worker: &S::Context) -> bool {
+        let account = worker.buffers();
         account.report(self.index, self.buffered_bytes);
         account.exceeds(self.index)
     }
 
     #[cold]
-    fn cut(&mut self, engine: &mut S::Engine) {
+    fn cut(&mut self, worker: &mut S::Context) {
         self.share_charges();
         // The requests of clients that have hung up come first.
-        self.cancel_tasks(engine, |running| running.is_request() && running.client().is_none());
-        while self.holds_too_much(engine) {
+        self.cancel_tasks(worker, |running| running.is_request() && running.client().is_none());
+        while self.holds_too_much(worker) {
             let holders = self.slab.iter().filter(|(_, connection)| connection.charged_bytes > 0);
             let greatest = holders
                 .max_by_key(|(_, connection)| (connection.charged_bytes, Reverse(connection.session.id())))
                 .map(|(slot, _)| slot);
             match greatest {
-                Some(slot) => self.cut_one(engine, slot),
+                Some(slot) => self.cut_one(worker, slot),
                 None => return,
             }
         }
@@ -297,26 +297,26 @@ impl<S: Service> Connections<S> {
     }
 
     /// Closes a connection, and sends the reason if the client cannot take it for another reply.
-    fn cut_one(&mut self, engine: &mut S::Engine, slot: usize) {
-        let limit = engine.buffers().bytes_max();
+    fn cut_one(&mut self, worker: &mut S::Context, slot: usize) {
+        let limit = worker.buffers().bytes_max();
         let held = self.slab[slot].charged_bytes;
         let why =
             format!("its buffers held {held} bytes, the most of all, beyond the limit of {limit} for all");
-        self.note_cut(engine, slot, &why);
-        engine.recorder().error(ErrorKind::Overloaded, None);
+        self.note_cut(worker, slot, &why);
+        worker.recorder().error(ErrorKind::Overloaded, None);
         let connection = &self.slab[slot];
         // Requests in progress may take effect, so an error would be wrong.
         if connection.waiting_bytes() == 0 && !connection.awaits_answer() {
             let mut output = self.take_output(slot);
             S::refuse(&self.slab[slot].session, Overload::BuffersFull, output.bytes());
             self.slab[slot].output = Some(output);
-            self.write(engine, slot);
+            self.write(worker, slot);
             if self.slab[slot].waiting_bytes() == 0 && !self.slab[slot].broken {
-                return self.half_close(engine, slot);
+                return self.half_close(worker, slot);
             }
         }
-        self.close_behind_replies(engine, slot);
-        self.close(engine, slot);
+        self.close_behind_replies(worker, slot);
+        self.close(worker, slot);
     }
 
     /// Computes the charge for shared values again: other holders may have released them.
@@ -338,31 +338,31 @@ impl<S: Service> Connections<S> {
     }
 
     /// Closes the sending side to a client that has all its replies, and waits for the client to close.
-    pub(super) fn half_close(&mut self, engine: &S::Engine, slot: usize) {
-        S::on_closing(self, engine, slot);
+    pub(super) fn half_close(&mut self, worker: &S::Context, slot: usize) {
+        S::on_closing(self, worker, slot);
         let connection = &mut self.slab[slot];
         self.buffered_bytes -= mem::take(&mut connection.charged_bytes);
         connection.input = Input::default();
-        connection.half_closed_since = Some(engine.now());
-        if connection.may_close(engine.now()) || connection.shut_down().is_err() {
-            return self.close(engine, slot);
+        connection.half_closed_since = Some(worker.now());
+        if connection.may_close(worker.now()) || connection.shut_down().is_err() {
+            return self.close(worker, slot);
         }
         connection.readable = true;
         self.queue(slot);
     }
 
     /// Discards input of a closing connection, until the client closes too.
-    pub fn drain(&mut self, engine: &mut S::Engine, slot: usize, space: &mut [u8]) {
+    pub fn drain(&mut self, worker: &mut S::Context, slot: usize, space: &mut [u8]) {
         let connection = &mut self.slab[slot];
         if connection.readable {
             match connection.receive(space) {
                 Received::Bytes(count) if !connection.finished => {
-                    engine.recorder().totals.bytes_read += count as u64;
+                    worker.recorder().totals.bytes_read += count as u64;
                     if count > 0 {
-                        connection.active_at = engine.now();
+                        connection.active_at = worker.now();
                     }
                 }
-                _ => return self.close(engine, slot),
+                _ => return self.close(worker, slot),
             }
         }
         if self.slab[slot].readable {
@@ -371,17 +371,17 @@ impl<S: Service> Connections<S> {
     }
 
     /// Closes a connection. Its task is cancelled, unless the client itself has hung up.
-    pub fn close(&mut self, engine: &S::Engine, slot: usize) {
+    pub fn close(&mut self, worker: &S::Context, slot: usize) {
         if let Some(task) = self.slab[slot].session.task() {
             if !self.slab[slot].broken {
-                self.cancel_task(engine, task);
+                self.cancel_task(worker, task);
             }
-            self.leave_task(engine.now(), slot);
+            self.leave_task(worker.now(), slot);
         }
-        S::on_closing(self, engine, slot);
+        S::on_closing(self, worker, slot);
         // Closing the descriptor also removes it from the poll.
         let connection = self.remove(slot);
-        S::on_closed(self, engine, &connection);
+        S::on_closed(self, worker, &connection);
     }
 
     /// Takes a connection out of this loop as it is.
@@ -401,24 +401,24 @@ impl<S: Service> Connections<S> {
 
     /// Has the poll watch the adopted connections, and report when the sockets that have become full have room again.
     #[inline]
-    pub(super) fn update_poll(&mut self, engine: &S::Engine, registry: &Registry) {
+    pub(super) fn update_poll(&mut self, worker: &S::Context, registry: &Registry) {
         if !self.unwatched.is_empty() || !self.congested.is_empty() {
-            self.register_changes(engine, registry);
+            self.register_changes(worker, registry);
         }
     }
 
     #[cold]
-    fn register_changes(&mut self, engine: &S::Engine, registry: &Registry) {
+    fn register_changes(&mut self, worker: &S::Context, registry: &Registry) {
         for client in mem::take(&mut self.unwatched) {
             if self.slab.client_mut(client).is_some_and(|it| it.watch(registry, client.slot).is_err()) {
-                self.close(engine, client.slot);
+                self.close(worker, client.slot);
             }
         }
         while let Some(slot) = self.congested.pop() {
             let transport = self.slab.get_mut(slot).map(|connection| &mut connection.stream);
             let Some(Transport::Socket(stream)) = transport else { continue };
             if registry.reregister(stream.socket(), Token(slot + FIRST_CONNECTION), BOTH_WAYS).is_err() {
-                self.close(engine, slot);
+                self.close(worker, slot);
             }
         }
     }
@@ -440,11 +440,11 @@ impl<S: Service> Connections<S> {
 
     /// Closes a connection that cannot be read. A client that TLS has refused sees only an alert, so the log says why.
     #[cold]
-    pub fn close_failed(&mut self, engine: &S::Engine, slot: usize, error: &std::io::Error) {
+    pub fn close_failed(&mut self, worker: &S::Context, slot: usize, error: &std::io::Error) {
         if error.kind() == std::io::ErrorKind::InvalidData {
-            self.limited_log.log_client(engine.now(), "TLS failed with", self.slab[slot].peer, error);
+            self.limited_log.log_client(worker.now(), "TLS failed with", self.slab[slot].peer, error);
         }
-        self.close(engine, slot);
+        self.close(worker, slot);
     }
 
     /// The state of a client that waits.

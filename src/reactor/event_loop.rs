@@ -29,7 +29,7 @@ pub const WAKER: Token = Token(1);
 
 /// The steps of a turn that an event loop leaves to its program, in their order.
 pub trait Handler<S: Service> {
-    fn engine(&mut self) -> &mut S::Engine;
+    fn context(&mut self) -> &mut S::Context;
 
     /// What tasks may use while they are polled.
     fn host<'a>(&'a mut self, registry: &'a Registry) -> Host<'a, S>;
@@ -122,9 +122,9 @@ impl<S: Service, H: Handler<S>> EventLoop<S, H> {
     /// Sleeps until an event arrives or work is due.
     #[inline]
     fn sleep(&mut self, events: &mut Events) -> io::Result<()> {
-        let engine = self.handler.engine();
-        self.connections.update_poll(engine, self.poll.registry());
-        let stays_awake = engine.now() < self.awake_until || self.acceptor.is_due(engine.now());
+        let worker = self.handler.context();
+        self.connections.update_poll(worker, self.poll.registry());
+        let stays_awake = worker.now() < self.awake_until || self.acceptor.is_due(worker.now());
         let timeout = self.handler.before_sleep(&mut self.connections, stays_awake);
         match self.poll.poll(events, Some(timeout)) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
@@ -138,7 +138,7 @@ impl<S: Service, H: Handler<S>> EventLoop<S, H> {
         self.connections.begin_turn();
         self.handler.after_sleep(&mut self.connections, self.poll.registry());
         if !events.is_empty() {
-            self.awake_until = self.handler.engine().now().after(self.spin);
+            self.awake_until = self.handler.context().now().after(self.spin);
         }
         for event in events {
             self.handle_event(event);
@@ -168,7 +168,7 @@ impl<S: Service, H: Handler<S>> EventLoop<S, H> {
     fn serve_clients(&mut self, events: &Events) {
         if !self.connections.tasks.is_empty() {
             self.connections.task_budgets = Default::default();
-            self.connections.tasks.expire_timers(self.handler.engine().now());
+            self.connections.tasks.expire_timers(self.handler.context().now());
             self.run_tasks(&[Queue::New, Queue::Woken, Queue::Yielded]);
         }
         self.handler.serve(&mut self.connections, self.poll.registry(), events);
@@ -182,9 +182,9 @@ impl<S: Service, H: Handler<S>> EventLoop<S, H> {
     /// Handles new connections and periodic work, and polls the tasks that this turn has woken.
     #[inline]
     fn end_turn(&mut self) {
-        let engine = self.handler.engine();
-        self.connections.bound_buffers(engine);
-        if self.acceptor.is_due(engine.now()) || !self.connections.handshakes.is_empty() {
+        let worker = self.handler.context();
+        self.connections.bound_buffers(worker);
+        if self.acceptor.is_due(worker.now()) || !self.connections.handshakes.is_empty() {
             self.admit_clients();
         }
         self.handler.run_periodic(&mut self.connections);
@@ -198,13 +198,13 @@ impl<S: Service, H: Handler<S>> EventLoop<S, H> {
     #[inline(never)]
     fn admit_clients(&mut self) {
         let Self { handler, poll, acceptor, connections, .. } = self;
-        handler.engine().end_lap(Work::Other);
-        let now = handler.engine().now();
+        handler.context().end_lap(Work::Other);
+        let now = handler.context().now();
         acceptor.accept(now, |accepted| handler.on_accept(connections, poll.registry(), accepted));
         if !connections.handshakes.is_empty() {
-            connections.step_handshakes(handler.engine());
+            connections.step_handshakes(handler.context());
         }
-        handler.engine().end_lap(Work::Connections);
+        handler.context().end_lap(Work::Connections);
     }
 
     #[inline(never)]
@@ -223,8 +223,8 @@ impl<S: Service, H: Handler<S>> EventLoop<S, H> {
             self.acceptor.stop(self.poll.registry());
             handler.begin_stop(connections);
         }
-        let engine = handler.engine();
-        let now = engine.now();
+        let worker = handler.context();
+        let now = worker.now();
         // The first call sets the deadline; later turns must not extend it.
         let is_late = now >= *self.stop_at.get_or_insert(now.after(turn::STOP_TIMEOUT));
         let slots: Vec<_> = connections.slab.iter().map(|(slot, _)| slot).collect();
@@ -235,14 +235,14 @@ impl<S: Service, H: Handler<S>> EventLoop<S, H> {
             let task = connection.session.task().and_then(|task| connections.tasks.get(task));
             let is_blocked = task.is_some_and(|task| task.reason() == WaitReason::Blocked);
             if is_late || connection.may_close(now) {
-                connections.close(engine, slot);
+                connections.close(worker, slot);
             } else if connection.half_closed_since.is_none() {
                 // Bytes that are still in the kernel were not read, and are not answered.
                 connection.readable = false;
                 if is_answered {
-                    connections.half_close(engine, slot);
+                    connections.half_close(worker, slot);
                 } else if is_blocked && !connection.session.is_closing() {
-                    connections.close_behind_replies(engine, slot);
+                    connections.close_behind_replies(worker, slot);
                 }
             }
         }

@@ -19,8 +19,8 @@ impl<S: Service> Connections<S> {
 
     /// Takes the steps for which this turn has time.
     #[cold]
-    pub(super) fn step_handshakes(&mut self, engine: &S::Engine) {
-        let mut budget = HandshakeBudget::for_clients(engine.clock().now().nanos_since(engine.now()));
+    pub(super) fn step_handshakes(&mut self, worker: &S::Context) {
+        let mut budget = HandshakeBudget::for_clients(worker.clock().now().nanos_since(worker.now()));
         while budget.admits_step()
             && let Some(client) = self.handshakes.pop_front()
         {
@@ -31,7 +31,7 @@ impl<S: Service> Connections<S> {
                     // Its next turn does whatever else it was queued for meanwhile.
                     self.queue(client.slot);
                 }
-                Err(error) => self.close_failed(engine, client.slot, &error),
+                Err(error) => self.close_failed(worker, client.slot, &error),
             }
         }
     }

@@ -21,8 +21,8 @@ use annulus_value::budget::Budget;
 
 /// The program behind the connections of one event loop. Its value is what it keeps about all of them.
 pub trait Service: Sized + 'static {
-    /// The state in which this thread runs requests.
-    type Engine: LoopContext;
+    /// The state in which this thread runs requests. Its variables are called `worker`.
+    type Context: LoopContext;
     /// Further state that tasks may use.
     type Layout;
     /// The state of a client that requests may change.
@@ -42,31 +42,31 @@ pub trait Service: Sized + 'static {
     fn refuse(session: &Self::Session, overload: Overload, out: &mut Vec<u8>);
 
     /// New output is about to be sent. The service may have it wait for a commit.
-    fn before_send(connections: &mut Connections<Self>, engine: &Self::Engine, slot: usize);
+    fn before_send(connections: &mut Connections<Self>, worker: &Self::Context, slot: usize);
 
     /// A connection will get no further output. This may be called twice.
-    fn on_closing(connections: &mut Connections<Self>, engine: &Self::Engine, slot: usize);
+    fn on_closing(connections: &mut Connections<Self>, worker: &Self::Context, slot: usize);
 
     /// A connection has been removed, and is about to be dropped.
-    fn on_closed(connections: &mut Connections<Self>, engine: &Self::Engine, connection: &Connection<Self>);
+    fn on_closed(connections: &mut Connections<Self>, worker: &Self::Context, connection: &Connection<Self>);
 
     /// The tasks of a queue are about to be polled.
-    fn before_tasks(connections: &mut Connections<Self>, engine: &mut Self::Engine);
+    fn before_tasks(connections: &mut Connections<Self>, worker: &mut Self::Context);
 
     /// They have been polled.
-    fn after_tasks(engine: &mut Self::Engine);
+    fn after_tasks(worker: &mut Self::Context);
 
     /// A task has been polled since `begun`.
     fn after_poll(
         connections: &Connections<Self>,
-        engine: &mut Self::Engine,
+        worker: &mut Self::Context,
         client: Option<ConnectionId>,
         task: &dyn Task<Self>,
         begun: Timestamp,
     );
 
     /// A task has written its reply, which is sent next.
-    fn after_late_reply(connections: &mut Connections<Self>, engine: &mut Self::Engine, slot: usize);
+    fn after_late_reply(connections: &mut Connections<Self>, worker: &mut Self::Context, slot: usize);
 }
 
 /// Why there is no room for a client.

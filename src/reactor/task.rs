@@ -21,7 +21,7 @@ use annulus_protocol::message::trace::{Culprit, WaitReason};
 
 /// The rest of a request, or other work of a worker that must wait.
 pub trait Task<S: Service>: Any + Send {
-    /// Goes on as far as it can within the engine's budget.
+    /// Goes on as far as it can within the worker's budget.
     fn poll(&mut self, context: &mut TaskContext<'_, S>) -> Poll;
 
     /// Bytes of memory that it holds.
@@ -30,7 +30,7 @@ pub trait Task<S: Service>: Any + Send {
     }
 
     /// Lets nothing begin that has not begun, because the node closes the connection.
-    fn cancel(&mut self, _engine: &S::Engine) -> Cancellation {
+    fn cancel(&mut self, _engine: &S::Context) -> Cancellation {
         Cancellation::Dropped
     }
 
@@ -119,14 +119,14 @@ impl<S: Service> Spawn<S> {
 
 /// The parts of a worker that its tasks use, apart from its connections.
 pub struct Host<'w, S: Service> {
-    pub engine: &'w mut S::Engine,
+    pub worker: &'w mut S::Context,
     pub layout: &'w mut S::Layout,
     pub registry: &'w Registry,
 }
 
 /// The state of one poll.
 pub struct TaskContext<'w, S: Service> {
-    pub engine: &'w mut S::Engine,
+    pub worker: &'w mut S::Context,
     pub layout: &'w mut S::Layout,
     pub registry: &'w Registry,
     pub connections: &'w mut Connections<S>,
@@ -190,10 +190,10 @@ impl<S: Service> TaskContext<'_, S> {
     }
 
     /// Ends the task with the reply that `write` appends, unless the connection is gone.
-    pub fn reply(&mut self, write: impl FnOnce(&mut S::Engine, &mut S::Session, &mut Output)) -> Poll {
+    pub fn reply(&mut self, write: impl FnOnce(&mut S::Context, &mut S::Session, &mut Output)) -> Poll {
         // Each reply costs a write to a socket.
-        self.engine.budget().charge(STEPS_PER_REPLY);
-        self.connections.reply_for_task(self.engine, self.id, write);
+        self.worker.budget().charge(STEPS_PER_REPLY);
+        self.connections.reply_for_task(self.worker, self.id, write);
         Poll::Done
     }
 }

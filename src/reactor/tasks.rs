@@ -90,21 +90,21 @@ impl<S: Service> Running<S> {
     }
 
     /// Records the wait so far, and begins another.
-    fn end_wait(&mut self, engine: &mut S::Engine, reason: WaitReason, culprit: Option<Arc<Culprit>>) {
-        let ended = mem::replace(&mut self.waiting, Waiting { reason, since: engine.now(), culprit });
-        if let Some(session) = self.session.filter(|_| ended.since < engine.now()) {
-            engine.record_wait(session, ended.reason, ended.since..engine.now(), ended.culprit.as_deref());
+    fn end_wait(&mut self, worker: &mut S::Context, reason: WaitReason, culprit: Option<Arc<Culprit>>) {
+        let ended = mem::replace(&mut self.waiting, Waiting { reason, since: worker.now(), culprit });
+        if let Some(session) = self.session.filter(|_| ended.since < worker.now()) {
+            worker.record_wait(session, ended.reason, ended.since..worker.now(), ended.culprit.as_deref());
         }
     }
 }
 
 impl<S: Service> Connections<S> {
     /// Has a connection wait for the task that its request has become.
-    pub fn spawn_task(&mut self, engine: &S::Engine, slot: usize, spawn: Spawn<S>) -> TaskId {
+    pub fn spawn_task(&mut self, worker: &S::Context, slot: usize, spawn: Spawn<S>) -> TaskId {
         let connection = &mut self.slab[slot];
         connection.working_bytes = spawn.task.bytes();
         let id =
-            self.tasks.spawn(Running::new(spawn, Some(connection.id(slot)), WaitReason::Turn, engine.now()));
+            self.tasks.spawn(Running::new(spawn, Some(connection.id(slot)), WaitReason::Turn, worker.now()));
         assert!(!connection.session.waits(), "a connection that waits runs nothing");
         connection.session.wait_for(id, WaitReason::Turn);
         id
@@ -113,14 +113,14 @@ impl<S: Service> Connections<S> {
     /// Has the next request of a connection wait in its input. The task is first polled when it is woken.
     pub fn delay_request(
         &mut self,
-        engine: &S::Engine,
+        worker: &S::Context,
         slot: usize,
         task: impl Task<S>,
         reason: WaitReason,
         culprit: Option<Arc<Culprit>>,
     ) -> TaskId {
         let connection = &mut self.slab[slot];
-        let mut running = Running::new(*Spawn::new(task), Some(connection.id(slot)), reason, engine.now());
+        let mut running = Running::new(*Spawn::new(task), Some(connection.id(slot)), reason, worker.now());
         running.waiting.culprit = culprit;
         let id = self.tasks.insert(running);
         assert!(!connection.session.waits(), "a connection that waits runs nothing");
@@ -129,8 +129,8 @@ impl<S: Service> Connections<S> {
     }
 
     /// Adds a task for which no client waits.
-    pub fn spawn_background(&mut self, engine: &S::Engine, task: impl Task<S>) {
-        self.tasks.spawn(Running::new(*Spawn::new(task), None, WaitReason::Turn, engine.now()));
+    pub fn spawn_background(&mut self, worker: &S::Context, task: impl Task<S>) {
+        self.tasks.spawn(Running::new(*Spawn::new(task), None, WaitReason::Turn, worker.now()));
     }
 
     /// The task with this id, if it has this type and is not being polled.
@@ -181,48 +181,48 @@ impl<S: Service> Connections<S> {
     #[inline(never)]
     fn run_queue(&mut self, host: &mut Host<'_, S>, queue: Queue) {
         let left = self.task_budgets[queue as usize].take().unwrap_or(Budget::new(work::STEPS));
-        let budget = mem::replace(host.engine.budget(), left);
-        S::before_tasks(self, host.engine);
+        let budget = mem::replace(host.worker.budget(), left);
+        S::before_tasks(self, host.worker);
         for _ in 0..self.tasks.queued(queue) {
-            if host.engine.budget().is_spent() && !matches!(queue, Queue::New) {
+            if host.worker.budget().is_spent() && !matches!(queue, Queue::New) {
                 break;
             }
             let Some(id) = self.tasks.pop(queue) else { break };
-            host.engine.budget().charge(STEPS_PER_POLL);
+            host.worker.budget().charge(STEPS_PER_POLL);
             self.poll_task(host, id);
         }
-        let left = mem::replace(host.engine.budget(), budget);
+        let left = mem::replace(host.worker.budget(), budget);
         self.task_budgets[queue as usize] = Some(left).filter(|_| !self.tasks.is_empty());
-        S::after_tasks(host.engine);
+        S::after_tasks(host.worker);
     }
 
     /// Polls a task at once, unless it has ended. The service does that where the order of a turn's steps matters.
     pub fn poll_task(&mut self, host: &mut Host<'_, S>, id: TaskId) {
         let Some(running) = self.tasks.get_mut(id) else { return };
-        let Some(mut task) = running.task.take() else { return self.end_task(host.engine, id) };
+        let Some(mut task) = running.task.take() else { return self.end_task(host.worker, id) };
         let (message, was_cancelled) = (running.message.take(), running.is_cancelled);
         let client = running.client;
-        let begun = host.engine.clock().glance();
-        let Host { engine, layout, registry } = host;
+        let begun = host.worker.clock().glance();
+        let Host { worker, layout, registry } = host;
         let mut context =
-            TaskContext::<S> { engine, layout, registry, connections: self, id, culprit: None, message };
+            TaskContext::<S> { worker, layout, registry, connections: self, id, culprit: None, message };
         let poll = task.poll(&mut context);
         let culprit = context.culprit;
-        S::after_poll(self, engine, client, &*task, begun);
-        let Poll::Wait(reason) = poll else { return self.end_task(engine, id) };
+        S::after_poll(self, worker, client, &*task, begun);
+        let Poll::Wait(reason) = poll else { return self.end_task(worker, id) };
         let running = self.tasks.get_mut(id).expect("only its poll ends a task");
         running.task = Some(task);
         let is_other_culprit = running.waiting.culprit.as_ref().zip(culprit.as_ref());
         if reason != running.waiting.reason
             || is_other_culprit.is_some_and(|(old, new)| !Arc::ptr_eq(old, new))
         {
-            running.end_wait(engine, reason, culprit);
+            running.end_wait(worker, reason, culprit);
         } else if culprit.is_some() {
             running.waiting.culprit = culprit;
         }
         // Its own poll may have closed its connection.
         if running.is_cancelled && !was_cancelled {
-            self.cancel_task(engine, id);
+            self.cancel_task(worker, id);
         }
         self.charge_task(id);
     }
@@ -256,10 +256,10 @@ impl<S: Service> Connections<S> {
     }
 
     /// Forgets a task. If it has not replied, its connection goes on with its next request, or is closed.
-    fn end_task(&mut self, engine: &mut S::Engine, id: TaskId) {
-        let client = self.release_connection(engine.now(), id);
+    fn end_task(&mut self, worker: &mut S::Context, id: TaskId) {
+        let client = self.release_connection(worker.now(), id);
         let Some(mut running) = self.tasks.remove(id) else { return };
-        running.end_wait(engine, WaitReason::Turn, None);
+        running.end_wait(worker, WaitReason::Turn, None);
         self.buffered_bytes -= running.orphaned_bytes;
         if let Some(client) = client {
             if running.is_cancelled {
@@ -283,23 +283,23 @@ impl<S: Service> Connections<S> {
 
     pub(super) fn reply_for_task(
         &mut self,
-        engine: &mut S::Engine,
+        worker: &mut S::Context,
         id: TaskId,
-        write: impl FnOnce(&mut S::Engine, &mut S::Session, &mut Output),
+        write: impl FnOnce(&mut S::Context, &mut S::Session, &mut Output),
     ) {
-        let Some(client) = self.release_connection(engine.now(), id) else { return };
+        let Some(client) = self.release_connection(worker.now(), id) else { return };
         let is_silent = self.tasks.get(id).is_some_and(Running::is_silent);
         let mut output = self.take_output(client.slot);
         let connection = &mut self.slab[client.slot];
-        engine.set_peer(connection.peer);
+        worker.set_peer(connection.peer);
         if is_silent {
-            write(engine, &mut connection.session, &mut Output::default());
+            write(worker, &mut connection.session, &mut Output::default());
         } else {
-            write(engine, &mut connection.session, &mut output);
+            write(worker, &mut connection.session, &mut output);
         }
-        S::after_late_reply(self, engine, client.slot);
-        self.send(engine, client.slot, output);
-        self.settle(engine, client.slot);
+        S::after_late_reply(self, worker, client.slot);
+        self.send(worker, client.slot, output);
+        self.settle(worker, client.slot);
     }
 
     /// Takes a task away before its end, so that it can go on elsewhere. Its connection is ready again.
@@ -321,13 +321,13 @@ impl<S: Service> Connections<S> {
     }
 
     /// Lets a task begin nothing more. Returns `false` if a helper has begun its commit.
-    pub fn cancel_task(&mut self, engine: &S::Engine, id: TaskId) -> bool {
+    pub fn cancel_task(&mut self, worker: &S::Context, id: TaskId) -> bool {
         seeded_bug!(ClosedClientKeepsTask => return true);
         let Some(running) = self.tasks.get_mut(id) else { return true };
         running.is_cancelled = true;
         let Some(task) = &mut running.task else { return true };
         let client = running.client;
-        match task.cancel(engine) {
+        match task.cancel(worker) {
             Cancellation::Committing(commit) => {
                 running.commit = Some(commit);
                 return false;
@@ -339,7 +339,7 @@ impl<S: Service> Connections<S> {
                     self.drop_task(id);
                 }
                 if let Some(client) = client {
-                    self.leave_task(engine.now(), client.slot);
+                    self.leave_task(worker.now(), client.slot);
                     self.slab[client.slot].session.begin_closing();
                     self.queue(client.slot);
                 }
@@ -349,18 +349,18 @@ impl<S: Service> Connections<S> {
     }
 
     /// Cancels all tasks that `chosen` accepts.
-    pub fn cancel_tasks(&mut self, engine: &S::Engine, chosen: impl Fn(&Running<S>) -> bool) {
+    pub fn cancel_tasks(&mut self, worker: &S::Context, chosen: impl Fn(&Running<S>) -> bool) {
         let ids: Vec<TaskId> = self.tasks.iter().filter(|(_, it)| chosen(it)).map(|(id, _)| id).collect();
         for id in ids {
-            self.cancel_task(engine, id);
+            self.cancel_task(worker, id);
         }
     }
 
     /// Has a connection closed behind its replies, and cancels its task.
-    pub fn close_behind_replies(&mut self, engine: &S::Engine, slot: usize) {
+    pub fn close_behind_replies(&mut self, worker: &S::Context, slot: usize) {
         self.slab[slot].session.begin_closing();
         if let Some(id) = self.slab[slot].session.task() {
-            self.cancel_task(engine, id);
+            self.cancel_task(worker, id);
         }
         self.queue(slot);
     }

@@ -43,7 +43,7 @@ use annulus_core::config::DRIFT_MAX_DEFAULT;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, WallTime, WriterId};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::config::link::TICK_INTERVAL;
 use annulus_link::{INBOUND, LINKS, Link, LinkEvent, PEER_LISTENER};
 use annulus_machine::clock::Clock;
@@ -172,9 +172,9 @@ impl RingWorker {
     }
 
     /// Attaches it to the node of its worker, and starts to listen for other nodes.
-    pub fn start(&mut self, engine: &Engine, registry: &Registry) -> io::Result<()> {
-        let shared = Arc::clone(&engine.shared);
-        self.operations.outbox.evaluation.attach(shared, engine.time, self.index as usize);
+    pub fn start(&mut self, worker: &WorkerContext, registry: &Registry) -> io::Result<()> {
+        let shared = Arc::clone(&worker.shared);
+        self.operations.outbox.evaluation.attach(shared, worker.time, self.index as usize);
         self.inbound_links.register(registry)
     }
 
@@ -247,11 +247,11 @@ impl RingWorker {
     /// What starts the requests of a client at the replicas of their keys.
     pub fn dispatcher<'w, 'c>(
         &'w mut self,
-        engine: &'w mut Engine,
+        worker: &'w mut WorkerContext,
         client: &'w mut Client<'c>,
     ) -> Dispatcher<'w, 'c> {
         Dispatcher {
-            engine,
+            worker,
             operations: &mut self.operations,
             scans: &mut self.scans,
             programs: &mut self.programs,

@@ -35,7 +35,7 @@ use annulus_control::{Beginning, Control, FinalBound, Ports};
 use annulus_core::config::{HugePages, Password, StoreConfig};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::types::{ProcessId, Timestamp, WriterId};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::clock::Clock;
 use annulus_machine::sockets::{Poll, TcpListener, Waker};
 use annulus_machine::threads::{self, JoinHandle};
@@ -53,12 +53,12 @@ use annulus_reactor::event_loop::WAKER;
 use annulus_reactor::net::account::LinkBuffers;
 use annulus_ring::RingWorker;
 use annulus_shared::Shared;
-use annulus_shared::aside::Helpers;
 use annulus_shared::background::BackgroundBudget;
 use annulus_shared::cluster::{ClusterHandle, ClusterSnapshot};
 use annulus_shared::freeing::Freeing;
 use annulus_shared::messages::ToWorker;
 use annulus_shared::mirror::MirrorHandle;
+use annulus_shared::offload::Helpers;
 use annulus_shared::saving::Saving;
 use annulus_shared::session::passed::first_id;
 use annulus_shared::users::registry::UserRegistry;
@@ -231,10 +231,10 @@ impl RunningNode {
         let writer =
             WriterId::new(WriterId::STANDALONE, index as u32).expect("WorkerCount bounds the workers");
         let layout = self.layout(config, peers, index as u32);
-        let engine = Engine::new(Arc::clone(&self.shared), HybridClock::new(writer), time);
+        let context = WorkerContext::new(Arc::clone(&self.shared), HybridClock::new(writer), time);
         let spin = config.spin;
         self.spawn(&format!("worker-{index}"), move || {
-            Worker::new(index, engine, layout).run(poll, ports, spin)
+            Worker::new(index, context, layout).run(poll, ports, spin)
         })
     }
 

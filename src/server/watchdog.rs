@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use annulus_machine::threads;
 use annulus_shared::Shared;
-use annulus_shared::clients::census::{Wanted, collect};
+use annulus_shared::clients::scatter_gather::{Wanted, collect};
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::config::metrics::COLLECTION_PAUSE;
 use annulus_shared::messages::ToControl;

@@ -5,7 +5,6 @@
 #![expect(missing_docs, reason = "no user sees this crate, and its fields and accessors name themselves")]
 
 pub mod addressed;
-pub mod aside;
 pub mod background;
 pub mod channels;
 pub mod clients;
@@ -17,6 +16,7 @@ pub mod freeing;
 mod kept_settings;
 pub mod messages;
 pub mod mirror;
+pub mod offload;
 pub mod programs;
 pub mod run;
 pub mod saving;
@@ -141,7 +141,7 @@ pub struct Shared {
     pub stalls: Stalls,
     pub frequent_keys: statistics::frequent_keys::FrequentKeys,
     pub freeing: Freeing,
-    pub helpers: aside::Helpers,
+    pub helpers: offload::Helpers,
     pub programs: programs::Programs,
     pub answer_script: AnswerScript,
     pub answer_member: AnswerMember,

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use crate::clients::census::{Census, ClusterSearch};
+use crate::clients::scatter_gather::{ClusterSearch, ScatterGather};
 use crate::cluster::published_view::PublishedView;
 use crate::mirror::listing::Listing;
 use crate::mirror::trunk_places::TrunkPlace;
@@ -27,9 +27,9 @@ pub enum ToWorker {
     /// Another worker has passed a connection on to you.
     Arrived,
     Layout(ToLayout),
-    /// Add your data to a census.
-    Collect(Arc<Census>),
-    /// A census of yours is complete.
+    /// Add your data to a scatter-gather.
+    Collect(Arc<ScatterGather>),
+    /// A scatter-gather of yours is complete.
     Collected,
     /// Adopt this view of the cluster.
     Adopt(Arc<PublishedView>),

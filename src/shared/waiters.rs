@@ -26,7 +26,7 @@ use annulus_program::wait::Wait;
 use annulus_program::waiter::Waiter;
 use annulus_protocol::message::peer::Kind;
 use annulus_store::key_locks::WakeLock;
-use annulus_store::{LiveCell, Patience, Store};
+use annulus_store::{LiveCell, LockMode, Store};
 use notices::Notices;
 use queue::{Queue, Waking};
 
@@ -296,8 +296,8 @@ impl Waiters {
         if renewed.is_empty() && self.bucket(key.0).len.load(Ordering::Relaxed) == 0 {
             return true;
         }
-        let patience = if renewed.is_empty() { Patience::Spins } else { Patience::Skips };
-        let peeked = store.try_peek(key, wall, patience, |cell| {
+        let lock_mode = if renewed.is_empty() { LockMode::Spins } else { LockMode::Skips };
+        let peeked = store.try_peek(key, wall, lock_mode, |cell| {
             let current = cell.map(LiveCell::current);
             let is_locked = current.is_some_and(|it| it.expires_at.is_some_and(WallTime::marks_lock));
             (current.map(|it| (it.value_type, it.version)), is_locked)

@@ -83,7 +83,7 @@ pub use cell::copying::Need;
 pub use load::{ExpiredValues, Followed, KeyFilter, Loader, Wanted};
 pub use memory::OutOfMemory;
 pub use table::defragmenting::{Defragmented, Defragmenter};
-pub use table::{Access, Patience, ShardTaken};
+pub use table::{Access, LockMode, ShardTaken};
 
 use crate::cache::evict::Unstored;
 use crate::cell::unresolved::Unresolved;

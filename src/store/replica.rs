@@ -22,7 +22,7 @@ use crate::memory::{Allowance, Exchange, OutOfMemory};
 use crate::replica::promises::Bounds;
 use crate::table::entry::Entry;
 use crate::table::writer::Exclusive;
-use crate::table::{Patience, slept};
+use crate::table::{LockMode, slept};
 use crate::{LiveCell, Store, is_live};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::cell::{Cell as PeerCell, Content, Kind, Rank, Room, Summary, Supersession};
@@ -307,7 +307,7 @@ impl Store {
         key: &[u8],
         read: impl FnOnce(Option<PeerCell<'_>>) -> R,
     ) -> R {
-        slept(self.table.read_counted((hash, key), Patience::Sleeps, |cell| read(cell.map(describe))))
+        slept(self.table.read_counted((hash, key), LockMode::Sleeps, |cell| read(cell.map(describe))))
     }
 
     /// Returns the summary of the key's cell, and appends its string to `value`. A cache counts this as a use. `None`
@@ -315,7 +315,7 @@ impl Store {
     #[inline]
     pub fn read_short(&self, hash: KeyHash, key: &[u8], value: &mut Vec<u8>) -> Option<Option<Summary>> {
         self.journal().take_awaited();
-        let found = slept(self.table.read_counted((hash, key), Patience::Sleeps, |cell| {
+        let found = slept(self.table.read_counted((hash, key), LockMode::Sleeps, |cell| {
             let Some(cell) = cell.map(describe) else { return Some(None) };
             let summary = cell.summary();
             let string = if summary.kind.is_collection() { &[] } else { cell.value() };

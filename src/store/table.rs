@@ -45,7 +45,7 @@ use crate::observe::capture::Captures;
 use crate::observe::claims::Claims;
 use crate::observe::flags::Observers;
 use crate::observe::journal::Journal;
-pub use crate::shard_lock::patience::{Patience, ShardTaken};
+pub use crate::shard_lock::mode::{LockMode, ShardTaken};
 use crate::shard_lock::shard_queue::{ShardQueue, Standard};
 use crate::table::arcs::Arcs;
 use crate::table::commit::Outlets;
@@ -173,19 +173,19 @@ impl Table {
     /// Passes the key's cell to `read` under the shard's shared lock.
     #[inline]
     pub(crate) fn read<R>(&self, hash: KeyHash, key: &[u8], read: impl FnOnce(Option<&Cell>) -> R) -> R {
-        slept(self.try_read((hash, key), Patience::Sleeps, read))
+        slept(self.try_read((hash, key), LockMode::Sleeps, read))
     }
 
-    /// Does what [`read`](Self::read) does, with any patience.
+    /// Does what [`read`](Self::read) does, with any lock mode.
     #[inline]
     pub(crate) fn try_read<R>(
         &self,
         (hash, key): (KeyHash, &[u8]),
-        patience: Patience,
+        lock_mode: LockMode,
         read: impl FnOnce(Option<&Cell>) -> R,
     ) -> Result<R, ShardTaken> {
-        self.before_lock(patience)?;
-        let shard = self.shared(self.shard_of(hash.token()), patience)?;
+        self.before_lock(lock_mode)?;
+        let shard = self.shared(self.shard_of(hash.token()), lock_mode)?;
         self.journal.note_seen(hash);
         seeded_bug!(UnsavedCellTold => self.journal.take_awaited());
         Ok(read(shard.get(hash, key).as_deref()))
@@ -196,11 +196,11 @@ impl Table {
     pub(crate) fn read_counted<R>(
         &self,
         (hash, key): (KeyHash, &[u8]),
-        patience: Patience,
+        lock_mode: LockMode,
         read: impl FnOnce(Option<&Cell>) -> R,
     ) -> Result<R, ShardTaken> {
-        self.before_lock(patience)?;
-        let shard = self.shared(self.shard_of(hash.token()), patience)?;
+        self.before_lock(lock_mode)?;
+        let shard = self.shared(self.shard_of(hash.token()), lock_mode)?;
         let found = shard.find(hash, key);
         if self.has(Observers::OF_LOOKUPS) {
             found.filter(|_| self.has(Observers::USES)).into_iter().for_each(|it| self.uses.count(hash, it));
@@ -230,17 +230,17 @@ impl Table {
     /// The slot of the key. The shard is locked exclusively until the entry is dropped.
     #[inline]
     pub(crate) fn entry(&self, hash: KeyHash, key: &[u8]) -> Entry<'_> {
-        slept(self.try_entry((hash, key), Patience::Sleeps))
+        slept(self.try_entry((hash, key), LockMode::Sleeps))
     }
 
-    /// Does what [`entry`](Self::entry) does, with any patience.
+    /// Does what [`entry`](Self::entry) does, with any lock mode.
     #[inline(always)]
     pub(crate) fn try_entry(
         &self,
         (hash, key): (KeyHash, &[u8]),
-        patience: Patience,
+        lock_mode: LockMode,
     ) -> Result<Entry<'_>, ShardTaken> {
-        Ok(Entry::find(self, self.writing(self.shard_of(hash.token()), patience)?, hash, key))
+        Ok(Entry::find(self, self.writing(self.shard_of(hash.token()), lock_mode)?, hash, key))
     }
 
     #[inline]

@@ -10,7 +10,7 @@ use annulus::config::{ShardCount, StoreConfig};
 use annulus::hybrid_clock::HybridClock;
 use annulus::space::Space;
 use annulus::store::access::accessor::Precedence;
-use annulus::store::{Patience, Shareable, Store};
+use annulus::store::{LockMode, Shareable, Store};
 use annulus::types::{WallTime, WriterId};
 use support::stops::while_stopped;
 
@@ -48,7 +48,7 @@ fn write_step(store: &Store, clock: &mut HybridClock, step: u64) {
         let keys = TOGETHER.map(|name| space.key(name));
         let pairs = keys.iter().map(|key| (store.hash(key), &key[..], &value[..]));
         store
-            .accessor(Patience::Sleeps, Precedence::Normal)
+            .accessor(LockMode::Sleeps, Precedence::Normal)
             .put_all(pairs, Shareable(None), clock)
             .unwrap()
             .unwrap();
@@ -97,7 +97,7 @@ fn reads_go_on_and_are_right_wherever_a_writer_stands() {
         let read = || {
             last = done.load(Ordering::Acquire);
             check(&store, last);
-            locked += usize::from(store.read_all_shards(Patience::Spins).is_err());
+            locked += usize::from(store.read_all_shards(LockMode::Spins).is_err());
         };
         assert!(while_stopped(&writer, Duration::from_secs(20), read).1, "a read has waited at stop {stop}");
     }

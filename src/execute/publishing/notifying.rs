@@ -4,8 +4,8 @@
 //! any later message or subscription. They wait for all changes so far to be saved. In a ring, the worker that proposes
 //! for a key publishes its events, so they share one stream to each node.
 
-use crate::engine::Engine;
 use crate::publishing::Publishing;
+use crate::worker_context::WorkerContext;
 use annulus_core::notification::{EventList, KeyEvent};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
@@ -72,7 +72,7 @@ impl Publishing {
     }
 }
 
-impl Engine {
+impl WorkerContext {
     /// Publishes the events that wait in the store. Afterwards all earlier events are in the inboxes, also those that
     /// another worker had taken.
     pub fn publish_announced(&mut self) {

@@ -8,7 +8,7 @@ use crate::clients::programs::Tried;
 use crate::operation::reply_to::{Owner, Recipient, ReplyTo};
 use annulus_command::{CommandError, Dialect};
 use annulus_core::types::{KeyHash, NodeNumber};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_program::Program;
 use annulus_program::waiter::Waiter;
 use annulus_protocol::message::failure::{Cause, Failure};
@@ -21,7 +21,7 @@ impl RingWorker {
     /// The cluster cannot serve it now.
     pub fn begin_try(
         &mut self,
-        engine: &Engine,
+        worker: &WorkerContext,
         waiter: Waiter,
         looked_at: usize,
         program: Program,
@@ -31,10 +31,10 @@ impl RingWorker {
             return Err(Failure::Refused(Cause::NotOpen).into());
         }
         let client = ConnectionId { slot: looked_at, session: waiter.session };
-        let owner = Owner { client, received: engine.now, begun: engine.now };
+        let owner = Owner { client, received: worker.now, begun: worker.now };
         let dialect = Dialect::Resp(program.setting.resp);
         let reply_to = ReplyTo { recipient: Recipient::Try, ..ReplyTo::new(owner, waiter.since, 0, dialect) };
-        programs.begin(program, reply_to, operations, &engine.shared);
+        programs.begin(program, reply_to, operations, &worker.shared);
         Ok(())
     }
 
@@ -44,9 +44,9 @@ impl RingWorker {
         !self.programs.tried.is_empty() || !self.operations.outbox.evaluation.notices.is_empty()
     }
 
-    /// Takes the results of tries, and gives the engine the wake-ups.
-    pub fn take_tried(&mut self, engine: &mut Engine) -> Vec<Tried> {
-        engine.notices.append(&mut self.operations.outbox.evaluation.notices);
+    /// Takes the results of tries, and gives the context the wake-ups.
+    pub fn take_tried(&mut self, worker: &mut WorkerContext) -> Vec<Tried> {
+        worker.notices.append(&mut self.operations.outbox.evaluation.notices);
         std::mem::take(&mut self.programs.tried)
     }
 

@@ -79,7 +79,7 @@ impl Dispatcher<'_, '_> {
         arguments: &Arguments<'_>,
         given: Given,
     ) -> Result<Dispatch, CommandError> {
-        if self.engine.shared.store.announcements().classes().include(KeyEvent::Keymiss)
+        if self.worker.shared.store.announcements().classes().include(KeyEvent::Keymiss)
             && self.is_program_of_reads(&command)
         {
             return Ok(self.begin_in_series(arguments, given));
@@ -90,7 +90,7 @@ impl Dispatcher<'_, '_> {
         let is_expected =
             self.client.pending_replies.as_ref().is_some_and(|it| it.is_series || it.expected > 0);
         if (keeps_order || is_expected)
-            && may_join(&command, self.engine.shared.settings.program_keys_max())
+            && may_join(&command, self.worker.shared.settings.program_keys_max())
             && self.joins(arguments, given, keeps_order)
         {
             return Ok(self.begin_in_series(arguments, given));
@@ -110,13 +110,13 @@ impl Dispatcher<'_, '_> {
     #[cold]
     fn is_program_of_reads(&self, command: &Command<'_>) -> bool {
         matches!(command, Command::Read { .. } | Command::PerKey { each: PerKey::Get | PerKey::Count, .. })
-            && may_join(command, self.engine.shared.settings.program_keys_max())
+            && may_join(command, self.worker.shared.settings.program_keys_max())
     }
 
     /// Starts PUBLISH in the series, or leaves it to the worker, which has it wait if its receivers are behind.
     pub(super) fn begin_publish(&mut self, spec: &Spec, arguments: &Arguments<'_>, given: Given) -> Dispatch {
         if self.joins(arguments, given, self.is_in_series()) {
-            if !self.engine.is_congested(spec, arguments) {
+            if !self.worker.is_congested(spec, arguments) {
                 return self.begin_in_series(arguments, given);
             }
         } else if self.waits_for_all() {

@@ -14,7 +14,7 @@ use crate::operation::reply_to::KeptReply;
 use annulus_command::counted::operation_of;
 use annulus_command::{Command, CommandError, Dialect, Reply};
 use annulus_core::types::{KeyHash, Version};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::client::{BatchWriter, decode_request};
 use annulus_protocol::codec::frame::{Split, split_frame};
@@ -39,7 +39,7 @@ pub fn begin(
     if let Request::Batch(batch) = envelope.request {
         return begin_batch(dispatcher, envelope, batch, limits);
     }
-    let Some(command) = Command::of(&envelope.request, dispatcher.engine.clock.wall()) else {
+    let Some(command) = Command::of(&envelope.request, dispatcher.worker.clock.wall()) else {
         return dispatcher.begin_other();
     };
     dispatcher.run(command, &given).unwrap_or_else(|error| dispatcher.refuse(given, &error))
@@ -56,8 +56,8 @@ fn begin_batch(
         return Dispatch::AFTER_ALL;
     }
     let owner = dispatcher.owner();
-    let Dispatcher { engine, operations, client, .. } = dispatcher;
-    engine.recorder.count(operation_of(&envelope.request));
+    let Dispatcher { worker, operations, client, .. } = dispatcher;
+    worker.recorder.count(operation_of(&envelope.request));
     if batch.count() == 0 {
         BatchWriter::begin(envelope.id, 0, client.out.bytes()).finish(client.out.bytes());
         return Dispatch::Started;
@@ -65,7 +65,7 @@ fn begin_batch(
     let pending_replies = client.pending_replies.get_or_insert_default();
     let combine = Combine::Batch { id: envelope.id, bytes_max: limits.frame_bytes_max };
     let sequence = pending_replies.add(&[], combine, batch.count(), false);
-    let known = known_outcomes(engine, batch, limits);
+    let known = known_outcomes(worker, batch, limits);
     let mut parts = BatchParts {
         known: known.iter().map(|(number, ..)| *number).collect(),
         number: 0,
@@ -73,18 +73,18 @@ fn begin_batch(
         all: batch.count(),
         context: client.session.context.with(envelope.level, envelope.durable),
         limits: *limits,
-        received: engine.clock.wall(),
+        received: worker.clock.wall(),
     };
     let unstarted = Unstarted::Batch(&mut parts, batch.frames);
     if !operations.begin_parts(
-        &engine.shared,
-        &mut engine.budget,
+        &worker.shared,
+        &mut worker.budget,
         pending_replies,
         owner,
         sequence,
         unstarted,
     ) {
-        let parts = KeptParts::Batch(parts, engine.shareable().share(batch.frames));
+        let parts = KeptParts::Batch(parts, worker.shareable().share(batch.frames));
         pending_replies.kept = Some(KeptRequest::new(sequence, parts));
     }
     for (number, id, reply) in known {
@@ -98,7 +98,7 @@ fn begin_batch(
 
 /// The outcomes of requests that need no replicas, by index.
 fn known_outcomes(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     batch: RequestBatch<'_>,
     limits: &FrameLimits,
 ) -> Vec<(u32, RequestId, KeptReply)> {
@@ -109,7 +109,7 @@ fn known_outcomes(
         let Envelope { id, request, .. } = match request {
             Ok(envelope) => envelope,
             Err(error) => {
-                engine.recorder.error(ErrorKind::Protocol, None);
+                worker.recorder.error(ErrorKind::Protocol, None);
                 let id = error.id.unwrap_or_default();
                 known.push((number, id, CommandError::NoRequest(error).into()));
                 continue;
@@ -118,26 +118,26 @@ fn known_outcomes(
         let outcome = match request.key() {
             Some(key) => {
                 let changes = !matches!(request, Request::Get { .. } | Request::GetRange { .. });
-                let hash = engine.shared.store.hash(key);
+                let hash = worker.shared.store.hash(key);
                 if !asked.get(&hash).is_some_and(|changed| *changed || changes) {
                     asked.insert(hash, changes);
                     continue;
                 }
-                refused(engine, &request, CommandError::TwiceInBatch)
+                refused(worker, &request, CommandError::TwiceInBatch)
             }
             None if request == Request::Ping => {
                 KeptReply::Plain { reply: Reply::Status("PONG"), version: Version::default() }
             }
-            None => refused(engine, &request, CommandError::NotInBatch),
+            None => refused(worker, &request, CommandError::NotInBatch),
         };
         known.push((number, id, outcome));
     }
     known
 }
 
-fn refused(engine: &mut Engine, request: &Request<'_>, error: CommandError) -> KeptReply {
+fn refused(worker: &mut WorkerContext, request: &Request<'_>, error: CommandError) -> KeptReply {
     let operation = operation_of(request);
-    engine.recorder.count(operation);
-    engine.recorder.error(ErrorKind::Command, Some(operation));
+    worker.recorder.count(operation);
+    worker.recorder.error(ErrorKind::Command, Some(operation));
     error.into()
 }

@@ -147,7 +147,7 @@ impl Dispatcher<'_, '_> {
     fn begin_watch(&mut self, arguments: &Arguments<'_>, given: Given) -> Dispatch {
         let mut words = Words::default();
         let started =
-            keys_to_watch(self.engine, self.client.session, &mut words, arguments).and_then(|keys| {
+            keys_to_watch(self.worker, self.client.session, &mut words, arguments).and_then(|keys| {
                 let watches = keys.iter_from(0, 1).map(|key| Watch { key: key.into(), seen: None }).collect();
                 self.start(
                     Program { watches, ..Program::default() },
@@ -191,7 +191,7 @@ impl Dispatcher<'_, '_> {
         let is_block = matches!(form, Form::Block | Form::BlockInSeries);
         let is_series = matches!(form, Form::InSeries | Form::BlockInSeries);
         program.setting.durable |= given.context.durable;
-        prepare(&mut program, self.engine, self.client.session, is_block);
+        prepare(&mut program, self.worker, self.client.session, is_block);
         program.setting.level = given.context.level;
         self.check_open(given.context.with(None, program.setting.durable))?;
         let first = program.commands.get(0).and_then(|command| command.get(1)).unwrap_or_default();
@@ -199,7 +199,7 @@ impl Dispatcher<'_, '_> {
         reply_to.level = Some(Level::Linearizable);
         let pending = self.client.pending_replies.get_or_insert_default();
         (pending.is_series, pending.expected) = (is_series, pending.expected.saturating_sub(1));
-        let (shared, spec) = (&self.engine.shared, entry(CommandId(given.operation)));
+        let (shared, spec) = (&self.worker.shared, entry(CommandId(given.operation)));
         let runs_script =
             |command: Arguments<'_>| command.get(0).and_then(find).is_some_and(|id| entry(id).runs_script());
         let is_script = spec.runs_script() || is_block && program.commands.iter().any(runs_script);

@@ -23,9 +23,9 @@ use annulus_command::words::Words;
 use annulus_command::{Command, CommandError, Dialect, PerKey, Read, Scan, ScanEnd};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Level, RequestContext, Timestamp};
-use annulus_execute::engine::Engine;
 use annulus_execute::reads::read_one;
 use annulus_execute::replies::fail;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_reactor::connection::ConnectionId;
 use annulus_reactor::net::output::Output;
@@ -64,7 +64,7 @@ pub struct Client<'w> {
 
 /// The state that is needed to start a request.
 pub struct Dispatcher<'w, 'c> {
-    pub(crate) engine: &'w mut Engine,
+    pub(crate) worker: &'w mut WorkerContext,
     pub(crate) operations: &'w mut Operations,
     pub(crate) scans: &'w mut ClusterScans,
     pub(crate) programs: &'w mut Programs,
@@ -87,7 +87,7 @@ impl Dispatcher<'_, '_> {
         }
         let Ok(leveled) = Leveled::of(arguments) else { return self.begin_other() };
         let Leveled { level, durable, id, spec, ref arguments } = leveled;
-        let hash = self.engine.first_hash(self.client.session.database(), spec, arguments);
+        let hash = self.worker.first_hash(self.client.session.database(), spec, arguments);
         let (operation, context) = (id.0, context.with(Some(level), durable));
         let given = Given { operation, dialect, hash, context, explicit: true };
         match self.check(context) {
@@ -102,14 +102,14 @@ impl Dispatcher<'_, '_> {
         if !context.durable || self.operations.view.ring.replicas() == 0 {
             return Ok(());
         }
-        self.engine.check_durable()
+        self.worker.check_durable()
     }
 
     fn begin_command(&mut self, spec: &Spec, arguments: &Arguments<'_>, given: Given) -> Dispatch {
         let (space, mut words) = (self.client.session.database(), Words::default());
         let parsed = match spec.subject {
             Subject::Program(_)
-                if let Err(error) = spec.check_protocol(self.engine.shared.programs.protocol.get()) =>
+                if let Err(error) = spec.check_protocol(self.worker.shared.programs.protocol.get()) =>
             {
                 Err(error.into())
             }
@@ -120,22 +120,22 @@ impl Dispatcher<'_, '_> {
             _ if !spec.fits(arguments.len()) => Err(CommandError::Arity),
             Subject::Collection(_) if Shape::of(spec, arguments).is_some() => return self.begin_other(),
             Subject::Collection(_)
-                if let Err(error) = spec.check_protocol(self.engine.shared.programs.protocol.get()) =>
+                if let Err(error) = spec.check_protocol(self.worker.shared.programs.protocol.get()) =>
             {
                 Err(error.into())
             }
             Subject::Collection(_) => return self.begin_in_series(arguments, given),
             Subject::Keys(parser) => {
-                parse(parser, &words.in_space(space, spec, arguments), &self.engine.bounds(space))
+                parse(parser, &words.in_space(space, spec, arguments), &self.worker.bounds(space))
             }
             Subject::Node(_) if spec.publishes() => return self.begin_publish(spec, arguments, given),
             Subject::Node(_) | Subject::AtLevel => return self.begin_other(),
         };
         let started = parsed.and_then(|command| match command {
             Command::MultiKey { .. } => Ok(self.begin_in_series(arguments, given)),
-            Command::Read { key, read: Read::Frequency } if self.engine.shared.store.evictor().evicts() => {
+            Command::Read { key, read: Read::Frequency } if self.worker.shared.store.evictor().evicts() => {
                 let read = Read::KnownFrequency(
-                    self.engine
+                    self.worker
                         .frequency(given.hash, key)
                         .expect("a ring sleeps on shards, and locks no key")
                         .0,
@@ -159,7 +159,7 @@ impl Dispatcher<'_, '_> {
         seeded_bug!(LinearizableKeyByKey => return false);
         given.context.level == Level::Linearizable
             && spec.is_atomic_if_linearizable(arguments)
-            && (given.explicit || keys <= self.engine.shared.settings.program_keys_max())
+            && (given.explicit || keys <= self.worker.shared.settings.program_keys_max())
     }
 
     /// Replies with an error, after all earlier requests are answered.
@@ -167,10 +167,10 @@ impl Dispatcher<'_, '_> {
         if self.waits_for_all() {
             return Dispatch::AFTER_ALL;
         }
-        let Self { engine, client, .. } = self;
-        engine.recorder.count(given.operation);
+        let Self { worker, client, .. } = self;
+        worker.recorder.count(given.operation);
         let mark = client.out.mark();
-        fail(engine, client.out, given.dialect, given.operation, error);
+        fail(worker, client.out, given.dialect, given.operation, error);
         if client.silent {
             client.out.rewind(mark);
         }
@@ -191,7 +191,7 @@ impl Dispatcher<'_, '_> {
     #[inline]
     fn begin_key(&mut self, combine: Combine, part: Part<'_>) -> Dispatch {
         let (owner, key, hash) = (self.owner(), part.key, part.hash);
-        let Self { engine, operations, client, .. } = self;
+        let Self { worker, operations, client, .. } = self;
         let pending_replies = client.pending_replies.get_or_insert_default();
         if pending_replies.concerns(hash) {
             if pending_replies.is_exclusive() {
@@ -204,13 +204,13 @@ impl Dispatcher<'_, '_> {
             }
         }
         if let Some(until) =
-            lack_of_room(pending_replies, operations, 1, part.bytes(), engine.limits.request_bytes_max)
+            lack_of_room(pending_replies, operations, 1, part.bytes(), worker.limits.request_bytes_max)
         {
             return Dispatch::Deferred(until);
         }
         let sequence = pending_replies.add(&[hash], combine, 1, client.silent);
         pending_replies.note_about(key);
-        operations.begin_part(&engine.shared, pending_replies, owner, sequence, part);
+        operations.begin_part(&worker.shared, pending_replies, owner, sequence, part);
         Dispatch::Started
     }
 
@@ -221,26 +221,26 @@ impl Dispatcher<'_, '_> {
         let pending = self.client.pending_replies.as_ref();
         pending.is_none_or(|pending_replies| pending_replies.is_empty())
             && !self.operations.local_is_behind
-            && !self.engine.times_all
+            && !self.worker.times_all
             && self.operations.coordinator.reads_alone(hash)
     }
 
     /// Answers a read from the local store; returns `false` if it has not, because the key may be locked.
     fn read_here(&mut self, given: Given, key: &[u8], read: Read) -> bool {
-        let Self { engine, client, .. } = self;
+        let Self { worker, client, .. } = self;
         let Given { operation, dialect, hash, .. } = given;
-        let (mark, unlocked) = (client.out.mark(), engine.shared.store.unlocked(hash, key));
+        let (mark, unlocked) = (client.out.mark(), worker.shared.store.unlocked(hash, key));
         let Some(unlocked) = unlocked else { return false };
-        let was_read = read_one(engine, operation, hash, key, read, dialect, client.out).is_ok();
-        if !was_read || !engine.shared.store.is_still(unlocked) {
+        let was_read = read_one(worker, operation, hash, key, read, dialect, client.out).is_ok();
+        if !was_read || !worker.shared.store.is_still(unlocked) {
             client.out.rewind(mark);
             return false;
         }
-        engine.recorder.count_at_one(operation);
+        worker.recorder.count_at_one(operation);
         if client.silent {
             client.out.rewind(mark);
         }
-        let store = &engine.shared.store;
+        let store = &worker.shared.store;
         if self.operations.coordinator.draw_repair_for_next_read(|random| store.shows_read(hash, key, random))
         {
             let (context, read) = (given.context, KeyOperation::Read(read));
@@ -255,7 +255,7 @@ impl Dispatcher<'_, '_> {
         Owner {
             client: ConnectionId { slot, session: self.client.session.id },
             received,
-            begun: self.engine.batch_at,
+            begun: self.worker.batch_at,
         }
     }
 
@@ -270,7 +270,7 @@ impl Dispatcher<'_, '_> {
         let mut hashes = [KeyHash(0); KEYS_BESIDE_OTHERS_MAX];
         let hashes = hashes.get_mut(..keys).unwrap_or_default();
         for (number, hash) in hashes.iter_mut().enumerate() {
-            *hash = self.engine.shared.store.hash(&arguments[each.place(number)]);
+            *hash = self.worker.shared.store.hash(&arguments[each.place(number)]);
         }
         // Two reads of one key may be separate operations, and a later request could then share only one of them.
         let repeats = (1..hashes.len()).any(|place| hashes[..place].contains(&hashes[place]));
@@ -279,8 +279,8 @@ impl Dispatcher<'_, '_> {
             return Dispatch::AFTER_ALL;
         }
         let owner = self.owner();
-        let Self { engine, operations, client, .. } = self;
-        let shared = &engine.shared;
+        let Self { worker, operations, client, .. } = self;
+        let shared = &worker.shared;
         let pending_replies = client.pending_replies.get_or_insert_default();
         let mut parts = KeyParts::new(each, given, keys);
         let part = |number: usize| parts.part(arguments, number, hashes[number]).expect("the key is there");
@@ -298,7 +298,7 @@ impl Dispatcher<'_, '_> {
         let bytes = || arguments.iter_from(1, 1).map(<[u8]>::len).sum();
         if !pending_replies.is_empty()
             && let Some(until) =
-                lack_of_room(pending_replies, operations, keys, bytes(), engine.limits.request_bytes_max)
+                lack_of_room(pending_replies, operations, keys, bytes(), worker.limits.request_bytes_max)
         {
             return Dispatch::Deferred(until);
         }
@@ -312,8 +312,8 @@ impl Dispatcher<'_, '_> {
             return Dispatch::Started;
         }
         let unstarted = Unstarted::Keys(&mut parts, *arguments);
-        if !operations.begin_parts(shared, &mut engine.budget, pending_replies, owner, sequence, unstarted) {
-            let parts = KeptParts::Keys(parts, engine.own(arguments));
+        if !operations.begin_parts(shared, &mut worker.budget, pending_replies, owner, sequence, unstarted) {
+            let parts = KeptParts::Keys(parts, worker.own(arguments));
             pending_replies.kept = Some(KeptRequest::new(sequence, parts));
         }
         Dispatch::Started
@@ -353,7 +353,7 @@ impl Dispatcher<'_, '_> {
             return Dispatch::AFTER_ALL;
         }
         let reply_to = self.add_exclusive(given, scan.pattern(), 0, self.client.silent);
-        self.scans.begin(self.operations, &self.engine.shared, reply_to, scan);
+        self.scans.begin(self.operations, &self.worker.shared, reply_to, scan);
         Dispatch::Started
     }
 
@@ -370,7 +370,7 @@ impl Dispatcher<'_, '_> {
             }
             Command::Read { .. } | Command::Update { .. } => {
                 let part = Part::of(&command, given, 0).expect("it has one key");
-                let bytes_max = self.engine.shared.settings.value_bytes_max() + OVERHEAD_BYTES_MAX;
+                let bytes_max = self.worker.shared.settings.value_bytes_max() + OVERHEAD_BYTES_MAX;
                 if part.key_operation.bytes() > bytes_max {
                     return Err(CommandError::ValueTooLarge);
                 }

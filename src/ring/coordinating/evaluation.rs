@@ -20,7 +20,7 @@ use annulus_program::transaction::decide::decide_aside;
 use annulus_program::transaction::{LargeAttempt, LocalCells, LocalValue};
 use annulus_protocol::message::peer::OperationId;
 use annulus_shared::Shared;
-use annulus_shared::aside::Aside;
+use annulus_shared::offload::Aside;
 use annulus_shared::waiters::notices::Notices;
 use annulus_store::Store;
 use annulus_value::mutation::Current;

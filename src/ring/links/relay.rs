@@ -13,7 +13,7 @@ use crate::serving::inbound_links::Carrier;
 use crate::serving::requests::next_message;
 use annulus_cluster::link::{Arrival, Staged, StreamReceiver, StreamSender};
 use annulus_core::types::NodeNumber;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::{LinkError, LinkEvent};
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::peer::{PeerMessage, encode_relayed};
@@ -22,7 +22,7 @@ use annulus_shared::messages::ToWorker;
 use annulus_store::Changes;
 use annulus_value::budget::Budget;
 
-/// The state of a worker's streams, apart from their sending ends, which its engine has.
+/// The state of a worker's streams, apart from their sending ends, which its context has.
 #[derive(Default)]
 pub(crate) struct Relay {
     /// Links to other nodes that were established (`true`) or broke, and answers that have arrived on them.
@@ -49,33 +49,34 @@ impl RingWorker {
 
     /// Begins and ends streams with their links, and handles what has arrived. `introduce` tells a new stream all
     /// subscriptions of the worker.
-    pub fn receive_relayed(&mut self, engine: &mut Engine, introduce: impl Fn(&mut StreamSender)) {
+    pub fn receive_relayed(&mut self, worker: &mut WorkerContext, introduce: impl Fn(&mut StreamSender)) {
         for (node, receipt) in self.relay.receipts.drain(..) {
-            if let Some(stream) = engine.publishing.streams.get_mut(&node) {
+            if let Some(stream) = worker.publishing.streams.get_mut(&node) {
                 stream.confirm(receipt);
             }
         }
-        let channels = &engine.shared.channels;
+        let channels = &worker.shared.channels;
         for (node, is_up) in self.relay.link_changes.drain(..) {
             channels.set_reached(node, || self.cluster.links(node) > 0);
-            if let Some(ended) = engine.publishing.streams.remove(&node) {
+            if let Some(ended) = worker.publishing.streams.remove(&node) {
                 channels.note_dropped(ended.unconfirmed_messages());
             }
             if is_up {
                 self.relay.begun += 1;
-                let (process, worker) = (self.cluster.own.process_id.0.get(), self.index as u16);
-                let mut stream = StreamSender::new(StreamId { process, worker, number: self.relay.begun });
+                let (process, worker_index) = (self.cluster.own.process_id.0.get(), self.index as u16);
+                let mut stream =
+                    StreamSender::new(StreamId { process, worker: worker_index, number: self.relay.begun });
                 introduce(&mut stream);
-                engine.publishing.streams.insert(node, stream);
+                worker.publishing.streams.insert(node, stream);
             }
         }
         for (carrier, frames) in mem::take(&mut self.received.relayed) {
             let receiver = self.relay.receivers.entry(carrier).or_default();
-            if receive(engine, carrier, receiver, &mut self.relay.followers, &frames, &self.operations.limits)
+            if receive(worker, carrier, receiver, &mut self.relay.followers, &frames, &self.operations.limits)
                 .is_none()
                 && self.inbound_links.is_open(carrier.slot, carrier.serial)
             {
-                self.inbound_links.close(engine.now, carrier.slot, &LinkError::Stream);
+                self.inbound_links.close(worker.now, carrier.slot, &LinkError::Stream);
             }
         }
         if mem::take(&mut self.inbound_links.has_closed_any) {
@@ -88,26 +89,26 @@ impl RingWorker {
             });
         }
         if !self.operations.outbox.events.is_empty() {
-            engine.publish_events(&mut self.operations.outbox.events);
+            worker.publish_events(&mut self.operations.outbox.events);
         }
     }
 
     /// Sends what the streams may send, and answers those of other nodes; returns whether one of these is paused.
-    pub fn send_relayed(&mut self, engine: &mut Engine) -> bool {
+    pub fn send_relayed(&mut self, worker: &mut WorkerContext) -> bool {
         let (mut changes, mut staged) = (Vec::new(), Staged::default());
-        for (&node, stream) in &mut engine.publishing.streams {
+        for (&node, stream) in &mut worker.publishing.streams {
             let Some(link) = self.links.get_mut(node).filter(|link| link.is_up()) else { continue };
             stream.write(staged.urgent());
             let change = match staged.is_empty() {
-                _ if stream.is_overrun() => link.lose(engine.now, &LinkError::Slow),
+                _ if stream.is_overrun() => link.lose(worker.now, &LinkError::Slow),
                 true => LinkEvent::None,
-                false => link.send(&mut staged, engine.now),
+                false => link.send(&mut staged, worker.now),
             };
             staged.clear();
             changes.extend((change != LinkEvent::None).then_some((node, change)));
         }
         self.note_link_events(changes);
-        let pauses = !self.relay.receivers.is_empty() && engine.shared.channels.is_congested();
+        let pauses = !self.relay.receivers.is_empty() && worker.shared.channels.is_congested();
         for (carrier, receiver) in &mut self.relay.receivers {
             if let Some(receipt) = receiver.receipt(pauses) {
                 let mut frame = Vec::new();
@@ -115,14 +116,14 @@ impl RingWorker {
                 self.inbound_links.send_answer(None, carrier.slot, carrier.serial, frame);
             }
         }
-        self.inbound_links.send_answers(engine.now);
+        self.inbound_links.send_answers(worker.now);
         self.relay.receivers.values().any(StreamReceiver::has_paused)
     }
 }
 
 /// Handles the frames of one stream; returns `None` if its link must be closed.
 fn receive(
-    engine: &Engine,
+    worker: &WorkerContext,
     carrier @ Carrier { node, .. }: Carrier,
     receiver: &mut StreamReceiver,
     followers: &mut Followers,
@@ -130,7 +131,7 @@ fn receive(
     limits: &FrameLimits,
 ) -> Option<()> {
     // The window bounds this work.
-    let (channels, budget) = (&engine.shared.channels, &mut Budget::unlimited());
+    let (channels, budget) = (&worker.shared.channels, &mut Budget::unlimited());
     let mut notices = Vec::new();
     while let Some((PeerMessage::Relayed(relayed), frame_bytes)) = next_message(frames, limits) {
         frames = &frames[frame_bytes..];
@@ -140,7 +141,7 @@ fn receive(
                 channels.set_other((node, stream), kind, name, subscribers).then_some(())?;
             }
             (stream, Arrival::Message(publication)) => {
-                engine.wake_for_messages(channels.post_relayed((node, stream), &publication, budget)?);
+                worker.wake_for_messages(channels.post_relayed((node, stream), &publication, budget)?);
             }
             (_, Arrival::Notices(batch)) => notices.extend_from_slice(batch),
             (_, Arrival::Follow(prefix, follows)) => followers.set(carrier, prefix, follows).then_some(())?,
@@ -149,7 +150,7 @@ fn receive(
     }
     if !notices.is_empty() {
         // If the mailbox is full, the next renewal makes up for them.
-        drop(engine.shared.mailboxes[engine.publishing.worker].send(ToWorker::Notices(notices)));
+        drop(worker.shared.mailboxes[worker.publishing.worker].send(ToWorker::Notices(notices)));
     }
     Some(())
 }

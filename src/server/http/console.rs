@@ -24,7 +24,7 @@ use annulus_protocol::message::description::{Cluster, ClusterNode};
 use annulus_protocol::metrics::{Histograms, Recorder, WaitTimes};
 use annulus_protocol::placement::{Placement, replicas};
 use annulus_shared::Shared;
-use annulus_shared::clients::census::{Collected, Sought, Wanted, collect, copy_of, search};
+use annulus_shared::clients::scatter_gather::{Collected, Sought, Wanted, collect, copy_of, search};
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::config::metrics::KEYS_SHOWN;
 use annulus_shared::description::culprits::own_culprits;

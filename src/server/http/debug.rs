@@ -12,7 +12,7 @@ use annulus_core::space::Space;
 use annulus_core::types::{CURSOR_SHIFT, KeyHash, WallTime};
 use annulus_protocol::message::control::{ControlMessage, SlowEntry};
 use annulus_protocol::metrics::Latencies;
-use annulus_shared::clients::census::{Collected, Sought, search};
+use annulus_shared::clients::scatter_gather::{Collected, Sought, search};
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::config::metrics::KEYS_SHOWN;
 use annulus_shared::config::work::REQUESTS_PER_SAMPLE;

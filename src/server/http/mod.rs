@@ -43,7 +43,7 @@ use annulus_machine::process::spares_files;
 use annulus_protocol::metrics::Histograms;
 use annulus_protocol::node::HttpConfig;
 use annulus_shared::Shared;
-use annulus_shared::clients::census::{Wanted, collect};
+use annulus_shared::clients::scatter_gather::{Wanted, collect};
 use annulus_shared::config::metrics::{COLLECTION_PAUSE, KEYS_SHOWN};
 
 /// What requests are answered from.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::Shared;
-use crate::clients::census::{ClusterSearch, Sought};
+use crate::clients::scatter_gather::{ClusterSearch, Sought};
 use crate::cluster::ClusterHandle;
 use crate::config::metrics::COLLECTION_TIMEOUT;
 use crate::description::culprits::own_culprits;

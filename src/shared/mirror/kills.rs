@@ -18,7 +18,7 @@ pub struct Kill {
     pub filter: ClientFilter,
     /// When it ran, by this node's clock; negative if that was before this process started.
     ran_at_ns: i128,
-    /// Whether it ran on this node, whose own connections a census then closes.
+    /// Whether it ran on this node, whose own connections a scatter-gather then closes.
     pub is_own: bool,
     /// How many connections each worker has closed, or for an own kill its followers.
     pub closed: Box<[AtomicU64]>,

@@ -8,13 +8,13 @@
 //! as its counters and its blocked clients, the accessor leaves to that owner's [`Rules`].
 
 use crate::access::read_shards::ReadShards;
-use crate::access::unlocked::Sightings;
+use crate::access::unlocked::ReadStamps;
 use crate::cell::Cell;
 use crate::config::turn::KEYS_AHEAD;
 use crate::key_locks::WouldBlock;
 use crate::observe::flags::Observers;
 use crate::table::entry::Entry;
-use crate::{Access, Garbage, LiveCell, LockedShards, Need, OutOfMemory, Patience, Store, Updated, is_live};
+use crate::{Access, Garbage, LiveCell, LockMode, LockedShards, Need, OutOfMemory, Store, Updated, is_live};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
@@ -66,17 +66,17 @@ impl Rules for () {}
 #[derive(Clone, Copy)]
 pub struct Accessor<'s, R = ()> {
     pub(crate) store: &'s Store,
-    pub(crate) patience: Patience,
+    pub(crate) lock_mode: LockMode,
     precedence: Precedence,
     pub(crate) rules: R,
 }
 
 impl Store {
-    /// The access of a request with this patience for shards, and this precedence at key locks.
+    /// The access of a request with this lock mode for shards, and this precedence at key locks.
     #[inline(always)]
     #[must_use]
-    pub const fn accessor(&self, patience: Patience, precedence: Precedence) -> Accessor<'_> {
-        Accessor { store: self, patience, precedence, rules: () }
+    pub const fn accessor(&self, lock_mode: LockMode, precedence: Precedence) -> Accessor<'_> {
+        Accessor { store: self, lock_mode, precedence, rules: () }
     }
 
     /// Passes the key's live cell to `decide`, and carries out the effect that it returns, all under one exclusive
@@ -93,7 +93,7 @@ impl Store {
         mut decide: impl FnMut(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
     ) -> Result<Updated<R>, OutOfMemory> {
         // Only a node locks keys, and it uses its own accessors.
-        let keys = self.accessor(Patience::Sleeps, Precedence::Woken);
+        let keys = self.accessor(LockMode::Sleeps, Precedence::Woken);
         loop {
             if let Ok(updated) = keys.update((hash, key), clock, &mut decide) {
                 return updated;
@@ -106,7 +106,7 @@ impl<'s, R: Rules> Accessor<'s, R> {
     /// The same access for a step that the rules need not know of.
     #[inline(always)]
     pub const fn without_rules(&self) -> Accessor<'s> {
-        Accessor { store: self.store, patience: self.patience, precedence: self.precedence, rules: () }
+        Accessor { store: self.store, lock_mode: self.lock_mode, precedence: self.precedence, rules: () }
     }
 
     /// Passes the key's live cell to `read`, mostly without a lock. A cache counts that as a use. `read` must not use
@@ -119,7 +119,7 @@ impl<'s, R: Rules> Accessor<'s, R> {
         read: impl FnOnce(Option<LiveCell<'_>>) -> T,
     ) -> Result<T, WouldBlock> {
         let keys = self.without_rules();
-        keys.store.table.before_lock(keys.patience)?;
+        keys.store.table.before_lock(keys.lock_mode)?;
         let (is_found, result) = keys.store.read_unlocked_or(
             key,
             (now, need),
@@ -141,10 +141,10 @@ impl<'s, R: Rules> Accessor<'s, R> {
         keys: impl Iterator<Item = &'k [u8]> + Clone,
         need: Need,
         tries: u32,
-        sightings: &mut Sightings,
+        read_stamps: &mut ReadStamps,
         reader: &mut impl Reader,
     ) -> Result<u64, WouldBlock> {
-        let hits = self.without_rules().read_at_once(hashes, keys, need, tries, sightings, reader)?;
+        let hits = self.without_rules().read_at_once(hashes, keys, need, tries, read_stamps, reader)?;
         self.rules.on_lookups(hits, hashes.len() as u64 - hits);
         Ok(hits)
     }
@@ -168,7 +168,7 @@ impl<'s, R: Rules> Accessor<'s, R> {
         let decide = |cell: Option<LiveCell<'_>>| follow(&mut self.rules, key, cell, decide(cell));
         match self.store.update_entry(entry, key.1, clock, decide) {
             Ok(updated) => Ok(Ok(updated)),
-            Err(unstored) => Ok(Err(self.store.end_unstored(key.0, unstored, self.patience)?)),
+            Err(unstored) => Ok(Err(self.store.end_unstored(key.0, unstored, self.lock_mode)?)),
         }
     }
 
@@ -209,7 +209,7 @@ impl<'s, R: Rules> Accessor<'s, R> {
     pub fn flush(mut self, spaces: Spaces, now: WallTime) -> Result<Garbage, WouldBlock> {
         let Store { table, memory, .. } = self.store;
         table.note_issued(Stamp::last_of(WallTime(now.0.saturating_sub(1))));
-        let locked = table.lock_all(table.every_shard(), Access::Exclusive, self.patience)?;
+        let locked = table.lock_all(table.every_shard(), Access::Exclusive, self.lock_mode)?;
         self.without_rules().check_keyspace()?;
         self.rules.on_flush(spaces);
         let mut advance = 0;
@@ -222,7 +222,7 @@ impl<'s> Accessor<'s> {
     /// The same access with the rules of the store's owner.
     #[inline(always)]
     pub const fn with_rules<R: Rules>(self, rules: R) -> Accessor<'s, R> {
-        Accessor { store: self.store, patience: self.patience, precedence: self.precedence, rules }
+        Accessor { store: self.store, lock_mode: self.lock_mode, precedence: self.precedence, rules }
     }
 
     /// Whether any key may be locked. A caller that holds shards need not check their keys otherwise.
@@ -289,7 +289,7 @@ impl<'s> Accessor<'s> {
     ) -> Result<R, WouldBlock> {
         // The lookup counts as a read, which would outdate the large command for which this one must wait.
         self.check(key, Access::Shared)?;
-        self.store.read_locked(key, now, self.patience, |cell| {
+        self.store.read_locked(key, now, self.lock_mode, |cell| {
             self.check(key, Access::Shared)?;
             Ok(read(cell))
         })?
@@ -302,11 +302,11 @@ impl<'s> Accessor<'s> {
         keys: impl Iterator<Item = &'k [u8]> + Clone,
         need: Need,
         tries: u32,
-        sightings: &mut Sightings,
+        read_stamps: &mut ReadStamps,
         reader: &mut impl Reader,
     ) -> Result<u64, WouldBlock> {
         for _ in 0..tries {
-            sightings.clear();
+            read_stamps.clear();
             let mut lasts_until = WallTime(u64::MAX);
             let mut hits = 0;
             let are_read = self.visit(hashes, keys.clone(), |key| {
@@ -317,12 +317,12 @@ impl<'s> Accessor<'s> {
                     hits += u64::from(cell.is_some());
                     reader.read(cell)
                 };
-                sightings.read(self.store, key, (WallTime(0), need), read) == Some(true)
+                read_stamps.read(self.store, key, (WallTime(0), need), read) == Some(true)
             });
             // The moment of the command lies between the two reads.
             let are_live = are_read && (lasts_until == WallTime(u64::MAX) || reader.now() < lasts_until);
             let both = hashes.iter().copied().zip(keys.clone());
-            let are_steady = are_live && (hashes.len() == 1 || sightings.are_unchanged(self.store, both));
+            let are_steady = are_live && (hashes.len() == 1 || read_stamps.are_unchanged(self.store, both));
             seeded_bug!(KeysReadOnce => let are_steady = are_live);
             if are_steady {
                 return Ok(hits);
@@ -332,7 +332,7 @@ impl<'s> Accessor<'s> {
                 break;
             }
         }
-        let mut shards = self.store.read_shards(hashes.iter().copied(), self.patience)?;
+        let mut shards = self.store.read_shards(hashes.iter().copied(), self.lock_mode)?;
         self.check_all(hashes.iter().copied().zip(keys.clone()), Access::Shared)?;
         shards.set_now(reader.now());
         let mut hits = 0;
@@ -370,7 +370,7 @@ impl<'s> Accessor<'s> {
         access: Access,
     ) -> Result<Entry<'s>, WouldBlock> {
         let table = &self.store.table;
-        let shard = table.writing(table.shard_of(hash.token()), self.patience)?;
+        let shard = table.writing(table.shard_of(hash.token()), self.lock_mode)?;
         seeded_bug!(WritePassesKeyLock => return Ok(Entry::find(table, shard, hash, key)));
         self.check((hash, key), access)?;
         Ok(Entry::find(table, shard, hash, key))
@@ -383,7 +383,7 @@ impl<'s> Accessor<'s> {
         keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
     ) -> Result<LockedShards<'s>, WouldBlock> {
         let hashes = keys.clone().map(|(hash, _)| hash);
-        let shards = self.store.try_lock_shards(hashes, Access::Exclusive, self.patience)?;
+        let shards = self.store.try_lock_shards(hashes, Access::Exclusive, self.lock_mode)?;
         seeded_bug!(WritePassesKeyLock => return Ok(shards));
         self.check_all(keys, Access::Exclusive)?;
         Ok(shards)
@@ -391,7 +391,7 @@ impl<'s> Accessor<'s> {
 
     /// Locks all shards for a command that lists the keys of one moment.
     pub fn read_keyspace(self) -> Result<ReadShards<'s>, WouldBlock> {
-        let shards = self.store.read_all_shards(self.patience)?;
+        let shards = self.store.read_all_shards(self.lock_mode)?;
         self.check_keyspace()?;
         Ok(shards)
     }
@@ -401,7 +401,7 @@ impl<'s> Accessor<'s> {
         let idle_since = || self.store.key_locks().idle_since();
         let before = idle_since();
         self.check_keyspace()?;
-        let count = self.store.count_at_once(space, self.patience)?;
+        let count = self.store.count_at_once(space, self.lock_mode)?;
         let is_sure = before.is_some() && before == idle_since();
         seeded_bug!(ScanSeesOwedKey => let is_sure = true);
         if is_sure { Ok(count) } else { Err(WouldBlock::AnyWoken) }
@@ -409,7 +409,7 @@ impl<'s> Accessor<'s> {
 
     /// The count of uses of a live key in a cache, which this does not raise.
     pub fn uses(self, key: (KeyHash, &[u8]), now: WallTime) -> Result<Option<u8>, WouldBlock> {
-        self.store.table.try_read(key, self.patience, |cell| {
+        self.store.table.try_read(key, self.lock_mode, |cell| {
             self.check(key, Access::Shared)?;
             Ok(cell.filter(|cell| is_live(cell, now)).map(Cell::uses))
         })?

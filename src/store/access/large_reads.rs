@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::cell::Cell;
 use crate::observe::claims::{Claim, ClaimId, read, write};
 use crate::observe::flags::Observers;
-use crate::table::{Patience, ShardTaken, Table, slept};
+use crate::table::{LockMode, ShardTaken, Table, slept};
 use crate::{LiveCell, Store, live};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
@@ -169,10 +169,10 @@ impl Store {
         now: WallTime,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> R {
-        slept(self.try_peek((hash, key), now, Patience::Sleeps, read))
+        slept(self.try_peek((hash, key), now, LockMode::Sleeps, read))
     }
 
-    /// Does what [`peek`](Self::peek) does, with any patience.
+    /// Does what [`peek`](Self::peek) does, with any lock mode.
     ///
     /// # Errors
     /// [`ShardTaken`].
@@ -180,9 +180,9 @@ impl Store {
         &self,
         key: (KeyHash, &[u8]),
         now: WallTime,
-        patience: Patience,
+        lock_mode: LockMode,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> Result<R, ShardTaken> {
-        self.table.try_read(key, patience, |cell| read(live(cell.map(Cell::lend), now)))
+        self.table.try_read(key, lock_mode, |cell| read(live(cell.map(Cell::lend), now)))
     }
 }

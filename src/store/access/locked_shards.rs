@@ -7,7 +7,7 @@ use crate::cache::evict::Unstored;
 use crate::cell::Cell;
 use crate::memory::Exchange;
 use crate::observe::flags::Observers;
-use crate::table::{Access, Locked, Patience, ShardTaken, slept};
+use crate::table::{Access, LockMode, Locked, ShardTaken, slept};
 use crate::{HybridClock, LiveCell, OutOfMemory, Scanner, Store, Updated, is_long, live};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::patch::{Difference, View};
@@ -34,7 +34,7 @@ pub struct Entitlement {
 impl Store {
     /// Locks the shards of these hashes exclusively, however long that takes.
     pub fn lock_shards(&self, hashes: impl Iterator<Item = KeyHash> + Clone) -> LockedShards<'_> {
-        slept(self.try_lock_shards(hashes, Access::Exclusive, Patience::Sleeps))
+        slept(self.try_lock_shards(hashes, Access::Exclusive, LockMode::Sleeps))
     }
 
     /// Locks the shards of these hashes. A cache counts that as a use of their keys.
@@ -46,9 +46,9 @@ impl Store {
         &self,
         hashes: impl Iterator<Item = KeyHash> + Clone,
         access: Access,
-        patience: Patience,
+        lock_mode: LockMode,
     ) -> Result<LockedShards<'_>, ShardTaken> {
-        let locked = self.table.lock_all(hashes.clone(), access, patience)?;
+        let locked = self.table.lock_all(hashes.clone(), access, lock_mode)?;
         if self.table.has(Observers::USES) {
             hashes.for_each(|hash| locked.count_use(hash));
         }
@@ -77,9 +77,9 @@ impl Store {
     pub fn lock_all_shards(
         &self,
         access: Access,
-        patience: Patience,
+        lock_mode: LockMode,
     ) -> Result<LockedShards<'_>, ShardTaken> {
-        Ok(self.holding(self.table.lock_all(self.table.every_shard(), access, patience)?))
+        Ok(self.holding(self.table.lock_all(self.table.every_shard(), access, lock_mode)?))
     }
 }
 

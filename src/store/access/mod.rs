@@ -1,7 +1,7 @@
 //! The ways of a command to its keys.
 //!
-//! A command begins at the [`accessor`]. `unlocked` is its read without a lock, and `read_shards` and `locked_shards` hold
-//! several keys at one moment. The other files are single operations.
+//! A command begins at the [`accessor`]. `unlocked` is its read without a lock, and `read_shards` and `locked_shards`
+//! hold several keys at one moment. The other files are single operations.
 
 pub mod accessor;
 pub(crate) mod large_reads;

@@ -1,8 +1,8 @@
 //! Changes a part of a stored value, at the cost of that part.
 //!
 //! Invariant: a value is changed in place unless a reply or a message shares it whole; then it is copied once. For a
-//! reader of [segments](crate::cell::segments), only those that change are saved. A long string that was written whole gets a
-//! new cell for a new expiry time, and so stays readable without a lock, unless its segments are being read. The
+//! reader of [segments](crate::cell::segments), only those that change are saved. A long string that was written whole
+//! gets a new cell for a new expiry time, and so stays readable without a lock, unless its segments are being read. The
 //! journal gets the patch, unless the value is short.
 
 use crate::cache::evict::Unstored;

@@ -14,7 +14,7 @@ use crate::observe::capture::{Capture, CaptureKind, Captures, Names, Overrun, Ow
 use crate::observe::claims::{read, write};
 use crate::observe::flags::Observers;
 use crate::table::shard::Shard;
-use crate::table::{Patience, ShardTaken, Table, slept};
+use crate::table::{LockMode, ShardTaken, Table, slept};
 use crate::{CellPage, Store};
 use annulus_core::config::capture::CAPTURES_MAX;
 use annulus_core::encoding::record::Record;
@@ -196,10 +196,10 @@ impl Store {
     ///
     /// A pass that is not the first begins with a record for the databases that were flushed, if there are any.
     pub fn begin_pass<R>(&self, capture: &Capture, is_first: bool, at_moment: impl FnOnce() -> R) -> R {
-        slept(self.try_begin_pass(capture, is_first, Patience::Sleeps, at_moment))
+        slept(self.try_begin_pass(capture, is_first, LockMode::Sleeps, at_moment))
     }
 
-    /// Like [`begin_pass`](Self::begin_pass), with this patience for the shards.
+    /// Like [`begin_pass`](Self::begin_pass), with this lock mode for the shards.
     ///
     /// # Errors
     /// [`ShardTaken`].
@@ -207,10 +207,10 @@ impl Store {
         &self,
         capture: &Capture,
         is_first: bool,
-        patience: Patience,
+        lock_mode: LockMode,
         at_moment: impl FnOnce() -> R,
     ) -> Result<R, ShardTaken> {
-        let _locked = self.read_all_shards(patience)?;
+        let _locked = self.read_all_shards(lock_mode)?;
         let spaces = Spaces::from_bits(capture.flushed.swap(0, Ordering::SeqCst));
         if !is_first && !spaces.is_empty() {
             let mut page = CellPage::new(&capture.account);

@@ -4,7 +4,7 @@
 //! no other lock of the store.
 
 use crate::observe::flags::Observers;
-use crate::table::{Access, Locked, Patience, ShardTaken};
+use crate::table::{Access, LockMode, Locked, ShardTaken};
 use crate::{CellCounts, LiveCell, Scanner, Store, live};
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, WallTime};
@@ -24,9 +24,9 @@ impl Store {
     pub fn read_shards(
         &self,
         hashes: impl Iterator<Item = KeyHash>,
-        patience: Patience,
+        lock_mode: LockMode,
     ) -> Result<ReadShards<'_>, ShardTaken> {
-        let locked = self.table.lock_all(hashes, Access::Shared, patience)?;
+        let locked = self.table.lock_all(hashes, Access::Shared, lock_mode)?;
         Ok(ReadShards { store: self, locked, now: self.time() })
     }
 
@@ -34,8 +34,8 @@ impl Store {
     ///
     /// # Errors
     /// [`ShardTaken`].
-    pub fn read_all_shards(&self, patience: Patience) -> Result<ReadShards<'_>, ShardTaken> {
-        self.read_shards(self.table.every_shard(), patience)
+    pub fn read_all_shards(&self, lock_mode: LockMode) -> Result<ReadShards<'_>, ShardTaken> {
+        self.read_shards(self.table.every_shard(), lock_mode)
     }
 
     /// The number of keys that a space of a node with all keys has at one moment, for a client. It locks the shards
@@ -43,11 +43,11 @@ impl Store {
     ///
     /// # Errors
     /// [`ShardTaken`].
-    pub fn count_at_once(&self, space: Space, patience: Patience) -> Result<usize, ShardTaken> {
+    pub fn count_at_once(&self, space: Space, lock_mode: LockMode) -> Result<usize, ShardTaken> {
         // Without a lock, a large program could otherwise commit before it has learnt of this read.
         self.note_scan(None);
         let Some(count) = self.table.notes.spaces.steady_values(space) else {
-            return self.read_all_shards(patience).map(|_locked| self.counts_told(space).cells);
+            return self.read_all_shards(lock_mode).map(|_locked| self.counts_told(space).cells);
         };
         self.journal().note_all_seen();
         Ok(count)

@@ -8,7 +8,7 @@ use crate::cell::Cell;
 use crate::cell::peer_cell::describe;
 use crate::config::store::SHARDS_PER_PAGE;
 use crate::config::work::PASSED_OVER_MAX;
-use crate::table::{Access, HeldShards, Patience};
+use crate::table::{Access, HeldShards, LockMode};
 use crate::{LiveCell, Store, is_live};
 use annulus_core::cells::cell::Cell as PeerCell;
 use annulus_core::space::{IMPORT_KEY, Spaces};
@@ -60,14 +60,14 @@ impl Around {
 pub struct Scanner<'s> {
     store: &'s Store,
     held: Option<&'s dyn HeldShards>,
-    patience: Patience,
+    lock_mode: LockMode,
 }
 
 impl Store {
     /// A scanner that locks one shard after another.
     #[must_use]
     pub fn scanner(&self) -> Scanner<'_> {
-        Scanner { store: self, held: None, patience: Patience::Sleeps }
+        Scanner { store: self, held: None, lock_mode: LockMode::Sleeps }
     }
 
     /// Scans all databases; see [`scan_in`](Self::scan_in).
@@ -116,13 +116,13 @@ impl Store {
 impl<'s> Scanner<'s> {
     /// A scanner for a thread that has locked all shards.
     pub(crate) fn holding(store: &'s Store, held: &'s dyn HeldShards) -> Self {
-        Self { store, held: Some(held), patience: Patience::Sleeps }
+        Self { store, held: Some(held), lock_mode: LockMode::Sleeps }
     }
 
-    /// The same scanner with this patience. A page ends before a shard that it does not get, and may then be empty.
+    /// The same scanner with this lock mode. A page ends before a shard that it does not get, and may then be empty.
     #[must_use]
-    pub const fn with_patience(self, patience: Patience) -> Self {
-        Self { patience, ..self }
+    pub const fn with_lock_mode(self, lock_mode: LockMode) -> Self {
+        Self { lock_mode, ..self }
     }
 
     /// Scans only the cells that may have a held time, for the key or for a field.
@@ -254,7 +254,7 @@ impl<'s> Scanner<'s> {
         let mut next = self.shard_end(shard);
         let (table, own) = (&self.store.table, [Token(cursor << CURSOR_SHIFT).hash()].into_iter());
         let Ok(own) =
-            self.held.is_none().then(|| table.lock_all(own, Access::Shared, self.patience)).transpose()
+            self.held.is_none().then(|| table.lock_all(own, Access::Shared, self.lock_mode)).transpose()
         else {
             return (ScannedPage { next: cursor, visited: 0, passed_over: 0, is_hindered: true }, false);
         };

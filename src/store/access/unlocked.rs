@@ -3,21 +3,21 @@
 //! Invariant: a read takes the lock only for a long value that is edited, for a cell that has expired, while a program
 //! bars readers or may have an exclusive claim on the key, while a woken client has locked the key, and just after a
 //! listener was switched on. An expired cell needs it because a writer with an earlier time may be about to prolong its
-//! life. Several keys were as they were [read](Sightings::read) at one moment if all are unchanged afterwards.
+//! life. Several keys were as they were [read](ReadStamps::read) at one moment if all are unchanged afterwards.
 
 use crate::cell::copying::{CellCopy, CopySpace};
 use crate::cell::{Cell, CellRef};
 use crate::lock_free::grace::{is_simulated, pin};
 use crate::lock_free::undo::Look;
 use crate::table::unlocked::Seen;
-use crate::table::{Patience, ShardTaken, slept};
+use crate::table::{LockMode, ShardTaken, slept};
 use crate::{LiveCell, Need, Pinned, Store, is_live};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Version, WallTime};
 
 /// What a read without a lock has found of a key.
 #[derive(Clone, Copy, Debug)]
-pub struct Sighting {
+pub struct ReadStamp {
     look: Look,
     /// Its version, or the number of removals in its shard if it is absent.
     state: Result<Version, u32>,
@@ -25,9 +25,9 @@ pub struct Sighting {
 
 /// The keys that a command has read without locks.
 #[derive(Default)]
-pub struct Sightings(Vec<Sighting>);
+pub struct ReadStamps(Vec<ReadStamp>);
 
-impl Sightings {
+impl ReadStamps {
     /// Forgets them.
     #[inline]
     pub fn clear(&mut self) {
@@ -43,8 +43,8 @@ impl Sightings {
         (now, need): (WallTime, Need),
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> Option<R> {
-        let (result, sighting) = store.sight(key, (now, need), || true, read)?;
-        self.0.push(sighting);
+        let (result, read_stamp) = store.sight(key, (now, need), || true, read)?;
+        self.0.push(read_stamp);
         Some(result)
     }
 
@@ -57,7 +57,7 @@ impl Sightings {
     /// Whether the keys, which are given in the order of their reads, are all still as they were read.
     #[inline]
     pub fn are_unchanged<'k>(&self, store: &Store, keys: impl Iterator<Item = (KeyHash, &'k [u8])>) -> bool {
-        keys.zip(&self.0).all(|(key, sighting)| store.is_unchanged(key, *sighting))
+        keys.zip(&self.0).all(|(key, read_stamp)| store.is_unchanged(key, *read_stamp))
     }
 }
 
@@ -99,10 +99,10 @@ impl Store {
         now: WallTime,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> R {
-        slept(self.try_get((hash, key), (now, Need::Value), Patience::Sleeps, read))
+        slept(self.try_get((hash, key), (now, Need::Value), LockMode::Sleeps, read))
     }
 
-    /// Does what [`get_prefetched`](Self::get_prefetched) does, with any need and patience.
+    /// Does what [`get_prefetched`](Self::get_prefetched) does, with any need and lock mode.
     ///
     /// # Errors
     /// [`ShardTaken`].
@@ -111,11 +111,11 @@ impl Store {
         &self,
         key: (KeyHash, &[u8]),
         (now, need): (WallTime, Need),
-        patience: Patience,
+        lock_mode: LockMode,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> Result<R, ShardTaken> {
-        self.table.before_lock(patience)?;
-        self.read_unlocked_or(key, (now, need), read, |read| self.read_locked(key, now, patience, read))
+        self.table.before_lock(lock_mode)?;
+        self.read_unlocked_or(key, (now, need), read, |read| self.read_locked(key, now, lock_mode, read))
     }
 
     /// Passes the key's live cell to `read` if that needs no lock, and otherwise passes `read` to `locked`.
@@ -140,10 +140,10 @@ impl Store {
         &self,
         key: (KeyHash, &[u8]),
         now: WallTime,
-        patience: Patience,
+        lock_mode: LockMode,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> Result<R, ShardTaken> {
-        self.table.read_counted(key, patience, |cell| {
+        self.table.read_counted(key, lock_mode, |cell| {
             read(cell.filter(|cell| self.is_live_now(cell, now)).map(|cell| LiveCell(cell.lend())))
         })
     }
@@ -169,21 +169,21 @@ impl Store {
         (now, need): (WallTime, Need),
         accept: impl Fn() -> bool,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
-    ) -> Option<(R, Sighting)> {
+    ) -> Option<(R, ReadStamp)> {
         self.table.let_others_run();
         let mut space = CopySpace::uninit();
         let mut copy = CellCopy::new(&mut space);
         let (seen, look) = self.table.read_unlocked(key, (&mut copy, need), accept)?;
-        let sighting = Sighting { look, state: state_of(seen) };
-        self.is_live_or_absent(seen, now).then(|| (read(seen.ok().map(LiveCell)), sighting))
+        let read_stamp = ReadStamp { look, state: state_of(seen) };
+        self.is_live_or_absent(seen, now).then(|| (read(seen.ok().map(LiveCell)), read_stamp))
     }
 
     /// Whether a key has surely been as it was sighted ever since, apart from its expiry.
     #[inline]
     #[must_use]
-    pub fn is_unchanged(&self, (hash, key): (KeyHash, &[u8]), sighting: Sighting) -> bool {
+    pub fn is_unchanged(&self, (hash, key): (KeyHash, &[u8]), read_stamp: ReadStamp) -> bool {
         self.table.let_others_run();
-        self.table.is_as_at(hash, sighting.look) || self.has_state((hash, key), sighting.state)
+        self.table.is_as_at(hash, read_stamp.look) || self.has_state((hash, key), read_stamp.state)
     }
 
     #[inline(never)]

@@ -43,7 +43,7 @@ impl<R: Rules> Accessor<'_, R> {
             return self.update((hash, key), clock, decide);
         }
         let store = self.store;
-        let mut locked = store.table.lock_all(std::iter::once(hash), Access::Exclusive, self.patience)?;
+        let mut locked = store.table.lock_all(std::iter::once(hash), Access::Exclusive, self.lock_mode)?;
         self.without_rules().check((hash, key), Access::Exclusive)?;
         store.remove_expired(&mut locked, hash, key, clock.catch_up(store.time()));
         let decide = |cell: Option<LiveCell<'_>>| follow(&mut self.rules, (hash, key), cell, decide(cell));
@@ -54,7 +54,7 @@ impl<R: Rules> Accessor<'_, R> {
             }
             Err(unstored) => {
                 drop(locked);
-                Ok(Err(store.end_unstored(hash, unstored, self.patience)?))
+                Ok(Err(store.end_unstored(hash, unstored, self.lock_mode)?))
             }
         }
     }

@@ -17,7 +17,7 @@ use crate::cache::eviction_credits::EvictionCredits;
 use crate::config::cache::{EVICTED_AHEAD_BYTES_MAX, EVICTED_AHEAD_SHARE};
 use crate::config::store::{BLOCKED_SAMPLES_MAX, DOMAINS, LUMP_BYTES};
 use crate::memory::{Exchange, Memory, OutOfMemory};
-use crate::table::{Evictable, Patience, Search, ShardTaken, Table, sample_number};
+use crate::table::{Evictable, LockMode, Search, ShardTaken, Table, sample_number};
 use annulus_core::cells::Source;
 use annulus_core::config::Eviction;
 use annulus_core::seeded_bug::seeded_bug;
@@ -182,14 +182,14 @@ impl Evictor {
             return Err(error.into());
         }
         let bytes = exchange.values_bytes();
-        let first = self.free_for(table, memory, bytes, Patience::Skips).ok();
+        let first = self.free_for(table, memory, bytes, LockMode::Skips).ok();
         let mut evicted = first.unwrap_or_default();
         // Other writes may take what was freed. This one is stored at the latest when it has freed all that it takes,
         // or when others have removed the last keys that it counted on.
         while memory.exchange(exchange, Source::Client).is_err() {
             let wanted =
                 if first.is_some() && !evicted.is_blocked { (bytes - evicted.bytes).min(1) } else { 0 };
-            let more = self.evict(table, wanted, Patience::Skips, |freed| memory.release(freed));
+            let more = self.evict(table, wanted, LockMode::Skips, |freed| memory.release(freed));
             evicted.bytes += more.bytes;
             evicted.is_blocked |= more.is_blocked;
             if more.bytes == 0 {
@@ -215,13 +215,13 @@ impl Evictor {
         table: &Table,
         memory: &Memory,
         bytes: i64,
-        patience: Patience,
+        lock_mode: LockMode,
     ) -> Result<Evicted, OutOfMemory> {
         let max = memory.bytes_max().filter(|max| bytes.unsigned_abs() <= max / WRITE_SHARE_MAX as u64);
         let max = max.ok_or(OutOfMemory::Values)?;
         // Above a lowered limit, a write frees only its own size, so that no single client waits for the rest.
         let lacking = bytes - memory.free_bytes().clamp(0, bytes.max(0));
-        let mut search = self.search(patience);
+        let mut search = self.search(lock_mode);
         if !table.can_free(&mut search, self.next_sample(), lacking) {
             return match search.has_skipped() {
                 true => Ok(Evicted { bytes: 0, is_blocked: true }),
@@ -231,13 +231,13 @@ impl Evictor {
         let ahead = (max / EVICTED_AHEAD_SHARE).min(EVICTED_AHEAD_BYTES_MAX) as i64;
         memory.leave_to_domains(2 * ahead);
         let wanted = lacking + bytes.min(LUMP_BYTES).max(ahead);
-        Ok(self.evict(table, wanted, patience, |freed| memory.release(freed)))
+        Ok(self.evict(table, wanted, lock_mode, |freed| memory.release(freed)))
     }
 
     /// A search that does not spin, because any other shard will do as well as one that is taken.
-    fn search(&self, patience: Patience) -> Search {
+    fn search(&self, lock_mode: LockMode) -> Search {
         let evictable = Evictable { must_expire: self.policy() == Eviction::Volatile };
-        if patience == Patience::Sleeps { Search::sleeping(evictable) } else { Search::skipping(evictable) }
+        if lock_mode == LockMode::Sleeps { Search::sleeping(evictable) } else { Search::skipping(evictable) }
     }
 
     /// Removes little used cells until so many bytes are freed, or no shard has a suitable cell. Passes the bytes of
@@ -246,7 +246,7 @@ impl Evictor {
         &self,
         table: &Table,
         bytes: i64,
-        patience: Patience,
+        lock_mode: LockMode,
         release: impl Fn(i64),
     ) -> Evicted {
         let mut evicted = Evicted::default();
@@ -254,11 +254,11 @@ impl Evictor {
         let mut blocked_samples = 0;
         while evicted.bytes < bytes {
             let is_blocked = blocked_samples == BLOCKED_SAMPLES_MAX;
-            if is_blocked && patience != Patience::Sleeps {
+            if is_blocked && lock_mode != LockMode::Sleeps {
                 evicted.is_blocked = true;
                 break;
             }
-            let mut search = self.search(if is_blocked { patience } else { Patience::Skips });
+            let mut search = self.search(if is_blocked { lock_mode } else { LockMode::Skips });
             let random = self.begin_sample();
             table.prefetch_sample(self.next_sample());
             let sample = table.sample(&mut search, random, |_| true, &mut 0);

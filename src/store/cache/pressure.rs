@@ -16,7 +16,7 @@ use crate::config::store::EVICTED_ON_WORKER_BYTES_MAX;
 use crate::memory::{Exchange, OutOfMemory};
 use crate::table::shard::Found;
 use crate::table::uses::Uses;
-use crate::table::{Evictable, Patience, Search, ShardTaken, slept};
+use crate::table::{Evictable, LockMode, Search, ShardTaken, slept};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::config::Eviction;
 use annulus_core::types::KeyHash;
@@ -133,23 +133,23 @@ impl Store {
     /// # Errors
     /// [`OutOfMemory`] if no room can be made; then nothing was removed.
     pub fn make_room(&self, bytes: usize) -> Result<(), OutOfMemory> {
-        slept(self.try_make_room(bytes, Patience::Sleeps))
+        slept(self.try_make_room(bytes, LockMode::Sleeps))
     }
 
-    /// Does what [`make_room`](Self::make_room) does, with any patience.
+    /// Does what [`make_room`](Self::make_room) does, with any lock mode.
     ///
     /// # Errors
     /// The outer error is [`ShardTaken`]: the shards that were free had too few keys, and those may be gone.
     pub fn try_make_room(
         &self,
         bytes: usize,
-        patience: Patience,
+        lock_mode: LockMode,
     ) -> Result<Result<(), OutOfMemory>, ShardTaken> {
         let bytes = bytes as i64;
         if self.evictor.policy() == Eviction::Never || self.memory.has_room(bytes) {
             return Ok(Ok(()));
         }
-        let free = |()| self.evictor.free_for(&self.table, &self.memory, bytes, patience);
+        let free = |()| self.evictor.free_for(&self.table, &self.memory, bytes, lock_mode);
         match self.journal().check_space().and_then(free) {
             Ok(_) if self.memory.has_room(bytes) => Ok(Ok(())),
             Ok(evicted) => evicted.check(bytes).map(Ok),
@@ -181,11 +181,11 @@ impl Store {
         &self,
         hash: KeyHash,
         unstored: Unstored,
-        patience: Patience,
+        lock_mode: LockMode,
     ) -> Result<OutOfMemory, ShardTaken> {
         match unstored {
             Unstored::Full(full) => return Ok(full),
-            Unstored::EvictionBlocked(bytes) if patience == Patience::Sleeps => {
+            Unstored::EvictionBlocked(bytes) if lock_mode == LockMode::Sleeps => {
                 if let Err(full) = self.make_room(bytes as usize) {
                     return Ok(full);
                 }
@@ -210,12 +210,12 @@ impl Store {
     ///
     /// # Errors
     /// [`ShardTaken`], unless it sleeps.
-    pub fn evict_excess(&self, patience: Patience) -> Result<bool, ShardTaken> {
+    pub fn evict_excess(&self, lock_mode: LockMode) -> Result<bool, ShardTaken> {
         if !self.evictor.evicts() || self.used_bytes() <= self.memory.max_in_force().cast_unsigned() {
             return Ok(false);
         }
         let evicted =
-            self.evictor.evict(&self.table, 1, patience, |freed| self.memory.release_at_once(freed));
+            self.evictor.evict(&self.table, 1, lock_mode, |freed| self.memory.release_at_once(freed));
         evicted.check(1).map(|()| evicted.bytes > 0)
     }
 }

@@ -5,7 +5,7 @@
 //! So a bounded number of requests pass the work on a shard.
 
 use crate::config::store::{SKIPS_MAX, SLOTS_PER_SKIP};
-use crate::shard_lock::patience::{Patience, ShardTaken};
+use crate::shard_lock::mode::{LockMode, ShardTaken};
 
 /// One thread's sweep over its share of the shards.
 #[derive(Debug)]
@@ -48,9 +48,9 @@ impl Sweeper {
         }
     }
 
-    /// Sets the patience of its thread. If that sleeps, the sweeper waits for overdue shards itself.
-    pub fn set_patience(&mut self, patience: Patience) {
-        self.may_sleep = patience == Patience::Sleeps;
+    /// Sets the lock mode of its thread. If that sleeps, the sweeper waits for overdue shards itself.
+    pub fn set_lock_mode(&mut self, lock_mode: LockMode) {
+        self.may_sleep = lock_mode == LockMode::Sleeps;
     }
 
     /// Whether the last step has reached the end of the share.
@@ -76,7 +76,7 @@ impl Sweeper {
         &mut self,
         shards: usize,
         slots_max: usize,
-        mut sweep: impl FnMut(usize, Patience) -> Result<Step, ShardTaken>,
+        mut sweep: impl FnMut(usize, LockMode) -> Result<Step, ShardTaken>,
     ) -> u64 {
         let share = shards.div_ceil(self.stride);
         self.skips.resize(share, 0);
@@ -102,13 +102,13 @@ impl Sweeper {
         cells
     }
 
-    fn visit(&mut self, sweep: impl FnOnce(usize, Patience) -> Result<Step, ShardTaken>) -> Step {
+    fn visit(&mut self, sweep: impl FnOnce(usize, LockMode) -> Result<Step, ShardTaken>) -> Step {
         let skips = &mut self.skips[self.next / self.stride];
         let is_overdue = *skips == SKIPS_MAX;
         if self.visits_only_overdue && !is_overdue {
             return Step { slots: 0, cells: 0, stopped: false };
         }
-        match sweep(self.next, if is_overdue && self.may_sleep { Patience::Sleeps } else { Patience::Skips })
+        match sweep(self.next, if is_overdue && self.may_sleep { LockMode::Sleeps } else { LockMode::Skips })
         {
             Ok(step) => {
                 *skips = 0;

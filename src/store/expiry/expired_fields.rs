@@ -79,7 +79,7 @@ impl Store {
         wanted: impl Fn(KeyHash) -> bool,
     ) -> DueHashes {
         let mut due = DueHashes::default();
-        sweeper.advance(self.shard_count(), cells_max, |shard, patience| {
+        sweeper.advance(self.shard_count(), cells_max, |shard, lock_mode| {
             let mut work = 0;
             let visit = |cell: &Cell, fields: usize| {
                 let hash = self.hash(cell.key());
@@ -90,8 +90,8 @@ impl Store {
                 if work < cells_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             };
             let cells = match expiring {
-                Expiring::Fields => self.table.for_each_with_expired_fields(shard, now, patience, visit)?,
-                Expiring::Keys => self.table.for_each_expired_key(shard, now, patience, visit)?,
+                Expiring::Fields => self.table.for_each_with_expired_fields(shard, now, lock_mode, visit)?,
+                Expiring::Keys => self.table.for_each_expired_key(shard, now, lock_mode, visit)?,
             };
             due.cells += cells;
             Ok(Step { slots: cells + work, cells: 0, stopped: false })

@@ -14,7 +14,7 @@ use crate::expiry::cursor::{Step, Sweeper};
 use crate::memory::Memory;
 use crate::table::spaces::{Taken, TakenBytes};
 use crate::table::sweeping::Replaced;
-use crate::table::{Patience, ShardTaken, slept};
+use crate::table::{LockMode, ShardTaken, slept};
 use crate::{Access, Store};
 use annulus_core::notification::KeyEvent;
 use annulus_core::patch::PATCHED_BYTES_ABOVE;
@@ -109,8 +109,8 @@ impl Store {
     /// Removes expired cells from the next shards, until about `slots_max` slots were visited, or the whole share.
     /// Returns the number of removed cells. The last shard may exceed the limit.
     pub fn sweep(&self, sweeper: &mut Sweeper, now: WallTime, slots_max: usize) -> u64 {
-        sweeper.advance(self.shard_count(), slots_max, |shard, patience| {
-            let swept = self.table.sweep(shard, now, patience, |cell| {
+        sweeper.advance(self.shard_count(), slots_max, |shard, lock_mode| {
+            let swept = self.table.sweep(shard, now, lock_mode, |cell| {
                 self.note_expired(cell);
                 true
             })?;
@@ -135,8 +135,8 @@ impl Store {
     /// other replicas as the values did.
     pub fn free_expired(&self, sweeper: &mut Sweeper, before: WallTime, slots_max: usize) -> u64 {
         seeded_bug!(ExpiredForgotten => return self.sweep(sweeper, before, slots_max));
-        sweeper.advance(self.shard_count(), slots_max, |shard, patience| {
-            let (swept, stopped) = self.hollow_expired(shard, before, FREED_AT_ONCE_MAX, patience)?;
+        sweeper.advance(self.shard_count(), slots_max, |shard, lock_mode| {
+            let (swept, stopped) = self.hollow_expired(shard, before, FREED_AT_ONCE_MAX, lock_mode)?;
             Ok(Step { slots: swept.slots, cells: swept.cells, stopped })
         })
     }
@@ -147,14 +147,14 @@ impl Store {
         shard: usize,
         before: WallTime,
         cells_max: u32,
-        patience: Patience,
+        lock_mode: LockMode,
     ) -> Result<(Replaced, bool), ShardTaken> {
         let hollow = |cell: &Cell, expires_at| {
             seeded_bug!(ExpiredMarkedByOneClock =>
                 return Cell::dead(cell.version(), DeadCellKind::Expired, cell.key()));
             Cell::dead(cell.version(), DeadCellKind::Hollow { expires_at }, cell.key())
         };
-        let (swept, stopped) = self.table.replace_expired(shard, before, cells_max, patience, hollow)?;
+        let (swept, stopped) = self.table.replace_expired(shard, before, cells_max, lock_mode, hollow)?;
         self.memory.release(swept.bytes_before);
         self.memory.release_dead(-swept.bytes_after);
         self.memory.release_reserved(swept.bytes_after);
@@ -178,7 +178,7 @@ impl Store {
     /// Dropping the result takes long: do it on a thread that serves no clients.
     pub fn flush(&self, spaces: Spaces) -> Garbage {
         let locked =
-            slept(self.table.lock_all(self.table.every_shard(), Access::Exclusive, Patience::Sleeps));
+            slept(self.table.lock_all(self.table.every_shard(), Access::Exclusive, LockMode::Sleeps));
         self.garbage(self.table.take(locked, spaces, |_| {}), 0)
     }
 

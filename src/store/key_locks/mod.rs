@@ -5,9 +5,9 @@
 //! its keys at once against writers, and a command about all keys stops the writes that would wake further clients.
 //!
 //! Invariant: nobody waits in a circle. The owner of a wake lock waits for no key lock, tickets get their keys in one
-//! order, and a ticket that has a lock waits only for wake locks. The [accessor](crate::access::accessor) checks the table.
-//! While the table is empty, that costs the test of one bit, and the check of an unlocked key takes no mutex unless
-//! thousands of keys are locked.
+//! order, and a ticket that has a lock waits only for wake locks. The [accessor](crate::access::accessor) checks the
+//! table. While the table is empty, that costs the test of one bit, and the check of an unlocked key takes no mutex
+//! unless thousands of keys are locked.
 
 mod index;
 pub(crate) mod table;

@@ -10,7 +10,7 @@ use std::collections::HashSet;
 use crate::cell::unresolved::is_unresolved;
 use crate::load::expired_values::{ExpiredValues, Sweeps};
 use crate::load::{Loader, Wanted};
-use crate::table::{Patience, slept};
+use crate::table::{LockMode, slept};
 use crate::{Store, Sweeper, charged};
 use annulus_core::config::StoreConfig;
 use annulus_core::encoding::record::Record;
@@ -34,7 +34,7 @@ impl Sweeps {
     /// Removes the cells of a shard that have expired by this time, and returns their bytes.
     fn remove_expired(&self, store: &Store, shard: usize, by: WallTime) -> i64 {
         let bytes = Cell::new(0);
-        let swept = store.table.sweep(shard, by, Patience::Spins, |cell| {
+        let swept = store.table.sweep(shard, by, LockMode::Spins, |cell| {
             // The log may end with a patch of a long value, so its removal needs a record. A log with patches has these
             // records. The record of a transaction is needed to resolve its locks.
             let stays = self.has_met_patch && cell.value().len() > PATCHED_BYTES_ABOVE
@@ -99,7 +99,7 @@ impl Loader<'_> {
             let freed_bytes = match sweeps.values {
                 ExpiredValues::Removed { .. } => sweeps.remove_expired(store, shard, by),
                 ExpiredValues::Hollowed { .. } => {
-                    slept(store.hollow_expired(shard, by, u32::MAX, Patience::Sleeps)).0.bytes_before
+                    slept(store.hollow_expired(shard, by, u32::MAX, LockMode::Sleeps)).0.bytes_before
                 }
             };
             sweeps.uncounted_bytes -= freed_bytes;

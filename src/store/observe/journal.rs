@@ -31,7 +31,7 @@ use crate::config::store::DOMAINS;
 use crate::memory::OutOfMemory;
 use crate::observe::flags::{ActiveObservers, Observers};
 use crate::observe::unsaved_keys::UnsavedKeys;
-use crate::shard_lock::patience::Patience;
+use crate::shard_lock::mode::LockMode;
 use annulus_core::cells::cell::{Cell, Content};
 use annulus_core::encoding::record::{Generation, Record};
 use annulus_core::seeded_bug::seeded_bug;
@@ -614,7 +614,7 @@ impl Journal {
     pub fn is_free(&self) -> bool {
         self.domains.iter().all(|domain| {
             let is_held = || matches!(domain.try_lock(), Err(TryLockError::WouldBlock));
-            Patience::Spins.spin(|| (!is_held()).then_some(())).is_some()
+            LockMode::Spins.spin(|| (!is_held()).then_some(())).is_some()
         })
     }
 

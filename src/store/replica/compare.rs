@@ -154,8 +154,8 @@ impl Store {
         let records = self.floors.collected_bytes() > part.min(UNRECORDED_BYTES_MAX)
             && self.journal().is_on()
             && self.journal().check_space().is_ok();
-        sweeper.advance(self.shard_count(), slots_max, |shard, patience| {
-            let (swept, table_bytes) = self.table.collect(shard, patience, |token, cell| {
+        sweeper.advance(self.shard_count(), slots_max, |shard, lock_mode| {
+            let (swept, table_bytes) = self.table.collect(shard, lock_mode, |token, cell| {
                 let is_gone = is_collected(cell, self.floors.of(token));
                 if is_gone && records {
                     self.journal().record_dropped(self.hash(cell.key()), cell.key(), cell.version().stamp);

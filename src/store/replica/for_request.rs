@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crate::cell::Cell;
 use crate::cell::peer_cell::describe;
 use crate::replica::Over;
-use crate::table::{Patience, slept};
+use crate::table::{LockMode, slept};
 use crate::{Shareable, Store};
 use annulus_core::cells::cell::{Cell as PeerCell, Rank, Room};
 use annulus_core::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
@@ -50,7 +50,7 @@ impl Cells for SharingCells<'_> {
     fn inspect<R>(&self, key: &[u8], read: impl FnOnce(Option<PeerCell<'_>>) -> R) -> R {
         let hash = self.store.hash(key);
         self.store.prefetch_slot(hash);
-        slept(self.store.table.read_counted((hash, key), Patience::Sleeps, |cell| read(self.describe(cell))))
+        slept(self.store.table.read_counted((hash, key), LockMode::Sleeps, |cell| read(self.describe(cell))))
     }
 
     fn merge(&self, key: &[u8], cell: PeerCell<'_>, from: Source, now: WallTime) -> Result<Merged, Full> {

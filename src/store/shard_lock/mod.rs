@@ -1,5 +1,5 @@
 //! How a thread waits for the lock of a shard: how long it tries, and the queue in which it sleeps.
 
 pub(crate) mod congestion;
-pub(crate) mod patience;
+pub(crate) mod mode;
 pub mod shard_queue;

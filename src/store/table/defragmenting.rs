@@ -4,7 +4,7 @@
 //! addresses change, so no observer is told, and no account changes. A pass may miss cells whose table is rebuilt
 //! between two steps, which costs only memory. The caller decides when a pass is worthwhile.
 
-use super::{Patience, Table};
+use super::{LockMode, Table};
 use crate::allocation::domain::in_domain;
 use crate::allocation::slabs::{self, IDLE_SLABS_MAX, InUse};
 use crate::allocation::table_blocks::table_destination;
@@ -60,7 +60,7 @@ impl Table {
             pass.leave_shard();
             return Defragmented::Partly;
         }
-        let shard = self.exclusive(pass.shard, Patience::Skips).map_err(|_| InUse);
+        let shard = self.exclusive(pass.shard, LockMode::Skips).map_err(|_| InUse);
         if shard.and_then(|mut shard| relocate_some(shard.writer(), pass)).is_ok() {
             return Defragmented::Partly;
         }

@@ -6,7 +6,7 @@
 
 use std::ops::ControlFlow;
 
-use super::{Patience, ShardTaken, Table};
+use super::{LockMode, ShardTaken, Table};
 use crate::cell::unresolved::is_locked;
 use crate::cell::{Cell, DeadCellKind};
 use crate::is_live;
@@ -31,14 +31,14 @@ impl Table {
         &self,
         index: usize,
         now: WallTime,
-        patience: Patience,
+        lock_mode: LockMode,
         mut visit: impl FnMut(&Cell, usize) -> ControlFlow<()>,
     ) -> Result<usize, ShardTaken> {
         if self.notes.soonest_field(index) > now {
             return Ok(0);
         }
-        self.before_lock(patience)?;
-        let shard = self.shared(index, patience)?;
+        self.before_lock(lock_mode)?;
+        let shard = self.shared(index, lock_mode)?;
         let mut soonest = WallTime(u64::MAX);
         for (earlier, cell) in shard.cells().enumerate() {
             let cell = &*cell;
@@ -66,14 +66,14 @@ impl Table {
         &self,
         index: usize,
         now: WallTime,
-        patience: Patience,
+        lock_mode: LockMode,
         mut visit: impl FnMut(&Cell, usize) -> ControlFlow<()>,
     ) -> Result<usize, ShardTaken> {
         if self.notes.soonest(index) > now {
             return Ok(0);
         }
-        self.before_lock(patience)?;
-        let shard = self.shared(index, patience)?;
+        self.before_lock(lock_mode)?;
+        let shard = self.shared(index, lock_mode)?;
         let mut soonest = WallTime(u64::MAX);
         for (earlier, cell) in shard.cells().enumerate() {
             let cell = &*cell;

@@ -1,9 +1,9 @@
 //! Locks the shards of the table.
 //!
-//! Invariant: only a caller whose [`Patience`] allows it sleeps on a lock, and only in the shard's
-//! [queue](crate::shard_lock::shard_queue). While any thread sleeps, every try heeds the queue of its shard, so no thread may lock
-//! a shard twice, not even to read. An exclusive lock has a [`Commit`], which takes effect before the lock is released,
-//! and retires what it has unlinked afterwards.
+//! Invariant: only a caller whose [`LockMode`] allows it sleeps on a lock, and only in the shard's
+//! [queue](crate::shard_lock::shard_queue). While any thread sleeps, every try heeds the queue of its shard, so no
+//! thread may lock a shard twice, not even to read. An exclusive lock has a [`Commit`], which takes effect before the
+//! lock is released, and retires what it has unlinked afterwards.
 #![allow(unsafe_code)]
 
 use std::mem::ManuallyDrop;
@@ -13,12 +13,12 @@ use dashmap::{RwLockReadGuard, RwLockWriteGuard};
 
 use super::Table;
 use crate::config::retired::WRITER_PAUSE;
-use crate::shard_lock::patience::{Patience, ShardTaken};
+use crate::shard_lock::mode::{LockMode, ShardTaken};
 use crate::table::commit::Commit;
 use crate::table::shard::{Settled, Shard};
 use crate::table::writer::{Exclusive, Parts, Writer};
 
-/// The result of an operation that [sleeps](Patience::Sleeps).
+/// The result of an operation that [sleeps](LockMode::Sleeps).
 #[inline(always)]
 pub(crate) fn slept<T>(result: Result<T, ShardTaken>) -> T {
     result.expect("a thread that sleeps gets its locks")
@@ -154,14 +154,14 @@ impl Table {
     fn contend<G>(
         &self,
         index: usize,
-        patience: Patience,
+        lock_mode: LockMode,
         try_lock: impl Fn() -> Option<G>,
         lock: impl FnOnce() -> G,
     ) -> Result<G, ShardTaken> {
         let queue = &self.queues[index];
-        match patience.spin(|| queue.try_pass(&try_lock)) {
+        match lock_mode.spin(|| queue.try_pass(&try_lock)) {
             Some(guard) => Ok(guard),
-            None if patience == Patience::Sleeps => {
+            None if lock_mode == LockMode::Sleeps => {
                 Ok(self.outlets.retired.congestion.with_sleeper(|| queue.wait(lock)))
             }
             None => Err(ShardTaken),
@@ -173,9 +173,9 @@ impl Table {
     fn contend_to_read(
         &self,
         index: usize,
-        patience: Patience,
+        lock_mode: LockMode,
     ) -> Result<RwLockReadGuard<'_, Settled>, ShardTaken> {
-        self.contend(index, patience, || self.lock(index).try_read(), || self.lock(index).read())
+        self.contend(index, lock_mode, || self.lock(index).try_read(), || self.lock(index).read())
     }
 
     #[cold]
@@ -183,49 +183,49 @@ impl Table {
     fn contend_to_write(
         &self,
         index: usize,
-        patience: Patience,
+        lock_mode: LockMode,
     ) -> Result<RwLockWriteGuard<'_, Settled>, ShardTaken> {
-        self.contend(index, patience, || self.lock(index).try_write(), || self.lock(index).write())
+        self.contend(index, lock_mode, || self.lock(index).try_write(), || self.lock(index).write())
     }
 
     /// Locks a shard for reading, however long that takes.
     pub(super) fn reading(&self, index: usize) -> Reading<'_> {
-        slept(self.shared(index, Patience::Sleeps))
+        slept(self.shared(index, LockMode::Sleeps))
     }
 
     /// Locks a shard for reading, unless a thread writes it or waits for it.
     pub(crate) fn try_reading(&self, index: usize) -> Option<Reading<'_>> {
-        self.shared(index, Patience::Skips).ok()
+        self.shared(index, LockMode::Skips).ok()
     }
 
     /// Locks a shard for reading.
     #[inline(always)]
-    pub(super) fn shared(&self, index: usize, patience: Patience) -> Result<Reading<'_>, ShardTaken> {
+    pub(super) fn shared(&self, index: usize, lock_mode: LockMode) -> Result<Reading<'_>, ShardTaken> {
         if self.is_uncongested()
             && let Some(lock) = self.lock(index).try_read()
         {
             return Ok(self.reading_under(index, lock));
         }
-        self.contend_to_read(index, patience).map(|lock| self.reading_under(index, lock))
+        self.contend_to_read(index, lock_mode).map(|lock| self.reading_under(index, lock))
     }
 
     /// Locks a shard exclusively, for a thread that holds no other one.
     #[inline(always)]
-    pub(crate) fn writing(&self, index: usize, patience: Patience) -> Result<Writing<'_>, ShardTaken> {
-        self.before_lock(patience)?;
+    pub(crate) fn writing(&self, index: usize, lock_mode: LockMode) -> Result<Writing<'_>, ShardTaken> {
+        self.before_lock(lock_mode)?;
         let lock = match self.try_write_uncongested(index) {
             Some(lock) => lock,
-            None => self.admit_and_contend(index, patience)?,
+            None => self.admit_and_contend(index, lock_mode)?,
         };
         Ok(self.writing_under(index, lock))
     }
 
     /// Locks a shard exclusively for work that frees memory, and that therefore does not wait for readers.
     #[inline]
-    pub(super) fn exclusive(&self, index: usize, patience: Patience) -> Result<Writing<'_>, ShardTaken> {
+    pub(super) fn exclusive(&self, index: usize, lock_mode: LockMode) -> Result<Writing<'_>, ShardTaken> {
         let lock = match self.try_write_uncongested(index) {
             Some(lock) => lock,
-            None => self.contend_to_write(index, patience)?,
+            None => self.contend_to_write(index, lock_mode)?,
         };
         Ok(self.writing_under(index, lock))
     }
@@ -240,17 +240,17 @@ impl Table {
     fn admit_and_contend(
         &self,
         index: usize,
-        patience: Patience,
+        lock_mode: LockMode,
     ) -> Result<RwLockWriteGuard<'_, Settled>, ShardTaken> {
-        self.admit_writer(patience)?;
-        self.contend_to_write(index, patience)
+        self.admit_writer(lock_mode)?;
+        self.contend_to_write(index, lock_mode)
     }
 
     /// Keeps a writer that holds no lock from retiring more memory while a reader that stands still holds too much.
     #[cold]
-    pub(super) fn admit_writer(&self, patience: Patience) -> Result<(), ShardTaken> {
+    pub(super) fn admit_writer(&self, lock_mode: LockMode) -> Result<(), ShardTaken> {
         while !self.outlets.retired.admits_writer() {
-            if patience != Patience::Sleeps {
+            if lock_mode != LockMode::Sleeps {
                 return Err(ShardTaken);
             }
             #[expect(clippy::disallowed_methods, reason = "a reader tells nobody when it unpins")]
@@ -274,11 +274,11 @@ impl Table {
         &self,
         index: usize,
         access: Access,
-        patience: Patience,
+        lock_mode: LockMode,
     ) -> Result<Guard<'_>, ShardTaken> {
         match access {
-            Access::Shared => self.contend_to_read(index, patience).map(Guard::Shared),
-            Access::Exclusive => self.contend_to_write(index, patience).map(Guard::Exclusive),
+            Access::Shared => self.contend_to_read(index, lock_mode).map(Guard::Shared),
+            Access::Exclusive => self.contend_to_write(index, lock_mode).map(Guard::Exclusive),
         }
     }
 
@@ -293,27 +293,27 @@ impl Table {
 
     /// Like [`let_others_run`](Self::let_others_run), and the simulator may also pretend that the shard is taken.
     #[inline(always)]
-    pub(crate) fn before_lock(&self, patience: Patience) -> Result<(), ShardTaken> {
+    pub(crate) fn before_lock(&self, lock_mode: LockMode) -> Result<(), ShardTaken> {
         #[cfg(all(feature = "simulation", debug_assertions))]
         if crate::lock_free::switching::is_used() {
             self.switch_if_unlocked();
-            return Self::feign_taken(patience);
+            return Self::feign_taken(lock_mode);
         }
-        let _ = patience;
+        let _ = lock_mode;
         Ok(())
     }
 
     /// Fails if the simulator pretends that a shard is taken, because its threads stop only without locks.
     #[inline]
-    pub(super) fn feign_taken(patience: Patience) -> Result<(), ShardTaken> {
+    pub(super) fn feign_taken(lock_mode: LockMode) -> Result<(), ShardTaken> {
         #[cfg(all(feature = "simulation", debug_assertions))]
-        if patience != Patience::Sleeps
+        if lock_mode != LockMode::Sleeps
             && crate::lock_free::switching::is_used()
             && crate::lock_free::switching::feigns_taken()
         {
             return Err(ShardTaken);
         }
-        let _ = patience;
+        let _ = lock_mode;
         Ok(())
     }
 

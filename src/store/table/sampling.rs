@@ -4,7 +4,7 @@
 //! perhaps by the caller. It counts these, so that its caller can tell a store without evictable keys from one whose
 //! shards are taken. [`uses`](crate::table::uses) has the policy.
 
-use super::{Patience, ShardTaken, Table};
+use super::{LockMode, ShardTaken, Table};
 use crate::cell::Cell;
 use crate::cell::unresolved::is_locked;
 use crate::config::store::SKIPPED_SHARDS_MAX;
@@ -38,19 +38,19 @@ impl Evictable {
 /// One look for cells to evict.
 pub(crate) struct Search {
     evictable: Evictable,
-    patience: Patience,
+    lock_mode: LockMode,
     skipped: u32,
 }
 
 impl Search {
     /// A search that never waits, and that ends early if many shards are taken.
     pub(crate) const fn skipping(evictable: Evictable) -> Self {
-        Self { evictable, patience: Patience::Skips, skipped: 0 }
+        Self { evictable, lock_mode: LockMode::Skips, skipped: 0 }
     }
 
     /// A search that misses no shard. Its thread must hold none.
     pub(crate) const fn sleeping(evictable: Evictable) -> Self {
-        Self { evictable, patience: Patience::Sleeps, skipped: 0 }
+        Self { evictable, lock_mode: LockMode::Sleeps, skipped: 0 }
     }
 
     /// Whether it may have missed cells.
@@ -64,8 +64,8 @@ impl Search {
 
     /// Gets a shard by `lock`, or counts it as skipped.
     #[inline]
-    fn lock<G>(&mut self, lock: impl FnOnce(Patience) -> Result<G, ShardTaken>) -> Option<G> {
-        let shard = Table::feign_taken(self.patience).and_then(|()| lock(self.patience));
+    fn lock<G>(&mut self, lock: impl FnOnce(LockMode) -> Result<G, ShardTaken>) -> Option<G> {
+        let shard = Table::feign_taken(self.lock_mode).and_then(|()| lock(self.lock_mode));
         self.skipped += u32::from(shard.is_err());
         shard.ok()
     }
@@ -117,7 +117,7 @@ impl Table {
             if search.gives_up() {
                 break;
             }
-            let Some(shard) = search.lock(|patience| self.shared(index, patience)) else { continue };
+            let Some(shard) = search.lock(|lock_mode| self.shared(index, lock_mode)) else { continue };
             for cell in shard.cells().filter(|cell| evictable.includes(cell)) {
                 bytes -= signed(cell.charged_bytes());
                 if bytes <= 0 {
@@ -144,7 +144,7 @@ impl Table {
                 break;
             }
             *shards += 1;
-            let Some(shard) = search.lock(|patience| self.exclusive(index, patience)) else { continue };
+            let Some(shard) = search.lock(|lock_mode| self.exclusive(index, lock_mode)) else { continue };
             shard.visit_windows(place_of(random), |slots| {
                 let choose = |cell: &Cell| {
                     (evictable.includes(cell) && may_go(cell)).then(|| KeyHash::of(cell.key(), self.seed))
@@ -164,7 +164,7 @@ impl Table {
             && let Some(index) = shards.next()
         {
             steps -= 1;
-            let Ok(shard) = self.exclusive(index, Patience::Skips) else { continue };
+            let Ok(shard) = self.exclusive(index, LockMode::Skips) else { continue };
             shard.visit_windows(place_of(random), |slots| {
                 age(slots, |cell| evictable.may_include(cell));
                 steps -= slots.len() as i64;
@@ -181,7 +181,7 @@ impl Table {
         act: impl FnOnce(Writer<'_>, Found<'_>) -> R,
     ) -> Option<R> {
         let mut shard =
-            search.lock(|patience| self.exclusive(self.shard_of(chosen.hash.token()), patience))?;
+            search.lock(|lock_mode| self.exclusive(self.shard_of(chosen.hash.token()), lock_mode))?;
         let writer = shard.writer();
         let found = writer.shard().find_by(chosen.hash, |cell| chosen.is(cell))?;
         Some(act(writer, found))

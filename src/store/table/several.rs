@@ -7,7 +7,7 @@
 use std::sync::atomic::{Ordering, fence};
 
 use super::locks::{Committing, Guard};
-use super::{Access, Patience, ShardTaken, Table};
+use super::{Access, LockMode, ShardTaken, Table};
 use crate::cell::CellRef;
 use crate::table::commit::Commit;
 use crate::table::entry::Entry;
@@ -56,12 +56,12 @@ impl Table {
         &self,
         hashes: impl Iterator<Item = KeyHash>,
         access: Access,
-        patience: Patience,
+        lock_mode: LockMode,
     ) -> Result<Locked<'_>, ShardTaken> {
-        self.before_lock(patience)?;
+        self.before_lock(lock_mode)?;
         // One test serves all shards, because an operation that begins now passes a later sleeper only once.
         if !self.is_uncongested() {
-            return self.lock_all_congested(hashes, access, patience);
+            return self.lock_all_congested(hashes, access, lock_mode);
         }
         let mut indexes = hashes.map(|hash| self.shard_of(hash.token()));
         let mut locked = Locked::none(self, access);
@@ -70,14 +70,14 @@ impl Table {
         let Some(second) = indexes.find(|index| *index != first) else {
             let guard = match self.try_guard(first, access) {
                 Some(guard) => guard,
-                None => self.contend_for_guard(first, access, patience)?,
+                None => self.contend_for_guard(first, access, lock_mode)?,
             };
             locked.only = Some((first, guard));
             return Ok(locked);
         };
         let mut all = Vec::with_capacity(2 + indexes.size_hint().0);
         all.extend([first, second].into_iter().chain(indexes));
-        locked.lock_ascending(all, patience, |index| self.try_guard(index, access))?;
+        locked.lock_ascending(all, lock_mode, |index| self.try_guard(index, access))?;
         Ok(locked)
     }
 
@@ -87,14 +87,14 @@ impl Table {
         &self,
         hashes: impl Iterator<Item = KeyHash>,
         access: Access,
-        patience: Patience,
+        lock_mode: LockMode,
     ) -> Result<Locked<'_>, ShardTaken> {
         if access == Access::Exclusive {
-            self.admit_writer(patience)?;
+            self.admit_writer(lock_mode)?;
         }
         let mut locked = Locked::none(self, access);
         locked
-            .lock_ascending(hashes.map(|hash| self.shard_of(hash.token())).collect(), patience, |_| None)?;
+            .lock_ascending(hashes.map(|hash| self.shard_of(hash.token())).collect(), lock_mode, |_| None)?;
         Ok(locked)
     }
 }
@@ -110,7 +110,7 @@ impl<'t> Locked<'t> {
     fn lock_ascending(
         &mut self,
         mut indexes: Vec<usize>,
-        patience: Patience,
+        lock_mode: LockMode,
         try_at_once: impl Fn(usize) -> Option<Guard<'t>>,
     ) -> Result<(), ShardTaken> {
         indexes.sort_unstable();
@@ -119,7 +119,7 @@ impl<'t> Locked<'t> {
         for index in indexes {
             let guard = match try_at_once(index) {
                 Some(guard) => guard,
-                None => self.committing.table.contend_for_guard(index, self.access, patience)?,
+                None => self.committing.table.contend_for_guard(index, self.access, lock_mode)?,
             };
             self.several.push((index, guard));
         }
@@ -132,12 +132,12 @@ impl<'t> Locked<'t> {
         if self.access == Access::Shared {
             self.committing.table.let_others_run();
         }
-        Table::feign_taken(Patience::Spins)?;
+        Table::feign_taken(LockMode::Spins)?;
         let table = self.committing.table;
         let index = table.shard_of(hash.token());
         let guard = match table.is_uncongested().then(|| table.try_guard(index, self.access)) {
             Some(Some(guard)) => guard,
-            _ => table.contend_for_guard(index, self.access, Patience::Spins)?,
+            _ => table.contend_for_guard(index, self.access, LockMode::Spins)?,
         };
         if self.is_empty() {
             self.only = Some((index, guard));

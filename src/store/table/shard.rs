@@ -1,8 +1,8 @@
 //! The cells of one shard, for a thread that holds its lock.
 //!
 //! Invariant: a slot has the word of a cell that the shard owns. No cell or view that was found under a lock is freed
-//! before that lock is released, because the [commit](crate::table::commit) that unlinks it keeps it until then. Readers may
-//! raise the count of uses in a slot at any time, so a cell is borrowed as a copy of its word.
+//! before that lock is released, because the [commit](crate::table::commit) that unlinks it keeps it until then.
+//! Readers may raise the count of uses in a slot at any time, so a cell is borrowed as a copy of its word.
 #![allow(unsafe_code)]
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -8,7 +8,7 @@ use std::mem::ManuallyDrop;
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 
-use super::{HeldShards, Locked, Patience, Table};
+use super::{HeldShards, LockMode, Locked, Table};
 use crate::cell::{Cell, CellRef};
 use crate::config::store::FREED_AT_ONCE_MAX;
 use crate::lock_free::grace::Grace;
@@ -49,8 +49,8 @@ impl Table {
     /// Passes a shard to `read` under its shared lock, unless it is taken.
     pub(crate) fn try_with_shard<R>(&self, index: usize, read: impl FnOnce(&Shard) -> R) -> Option<R> {
         self.let_others_run();
-        self.before_lock(Patience::Spins)
-            .and_then(|()| self.shared(index, Patience::Spins))
+        self.before_lock(LockMode::Spins)
+            .and_then(|()| self.shared(index, LockMode::Spins))
             .ok()
             .map(|shard| read(&shard))
     }

@@ -3,7 +3,7 @@
 //! Invariant: the notes about the shard are true again when it is unlocked. The caller adjusts the memory account.
 //! A shard without anything to do is not locked.
 
-use super::{Patience, ShardTaken, Table};
+use super::{LockMode, ShardTaken, Table};
 use crate::cell::Cell;
 use crate::observe::flags::Fate;
 use crate::table::writer::{Exclusive, signed};
@@ -32,13 +32,13 @@ impl Table {
     pub(crate) fn collect(
         &self,
         index: usize,
-        patience: Patience,
+        lock_mode: LockMode,
         gone: impl Fn(Token, &Cell) -> bool,
     ) -> Result<(Swept, i64), ShardTaken> {
         if self.notes.dead(index) == 0 {
             return Ok((Swept::default(), 0));
         }
-        let mut lock = self.writing(index, patience)?;
+        let mut lock = self.writing(index, lock_mode)?;
         let mut writer = lock.writer();
         let mut swept = Swept { slots: writer.shard().places(), ..Swept::default() };
         for found in writer.shard().slots().filter(|found| found.cell.is_dead()) {
@@ -59,16 +59,16 @@ impl Table {
         &self,
         index: usize,
         by: WallTime,
-        patience: Patience,
+        lock_mode: LockMode,
         gone: impl Fn(&Cell) -> bool,
     ) -> Result<Swept, ShardTaken> {
         if !self.notes.may_have_expired(index, by) {
             return Ok(Swept::default());
         }
-        self.before_lock(patience)?;
+        self.before_lock(lock_mode)?;
         // A reader that stands still must not hold up the thread of an engine, which also syncs the log.
-        self.admit_writer(Patience::Skips)?;
-        let mut lock = self.exclusive(index, patience)?;
+        self.admit_writer(LockMode::Skips)?;
+        let mut lock = self.exclusive(index, lock_mode)?;
         let (mut writer, mut soonest) = (lock.writer(), WallTime(u64::MAX));
         let mut swept = Swept { slots: writer.shard().places(), ..Swept::default() };
         for found in writer.shard().slots() {
@@ -95,14 +95,14 @@ impl Table {
         index: usize,
         by: WallTime,
         cells_max: u32,
-        patience: Patience,
+        lock_mode: LockMode,
         replace: impl Fn(&Cell, WallTime) -> Cell,
     ) -> Result<(Replaced, bool), ShardTaken> {
         let (mut swept, mut soonest) = (Replaced::default(), WallTime(u64::MAX));
         if !self.notes.may_have_expired(index, by) {
             return Ok((swept, false));
         }
-        let mut lock = self.writing(index, patience)?;
+        let mut lock = self.writing(index, lock_mode)?;
         let mut writer = lock.writer();
         swept.slots = writer.shard().places();
         for found in writer.shard().slots() {

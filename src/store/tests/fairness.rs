@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::thread::{Scope, ScopedJoinHandle, scope};
 
 use super::{Writer, spawn_sleeper, store};
-use crate::{Access, Patience, ShardTaken, Store};
+use crate::{Access, LockMode, ShardTaken, Store};
 use annulus_core::types::{KeyHash, WallTime};
 
 const KEY: &[u8] = b"key";
@@ -18,7 +18,7 @@ fn join_queue<'s>(
     note: impl FnOnce() + Send + 's,
 ) -> ScopedJoinHandle<'s, ()> {
     spawn_sleeper(scope, store, move || {
-        let _locked = store.try_lock_shards(once(hash), access, Patience::Sleeps).unwrap();
+        let _locked = store.try_lock_shards(once(hash), access, LockMode::Sleeps).unwrap();
         note();
     })
 }
@@ -29,9 +29,9 @@ fn no_kind_of_read_passes_a_writer_that_waits_for_a_reader() {
     let hash = store.hash(KEY);
     Writer::new(&store, 0).put(KEY, b"old").unwrap();
     scope(|scope| {
-        let reader = store.read_all_shards(Patience::Sleeps).unwrap();
+        let reader = store.read_all_shards(LockMode::Sleeps).unwrap();
         let writer = spawn_sleeper(scope, &store, || Writer::new(&store, 1).put(KEY, b"new").unwrap());
-        let spins = Patience::Spins;
+        let spins = LockMode::Spins;
         assert_eq!(store.try_peek((hash, KEY), WallTime(1), spins, |_| ()), Err(ShardTaken));
         assert!(store.read_shards(once(hash), spins).is_err());
         assert!(store.read_all_shards(spins).is_err());
@@ -43,7 +43,7 @@ fn no_kind_of_read_passes_a_writer_that_waits_for_a_reader() {
         drop((program, reader));
         writer.join().unwrap();
     });
-    assert!(store.read_all_shards(Patience::Skips).is_ok(), "the queue has left nothing behind");
+    assert!(store.read_all_shards(LockMode::Skips).is_ok(), "the queue has left nothing behind");
     assert!(store.table.outlets.retired.congestion.is_clear());
 }
 
@@ -58,7 +58,7 @@ fn readers_and_writers_that_sleep_get_a_shard_in_the_order_of_their_arrival() {
         let hash = store.hash(KEY);
         let order = Mutex::new(Vec::new());
         scope(|scope| {
-            let _holder = store.try_lock_shards(once(hash), held, Patience::Sleeps).unwrap();
+            let _holder = store.try_lock_shards(once(hash), held, LockMode::Sleeps).unwrap();
             for (number, access) in waiting.into_iter().enumerate() {
                 let order = &order;
                 join_queue(scope, (&store, hash), access, move || order.lock().unwrap().push(number));

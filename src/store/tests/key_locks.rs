@@ -7,7 +7,7 @@ use std::task::{Wake, Waker};
 use super::store;
 use crate::access::accessor::Precedence;
 use crate::key_locks::{Ticket, WakeLock, WouldBlock};
-use crate::{Access, Need, Patience, Store};
+use crate::{Access, LockMode, Need, Store};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, WallTime};
 
@@ -32,7 +32,7 @@ fn waker() -> (Arc<Wakes>, Waker) {
 }
 
 fn check(store: &Store, hash: u64, precedence: Precedence) -> [Result<(), WouldBlock>; 2] {
-    let keys = store.accessor(Patience::Spins, precedence);
+    let keys = store.accessor(LockMode::Spins, precedence);
     [Access::Shared, Access::Exclusive].map(|access| keys.check((KeyHash(hash), b"key"), access))
 }
 
@@ -62,7 +62,7 @@ fn a_large_command_stops_only_writers_and_lets_those_go_first_that_came_before_i
     assert!(wakes.take() == 1 && second.lock_keys(None, &waker));
     drop(second);
     store.settle_key_locks();
-    assert!(!store.accessor(Patience::Spins, Precedence::Normal).may_block());
+    assert!(!store.accessor(LockMode::Spins, Precedence::Normal).may_block());
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn a_woken_client_stops_everyone_but_woken_clients_at_its_keys() {
     let (wakes, waker) = waker();
     let [source, destination, other] =
         [&b"source"[..], b"destination", b"other"].map(|key| (store.hash(key), key));
-    let keys = store.accessor(Patience::Spins, Precedence::Ahead);
+    let keys = store.accessor(LockMode::Spins, Precedence::Ahead);
     let read = |key| keys.read(key, (WallTime(0), Need::Value), |_| ());
     let mut locks = [Some(destination.0), None].map(|moves_to| WakeLock::new(&store, source.0, moves_to));
     assert_eq!((read(source), keys.count(Space::DEFAULT)), (Ok(()), Ok(0)));

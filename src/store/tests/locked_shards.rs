@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{Writer, store};
-use crate::{Access, LockedShards, Patience, ShardTaken, Store};
+use crate::{Access, LockMode, LockedShards, ShardTaken, Store};
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, WallTime};
 use annulus_value::mutation::{Mutation, NewValue};
@@ -61,7 +61,7 @@ fn nobody_sees_half_of_a_change_and_nobody_waits_for_ever() {
 
 #[test]
 fn a_thread_that_may_not_sleep_does_nothing_in_a_shard_that_is_taken() {
-    let (store, spins) = (store(4096, None), Patience::Spins);
+    let (store, spins) = (store(4096, None), LockMode::Spins);
     let [taken, free] = [b"a", b"b"].map(|key| (store.hash(key), &key[..]));
     let mut writer = Writer::new(&store, 0);
     writer.put(taken.1, b"1").unwrap();
@@ -86,7 +86,7 @@ fn a_thread_that_may_not_sleep_does_nothing_in_a_shard_that_is_taken() {
                 .is_err()
     );
     assert_eq!(store.count_at_once(Space::DEFAULT, spins), Err(ShardTaken), "a commit may be under way");
-    assert!(store.scanner().with_patience(spins).scan_in(Spaces::ALL, 0, 10, NOW, |_| true).is_hindered);
+    assert!(store.scanner().with_lock_mode(spins).scan_in(Spaces::ALL, 0, 10, NOW, |_| true).is_hindered);
     let mut reader =
         store.try_lock_shards([free.0].into_iter(), Access::Shared, spins).expect("no lock was kept");
     assert_eq!(reader.add(taken.0), Err(ShardTaken));
@@ -121,7 +121,7 @@ fn a_count_without_locks_is_that_of_one_moment() {
             is_done.store(true, Ordering::SeqCst);
         });
         while !is_done.load(Ordering::SeqCst) {
-            assert!(matches!(store.count_at_once(Space::DEFAULT, Patience::Sleeps), Ok(1 | 2)));
+            assert!(matches!(store.count_at_once(Space::DEFAULT, LockMode::Sleeps), Ok(1 | 2)));
         }
     });
 }

@@ -5,7 +5,7 @@ use std::thread;
 
 use super::{Writer, get, store};
 use crate::config::retired::{BATCH_BYTES, BYTES_MIN};
-use crate::{LiveCell, Need, Patience, ShardTaken, Store};
+use crate::{LiveCell, LockMode, Need, ShardTaken, Store};
 use annulus_core::condition::ExpiryChange;
 use annulus_core::types::WallTime;
 use annulus_value::mutation::{Mutation, NewValue};
@@ -15,7 +15,7 @@ const NOW: WallTime = WallTime(1);
 /// Reads a key while this thread holds its lock, so that only a read without the lock succeeds.
 fn unlocked(store: &Store, key: &[u8], now: WallTime, need: Need) -> Result<Option<Vec<u8>>, ShardTaken> {
     let copy = |cell: Option<LiveCell<'_>>| cell.map(|cell| cell.value().to_vec());
-    store.try_get((store.hash(key), key), (now, need), Patience::Spins, copy)
+    store.try_get((store.hash(key), key), (now, need), LockMode::Spins, copy)
 }
 
 fn string(value: &[u8]) -> Mutation<'_> {
@@ -35,7 +35,7 @@ fn a_commit_is_invisible_until_it_ends_whatever_it_does_to_its_keys() {
     ];
     let after: [Option<&[u8]>; 5] = [Some(b"2"), Some(&long), Some(b"2"), None, Some(b"2")];
     before.iter().for_each(|(key, value)| _ = value.map(|value| writer.put(key, value).unwrap()));
-    let mut shards = store.lock_all_shards(crate::Access::Exclusive, Patience::Sleeps).unwrap();
+    let mut shards = store.lock_all_shards(crate::Access::Exclusive, LockMode::Sleeps).unwrap();
     let mut write =
         |key: &[u8], mutation| shards.update(store.hash(key), key, &mut writer.clock, |_| (mutation, ()));
     for ((key, _), value) in before.iter().zip(after) {
@@ -58,7 +58,7 @@ fn a_read_needs_the_lock_for_an_expired_key_for_an_edited_long_value_and_while_i
     writer.put_expiring(b"expiring", b"v", ExpiryChange::At(WallTime(9))).unwrap();
     writer.put(b"edited", &[7; 5000]).and_then(|_| writer.append(b"edited", b"more")).unwrap();
     writer.append(b"edited", b"more").unwrap();
-    let mut shards = store.lock_all_shards(crate::Access::Exclusive, Patience::Sleeps).unwrap();
+    let mut shards = store.lock_all_shards(crate::Access::Exclusive, LockMode::Sleeps).unwrap();
     assert_eq!(unlocked(&store, b"expiring", WallTime(8), Need::Value), Ok(Some(b"v".into())));
     assert_eq!(unlocked(&store, b"expiring", WallTime(9), Need::Value), Err(ShardTaken));
     assert_eq!(unlocked(&store, b"edited", NOW, Need::Value), Err(ShardTaken));
@@ -66,7 +66,7 @@ fn a_read_needs_the_lock_for_an_expired_key_for_an_edited_long_value_and_while_i
     assert!(shards.bar_readers());
     assert_eq!(unlocked(&store, b"absent", NOW, Need::Value), Err(ShardTaken));
     drop(shards);
-    let _shards = store.lock_all_shards(crate::Access::Exclusive, Patience::Sleeps).unwrap();
+    let _shards = store.lock_all_shards(crate::Access::Exclusive, LockMode::Sleeps).unwrap();
     assert_eq!(unlocked(&store, b"absent", NOW, Need::Value), Ok(None));
 }
 
@@ -93,7 +93,7 @@ fn writers_wait_at_the_bound_while_a_reader_stands_still() {
     let mut put = |value| {
         let decide = |_: Option<LiveCell<'_>>| (string(value), ());
         store
-            .accessor(Patience::Spins, crate::access::accessor::Precedence::Normal)
+            .accessor(LockMode::Spins, crate::access::accessor::Precedence::Normal)
             .update((store.hash(b"key"), b"key"), &mut writer.clock, decide)
             .is_ok()
     };

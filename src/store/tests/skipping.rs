@@ -5,7 +5,7 @@ use std::thread::scope;
 use super::{Writer, spawn_sleeper, store};
 use crate::config::store::{SKIPS_MAX, SLOTS_PER_SKIP};
 use crate::expiry::expired_fields::Expiring;
-use crate::{Access, Patience, ShardTaken, Store, Sweeper};
+use crate::{Access, LockMode, ShardTaken, Store, Sweeper};
 use annulus_core::condition::ExpiryChange;
 use annulus_core::types::WallTime;
 
@@ -31,11 +31,11 @@ fn with_an_expired_key() -> Store {
 #[test]
 fn a_step_tries_each_taken_shard_once_and_ends_after_a_bounded_number() {
     let mut tries = Vec::new();
-    Sweeper::new(0, 1).advance(4096, 10 * SLOTS_PER_SKIP, |shard, patience| {
-        tries.push((shard, patience));
+    Sweeper::new(0, 1).advance(4096, 10 * SLOTS_PER_SKIP, |shard, lock_mode| {
+        tries.push((shard, lock_mode));
         Err(ShardTaken)
     });
-    assert_eq!(tries, Vec::from_iter((0..10).map(|shard| (shard, Patience::Skips))));
+    assert_eq!(tries, Vec::from_iter((0..10).map(|shard| (shard, LockMode::Skips))));
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn another_thread_waits_for_the_shards_that_an_event_loop_has_skipped_too_often(
         let mut sweeper = Sweeper::new(0, 1);
         scope(|scope| {
             let store = &store;
-            let all = store.lock_all_shards(Access::Exclusive, Patience::Sleeps).unwrap();
+            let all = store.lock_all_shards(Access::Exclusive, LockMode::Sleeps).unwrap();
             for _ in 0..SKIPS_MAX {
                 assert!(sweeper.take_overdue().is_none());
                 assert_eq!(sweep(store, &mut sweeper), 0);
@@ -66,9 +66,9 @@ fn a_thread_that_may_sleep_waits_for_such_a_shard_itself() {
     for sweep in SWEEPS {
         let store = with_an_expired_key();
         let mut sweeper = Sweeper::new(0, 1);
-        sweeper.set_patience(Patience::Sleeps);
+        sweeper.set_lock_mode(LockMode::Sleeps);
         scope(|scope| {
-            let all = store.lock_all_shards(Access::Exclusive, Patience::Sleeps).unwrap();
+            let all = store.lock_all_shards(Access::Exclusive, LockMode::Sleeps).unwrap();
             assert!((0..SKIPS_MAX).all(|_| sweep(&store, &mut sweeper) == 0));
             let thread = spawn_sleeper(scope, &store, || sweep(&store, &mut sweeper));
             drop(all);

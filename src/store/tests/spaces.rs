@@ -173,7 +173,7 @@ fn a_clients_flush_frees_its_memory_at_once_and_the_account_ends_exact() {
     let earlier = store.flush(database(1).into());
     fill(Space::DEFAULT, 5000);
     let garbage = store
-        .accessor(crate::Patience::Sleeps, crate::access::accessor::Precedence::Normal)
+        .accessor(crate::LockMode::Sleeps, crate::access::accessor::Precedence::Normal)
         .flush(Spaces::DATABASES, WallTime(1))
         .unwrap();
     let at_once = store.memory.used_bytes();

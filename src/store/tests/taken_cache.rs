@@ -8,7 +8,7 @@ use super::{Writer, get, spawn_sleeper, store};
 use crate::access::accessor::Precedence;
 use crate::access::read_shards::ReadShards;
 use crate::key_locks::WouldBlock;
-use crate::{OutOfMemory, Patience, ShardTaken, Shareable, Store};
+use crate::{LockMode, OutOfMemory, ShardTaken, Shareable, Store};
 use annulus_core::config::Eviction;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::types::{WallTime, WriterId};
@@ -20,15 +20,15 @@ const VALUE: &[u8] = &[b'v'; 50_000];
 /// The written key. No other one is in its shard.
 const KEY: &[u8] = b"key";
 
-type Write = fn(&Store, Patience) -> Result<Result<(), OutOfMemory>, WouldBlock>;
+type Write = fn(&Store, LockMode) -> Result<Result<(), OutOfMemory>, WouldBlock>;
 
 /// Each way to write [`KEY`].
 const WRITES: [Write; 4] = [
-    |store, patience| update::<false>(store, patience, NewValue::Bytes(VALUE)),
-    |store, patience| update::<true>(store, patience, NewValue::Bytes(VALUE)),
-    |store, patience| update::<false>(store, patience, NewValue::Appended(VALUE)),
-    |store, patience| {
-        store.accessor(patience, Precedence::Normal).put_all(
+    |store, lock_mode| update::<false>(store, lock_mode, NewValue::Bytes(VALUE)),
+    |store, lock_mode| update::<true>(store, lock_mode, NewValue::Bytes(VALUE)),
+    |store, lock_mode| update::<false>(store, lock_mode, NewValue::Appended(VALUE)),
+    |store, lock_mode| {
+        store.accessor(lock_mode, Precedence::Normal).put_all(
             once((store.hash(KEY), KEY, VALUE)),
             Shareable(None),
             &mut clock(),
@@ -42,10 +42,10 @@ fn clock() -> HybridClock {
 
 fn update<const ANNOUNCES: bool>(
     store: &Store,
-    patience: Patience,
+    lock_mode: LockMode,
     value: NewValue<'_>,
 ) -> Result<Result<(), OutOfMemory>, WouldBlock> {
-    let updated = store.accessor(patience, Precedence::Normal).update_with_events::<ANNOUNCES, _, 0>(
+    let updated = store.accessor(lock_mode, Precedence::Normal).update_with_events::<ANNOUNCES, _, 0>(
         (store.hash(KEY), KEY),
         &mut clock(),
         &Cell::new([]),
@@ -73,7 +73,7 @@ fn full_cache() -> Store {
 /// Takes the shards of all other keys, as KEYS does.
 fn take_other_shards(store: &Store) -> ReadShards<'_> {
     let is_other = |hash: &_| store.shard_of(*hash) != store.shard_of(store.hash(KEY));
-    store.read_shards(store.table.every_shard().filter(is_other), Patience::Sleeps).unwrap()
+    store.read_shards(store.table.every_shard().filter(is_other), LockMode::Sleeps).unwrap()
 }
 
 fn is_stored(store: &Store) -> bool {
@@ -85,11 +85,11 @@ fn a_write_that_may_not_sleep_finds_the_shards_taken_and_is_not_refused() {
     for write in WRITES {
         let store = full_cache();
         let others = take_other_shards(&store);
-        assert_eq!(write(&store, Patience::Spins), Err(WouldBlock::Shard));
-        assert_eq!(store.try_make_room(VALUE.len(), Patience::Spins), Err(ShardTaken));
+        assert_eq!(write(&store, LockMode::Spins), Err(WouldBlock::Shard));
+        assert_eq!(store.try_make_room(VALUE.len(), LockMode::Spins), Err(ShardTaken));
         assert!(!is_stored(&store));
         drop(others);
-        assert_eq!(write(&store, Patience::Spins), Ok(Ok(())));
+        assert_eq!(write(&store, LockMode::Spins), Ok(Ok(())));
         assert!(is_stored(&store) && store.used_bytes() <= LIMIT_BYTES);
     }
 }
@@ -102,9 +102,9 @@ fn a_write_that_sleeps_releases_its_shard_and_makes_room() {
         let store = full_cache();
         scope(|scope| {
             let others = take_other_shards(&store);
-            let two_tries = || write(&store, Patience::Sleeps).or_else(|_| write(&store, Patience::Sleeps));
+            let two_tries = || write(&store, LockMode::Sleeps).or_else(|_| write(&store, LockMode::Sleeps));
             let writer = spawn_sleeper(scope, &store, two_tries);
-            assert!(store.read_shards(once(store.hash(KEY)), Patience::Skips).is_ok(), "it holds its shard");
+            assert!(store.read_shards(once(store.hash(KEY)), LockMode::Skips).is_ok(), "it holds its shard");
             drop(others);
             assert_eq!(writer.join().unwrap(), Ok(Ok(())));
         });
@@ -118,15 +118,15 @@ fn a_write_that_has_made_room_is_stored_once_although_others_have_taken_that() {
     let [write, _, append, _] = WRITES;
     scope(|scope| {
         let others = take_other_shards(&store);
-        let writer = spawn_sleeper(scope, &store, || write(&store, Patience::Sleeps));
+        let writer = spawn_sleeper(scope, &store, || write(&store, LockMode::Sleeps));
         drop(others);
         assert_eq!(writer.join().unwrap(), Err(WouldBlock::Shard));
     });
     fill(&store);
     let others = take_other_shards(&store);
-    assert_eq!(write(&store, Patience::Spins), Ok(Ok(())));
-    assert_eq!(append(&store, Patience::Spins), Err(WouldBlock::Shard), "the credit is spent");
-    assert_eq!(store.evict_excess(Patience::Skips), Ok(true), "the key's own shard is free");
+    assert_eq!(write(&store, LockMode::Spins), Ok(Ok(())));
+    assert_eq!(append(&store, LockMode::Spins), Err(WouldBlock::Shard), "the credit is spent");
+    assert_eq!(store.evict_excess(LockMode::Skips), Ok(true), "the key's own shard is free");
     drop(others);
 }
 
@@ -136,7 +136,7 @@ fn a_cache_without_evictable_keys_refuses_a_write_whatever_is_taken() {
     store.set_eviction(Eviction::Volatile);
     let _others = take_other_shards(&store);
     for write in WRITES {
-        assert_eq!(write(&store, Patience::Spins), Ok(Err(OutOfMemory::Values)));
+        assert_eq!(write(&store, LockMode::Spins), Ok(Err(OutOfMemory::Values)));
     }
 }
 
@@ -145,13 +145,13 @@ fn the_excess_over_a_lowered_limit_and_a_replicas_victim_are_found_in_taken_shar
     let store = full_cache();
     store.set_memory_bytes_max(Some(LIMIT_BYTES / 2));
     let finds: [fn(&Store) -> bool; 2] = [
-        |store| store.evict_excess(Patience::Sleeps) == Ok(true),
+        |store| store.evict_excess(LockMode::Sleeps) == Ok(true),
         |store| store.victim(false, |_| false, &mut 0).is_some(),
     ];
     for find in finds {
         scope(|scope| {
             let others = take_other_shards(&store);
-            assert_eq!(store.evict_excess(Patience::Skips), Err(ShardTaken));
+            assert_eq!(store.evict_excess(LockMode::Skips), Err(ShardTaken));
             let finder = spawn_sleeper(scope, &store, || find(&store));
             drop(others);
             assert!(finder.join().unwrap());

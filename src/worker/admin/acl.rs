@@ -5,7 +5,7 @@
 
 use ring::rand::{SecureRandom, SystemRandom};
 
-use crate::admin::errand::{Errand, living_members};
+use crate::admin::cluster_request::{ClusterRequest, living_members};
 use crate::local::context::Context;
 use annulus_command::config::users::LOG_ENTRIES_MAX;
 use annulus_command::config::work::STEPS_OF_PERMISSION;
@@ -20,7 +20,7 @@ use annulus_command::users::selector::Selector;
 use annulus_command::users::{DEFAULT_USER, User, is_about_passwords};
 use annulus_command::{Reply, string};
 use annulus_core::config::PASSWORD_BYTES_MAX;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::config::topology::USERS_BYTES_MAX;
@@ -105,7 +105,7 @@ pub(crate) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
         Asked::DryRun => dry_run(context, arguments)?,
         Asked::Password => password(context.out.bytes(), arguments.get(2))?,
         Asked::Load => return Err(CommandError::User(UserError::NothingToLoad)),
-        Asked::Save if context.engine.shared.users.are_stored => reply::ok(context.out.bytes()),
+        Asked::Save if context.worker.shared.users.are_stored => reply::ok(context.out.bytes()),
         Asked::Save => return Err(CommandError::User(UserError::NoDirectory)),
         Asked::Log => log(context, arguments.get(2))?,
         Asked::WhoAmI => reply::bulk(context.out.bytes(), context.session.user_name().as_bytes()),
@@ -120,7 +120,7 @@ pub(crate) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
                 return Err(CommandError::User(UserError::Name));
             }
             if name == DEFAULT_USER
-                && context.engine.shared.users.password.is_set()
+                && context.worker.shared.users.password.is_set()
                 && let Some(rule) = rules.iter().find(|rule| is_about_passwords(rule))
             {
                 return Err(CommandError::word(
@@ -130,14 +130,14 @@ pub(crate) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
             }
             context.change_users(UserCommand::Set { name, rules });
         }
-        Asked::Get => match context.engine.shared.users.current().get(&arguments[2]) {
-            Some(account) => context.reply(&describe(context.engine, &account.user)),
+        Asked::Get => match context.worker.shared.users.current().get(&arguments[2]) {
+            Some(account) => context.reply(&describe(context.worker, &account.user)),
             None => context.reply(&Reply::Nil),
         },
         asked @ (Asked::List | Asked::Users) => {
-            let users = context.engine.shared.users.current();
+            let users = context.worker.shared.users.current();
             let lines = users.accounts().map(|account| match asked {
-                Asked::List => Reply::text(line(context.engine, account)),
+                Asked::List => Reply::text(line(context.worker, account)),
                 _ => Reply::text(account.user.name()),
             });
             context.reply(&Reply::array(lines));
@@ -173,24 +173,24 @@ fn texts(arguments: &Arguments<'_>) -> Result<Vec<String>, CommandError> {
 }
 
 /// Whether clients need no password for this user, because neither it nor the node has one.
-fn is_open(engine: &Engine, user: &User) -> bool {
-    user.name() == DEFAULT_USER && !engine.shared.users.needs_password()
+fn is_open(worker: &WorkerContext, user: &User) -> bool {
+    user.name() == DEFAULT_USER && !worker.shared.users.needs_password()
 }
 
 /// A line of ACL LIST.
-fn line(engine: &Engine, account: &Account) -> String {
+fn line(worker: &WorkerContext, account: &Account) -> String {
     let (user, rules) = (&account.user, account.user.describe());
     match rules.split_once(' ') {
-        Some((enabled, rest)) if is_open(engine, user) => {
+        Some((enabled, rest)) if is_open(worker, user) => {
             format!("user {} {enabled} nopass {rest}", user.name())
         }
         _ => format!("user {} {rules}", user.name()),
     }
 }
 
-fn describe(engine: &Engine, user: &User) -> Reply<'static> {
+fn describe(worker: &WorkerContext, user: &User) -> Reply<'static> {
     let mut flags = user.flags();
-    if is_open(engine, user) {
+    if is_open(worker, user) {
         flags.insert(1, "nopass".into());
     }
     let rules = |selector: &Selector| {
@@ -222,7 +222,7 @@ fn categories(category: Option<&[u8]>) -> Result<Reply<'static>, CommandError> {
 
 fn dry_run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let (name, mut command) = (&arguments[2], arguments.behind(3));
-    let users = context.engine.shared.users.current();
+    let users = context.worker.shared.users.current();
     let account = users.get(name).ok_or_else(|| CommandError::word(WrongWord::NoUser, name))?;
     let unknown = |name: &[u8]| CommandError::word(WrongWord::NoCommand, name);
     let (mut id, mut level) =
@@ -293,14 +293,14 @@ fn log(context: &mut Context<'_>, argument: Option<&[u8]>) -> Result<(), Command
         None => Some(10),
     };
     let count = count.map(|count| usize::try_from(count).unwrap_or(0).min(LOG_ENTRIES_MAX));
-    let shared = &context.engine.shared;
+    let shared = &context.worker.shared;
     match (living_members(shared), count) {
         (Some(members), _) => {
             let question = count.map_or(MemberQuestion::ForgetRefusals, MemberQuestion::Refusals);
-            context.run_errand(Errand::asking(members, question));
+            context.run_cluster_request(ClusterRequest::asking(members, question));
         }
         (None, Some(count)) => {
-            context.reply(&describe_refusals(&shared.users.logged_refusals(context.engine.now, count)));
+            context.reply(&describe_refusals(&shared.users.logged_refusals(context.worker.now, count)));
         }
         (None, None) => {
             shared.users.forget_refusals();

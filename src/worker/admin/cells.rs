@@ -17,7 +17,7 @@ use annulus_store::Records;
 /// Without a cursor, replies with this node's number, whether it has its values, and its topology. With one, replies
 /// with the next cursor, which is 0 at the end, and a page of records.
 pub(super) fn cells(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let shared = &context.engine.shared;
+    let shared = &context.worker.shared;
     let cluster = shared.cluster.as_ref().ok_or(CommandError::NoCluster)?;
     check_reads_all(context.session)?;
     let out = context.out.bytes();

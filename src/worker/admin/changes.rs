@@ -16,7 +16,7 @@ use annulus_command::users::User;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::space::Spaces;
 use annulus_core::types::NodeNumber;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_program::flush_in_words;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::message::description::RingPlan;
@@ -93,7 +93,7 @@ impl Change {
                 Step::Topology { command: TopologyChange::Set(Setting::NotifyKeyspaceEvents(_)), .. }
             ),
             step,
-            actor: actor(context.session, context.engine.peer),
+            actor: actor(context.session, context.worker.peer),
             is_provisional: context.session.login.is_provisional,
             audited: None,
             count: None,
@@ -110,7 +110,7 @@ impl Change {
     }
 
     fn begin(&mut self, context: &mut TaskContext<'_>, command: TopologyChange, force: bool) -> Poll {
-        let Some(snapshot) = context.engine.shared.cluster.as_ref().map(|cluster| cluster.snapshot()) else {
+        let Some(snapshot) = context.worker.shared.cluster.as_ref().map(|cluster| cluster.snapshot()) else {
             return self.finish(context, Err(CommandError::NoCluster));
         };
         let is_forced = force || matches!(command, TopologyChange::SetForced(_));
@@ -129,7 +129,7 @@ impl Change {
     /// Asks the control thread for a change, and for its outcome.
     fn send(&mut self, context: &mut TaskContext<'_>, command: TopologyChange) -> Poll {
         let request = ToControl::Ask(command, requester_of(context, self.is_provisional));
-        if context.engine.shared.cluster.as_ref().is_none_or(|cluster| cluster.control.send(request).is_err())
+        if context.worker.shared.cluster.as_ref().is_none_or(|cluster| cluster.control.send(request).is_err())
         {
             return self.finish(context, Err(CommandError::ControlOverloaded));
         }
@@ -142,7 +142,7 @@ impl Change {
             UserCommand::Delete { names } => ("deluser", names.join(" ")),
         };
         let task = UserTask::Change(command, requester_of(context, self.is_provisional), self.actor.clone());
-        if !context.engine.shared.users.send(task) {
+        if !context.worker.shared.users.send(task) {
             return self.finish(context, Err(CommandError::ControlOverloaded));
         }
         self.audit(category, what);
@@ -176,7 +176,7 @@ impl Change {
 
 impl Task<Features> for Change {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
-        let now = context.engine.now;
+        let now = context.worker.now;
         match &mut self.step {
             Step::Surveys(surveying, ..) | Step::Confirms(surveying) if !surveying.is_over(now) => {
                 return context.wait_for_worker(WaitReason::Cluster);
@@ -192,7 +192,7 @@ impl Task<Features> for Change {
             Step::Topology { command, force } => self.begin(context, command, force),
             Step::Users(command) => self.send_users(context, command),
             Step::Surveys(surveying, command, plan) => {
-                match surveying.finish(&context.engine.shared, now).lack_of_room(&plan) {
+                match surveying.finish(&context.worker.shared, now).lack_of_room(&plan) {
                     None => self.send(context, command),
                     Some(lack) => {
                         self.finish(context, Err(CommandError::Denied(Denial::OutOfBounds(refusal(&lack)))))
@@ -207,7 +207,7 @@ impl Task<Features> for Change {
         }
     }
 
-    fn cancel(&mut self, _: &Engine) -> Cancellation {
+    fn cancel(&mut self, _: &WorkerContext) -> Cancellation {
         if self.audited.is_some() { Cancellation::Continues } else { Cancellation::Dropped }
     }
 
@@ -221,13 +221,13 @@ impl Task<Features> for Change {
 }
 
 fn begin_survey(context: &TaskContext<'_>) -> Option<Surveying> {
-    let Engine { shared, now, .. } = &*context.engine;
+    let WorkerContext { shared, now, .. } = &*context.worker;
     Surveying::begin(shared.cluster.as_ref()?, *now, Some(context.connections.index))
 }
 
 fn reply_with_outcome(context: &mut TaskContext<'_>, outcome: &Result<Option<u32>, CommandError>) -> Poll {
     if let Err(error) = outcome {
-        context.engine.recorder.error(error.kind(), None);
+        context.worker.recorder.error(error.kind(), None);
     }
     // Only RESP has these commands, and their replies are the same in RESP 2 and 3.
     reply_plainly(context, Dialect::Resp(RespVersion::Two), outcome)
@@ -238,7 +238,7 @@ struct StatusSurvey(Option<Surveying>);
 
 impl Task<Features> for StatusSurvey {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
-        let now = context.engine.now;
+        let now = context.worker.now;
         let Some(surveying) = self.0.take().or_else(|| begin_survey(context)) else {
             return reply_with_outcome(context, &Err(CommandError::ControlOverloaded));
         };
@@ -246,7 +246,7 @@ impl Task<Features> for StatusSurvey {
             self.0 = Some(surveying);
             return context.wait_for_worker(WaitReason::Cluster);
         }
-        let survey = surveying.finish(&context.engine.shared, now);
+        let survey = surveying.finish(&context.worker.shared, now);
         answer_survey(context, survey)
     }
 
@@ -274,7 +274,7 @@ fn answer_survey(context: &mut TaskContext<'_>, mut survey: Survey) -> Poll {
     // The position of an import is a key, and a node of a large ring has only some keys.
     let has_all = survey.cluster.mirror.is_some()
         || survey.cluster.nodes.len() <= survey.cluster.settings.replication_factor as usize;
-    value["unfinished_import"] = match context.engine.shared.store.has_unfinished_import() {
+    value["unfinished_import"] = match context.worker.shared.store.has_unfinished_import() {
         false if reads_keys && !has_all => serde_json::Value::Null,
         is_unfinished => is_unfinished.into(),
     };

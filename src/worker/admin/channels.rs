@@ -42,26 +42,26 @@ pub(crate) fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
         (None, ChannelUse::Subscribe(kind)) => ChannelQuery::Subscribe(kind, names(kind, arguments)?),
         (None, ChannelUse::Unsubscribe(kind)) => ChannelQuery::Unsubscribe(kind, names(kind, arguments)?),
         (None, ChannelUse::Publish { sharded }) => {
-            let (engine, channel, message) = (&mut *context.engine, &arguments[1], &arguments[2]);
-            engine.check_message(channel, message)?;
-            let route = engine.shared.channels.route(channel, sharded, &mut engine.budget);
+            let (worker, channel, message) = (&mut *context.worker, &arguments[1], &arguments[2]);
+            worker.check_message(channel, message)?;
+            let route = worker.shared.channels.route(channel, sharded, &mut worker.budget);
             // Each waiting publisher has added one message, so many of them with long ones can fill a backlog.
-            if engine.any_backlog(&route, Backlog::is_full) {
+            if worker.any_backlog(&route, Backlog::is_full) {
                 return Err(ChannelError::Overloaded.into());
             }
-            engine.publish_along(&route, channel, message, sharded);
-            if !engine.any_backlog(&route, Backlog::is_congested) {
+            worker.publish_along(&route, channel, message, sharded);
+            if !worker.any_backlog(&route, Backlog::is_congested) {
                 reply::integer(context.out.bytes(), route.receivers as i64);
                 return Ok(());
             }
             ChannelQuery::Published(route)
         }
     };
-    if context.engine.shared.store.announcements().are_on() {
+    if context.worker.shared.store.announcements().are_on() {
         // A subscription changes behind the events of all earlier commands.
-        context.engine.publish_announced();
+        context.worker.publish_announced();
     } else if let ChannelQuery::Subscribe(Subscription::Channel | Subscription::Pattern, names) = &query {
-        warn_of_idle_subscription(&context.engine.shared, names);
+        warn_of_idle_subscription(&context.worker.shared, names);
     }
     context.spawn(ChannelTask::new(query));
     Ok(())
@@ -141,10 +141,10 @@ fn counted(shared: &Shared) -> Counted {
 
 /// PUBSUB
 fn describe(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let Context { engine, out, .. } = context;
-    let looked_at = describe_to(&engine.shared, arguments, engine.limits.output_bytes_max, out.bytes())?;
-    engine.budget.charge(looked_at * STEPS_PER_KEY);
-    engine.ends_turn |= engine.budget.is_spent();
+    let Context { worker, out, .. } = context;
+    let looked_at = describe_to(&worker.shared, arguments, worker.limits.output_bytes_max, out.bytes())?;
+    worker.budget.charge(looked_at * STEPS_PER_KEY);
+    worker.ends_turn |= worker.budget.is_spent();
     Ok(())
 }
 

@@ -60,7 +60,7 @@ pub(super) fn echo(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
     let text = &arguments[1];
     if is_long(text) {
         reply::bulk_head(context.out.bytes(), text.len());
-        context.out.share(context.engine.shareable().share(text));
+        context.out.share(context.worker.shareable().share(text));
         context.out.bytes().extend_from_slice(reply::END);
     } else {
         reply::bulk(context.out.bytes(), text);
@@ -76,7 +76,7 @@ pub(super) fn quit(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Res
 
 pub(super) fn reset(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Result<(), CommandError> {
     if context.session.monitoring.is_monitor {
-        context.engine.publishing.set_due(true);
+        context.worker.publishing.set_due(true);
     }
     context.session.reset();
     if context.session.is_subscriber() {
@@ -106,7 +106,7 @@ pub(super) fn choose_only_reads(
 
 pub(super) fn auth(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let (user, password) = match arguments.len() {
-        2 if !context.engine.shared.users.needs_password() => {
+        2 if !context.worker.shared.users.needs_password() => {
             return Err(context.session.refusal(CommandError::NoPassword));
         }
         2 => (DEFAULT_USER.as_bytes(), &arguments[1]),
@@ -119,8 +119,8 @@ pub(super) fn auth(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
 
 /// Replies if user and password are right, or no password is needed. Otherwise the reply comes later.
 fn log_in(context: &mut Context<'_>, user: &[u8], password: &[u8], reply: LoginReply) {
-    match crate::login::attempt::log_in(context.engine, context.session, user, password, reply) {
-        Ok(reply) => answer_login(context.engine, context.session, context.out.bytes(), reply),
+    match crate::login::attempt::log_in(context.worker, context.session, user, password, reply) {
+        Ok(reply) => answer_login(context.worker, context.session, context.out.bytes(), reply),
         Err(task) => context.task = Some(task),
     }
 }
@@ -171,7 +171,7 @@ pub(super) fn hello(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Res
         None if !context.session.is_authenticated() => {
             return Err(context.session.demand_for_login(CommandError::HelloFirst));
         }
-        None => answer_login(context.engine, context.session, context.out.bytes(), reply),
+        None => answer_login(context.worker, context.session, context.out.bytes(), reply),
     }
     Ok(())
 }
@@ -304,7 +304,7 @@ pub(super) fn client(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
         Asked::Help => context.help(CLIENT_HELP),
         Asked::Pause => pause(context, arguments)?,
         Asked::Unpause => {
-            context.engine.shared.end_client_pause(Timestamp(u64::MAX));
+            context.worker.shared.end_client_pause(Timestamp(u64::MAX));
             reply::ok(context.out.bytes());
         }
         Asked::Caching => crate::admin::tracking::cache(context, &arguments[2])?,
@@ -319,10 +319,10 @@ fn filter(
     arguments: &Arguments<'_>,
     used: FilterUse,
 ) -> Result<ClientFilter, CommandError> {
-    let users = context.engine.shared.users.current();
+    let users = context.worker.shared.users.current();
     let filter = ClientFilter::parse(arguments, used, context.session.id, |name| users.get(name).is_some())?;
     // The members of a mirror send their kills to each other.
-    let shared = &context.engine.shared;
+    let shared = &context.worker.shared;
     let is_sent = used == FilterUse::Kill && shared.mirror.is_some();
     if is_sent && filter.names_letters() && shared.programs.protocol.get() < ProtocolVersions::V25 {
         return Err(ProgramError::NotUpgraded("client kill with flags or capa").into());
@@ -338,11 +338,11 @@ fn pause(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Com
     };
     let timeout_ms = string::parse_integer(&arguments[2]).ok_or(CommandError::Timeout)?;
     let timeout_ms = u64::try_from(timeout_ms).map_err(|_| CommandError::NegativeTimeout)?;
-    let engine = &context.engine;
-    if timeout_ms.saturating_add(engine.clock.wall().0) > i64::MAX as u64 {
+    let worker = &context.worker;
+    if timeout_ms.saturating_add(worker.clock.wall().0) > i64::MAX as u64 {
         return Err(AdminError::PauseTooLong.into());
     }
-    let now = engine.time.now();
+    let now = worker.time.now();
     context.pause_clients(now, paused, now.after(Duration::from_millis(timeout_ms)), "client pause");
     context.ask(Query::PauseKnown);
     Ok(())

@@ -116,7 +116,7 @@ pub(super) fn cluster(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
             context.help(HELP);
             return Ok(());
         }
-        Asked::Status if context.engine.shared.cluster.is_some() => {
+        Asked::Status if context.worker.shared.cluster.is_some() => {
             context.survey();
             return Ok(());
         }
@@ -130,16 +130,16 @@ pub(super) fn cluster(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
         _ => {}
     }
     // A client that finds slots follows the rules of Redis Cluster, and refuses commands with several keys.
-    if context.engine.shared.is_one_server() {
+    if context.worker.shared.is_one_server() {
         return Err(CommandError::NoCluster);
     }
-    let described = context.engine.shared.described(context.engine.now);
+    let described = context.worker.shared.described(context.worker.now);
     let described = described.ok_or(CommandError::NoCluster)?;
     let version = context.session.resp;
     let out = context.out.bytes();
     match asked {
         Asked::Info => {
-            reply::verbatim(out, version, &slots::info(&described, context.engine.shared.is_loading()));
+            reply::verbatim(out, version, &slots::info(&described, context.worker.shared.is_loading()));
         }
         Asked::Nodes => reply::verbatim(out, version, &slots::nodes(&described)),
         Asked::Slots => context.reply(&slots::slots(&described)),
@@ -166,7 +166,7 @@ fn recover(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), C
     if !said {
         return Err(CommandError::RecoverSyntax);
     }
-    let Some(cluster) = &context.engine.shared.cluster else {
+    let Some(cluster) = &context.worker.shared.cluster else {
         return Err(CommandError::NoCluster);
     };
     let snapshot = cluster.snapshot();

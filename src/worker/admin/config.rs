@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::admin::errand::{Errand, ErrandStep, living_members};
+use crate::admin::cluster_request::{ClusterRequest, RequestStep, living_members};
 use crate::admin::redis_settings::{self, NO_OR_YES};
 use crate::local::context::Context;
 use crate::queries::query::Query;
@@ -115,17 +115,20 @@ pub(super) fn config(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
 fn get(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let patterns = arguments.iter_from(2, 1).map(|pattern| name_pattern(pattern, NAME_BYTES_MAX));
     let patterns = patterns.collect::<Result<Vec<Pattern>, _>>()?;
-    let shared = &context.engine.shared;
+    let shared = &context.worker.shared;
     match passing_member(shared, context.session.id) {
         Some(member) => {
-            context.run_errand(Errand { patterns, ..Errand::asking(vec![member], MemberQuestion::Settings) });
+            context.run_cluster_request(ClusterRequest {
+                patterns,
+                ..ClusterRequest::asking(vec![member], MemberQuestion::Settings)
+            });
         }
         None => {
             let chosen = settings(shared, &|name| matches_any(&patterns, name));
             match primary_that_decides(shared, &chosen) {
                 Some(primary) => {
-                    let errand = Errand::asking(vec![primary], MemberQuestion::Settings);
-                    context.run_errand(Errand { patterns, asks_primary: true, ..errand });
+                    let request = ClusterRequest::asking(vec![primary], MemberQuestion::Settings);
+                    context.run_cluster_request(ClusterRequest { patterns, asks_primary: true, ..request });
                 }
                 None => write_settings(&chosen, context.session.resp, context.out.bytes()),
             }
@@ -223,7 +226,7 @@ enum Change {
 
 fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Result<(), CommandError> {
     let given: Vec<(&[u8], &[u8])> = arguments.iter_from(2, 2).zip(arguments.iter_from(3, 2)).collect();
-    let shared = &context.engine.shared;
+    let shared = &context.worker.shared;
     let has_name = |holds: fn(&str) -> bool| given.iter().any(|(name, _)| holds(&small_letters(name)));
     if given.len() == 1 && has_name(|name| name == "requirepass") && !force && !shared.users.password.is_set()
     {
@@ -237,8 +240,8 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
             || has_name(|name| shared_setting(name).is_some())
             || follows(shared) && has_name(|name| name == "maxmemory"))
     {
-        let errand = errand_of(shared, cluster, member, &given)?;
-        context.run_errand(errand);
+        let request = request_of(shared, cluster, member, &given)?;
+        context.run_cluster_request(request);
         return Ok(());
     }
     let changes = parse(shared, &given)?;
@@ -263,12 +266,12 @@ fn follows(shared: &Shared) -> bool {
 /// The steps of a CONFIG SET in a mirror. The shared settings go into the log. The others are for the member that has
 /// passed the client on, or else for this one: it checks them first, and changes them last, so that a lower memory
 /// limit meets the policy that came with it.
-fn errand_of(
+fn request_of(
     shared: &Shared,
     cluster: &ClusterHandle,
     passing: Option<NodeNumber>,
     given: &[(&[u8], &[u8])],
-) -> Result<Errand, CommandError> {
+) -> Result<ClusterRequest, CommandError> {
     let (of_mirror, own): (Vec<_>, Vec<_>) =
         given.iter().copied().partition(|(name, _)| shared_setting(&small_letters(name)).is_some());
     let (mut settings, mut steps) = (SharedSettings::new(), VecDeque::new());
@@ -290,19 +293,19 @@ fn errand_of(
         return Err(AdminError::LongSetting(GIVEN_BYTES_MAX).into());
     }
     let own: GivenSettings = own.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
-    let ask = |question| ErrandStep::Ask(vec![passing.unwrap_or(cluster.own.node)], question);
+    let ask = |question| RequestStep::Ask(vec![passing.unwrap_or(cluster.own.node)], question);
     if !settings.is_empty() {
         steps.extend((!own.is_empty()).then(|| ask(MemberQuestion::Check(own.clone()))));
-        steps.push_back(ErrandStep::Share(settings.clone()));
+        steps.push_back(RequestStep::Share(settings.clone()));
         // The client's next command may run on any of them.
-        steps.extend(living_members(shared).map(|all| ErrandStep::Ask(all, MemberQuestion::Has(settings))));
+        steps.extend(living_members(shared).map(|all| RequestStep::Ask(all, MemberQuestion::Has(settings))));
     }
     steps.extend((!own.is_empty()).then(|| ask(MemberQuestion::Change(own))));
     // The primary enforces the limit, and learns of it from the follower's answers to its heartbeats.
     if (passing.is_some() || follows(shared))
         && given.iter().any(|(name, _)| name.eq_ignore_ascii_case(b"maxmemory"))
     {
-        steps.push_back(ErrandStep::Wait(3 * BEAT_INTERVAL));
+        steps.push_back(RequestStep::Wait(3 * BEAT_INTERVAL));
     }
     let snapshot = cluster.snapshot();
     let member = passing.and_then(|node| snapshot.topology.nodes.get(&node));
@@ -312,7 +315,7 @@ fn errand_of(
         let through = member.map(|it| format!(" (through {})", it.name)).unwrap_or_default();
         format!("{}{through}", String::from_utf8_lossy(&words.join(&b' ')))
     };
-    Ok(Errand { steps, audited: Some((in_words(1), in_words(2))), ..Errand::default() })
+    Ok(ClusterRequest { steps, audited: Some((in_words(1), in_words(2))), ..ClusterRequest::default() })
 }
 
 /// Parses settings that concern only this member of a mirror.

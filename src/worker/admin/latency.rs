@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::fmt::Write;
 use std::sync::PoisonError;
 
-use crate::admin::errand::Errand;
+use crate::admin::cluster_request::ClusterRequest;
 use crate::local::context::Context;
 use crate::queries::query::Query;
 use annulus_command::Reply;
@@ -94,7 +94,7 @@ pub(crate) fn latency(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
         Some(word) if !word.eq_ignore_ascii_case(name.as_bytes()) => Err(CommandError::Syntax),
         word => Ok(word.is_some()),
     };
-    let (shared, session) = (&context.engine.shared, &*context.session);
+    let (shared, session) = (&context.worker.shared, &*context.session);
     let series_named = |name: &[u8]| shared.stalls.series().get(str::from_utf8(name).ok()?).cloned();
     let cause = |stall: &Stall| Reply::text(describe(shared, session, &stall.cause));
     match LATENCY.choose(arguments)? {
@@ -160,11 +160,11 @@ fn histogram(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(),
 fn forget(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     check_names(arguments.len() - 2)?;
     let events: Vec<String> = arguments.iter_from(2, 1).map(event_of).collect();
-    let count = context.engine.shared.stalls.forget(&events) as i64;
-    match passing_member(&context.engine.shared, context.session.id) {
+    let count = context.worker.shared.stalls.forget(&events) as i64;
+    match passing_member(&context.worker.shared, context.session.id) {
         Some(member) => {
-            let errand = Errand::asking(vec![member], MemberQuestion::ForgetStalls(events));
-            context.run_errand(Errand { number: Some(count), ..errand });
+            let request = ClusterRequest::asking(vec![member], MemberQuestion::ForgetStalls(events));
+            context.run_cluster_request(ClusterRequest { number: Some(count), ..request });
         }
         None => context.reply(&Reply::Integer(count)),
     }
@@ -182,9 +182,9 @@ fn graph(Series { latest, worst, longest, .. }: &Series) -> String {
         + &lengths().map(bar).collect::<String>()
 }
 
-fn advice(Context { engine, session, .. }: &Context<'_>) -> String {
+fn advice(Context { worker, session, .. }: &Context<'_>) -> String {
     let (worst, threshold_ms) =
-        (engine.shared.stalls.worst(), engine.shared.settings.stall_threshold().as_millis());
+        (worker.shared.stalls.worst(), worker.shared.settings.stall_threshold().as_millis());
     let mut text = match (worst.is_empty(), threshold_ms) {
         (true, 0) => {
             "This node keeps no stalls. CONFIG SET latency-monitor-threshold 10 has it begin.\n".into()
@@ -195,8 +195,8 @@ fn advice(Context { engine, session, .. }: &Context<'_>) -> String {
             .into(),
     };
     for Stall { cause, ended_at, took, waiting, .. } in worst {
-        let age_s = engine.time.wall().0.saturating_sub(ended_at.0) / 1000;
-        let words = describe(&engine.shared, session, &cause);
+        let age_s = worker.time.wall().0.saturating_sub(ended_at.0) / 1000;
+        let words = describe(&worker.shared, session, &cause);
         let _ = write!(text, "{} ms, {age_s} s ago, {}: {words}; ", took.as_millis(), cause.event());
         let _ = match waiting {
             Waiting { count: 0, .. } => writeln!(text, "no other request is known to have waited"),
@@ -227,20 +227,20 @@ fn shown(session: &Session, culprit: Culprit) -> Culprit {
 }
 
 /// Makes the client a reader of the trace, and returns the records that it has not taken yet.
-fn take_trace(Context { engine, session, out, .. }: &mut Context<'_>) -> Result<(), CommandError> {
-    session.trace = session.trace.take().or_else(|| engine.shared.traces.add_reader());
+fn take_trace(Context { worker, session, out, .. }: &mut Context<'_>) -> Result<(), CommandError> {
+    session.trace = session.trace.take().or_else(|| worker.shared.traces.add_reader());
     let unread = session.trace.as_ref().ok_or(CommandError::TraceReaders(READERS_MAX))?;
     let mut records = std::mem::take(&mut *unread.lock().unwrap_or_else(PoisonError::into_inner));
     if !may_see(session, None) {
         records = without_foreign_keys(session, &records);
     }
-    if engine.shared.mirror.as_ref().is_some_and(|mirror| matches!(mirror.role().0, WorkerRole::Passes(_))) {
+    if worker.shared.mirror.as_ref().is_some_and(|mirror| matches!(mirror.role().0, WorkerRole::Passes(_))) {
         TraceRecord::Follows.encode(&mut records);
     }
-    let snapshot = engine.shared.cluster.as_ref().map(|cluster| cluster.snapshot());
+    let snapshot = worker.shared.cluster.as_ref().map(|cluster| cluster.snapshot());
     let nodes = snapshot.iter().flat_map(|snapshot| &snapshot.topology.nodes);
     let nodes = nodes.map(|(number, node)| (*number, node.name.to_string())).collect();
-    let head = Head { now: engine.time.now(), peer: engine.peer, nodes }.encoded();
+    let head = Head { now: worker.time.now(), peer: worker.peer, nodes }.encoded();
     reply::bulk_head(out.bytes(), head.len() + records.len());
     out.bytes().extend_from_slice(&head);
     out.give(records);

@@ -1,6 +1,6 @@
 //! Answers what another member of a mirror asks for its client.
 //!
-//! Invariant: it waits for nothing, because it runs on the control thread. `errands` asks.
+//! Invariant: it waits for nothing, because it runs on the control thread. `cluster_request_task` asks.
 
 use crate::admin::config::{check_own, set_own, settings};
 use annulus_command::CommandError;

@@ -38,7 +38,7 @@ fn parse(arguments: &Arguments<'_>, first: usize, end: usize) -> Result<RingChan
 
 /// The topology, and the nodes that are dead.
 fn known(context: &Context<'_>) -> Result<(Topology, BTreeSet<NodeNumber>), CommandError> {
-    let cluster = context.engine.shared.cluster.as_ref().ok_or(CommandError::NoCluster)?;
+    let cluster = context.worker.shared.cluster.as_ref().ok_or(CommandError::NoCluster)?;
     let snapshot = cluster.snapshot();
     let dead = snapshot.suspected_or_dead.iter().filter(|(_, liveness)| **liveness == Liveness::Dead);
     Ok((snapshot.topology.clone(), dead.map(|(&number, _)| number).collect()))

@@ -29,13 +29,13 @@ fn ask(shared: &Shared) -> Result<u64, SavingError> {
 }
 
 pub(super) fn save(context: &mut Context<'_>) -> Result<(), CommandError> {
-    context.spawn(SnapshotWait(ask(&context.engine.shared)?));
+    context.spawn(SnapshotWait(ask(&context.worker.shared)?));
     Ok(())
 }
 
 /// Asks for a snapshot unless one is owed already, and says of `what` whether it starts now.
 fn save_beside(context: &mut Context<'_>, what: &str, refusal: SavingError) -> Result<(), CommandError> {
-    let shared = &context.engine.shared;
+    let shared = &context.worker.shared;
     if shared.saving.owes_snapshot() {
         return Err(refusal.into());
     }
@@ -50,7 +50,7 @@ fn save_beside(context: &mut Context<'_>, what: &str, refusal: SavingError) -> R
 pub(super) fn bgsave(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match (arguments.len(), arguments.get(1).map(capitals).as_deref()) {
         (1, _) | (2, Some(b"SCHEDULE")) => save_beside(context, "saving", SavingError::InProgress),
-        (2, Some(b"CANCEL")) if context.engine.shared.saving.owes_snapshot() => {
+        (2, Some(b"CANCEL")) if context.worker.shared.saving.owes_snapshot() => {
             Err(SavingError::NoCancelling.into())
         }
         (2, Some(b"CANCEL")) => Err(SavingError::NotInProgress.into()),
@@ -63,7 +63,7 @@ pub(super) fn bgrewriteaof(context: &mut Context<'_>) -> Result<(), CommandError
 }
 
 pub(super) fn lastsave(context: &mut Context<'_>) -> Result<(), CommandError> {
-    reply::integer(context.out.bytes(), context.engine.shared.saved_at_s(context.engine.time) as i64);
+    reply::integer(context.out.bytes(), context.worker.shared.saved_at_s(context.worker.time) as i64);
     Ok(())
 }
 
@@ -79,11 +79,11 @@ pub(super) fn check_waitaof(shared: &Shared, arguments: &Arguments<'_>) -> Resul
 
 /// WAITAOF: replies whether one node has the connection's writes on disk, and how many further nodes have.
 pub(super) fn waitaof(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let Context { engine, session, .. } = context;
-    let shared = &*engine.shared;
+    let Context { worker, session, .. } = context;
+    let shared = &*worker.shared;
     let needs_one = check_waitaof(shared, arguments)?;
     let copies = match shared.ring() {
-        None if engine.check_durable().is_ok() => {
+        None if worker.check_durable().is_ok() => {
             // The reply waits like that of a durable request: for the disk, or for those of a majority.
             session.awaits_sync = true;
             shared.store.journal().note_all_seen();
@@ -117,7 +117,7 @@ pub(super) fn shutdown(context: &mut Context<'_>, arguments: &Arguments<'_>) -> 
     {
         return Err(CommandError::Syntax);
     }
-    let shared = &*context.engine.shared;
+    let shared = &*context.worker.shared;
     let refusal = match () {
         () if has(b"ABORT") && shared.is_told_to_stop() => Some(SavingError::Stopping),
         () if has(b"ABORT") => Some(SavingError::NotStopping),
@@ -128,7 +128,7 @@ pub(super) fn shutdown(context: &mut Context<'_>, arguments: &Arguments<'_>) -> 
         () => None,
     };
     refusal.map_or(Ok(()), Err)?;
-    let (user, peer) = (context.session.user_name(), context.engine.peer);
+    let (user, peer) = (context.session.user_name(), context.worker.peer);
     tracing::info!(user, ?peer, "a client has sent SHUTDOWN: answering what was read, then stopping");
     if has(b"NOW") {
         shared.stop();

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::admin::errand::Errand;
+use crate::admin::cluster_request::ClusterRequest;
 use crate::config::work::SLOW_ENTRIES_TOLD;
 use crate::local::context::Context;
 use crate::queries::query::Query;
@@ -96,15 +96,18 @@ pub(crate) fn resets_slow_log(arguments: &Arguments<'_>) -> bool {
 }
 
 fn run(context: &mut Context<'_>, arguments: &Arguments<'_>, asked: Asked) -> Result<(), CommandError> {
-    let before = context.engine.shared.run.next_slow_entry.load(Ordering::Relaxed);
+    let before = context.worker.shared.run.next_slow_entry.load(Ordering::Relaxed);
     match asked {
         Asked::Get => context.ask(Query::SlowLog { count: Some(count(arguments)?), before }),
         Asked::Length => context.ask(Query::SlowLog { count: None, before }),
         Asked::Forget => {
-            context.engine.shared.run.forget_slow_entries();
-            match passing_member(&context.engine.shared, context.session.id) {
+            context.worker.shared.run.forget_slow_entries();
+            match passing_member(&context.worker.shared, context.session.id) {
                 Some(member) => {
-                    context.run_errand(Errand::asking(vec![member], MemberQuestion::ForgetSlowLog));
+                    context.run_cluster_request(ClusterRequest::asking(
+                        vec![member],
+                        MemberQuestion::ForgetSlowLog,
+                    ));
                 }
                 None => context.reply(&Reply::Done),
             }

@@ -9,7 +9,7 @@ use crate::state::features::{Features, TaskContext};
 use annulus_command::saving_error::SavingError;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::config::Durability;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::RespVersion;
 use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::task::{Cancellation, Poll, Task};
@@ -23,17 +23,17 @@ pub(super) struct SnapshotWait(pub(super) u64);
 
 impl Task<Features> for SnapshotWait {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
-        let Some(outcome) = outcome(&context.engine.shared, self.0) else {
-            return context.sleep_until(context.engine.now.after(CHECK_INTERVAL), WaitReason::Log);
+        let Some(outcome) = outcome(&context.worker.shared, self.0) else {
+            return context.sleep_until(context.worker.now.after(CHECK_INTERVAL), WaitReason::Log);
         };
         let outcome = outcome.map(|()| None).map_err(Into::into);
         if let Err(error) = &outcome {
-            context.engine.recorder.error(CommandError::kind(error), None);
+            context.worker.recorder.error(CommandError::kind(error), None);
         }
         reply_plainly(context, Dialect::Resp(RespVersion::Two), &outcome)
     }
 
-    fn cancel(&mut self, _: &Engine) -> Cancellation {
+    fn cancel(&mut self, _: &WorkerContext) -> Cancellation {
         Cancellation::Continues
     }
 

@@ -9,7 +9,7 @@ use annulus_command::program_error::ProgramError;
 use annulus_command::spec::{CommandId, entry};
 use annulus_command::users::actions::Action;
 use annulus_command::{CommandError, Dialect, unsupported};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::metrics::ErrorKind;
 use annulus_reactor::net::output::Output;
@@ -47,12 +47,12 @@ pub(crate) fn subcommand(id: CommandId, arguments: &Arguments<'_>) -> Option<Com
 /// Refuses a request whose command is not in the table.
 #[cold]
 pub(crate) fn refuse_unknown(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &mut Session,
     out: &mut Output,
     arguments: &Arguments<'_>,
 ) {
-    engine.recorder.error(ErrorKind::Command, None);
+    worker.recorder.error(ErrorKind::Command, None);
     session.doom_transaction();
     let name = &arguments[0];
     if let Some(reason) = unsupported::reason_in_any_release(name) {
@@ -87,14 +87,14 @@ pub(crate) fn note_transaction(session: &mut Session, arguments: &Arguments<'_>)
 /// Refuses a request after a refused MULTI; EXEC and DISCARD end this state.
 #[cold]
 pub(crate) fn refuse_in_transaction(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &mut Session,
     out: &mut Output,
     arguments: &Arguments<'_>,
 ) {
     let arguments = &behind_levels(arguments);
     note_transaction(session, arguments);
-    engine.recorder.error(ErrorKind::Command, None);
+    worker.recorder.error(ErrorKind::Command, None);
     let error = match session.refuses_transaction() {
         true => ProgramError::BehindRefusedMulti,
         false if is(arguments, "exec") => ProgramError::MultiRefused,

@@ -11,7 +11,7 @@ use crate::state::features::Connections;
 use crate::state::layout::{Layout, Tried};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Stamp, Version};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_program::transaction::step::Blob;
 use annulus_program::wait::{Unblocking, WaitedKey};
 use annulus_program::waiter::Waiter;
@@ -49,12 +49,12 @@ pub(crate) fn unblock(connections: &mut Connections, session: u64, unblocking: U
 }
 
 /// Passes the tries that have ended in a cluster to their commands.
-pub(super) fn conclude_tries(connections: &mut Connections, engine: &mut Engine, layout: &mut Layout) {
-    for Tried { session, since, looked_at, result } in layout.take_tried(engine) {
+pub(super) fn conclude_tries(connections: &mut Connections, worker: &mut WorkerContext, layout: &mut Layout) {
+    for Tried { session, since, looked_at, result } in layout.take_tried(worker) {
         if let Some(command) =
             blocked_command(connections, session).filter(|it| it.wait.waiter.since == since)
         {
-            command.note(engine, looked_at, result);
+            command.note(worker, looked_at, result);
             wake_blocked(connections, session);
         }
     }
@@ -62,69 +62,78 @@ pub(super) fn conclude_tries(connections: &mut Connections, engine: &mut Engine,
 
 /// Handles the results of tries and the notices for this worker, and passes on those for others.
 #[cold]
-pub(crate) fn exchange_notices(connections: &mut Connections, engine: &mut Engine, layout: &mut Layout) {
-    conclude_tries(connections, engine, layout);
+pub(crate) fn exchange_notices(
+    connections: &mut Connections,
+    worker: &mut WorkerContext,
+    layout: &mut Layout,
+) {
+    conclude_tries(connections, worker, layout);
     for (key, waiter) in mem::take(&mut connections.service.blocked.left) {
-        leave(engine, layout, &key, waiter);
+        leave(worker, layout, &key, waiter);
     }
-    let own = engine.own_destination();
-    while !engine.notices.is_empty() {
-        for (to @ (node, worker), batch) in engine.notices.take() {
+    let own = worker.own_destination();
+    while !worker.notices.is_empty() {
+        for (to @ (node, worker_index), batch) in worker.notices.take() {
             if to == own {
                 Notice::all_in(&batch)
-                    .for_each(|notice| receive_notice(connections, engine, layout, &notice));
+                    .for_each(|notice| receive_notice(connections, worker, layout, &notice));
             } else if node == own.0 {
-                let mailbox = engine.shared.mailboxes.get(usize::from(worker));
+                let mailbox = worker.shared.mailboxes.get(usize::from(worker_index));
                 drop(mailbox.map(|mailbox| mailbox.send(ToWorker::Notices(batch))));
-            } else if let Some(stream) = engine.publishing.streams.get_mut(&node) {
+            } else if let Some(stream) = worker.publishing.streams.get_mut(&node) {
                 stream.notify(batch);
             }
         }
     }
-    if engine.keys_without_rules().may_block() {
-        engine.shared.store.key_locks().wake_due();
+    if worker.keys_without_rules().may_block() {
+        worker.shared.store.key_locks().wake_due();
     }
 }
 
-fn receive_notice(connections: &mut Connections, engine: &mut Engine, layout: &Layout, notice: &Notice<'_>) {
-    let (own, shared) = (engine.own_destination(), &engine.shared);
-    let store = (&shared.store, engine.now, engine.clock.wall());
+fn receive_notice(
+    connections: &mut Connections,
+    worker: &mut WorkerContext,
+    layout: &Layout,
+    notice: &Notice<'_>,
+) {
+    let (own, shared) = (worker.own_destination(), &worker.shared);
+    let store = (&shared.store, worker.now, worker.clock.wall());
     match *notice {
         // Any worker of a node may get the wake-ups for all of them.
         Notice::Wake { waiter, .. } if waiter.worker != own.1 => {
-            engine.notices.add((own.0, waiter.worker), notice);
+            worker.notices.add((own.0, waiter.worker), notice);
         }
         Notice::Wake { key: Blob(key), waiter, version } => {
             let Some(command) =
                 blocked_command(connections, waiter.session).filter(|it| it.wait.waiter == waiter)
             else {
-                return leave(engine, layout, key, waiter);
+                return leave(worker, layout, key, waiter);
             };
             command.wait.wake(key, version);
             wake_blocked(connections, waiter.session);
         }
         Notice::Leave { key: Blob(key), waiter } => {
-            shared.waiters.leave((shared.store.hash(key), key), waiter, store, &mut engine.notices);
+            shared.waiters.leave((shared.store.hash(key), key), waiter, store, &mut worker.notices);
         }
         Notice::Renew { key: Blob(key), ref waiters } => {
-            shared.waiters.look((shared.store.hash(key), key), waiters, store, &mut engine.notices);
+            shared.waiters.look((shared.store.hash(key), key), waiters, store, &mut worker.notices);
         }
     }
 }
 
 /// Renews the waiters of this worker when that is due. The first worker also removes those of the node's keys that
 /// were not renewed.
-pub(crate) fn renew_waiters(connections: &mut Connections, engine: &mut Engine, layout: &Layout) {
-    let (blocked, (own, worker)) = (&mut connections.service.blocked, engine.own_destination());
-    if worker == 0 && engine.now >= blocked.expiry_at {
-        blocked.expiry_at = engine.now.after(EXPIRY_INTERVAL);
-        engine.shared.waiters.expire(engine.now, &mut engine.notices);
+pub(crate) fn renew_waiters(connections: &mut Connections, worker: &mut WorkerContext, layout: &Layout) {
+    let (blocked, (own, worker_index)) = (&mut connections.service.blocked, worker.own_destination());
+    if worker_index == 0 && worker.now >= blocked.expiry_at {
+        blocked.expiry_at = worker.now.after(EXPIRY_INTERVAL);
+        worker.shared.waiters.expire(worker.now, &mut worker.notices);
     }
-    if engine.now < blocked.renewal_at {
+    if worker.now < blocked.renewal_at {
         return;
     }
     seeded_bug!(WaitersNotRenewed => return);
-    blocked.renewal_at = engine.now.after(RENEWAL_INTERVAL);
+    blocked.renewal_at = worker.now.after(RENEWAL_INTERVAL);
     // A waiter whose tries are refused must not keep the first place from those who can be served.
     let commands =
         connections.service.blocked.tasks.values().filter_map(|id| connections.task::<BlockedCommand>(*id));
@@ -133,7 +142,7 @@ pub(crate) fn renew_waiters(connections: &mut Connections, engine: &mut Engine, 
         Vec::with_capacity(connections.service.blocked.tasks.len());
     waits.for_each(|wait| all.extend(wait.registered().iter().map(|it| (it.hash.0, it, &wait.waiter))));
     all.sort_unstable_by_key(|(hash, ..)| *hash);
-    let young_since = (engine.clock.wall().0 * 1000).saturating_sub(RENEWAL_INTERVAL.as_micros() as u64);
+    let young_since = (worker.clock.wall().0 * 1000).saturating_sub(RENEWAL_INTERVAL.as_micros() as u64);
     let latest = Version { stamp: Stamp(u64::MAX), ..Version::default() };
     let keys = all.chunk_by(|one, next| one.0 == next.0 && one.1.key == next.1.key);
     for alike in keys.flat_map(|alike| alike.chunks(RENEWED_MAX)) {
@@ -147,15 +156,15 @@ pub(crate) fn renew_waiters(connections: &mut Connections, engine: &mut Engine, 
                 (**waiter, if is_other && waiter.since > young_since { latest } else { waited.seen })
             });
             let notice = Notice::Renew { key: Blob(key), waiters: waiters.collect() };
-            engine.notices.add((*node, worker), &notice);
+            worker.notices.add((*node, worker_index), &notice);
         }
     }
 }
 
 /// Tells the proposer of a key that a waiter is gone. The other replicas forget it when its lease ends.
-pub(super) fn leave(engine: &mut Engine, layout: &Layout, key: &[u8], waiter: Waiter) {
-    let (own, worker) = engine.own_destination();
-    if let Some(node) = layout.proposer_of(engine.shared.store.hash(key), own) {
-        engine.notices.add((node, worker), &Notice::Leave { key: Blob(key), waiter });
+pub(super) fn leave(worker: &mut WorkerContext, layout: &Layout, key: &[u8], waiter: Waiter) {
+    let (own, worker_index) = worker.own_destination();
+    if let Some(node) = layout.proposer_of(worker.shared.store.hash(key), own) {
+        worker.notices.add((node, worker_index), &Notice::Leave { key: Blob(key), waiter });
     }
 }

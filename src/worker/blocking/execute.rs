@@ -15,11 +15,11 @@ use annulus_command::blocking::Shape;
 use annulus_command::collections::refusal;
 use annulus_command::spec::{CommandId, entry};
 use annulus_command::words::Words;
-use annulus_execute::commit::{Manner, carry_out};
-use annulus_execute::engine::Engine;
+use annulus_execute::commit::{ExecutionMode, carry_out};
 use annulus_execute::preparation::prepare_admitted;
 use annulus_execute::replies::count_error;
 use annulus_execute::stop::Stop;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_program::wait::{Wait, WaitedKey};
 use annulus_program::waiter::Waiter;
 use annulus_program::{Outcome, Program};
@@ -33,54 +33,54 @@ pub(crate) fn begin(
     arguments: &Arguments<'_>,
     shape: Shape,
 ) -> Result<(), CommandError> {
-    let Context { engine, session, out, id, .. } = context;
-    let waiters = &engine.shared.waiters;
+    let Context { worker, session, out, id, .. } = context;
+    let waiters = &worker.shared.waiters;
     if waiters.waited_keys.load(Ordering::Relaxed) + shape.keys.len() > WAITED_KEYS_MAX {
         return Err(refusal(format!(
             "OVERLOADED the clients of a node may wait for at most {WAITED_KEYS_MAX} keys together: block on fewer \
              keys, or through another node"
         )));
     }
-    let since = waiters.next_since(engine.clock.wall());
-    let mut wait = new_wait(engine, session, (*id, arguments), shape, since);
-    if engine.has_all_keys {
-        match try_here(engine, session, &mut wait)? {
+    let since = waiters.next_since(worker.clock.wall());
+    let mut wait = new_wait(worker, session, (*id, arguments), shape, since);
+    if worker.has_all_keys {
+        match try_here(worker, session, &mut wait)? {
             Tried::Ended(outcome) if outcome.blocked.is_none() => {
-                count_error(engine, &outcome, id.0);
+                count_error(worker, &outcome, id.0);
                 out.give(outcome.reply);
                 return Ok(());
             }
-            Tried::Ended(outcome) => wait.note(0, Ok(outcome), engine.now),
+            Tried::Ended(outcome) => wait.note(0, Ok(outcome), worker.now),
             Tried::Waits(_) => wait.take_back_try(),
         }
     }
-    engine.recorder.uncount(id.0);
-    let task = BlockedCommand::new(wait, engine.now);
+    worker.recorder.uncount(id.0);
+    let task = BlockedCommand::new(wait, worker.now);
     context.spawn(task);
     Ok(())
 }
 
 /// The wait of a command that has the rank `since`, before its first try.
 pub(super) fn new_wait(
-    engine: &Engine,
+    worker: &WorkerContext,
     session: &Session,
     (id, arguments): (CommandId, &Arguments<'_>),
     shape: Shape,
     since: u64,
 ) -> Wait {
-    let (mut words, store) = (Words::default(), &engine.shared.store);
+    let (mut words, store) = (Words::default(), &worker.shared.store);
     let stored = words.in_space(session.database(), entry(id), arguments);
     let keys =
         shape.keys.clone().map(|place| WaitedKey::new(&stored[place], store.hash(&stored[place]))).collect();
-    let (node, worker) = engine.own_destination();
-    let waiter = Waiter { lane: shape.lane, since, node, worker, session: session.id };
-    Wait::new(id, arguments, shape, keys, waiter, engine.has_all_keys, engine.time.now())
+    let (node, worker_index) = worker.own_destination();
+    let waiter = Waiter { lane: shape.lane, since, node, worker: worker_index, session: session.id };
+    Wait::new(id, arguments, shape, keys, waiter, worker.has_all_keys, worker.time.now())
 }
 
 /// The program of the try that is due. The caller checks the rules of the user.
-pub(crate) fn next_try(engine: &mut Engine, session: &Session, wait: &mut Wait) -> Program {
+pub(crate) fn next_try(worker: &mut WorkerContext, session: &Session, wait: &mut Wait) -> Program {
     let mut program = wait.begin_try();
-    prepare_admitted(&mut program, engine, session, false);
+    prepare_admitted(&mut program, worker, session, false);
     program
 }
 
@@ -92,17 +92,17 @@ pub(crate) enum Tried {
 
 /// Makes the try that is due, on a node with all keys.
 pub(crate) fn try_here(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &Session,
     wait: &mut Wait,
 ) -> Result<Tried, CommandError> {
-    wait.follow_wake_ups(|waiter, waited| engine.shared.waiters.rank((waited.hash, &waited.key), waiter));
-    let (mut program, mut outcome) = (next_try(engine, session, wait), Outcome::default());
-    match carry_out(engine, &mut program, None, Manner::Metered, &mut outcome) {
+    wait.follow_wake_ups(|waiter, waited| worker.shared.waiters.rank((waited.hash, &waited.key), waiter));
+    let (mut program, mut outcome) = (next_try(worker, session, wait), Outcome::default());
+    match carry_out(worker, &mut program, None, ExecutionMode::Metered, &mut outcome) {
         Ok(()) => Ok(Tried::Ended(outcome)),
         Err(Stop::Failed(error)) => Err(error),
         Err(Stop::Retry(obstacle)) => {
-            Ok(Tried::Waits(Box::new(Attempt::of_program(engine, program, Watches::new(), obstacle))))
+            Ok(Tried::Waits(Box::new(Attempt::of_program(worker, program, Watches::new(), obstacle))))
         }
     }
 }
@@ -111,12 +111,12 @@ pub(crate) fn try_here(
 /// if [`Layout::take_tried`] will.
 pub(crate) fn make_try(
     layout: &mut Layout,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &Session,
     wait: &mut Wait,
 ) -> Option<(usize, Result<Tried, CommandError>)> {
-    let Layout::Ring(ring) = layout else { return Some((0, try_here(engine, session, wait))) };
-    let program = next_try(engine, session, wait);
-    let error = ring.begin_try(engine, wait.waiter, wait.looked_at(), program).err()?;
+    let Layout::Ring(ring) = layout else { return Some((0, try_here(worker, session, wait))) };
+    let program = next_try(worker, session, wait);
+    let error = ring.begin_try(worker, wait.waiter, wait.looked_at(), program).err()?;
     Some((wait.looked_at(), Err(error)))
 }

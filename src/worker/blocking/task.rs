@@ -27,8 +27,8 @@ use annulus_command::users::forbidden_of_command;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Timestamp};
-use annulus_execute::engine::Engine;
 use annulus_execute::replies::{fail, log_if_slow};
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::trunk::Transport;
 use annulus_program::Outcome;
 use annulus_program::wait::{Next, Wait};
@@ -73,14 +73,19 @@ impl BlockedCommand {
     }
 
     /// Handles the result of the try that is under way.
-    pub(super) fn note(&mut self, engine: &Engine, looked_at: usize, result: Result<Outcome, CommandError>) {
-        self.tried_ns = engine.time.now().nanos_since(self.tried_at);
-        self.wait.note(looked_at, result, engine.now);
+    pub(super) fn note(
+        &mut self,
+        worker: &WorkerContext,
+        looked_at: usize,
+        result: Result<Outcome, CommandError>,
+    ) {
+        self.tried_ns = worker.time.now().nanos_since(self.tried_at);
+        self.wait.note(looked_at, result, worker.now);
     }
 
     /// Takes it out of the counts of its node.
-    pub(super) fn unregister(&mut self, engine: &Engine) {
-        let waiters = &engine.shared.waiters;
+    pub(super) fn unregister(&mut self, worker: &WorkerContext) {
+        let waiters = &worker.shared.waiters;
         if mem::take(&mut self.is_registered) {
             waiters.waited_keys.fetch_sub(self.wait.key_count(), Ordering::Relaxed);
             waiters.blocked_clients.fetch_sub(mem::take(&mut self.is_counted).into(), Ordering::Relaxed);
@@ -100,10 +105,10 @@ impl BlockedCommand {
     fn poll_attempt(&mut self, context: &mut TaskContext<'_>) -> Option<Poll> {
         let mut attempt = self.attempt.take()?;
         if self.has_left(context) {
-            attempt.cancel(context.engine);
+            attempt.cancel(context.worker);
         }
         match poll_attempt(context, &mut attempt, || self.request()) {
-            Ok(Some((result, _))) => self.note(context.engine, 0, result),
+            Ok(Some((result, _))) => self.note(context.worker, 0, result),
             Ok(None) => self.wait.take_back_try(),
             Err(waits) => {
                 self.attempt = Some(attempt);
@@ -120,29 +125,29 @@ impl BlockedCommand {
         let session = &connection.session;
         if self.wait.is_blocked() && context.connections.service.passing.holds_tries() {
             // Commands that have begun must end, and the worker wakes all its blocked clients when it serves again.
-            context.engine.shared.waiters.release_locks(&self.wait);
+            context.worker.shared.waiters.release_locks(&self.wait);
             return Some(self.sleep(context, None));
         }
-        if self.wait.is_blocked() && lacks_lease(context.engine, &connection.stream) {
+        if self.wait.is_blocked() && lacks_lease(context.worker, &connection.stream) {
             self.pass_over(context);
-            return Some(self.sleep(context, Some(context.engine.now.after(LEASE_CHECK_INTERVAL))));
+            return Some(self.sleep(context, Some(context.worker.now.after(LEASE_CHECK_INTERVAL))));
         }
-        if let Err(error) = context.engine.check_level(level_of(session, &self.wait)) {
+        if let Err(error) = context.worker.check_level(level_of(session, &self.wait)) {
             return Some(self.end(context, Some(Err(error))));
         }
         if let Some(forbidden) = forbidden(session, &self.wait) {
-            note_refusal(connection, context.engine, session.user_name(), refused(&forbidden));
+            note_refusal(connection, context.worker, session.user_name(), refused(&forbidden));
             return Some(self.end(context, Some(Err(UserError::Forbidden(forbidden).into()))));
         }
-        if context.engine.has_all_keys && context.engine.budget.is_spent() && !self.wait.is_blocked() {
+        if context.worker.has_all_keys && context.worker.budget.is_spent() && !self.wait.is_blocked() {
             return Some(context.yield_turn(WaitReason::Turn));
         }
         self.is_passed_over = false;
-        self.tried_at = context.engine.time.now();
-        match make_try(context.layout, context.engine, session, &mut self.wait)? {
+        self.tried_at = context.worker.time.now();
+        match make_try(context.layout, context.worker, session, &mut self.wait)? {
             (_, Ok(Tried::Waits(attempt))) => self.attempt = Some(attempt),
-            (looked_at, Ok(Tried::Ended(outcome))) => self.note(context.engine, looked_at, Ok(outcome)),
-            (looked_at, Err(error)) => self.note(context.engine, looked_at, Err(error)),
+            (looked_at, Ok(Tried::Ended(outcome))) => self.note(context.worker, looked_at, Ok(outcome)),
+            (looked_at, Err(error)) => self.note(context.worker, looked_at, Err(error)),
         }
         None
     }
@@ -151,7 +156,7 @@ impl BlockedCommand {
     fn pass_over(&mut self, context: &mut TaskContext<'_>) {
         if !mem::replace(&mut self.is_passed_over, true) {
             for waited in self.wait.registered() {
-                leave(context.engine, context.layout, &waited.key, self.wait.waiter);
+                leave(context.worker, context.layout, &waited.key, self.wait.waiter);
             }
             self.wait.try_all_keys();
         }
@@ -164,35 +169,35 @@ impl BlockedCommand {
             return Poll::Wait(WaitReason::Replicas);
         }
         if context.client().is_some() && !mem::replace(&mut self.is_counted, true) {
-            context.engine.shared.waiters.blocked_clients.fetch_add(1, Ordering::Relaxed);
+            context.worker.shared.waiters.blocked_clients.fetch_add(1, Ordering::Relaxed);
         }
         Poll::Wait(WaitReason::Blocked)
     }
 
     /// Ends the command with a reply, or else closes its connection.
     fn end(&mut self, context: &mut TaskContext<'_>, reply: Option<Reply>) -> Poll {
-        self.unregister(context.engine);
+        self.unregister(context.worker);
         context.connections.service.blocked.remove(&self.wait);
         let (wait, operation) = (&self.wait, self.wait.id.0);
-        let level = (!context.engine.has_all_keys).then_some(Level::Linearizable);
+        let level = (!context.worker.has_all_keys).then_some(Level::Linearizable);
         let timing = Timing { queue_ns: 0, local_ns: 0, replicas_ns: self.tried_ns, disk_ns: 0, flush_ns: 0 };
-        context.engine.recorder.record_many(operation, level, &timing, 1);
+        context.worker.recorder.record_many(operation, level, &timing, 1);
         if let Some(Ok(Some(error))) = &reply
             && error.starts_with(b"-")
         {
-            context.engine.recorder.error_reply(ErrorKind::State, Some(operation), error);
+            context.worker.recorder.error_reply(ErrorKind::State, Some(operation), error);
         }
-        context.reply(|engine, session, output| {
+        context.reply(|worker, session, output| {
             session.closing |= reply.is_none();
             session.awaits_all = matches!(reply, Some(Ok(Some(_)))) && level_of(session, wait) == Level::All;
-            log_if_slow(engine, session, operation, self.tried_ns / 1000, || excerpt(&wait.arguments()));
+            log_if_slow(worker, session, operation, self.tried_ns / 1000, || excerpt(&wait.arguments()));
             if let Some(reply) = reply.as_ref().filter(|_| level.is_some() && entry(wait.id).writes()) {
                 session.last_write =
                     session.last_write.after(level, reply.as_ref().map(drop).map_err(CommandError::kind));
             }
             match reply {
                 Some(Ok(reply)) => output.give(reply.unwrap_or_else(|| Outcome::aborted(session.resp).reply)),
-                Some(Err(error)) => fail(engine, output, Dialect::Resp(session.resp), operation, &error),
+                Some(Err(error)) => fail(worker, output, Dialect::Resp(session.resp), operation, &error),
                 None => {}
             }
         })
@@ -202,9 +207,9 @@ impl BlockedCommand {
 impl Task<Features> for BlockedCommand {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         // The worker then sends the notices of this poll.
-        context.engine.publishing.set_due(true);
+        context.worker.publishing.set_due(true);
         if !mem::replace(&mut self.is_registered, true) {
-            context.engine.shared.waiters.waited_keys.fetch_add(self.wait.key_count(), Ordering::Relaxed);
+            context.worker.shared.waiters.waited_keys.fetch_add(self.wait.key_count(), Ordering::Relaxed);
             context.connections.service.blocked.tasks.insert(self.wait.waiter.session, context.id);
             context.watch_connection();
         }
@@ -213,7 +218,7 @@ impl Task<Features> for BlockedCommand {
                 return waits;
             }
             let has_left = self.has_left(context);
-            let poll = match self.wait.next(context.engine.now, has_left) {
+            let poll = match self.wait.next(context.worker.now, has_left) {
                 Next::Try if context.client().is_some() => self.make_try(context),
                 Next::Sleep(until) => Some(self.sleep(context, until)),
                 Next::Reply(reply) => Some(self.end(context, Some(reply))),
@@ -229,8 +234,8 @@ impl Task<Features> for BlockedCommand {
         self.wait.held_bytes() + self.attempt.as_ref().map_or(0, |attempt| attempt.held_bytes())
     }
 
-    fn cancel(&mut self, engine: &Engine) -> Cancellation {
-        match self.attempt.as_mut().map(|attempt| attempt.cancel(engine)) {
+    fn cancel(&mut self, worker: &WorkerContext) -> Cancellation {
+        match self.attempt.as_mut().map(|attempt| attempt.cancel(worker)) {
             Some(committing @ Cancellation::Committing(_)) => committing,
             // It must leave the queues of its keys.
             _ => Cancellation::Continues,
@@ -264,9 +269,9 @@ fn level_of(session: &Session, wait: &Wait) -> Level {
 }
 
 /// Whether the follower of a passed client may have given it up, so that an element for it would be lost.
-fn lacks_lease(engine: &Engine, transport: &Transport) -> bool {
+fn lacks_lease(worker: &WorkerContext, transport: &Transport) -> bool {
     seeded_bug!(WaiterServedWithoutLease => return false);
-    matches!(transport, Transport::Circuit(circuit) if !circuit.has_lease(engine.time.now()))
+    matches!(transport, Transport::Circuit(circuit) if !circuit.has_lease(worker.time.now()))
 }
 
 /// What the user of a session may no longer do of its blocking command.

@@ -13,7 +13,7 @@ use crate::clients::connection::{begin_session, new_connection};
 use crate::clients::trace::begin_trace;
 use crate::state::features::{Connection, Connections};
 use annulus_core::config::LOOPBACK_CONNECTIONS;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::trunk::Transport;
 use annulus_machine::process::spares_files_and_links;
 use annulus_machine::sockets::{Registry, TcpStream, real};
@@ -28,30 +28,30 @@ const REFUSAL: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// Serves a new connection here, or passes it to the worker with the fewest.
 pub(crate) fn place(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     connections: &mut Connections,
     registry: &Registry,
     mut accepted: Accepted,
 ) {
     let peer = accepted.peer;
-    engine.recorder.totals.connections_accepted += 1;
-    let most = connections_max_for(engine.shared.settings.connections_max(), host_of(peer));
+    worker.recorder.totals.connections_accepted += 1;
+    let most = connections_max_for(worker.shared.settings.connections_max(), host_of(peer));
     let has_descriptor = spares_files_and_links(&accepted.socket);
-    let is_full = engine.shared.clients.own_count() >= most || !has_descriptor;
-    let has_place = !is_full || close_silent(engine, connections, host_of(peer));
+    let is_full = worker.shared.clients.own_count() >= most || !has_descriptor;
+    let has_place = !is_full || close_silent(worker, connections, host_of(peer));
     if !has_descriptor {
         let why = "the remaining descriptors are kept for the node's files: raise the limit of open files";
-        connections.limited_log.log_client(engine.now, "refused", peer, &why);
+        connections.limited_log.log_client(worker.now, "refused", peer, &why);
     }
     if !has_place || !has_descriptor {
-        engine.recorder.totals.connections_refused += 1;
+        worker.recorder.totals.connections_refused += 1;
         if accepted.port != PortKind::Tls {
             let _ = accepted.socket.write(REFUSAL);
         }
         return;
     }
-    let shared = &engine.shared;
-    let load = |worker: &usize| shared.clients.loads[*worker].load(Ordering::Relaxed);
+    let shared = &worker.shared;
+    let load = |worker_index: &usize| shared.clients.loads[*worker_index].load(Ordering::Relaxed);
     let least = (0..shared.clients.loads.len())
         .filter(|it| !shared.turns.is_stuck(*it))
         .min_by_key(load)
@@ -59,14 +59,14 @@ pub(crate) fn place(
     let target = if load(&least) < load(&connections.index) { least } else { connections.index };
     shared.clients.loads[target].fetch_add(1, Ordering::Relaxed);
     if target == connections.index {
-        return serve(engine, connections, registry, accepted);
+        return serve(worker, connections, registry, accepted);
     }
     match shared.mailboxes[target].send(ToWorker::Serve(accepted)) {
-        Ok(()) => engine.recorder.totals.connections_handed_over += 1,
+        Ok(()) => worker.recorder.totals.connections_handed_over += 1,
         Err(ToWorker::Serve(accepted)) => {
             shared.clients.loads[target].fetch_sub(1, Ordering::Relaxed);
             shared.clients.loads[connections.index].fetch_add(1, Ordering::Relaxed);
-            serve(engine, connections, registry, accepted);
+            serve(worker, connections, registry, accepted);
         }
         Err(_) => {}
     }
@@ -74,7 +74,7 @@ pub(crate) fn place(
 
 /// Serves a connection on this worker, which has already counted it.
 pub(crate) fn serve(
-    engine: &Engine,
+    worker: &WorkerContext,
     connections: &mut Connections,
     registry: &Registry,
     Accepted { socket, port, peer }: Accepted,
@@ -82,36 +82,36 @@ pub(crate) fn serve(
     let index = connections.index;
     let entry = connections.slab.vacant_entry();
     let (slot, tuned) = (entry.key(), if port == PortKind::Unix { Ok(()) } else { socket.set_nodelay(true) });
-    let local = local_address(engine, &socket, port);
+    let local = local_address(worker, &socket, port);
     let opened = tuned.and_then(|()| {
-        let stream = match engine.shared.clients.identity.get().filter(|_| port == PortKind::Tls) {
+        let stream = match worker.shared.clients.identity.get().filter(|_| port == PortKind::Tls) {
             Some(identity) => Stream::serve(socket, identity)?,
             None => Stream::open(socket),
         };
-        let session = engine.new_session(Binding::Needless);
-        let mut connection = new_connection(Transport::Socket(stream), peer, session, engine.now);
+        let session = worker.new_session(Binding::Needless);
+        let mut connection = new_connection(Transport::Socket(stream), peer, session, worker.now);
         connection.watch(registry, slot).map(|()| connection)
     });
     let mut connection = match opened {
         Ok(connection) => connection,
         Err(error) => {
             tracing::warn!(%error, "cannot serve a connection");
-            engine.shared.clients.loads[index].fetch_sub(1, Ordering::Relaxed);
+            worker.shared.clients.loads[index].fetch_sub(1, Ordering::Relaxed);
             return;
         }
     };
     connection.session.details.local = local;
-    begin_session(&mut connection, &engine.shared);
+    begin_session(&mut connection, &worker.shared);
     entry.insert(connection);
-    if engine.shared.traces.is_on() {
-        begin_trace(connections, engine, slot);
+    if worker.shared.traces.is_on() {
+        begin_trace(connections, worker, slot);
     }
 }
 
 /// The address that a client has connected to, if it can differ from that of `--listen`. Members that listen on all
 /// interfaces would otherwise have the same one.
-fn local_address(engine: &Engine, socket: &TcpStream, port: PortKind) -> Option<Box<str>> {
-    let is_wildcard = port == PortKind::Plain && engine.shared.clients.address.ip().is_unspecified();
+fn local_address(worker: &WorkerContext, socket: &TcpStream, port: PortKind) -> Option<Box<str>> {
+    let is_wildcard = port == PortKind::Plain && worker.shared.clients.address.ip().is_unspecified();
     let socket = real(socket).filter(|_| is_wildcard || port == PortKind::Tls)?;
     Some(socket.local_addr().ok()?.to_string().into())
 }
@@ -130,7 +130,7 @@ pub(crate) fn connections_max_for(most: usize, address: IpAddr) -> usize {
 /// Closes the oldest silent or unauthenticated connection to make room for a client at `address`. Returns `false` if
 /// this worker has none. A remote client never displaces a loopback client.
 #[cold]
-fn close_silent(engine: &mut Engine, connections: &mut Connections, address: IpAddr) -> bool {
+fn close_silent(worker: &mut WorkerContext, connections: &mut Connections, address: IpAddr) -> bool {
     let silent = |connection: &Connection| {
         let session = &connection.session;
         connection.half_closed_since.is_none()
@@ -142,8 +142,8 @@ fn close_silent(engine: &mut Engine, connections: &mut Connections, address: IpA
     let all = connections.slab.iter().filter(|(_, connection)| silent(connection));
     let oldest = all.min_by_key(|(_, connection)| connection.session.id).map(|(slot, _)| slot);
     let Some(slot) = oldest else { return false };
-    connections.note_cut(engine, slot, "it was silent, and all connections are taken");
-    connections.close(engine, slot);
+    connections.note_cut(worker, slot, "it was silent, and all connections are taken");
+    connections.close(worker, slot);
     true
 }
 

@@ -7,8 +7,8 @@ use crate::clients::trace::trace_step;
 use crate::state::features::Connections;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_execute::config::trace::LONG_WAIT_NS_MIN;
-use annulus_execute::engine::Engine;
 use annulus_execute::waits::Wait;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::message::trace::{ConnectionStep, WaitReason};
 use annulus_reactor::connection::ConnectionId;
 
@@ -16,30 +16,30 @@ use annulus_reactor::connection::ConnectionId;
 #[inline]
 pub(crate) fn record_commit_wait(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     client: ConnectionId,
     group: u64,
     since: Timestamp,
 ) {
-    let waited_ns = engine.now.nanos_since(since);
+    let waited_ns = worker.now.nanos_since(since);
     if waited_ns >= LONG_WAIT_NS_MIN || connections.service.tracer.is_some() {
-        return attribute_commit_wait(connections, engine, client, group, since);
+        return attribute_commit_wait(connections, worker, client, group, since);
     }
-    let reason = if engine.shared.commits_by_majority() { WaitReason::Replicas } else { WaitReason::Log };
-    engine.recorder.wait_times.add(reason, waited_ns, 1);
+    let reason = if worker.shared.commits_by_majority() { WaitReason::Replicas } else { WaitReason::Log };
+    worker.recorder.wait_times.add(reason, waited_ns, 1);
 }
 
 #[cold]
 fn attribute_commit_wait(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     client: ConnectionId,
     group: u64,
     since: Timestamp,
 ) {
-    match engine.shared.mirror.as_ref().map(|mirror| mirror.last_of_majority.of(group)) {
-        Some(member) => record_wait_for_member(connections, engine, client, since, member),
-        None => record_held_replies(connections, engine, client, since, WaitReason::Log, None),
+    match worker.shared.mirror.as_ref().map(|mirror| mirror.last_of_majority.of(group)) {
+        Some(member) => record_wait_for_member(connections, worker, client, since, member),
+        None => record_held_replies(connections, worker, client, since, WaitReason::Log, None),
     }
 }
 
@@ -47,27 +47,27 @@ fn attribute_commit_wait(
 /// for itself if its own log is the last that a commit needs.
 pub(crate) fn record_wait_for_member(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     client: ConnectionId,
     since: Timestamp,
     member: Option<NodeNumber>,
 ) {
-    if member == engine.shared.cluster.as_ref().map(|cluster| cluster.own.node) {
-        record_held_replies(connections, engine, client, since, WaitReason::Log, None);
+    if member == worker.shared.cluster.as_ref().map(|cluster| cluster.own.node) {
+        record_held_replies(connections, worker, client, since, WaitReason::Log, None);
     } else {
-        record_held_replies(connections, engine, client, since, WaitReason::Replicas, member);
+        record_held_replies(connections, worker, client, since, WaitReason::Replicas, member);
     }
 }
 
 fn record_held_replies(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     client: ConnectionId,
     since: Timestamp,
     reason: WaitReason,
     member: Option<NodeNumber>,
 ) {
-    let time = since..engine.now;
+    let time = since..worker.now;
     let waited_ns = time.end.nanos_since(since);
     if connections.service.tracer.is_some() {
         let disk_ns = if reason == WaitReason::Log { waited_ns } else { 0 };
@@ -77,5 +77,5 @@ fn record_held_replies(
             ConnectionStep::Waited { time: time.clone(), disk_ns, replica: member },
         );
     }
-    engine.add_wait(Wait { member, ..Wait::new(client.session, reason, time) });
+    worker.add_wait(Wait { member, ..Wait::new(client.session, reason, time) });
 }

@@ -9,7 +9,7 @@ use crate::state::passage::Passage;
 use annulus_command::{CommandError, Dialect, refuse};
 use annulus_core::types::Timestamp;
 use annulus_execute::client_line::{self, Traffic};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::trunk::Transport;
 use annulus_protocol::codec::resp::RespVersion;
 use annulus_protocol::message::RequestId;
@@ -73,9 +73,9 @@ pub(crate) fn begin_session(connection: &mut Connection, shared: &Shared) {
 
 /// Has what this thread does next wait for the changes of its earlier requests, so that no message overtakes them.
 #[inline]
-pub(crate) fn follow_unsaved(connection: &Connection, engine: &Engine) {
+pub(crate) fn follow_unsaved(connection: &Connection, worker: &WorkerContext) {
     if connection.unsaved > 0 {
-        engine.shared.store.journal().wait_for(connection.unsaved);
+        worker.shared.store.journal().wait_for(connection.unsaved);
     }
 }
 
@@ -138,13 +138,13 @@ pub(crate) fn traffic(connection: &Connection, now: Timestamp, shared: &Shared) 
 #[cold]
 pub(crate) fn note_refusal(
     connection: &Connection,
-    engine: &Engine,
+    worker: &WorkerContext,
     user: &str,
     (reason, object): (&'static str, &[u8]),
 ) {
-    let client = client_line::describe(&connection.session, &traffic(connection, engine.now, &engine.shared));
+    let client = client_line::describe(&connection.session, &traffic(connection, worker.now, &worker.shared));
     let refusal = Refusal { user, origin: connection.session.origin(), reason, object, count: 1 };
-    engine.shared.users.note_refusal(engine.now, engine.time.wall(), refusal, connection.peer, &client);
+    worker.shared.users.note_refusal(worker.now, worker.time.wall(), refusal, connection.peer, &client);
 }
 
 /// Encodes the error that the node has no room for a client's requests.
@@ -157,8 +157,8 @@ pub(crate) fn refuse_connection(protocol: Protocol, error: &CommandError, out: &
 }
 
 /// Ends the subscriptions, the tracking and the monitoring of a connection that is being closed.
-pub(crate) fn leave_features(connections: &mut Connections, engine: &Engine, slot: usize) {
-    connections.service.channels.forget(engine, slot);
-    connections.service.tracking.forget(engine, slot);
-    connections.service.monitors.forget(engine, slot);
+pub(crate) fn leave_features(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
+    connections.service.channels.forget(worker, slot);
+    connections.service.tracking.forget(worker, slot);
+    connections.service.monitors.forget(worker, slot);
 }

@@ -10,7 +10,7 @@ use crate::clients::connection::{leave_features, new_connection};
 use crate::clients::killing::has_escaped_kill;
 use crate::state::features::{Connection, Connections};
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::trunk::Transport;
 use annulus_machine::sockets::Registry;
 use annulus_reactor::connection::{BySession, ConnectionId};
@@ -41,7 +41,7 @@ pub(crate) fn may_move(connections: &Connections, slot: usize) -> bool {
 /// good, which it also does when the time `is_over`.
 pub(crate) fn depart(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     registry: &Registry,
     (client, to): (ConnectionId, usize),
     is_over: bool,
@@ -54,34 +54,34 @@ pub(crate) fn depart(
     seeded_bug!(ConnectionMovesWithHeldReplies => let is_answered = true);
     let is_ready = matches!(session.readiness, Readiness::Ready) && session.stage() != Stage::Replying;
     let stays = is_over || !may_move(connections, client.slot);
-    let shared = &engine.shared;
+    let shared = &worker.shared;
     let take = || {
         shared.mailboxes[to].send(ToWorker::Arrived).ok()?;
-        take_out(connections, engine, registry, (client.slot, to))
+        take_out(connections, worker, registry, (client.slot, to))
     };
     if !stays && is_answered && is_ready && shared.clients.moves.send(to, take) {
-        engine.recorder.totals.connections_moved += 1;
+        worker.recorder.totals.connections_moved += 1;
         return true;
     }
     // A client that keeps writing would always have held replies, so its next requests wait for those to leave.
     connections.slab[client.slot].readable = stays || !is_held;
     if stays || !is_held {
-        connections.settle(engine, client.slot);
+        connections.settle(worker, client.slot);
     }
     stays
 }
 
 fn take_out(
     connections: &mut Connections,
-    engine: &Engine,
+    worker: &WorkerContext,
     registry: &Registry,
     (slot, to): (usize, usize),
 ) -> Option<Arrival> {
     let Transport::Socket(stream) = &mut connections.slab[slot].stream else { return None };
     registry.deregister(stream.socket()).ok()?;
-    leave_features(connections, engine, slot);
+    leave_features(connections, worker, slot);
     let Connection { stream, peer, session, input, active_at, received_at, .. } = connections.remove(slot);
-    let (Transport::Socket(stream), loads) = (stream, &engine.shared.clients.loads) else { return None };
+    let (Transport::Socket(stream), loads) = (stream, &worker.shared.clients.loads) else { return None };
     loads[to].fetch_add(1, Ordering::Relaxed);
     loads[connections.index].fetch_sub(1, Ordering::Relaxed);
     Some(Arrival {
@@ -97,12 +97,12 @@ fn take_out(
 
 /// Serves the connections that other workers have passed on.
 #[cold]
-pub(crate) fn take_arrivals(connections: &mut Connections, engine: &Engine) {
-    for arrival in engine.shared.clients.moves.take_arrivals(connections.index) {
+pub(crate) fn take_arrivals(connections: &mut Connections, worker: &WorkerContext) {
+    for arrival in worker.shared.clients.moves.take_arrivals(connections.index) {
         let Arrival { stream, peer, session, input, active_at, received_at, applied } = arrival;
         let new = new_connection(Transport::Socket(stream), peer, session, active_at);
         let slot = connections.adopt(Connection { input, received_at, readable: true, ..new });
-        catch_up_on_roles(connections, engine, slot, applied);
+        catch_up_on_roles(connections, worker, slot, applied);
         seeded_bug!(MovedConnectionKeepsRules => continue);
         connections.service.users.review_again();
     }
@@ -112,12 +112,12 @@ pub(crate) fn take_arrivals(connections: &mut Connections, engine: &Engine) {
 /// [applied](crate::state::passage::Passing::applied) yet.
 pub(crate) fn catch_up_on_roles(
     connections: &mut Connections,
-    engine: &Engine,
+    worker: &WorkerContext,
     slot: usize,
     (change, kill): (u64, u64),
 ) {
     let (passing, is_killed) =
-        (&connections.service.passing, has_escaped_kill(connections, engine, slot, kill));
+        (&connections.service.passing, has_escaped_kill(connections, worker, slot, kill));
     let session = &mut connections.slab[slot].session;
     session.closing |= is_killed || passing.closed_in > change && session.is_bound_to_primary();
     match session.binding() {

@@ -10,8 +10,8 @@ use crate::state::features::{Connection, Connections};
 use crate::state::held_replies::{HeldReplies, HeldTurn, Waiting};
 use annulus_command::counted::operation_name;
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
 use annulus_execute::replies::log_if_slow;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::metrics::{HeldRequests, Timing};
 use annulus_reactor::connection::{BySession, ConnectionId};
 use annulus_shared::config::work::SLOW_ARGUMENT_BYTES_MAX;
@@ -25,18 +25,18 @@ use annulus_store::config::durability::HELD_TURNS_MAX;
 pub(crate) fn enqueue<'q>(
     queue: &'q mut UntilSaved<HeldTurn>,
     confirming: &mut Confirming,
-    engine: &Engine,
+    worker: &WorkerContext,
     Connection { session, unsaved, .. }: &mut Connection,
     slot: usize,
 ) -> Option<&'q mut HeldTurn> {
-    let journal = engine.shared.store.journal();
+    let journal = worker.shared.store.journal();
     if session.awaits_sync {
         journal.note_all_relied_on();
         // A long command makes further changes.
         session.awaits_sync = session.readiness.waits();
     }
     let client = ConnectionId { slot, session: session.id };
-    let awaited = confirming.take_awaited(engine, client, *unsaved > 0)?;
+    let awaited = confirming.take_awaited(worker, client, *unsaved > 0)?;
     // Earlier replies may still wait for all nodes, although their group is committed.
     *unsaved = queue.next_group(awaited).max(*unsaved);
     Some(queue.push(*unsaved, HeldTurn { client, requests: None }))
@@ -44,12 +44,12 @@ pub(crate) fn enqueue<'q>(
 
 /// Has the replies of a connection wait for what this thread has changed or seen since the last call.
 #[inline]
-pub(crate) fn hold_replies(connections: &mut Connections, engine: &Engine, slot: usize) {
-    if engine.shared.store.journal().is_on() {
+pub(crate) fn hold_replies(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
+    if worker.shared.store.journal().is_on() {
         enqueue(
             &mut connections.service.held.queue,
             &mut connections.service.confirming,
-            engine,
+            worker,
             &mut connections.slab[slot],
             slot,
         );
@@ -59,11 +59,11 @@ pub(crate) fn hold_replies(connections: &mut Connections, engine: &Engine, slot:
 /// Has a connection with held replies wait for the disk, if more of them would take too much memory. The client is
 /// not at fault, so nothing is read ahead or refused.
 #[inline(never)]
-pub(crate) fn bound_held(connections: &mut Connections, engine: &Engine, slot: usize) {
+pub(crate) fn bound_held(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
     let connection = &mut connections.slab[slot];
     let is_crowded =
-        connections.service.held.queue.len() >= HELD_TURNS_MAX || engine.shared.store.journal().is_crowded();
-    if (is_crowded || connection.is_full(&engine.limits)) && !connection.session.readiness.waits() {
+        connections.service.held.queue.len() >= HELD_TURNS_MAX || worker.shared.store.journal().is_crowded();
+    if (is_crowded || connection.is_full(&worker.limits)) && !connection.session.readiness.waits() {
         connection.session.readiness.wait(Readiness::BehindReplies(Until::Committed));
     }
 }
@@ -72,17 +72,17 @@ pub(crate) fn bound_held(connections: &mut Connections, engine: &Engine, slot: u
 /// waits for the disk, the latency ends with that wait.
 pub(crate) fn record_late(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     client: ConnectionId,
     operation: u16,
     arrived: Timestamp,
 ) {
-    let (now, HeldReplies { queue, counted, .. }) = (engine.time.now(), &mut connections.service.held);
+    let (now, HeldReplies { queue, counted, .. }) = (worker.time.now(), &mut connections.service.held);
     let unsaved = connections.slab.client(client).map_or(0, |it| it.unsaved);
     if unsaved == 0 {
         let replicas_ns = now.nanos_since(arrived);
         let timing = Timing { queue_ns: 0, local_ns: replicas_ns, replicas_ns, disk_ns: 0, flush_ns: 0 };
-        return engine.recorder.record_many(operation, None, &timing, 1);
+        return worker.recorder.record_many(operation, None, &timing, 1);
     }
     counted.push_back(HeldRequests { operation, count: 1, at_one: 0 });
     let requests = Some(Waiting { read_at: arrived, held_at: now, counted: 1, logged: 0..0, about: None });
@@ -91,29 +91,29 @@ pub(crate) fn record_late(
 
 /// Sends the replies that need not wait any more.
 #[inline]
-pub(crate) fn release_saved(connections: &mut Connections, engine: &mut Engine) {
-    while let Some((group, held)) = connections.service.held.queue.pop_saved(engine.shared.store.journal()) {
-        release(connections, engine, group, held);
+pub(crate) fn release_saved(connections: &mut Connections, worker: &mut WorkerContext) {
+    while let Some((group, held)) = connections.service.held.queue.pop_saved(worker.shared.store.journal()) {
+        release(connections, worker, group, held);
     }
 }
 
 #[inline(never)]
 fn release(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     group: u64,
     HeldTurn { client, requests }: HeldTurn,
 ) {
     if let Some(requests) = &requests {
-        log_wait(connections, engine, connections.slab.client(client).map(|_| client.slot), requests);
-        record_commit_wait(connections, engine, client, group, requests.held_at);
+        log_wait(connections, worker, connections.slab.client(client).map(|_| client.slot), requests);
+        record_commit_wait(connections, worker, client, group, requests.held_at);
     }
-    connections.service.confirming.record_commit(client, group, engine.now);
-    release_output(connections, engine, client);
+    connections.service.confirming.record_commit(client, group, worker.now);
+    release_output(connections, worker, client);
     let Some(Waiting { read_at, held_at, counted, .. }) = requests else { return };
-    let (ran_ns, waited_ns) = (held_at.nanos_since(read_at), engine.now.nanos_since(held_at));
-    let disk_ns = if engine.shared.commits_by_majority() { 0 } else { waited_ns };
-    let flush_ns = engine.time.now().nanos_since(engine.now);
+    let (ran_ns, waited_ns) = (held_at.nanos_since(read_at), worker.now.nanos_since(held_at));
+    let disk_ns = if worker.shared.commits_by_majority() { 0 } else { waited_ns };
+    let flush_ns = worker.time.now().nanos_since(worker.now);
     let timing = Timing {
         queue_ns: 0,
         local_ns: ran_ns,
@@ -126,19 +126,23 @@ fn release(
         .held
         .counted
         .drain(..counted)
-        .for_each(|requests| engine.recorder.record_held(requests, &timing));
+        .for_each(|requests| worker.recorder.record_held(requests, &timing));
 }
 
 /// Sends the replies of a connection whose groups are saved, in one write.
-pub(crate) fn release_output(connections: &mut Connections, engine: &mut Engine, client: ConnectionId) {
-    let saved = connections.service.confirming.released(client, engine.shared.store.journal().saved());
-    release_until(connections, engine, client, saved);
+pub(crate) fn release_output(
+    connections: &mut Connections,
+    worker: &mut WorkerContext,
+    client: ConnectionId,
+) {
+    let saved = connections.service.confirming.released(client, worker.shared.store.journal().saved());
+    release_until(connections, worker, client, saved);
 }
 
 /// Sends those that wait for groups up to `saved`.
 pub(crate) fn release_until(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     client: ConnectionId,
     saved: u64,
 ) {
@@ -150,15 +154,20 @@ pub(crate) fn release_until(
     if connection.session.readiness.is_behind_commit() {
         connection.session.readiness = Readiness::Ready;
     }
-    connections.write(engine, client.slot);
-    connections.settle(engine, client.slot);
+    connections.write(worker, client.slot);
+    connections.settle(worker, client.slot);
 }
 
 /// Adds the wait to the slow log: to the entries of these requests, or as one entry for all of them.
-fn log_wait(connections: &mut Connections, engine: &mut Engine, slot: Option<usize>, requests: &Waiting) {
-    let disk_us = engine.now.nanos_since(requests.held_at) / 1000;
-    let note = if engine.shared.commits_by_majority() { majority_note } else { disk_note };
-    engine.slow_log.add_wait(requests.logged.clone(), disk_us, note);
+fn log_wait(
+    connections: &mut Connections,
+    worker: &mut WorkerContext,
+    slot: Option<usize>,
+    requests: &Waiting,
+) {
+    let disk_us = worker.now.nanos_since(requests.held_at) / 1000;
+    let note = if worker.shared.commits_by_majority() { majority_note } else { disk_note };
+    worker.slow_log.add_wait(requests.logged.clone(), disk_us, note);
     let Some((operation, key_bytes)) = requests.about else { return };
     let key = connections.service.held.keys.drain(..key_bytes.min(SLOW_ARGUMENT_BYTES_MAX));
     let Some(client) = slot.filter(|_| requests.logged.is_empty()).map(|slot| &connections.slab[slot]) else {
@@ -168,16 +177,16 @@ fn log_wait(connections: &mut Connections, engine: &mut Engine, slot: Option<usi
         let (name, key) = (operation_name(operation.into()), shown(&key.collect::<Vec<u8>>(), key_bytes));
         [name.into(), key, note(disk_us)].into_iter().filter(|word| !word.is_empty()).collect()
     };
-    engine.peer = client.peer;
-    log_if_slow(engine, &client.session, operation, disk_us, words);
-    engine.slow_log.close();
+    worker.peer = client.peer;
+    log_if_slow(worker, &client.session, operation, disk_us, words);
+    worker.slow_log.close();
 }
 
 /// Keeps the replies of an unbound session from waiting for changes that this thread has made for others, such as
 /// the removal of expired keys. A primary without a majority would never commit those.
 #[inline]
-pub(crate) fn spare_unbound(connections: &Connections, engine: &Engine, slot: usize) {
+pub(crate) fn spare_unbound(connections: &Connections, worker: &WorkerContext, slot: usize) {
     if matches!(connections.slab[slot].session.binding(), Binding::Unbound | Binding::Refused(_)) {
-        let _ = engine.shared.store.journal().take_awaited();
+        let _ = worker.shared.store.journal().take_awaited();
     }
 }

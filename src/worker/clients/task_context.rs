@@ -2,7 +2,7 @@
 
 use crate::state::features::{Connection, TaskContext};
 use annulus_command::{CommandError, Dialect, refuse};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::message::trace::Culprit;
 use annulus_reactor::task::Poll;
@@ -28,11 +28,11 @@ pub(crate) fn reply_plainly(
 
 /// A request as the culprit of a wait. Without its words, its connection tells which command it was.
 pub(crate) fn culprit_of(
-    engine: &Engine,
+    worker: &WorkerContext,
     connection: Option<&Connection>,
     request: Option<(u16, Vec<Vec<u8>>)>,
 ) -> Option<Culprit> {
     let last_command = || Some((connection?.session.details.command?.0, Vec::new()));
     let (operation, words) = request.or_else(last_command)?;
-    Some(engine.shared.culprit(operation, &words, connection.map(|it| (&it.session, it.peer))))
+    Some(worker.shared.culprit(operation, &words, connection.map(|it| (&it.session, it.peer))))
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::state::features::{Connection, Connections};
 use crate::state::tracer::Tracer;
 use annulus_execute::config::trace::PUBLISH_INTERVAL;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::message::trace::ConnectionStep;
 use annulus_reactor::connection::{BySession, ConnectionId};
 use annulus_reactor::net::tap::Tap;
@@ -23,10 +23,10 @@ pub(crate) fn has_unfinished(connection: &Connection) -> bool {
 
 /// Traces a connection that was just accepted.
 #[cold]
-pub(crate) fn begin_trace(connections: &mut Connections, engine: &Engine, slot: usize) {
-    let tracer = connections.service.tracer.get_or_insert_with(|| Box::new(Tracer::new(engine.time.now())));
+pub(crate) fn begin_trace(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
+    let tracer = connections.service.tracer.get_or_insert_with(|| Box::new(Tracer::new(worker.time.now())));
     let Connection { stream, session, peer, .. } = &mut connections.slab[slot];
-    let tap = Tap::new(session.id, engine.time, tracer.recording.clone());
+    let tap = Tap::new(session.id, worker.time, tracer.recording.clone());
     tap.add(ConnectionStep::Opened { worker: connections.index, peer: *peer });
     stream.set_tap(Some(tap));
 }
@@ -55,9 +55,13 @@ pub(crate) fn trace_replies(connections: &mut Connections, finished: &[Finished]
 
 /// Ends a turn, and the trace if nobody reads it. Returns the timeout for the next poll instead of `wanted`.
 #[cold]
-pub(crate) fn end_traced_turn(connections: &mut Connections, engine: &Engine, wanted: Duration) -> Duration {
+pub(crate) fn end_traced_turn(
+    connections: &mut Connections,
+    worker: &WorkerContext,
+    wanted: Duration,
+) -> Duration {
     let Some(mut tracer) = connections.service.tracer.take() else { return wanted };
-    let now = engine.time.now();
+    let now = worker.time.now();
     tracer.unfinished.retain(|_, &mut (client, since)| {
         let goes_on = connections.slab.client(client).is_some_and(has_unfinished);
         if !goes_on {
@@ -67,8 +71,8 @@ pub(crate) fn end_traced_turn(connections: &mut Connections, engine: &Engine, wa
     });
     if now >= tracer.published_at.after(PUBLISH_INTERVAL) {
         tracer.published_at = now;
-        tracer.recording.drain(|records| engine.shared.traces.publish(records));
-        if !engine.shared.traces.is_on() {
+        tracer.recording.drain(|records| worker.shared.traces.publish(records));
+        if !worker.shared.traces.is_on() {
             connections.slab.iter_mut().for_each(|(_, connection)| connection.stream.set_tap(None));
             return wanted;
         }

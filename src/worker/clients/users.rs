@@ -3,7 +3,7 @@
 use crate::clients::connection::first_user;
 use crate::state::features::Connections;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_shared::session::Session;
 use annulus_shared::session::readiness::Readiness;
 
@@ -11,20 +11,20 @@ use annulus_shared::session::readiness::Readiness;
 /// those of subscribers that have lost a channel. The same step tells the sessions whether the node has a monitor,
 /// a pause or a count of writes.
 #[inline]
-pub(crate) fn adopt_users(connections: &mut Connections, engine: &Engine) {
-    if engine.shared.users.version() != connections.service.users.version {
-        adopt_changed_users(connections, engine);
+pub(crate) fn adopt_users(connections: &mut Connections, worker: &WorkerContext) {
+    if worker.shared.users.version() != connections.service.users.version {
+        adopt_changed_users(connections, worker);
     }
 }
 
 #[cold]
-fn adopt_changed_users(connections: &mut Connections, engine: &Engine) {
-    connections.service.users.version = engine.shared.users.version();
-    let are_up_to_date = engine.shared.users.are_up_to_date();
-    let users = engine.shared.users.current();
-    let is_monitored = engine.shared.monitors.are_present();
-    let are_writes_counted = engine.shared.write_count.id().is_some();
-    let is_under_pause = engine.shared.clients.pause.is_present();
+fn adopt_changed_users(connections: &mut Connections, worker: &WorkerContext) {
+    connections.service.users.version = worker.shared.users.version();
+    let are_up_to_date = worker.shared.users.are_up_to_date();
+    let users = worker.shared.users.current();
+    let is_monitored = worker.shared.monitors.are_present();
+    let are_writes_counted = worker.shared.write_count.id().is_some();
+    let is_under_pause = worker.shared.clients.pause.is_present();
     release_held_back(connections);
     let mut closed = Vec::new();
     for (slot, connection) in &mut connections.slab {
@@ -36,7 +36,7 @@ fn adopt_changed_users(connections: &mut Connections, engine: &Engine) {
         connection.session.set_monitored(is_monitored);
         connection.session.set_under_pause(is_under_pause);
         connection.session.set_writes_counted(are_writes_counted);
-        let (first, trusted) = first_user(connection, &users, &engine.shared);
+        let (first, trusted) = first_user(connection, &users, &worker.shared);
         let present = users.get(connection.session.user_name().as_bytes());
         match present.filter(|present| connection.session.is_user(present)) {
             Some(present) => {
@@ -69,7 +69,7 @@ fn adopt_changed_users(connections: &mut Connections, engine: &Engine) {
         }
     }
     for slot in closed {
-        connections.close_behind_replies(engine, slot);
+        connections.close_behind_replies(worker, slot);
     }
     let has_work =
         |session: &Session| session.closing || matches!(session.readiness, Readiness::AwaitsSession);

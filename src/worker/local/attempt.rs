@@ -15,19 +15,19 @@ use crate::config::work::STEPS_PER_TAKEN_SHARD;
 use crate::local::continuation::Continuation;
 use annulus_command::CommandError;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_execute::commit::{Manner, carry_out};
+use annulus_execute::commit::{ExecutionMode, carry_out};
 use annulus_execute::config::program::HELD_KEYS_MAX;
 use annulus_execute::delegation::Delegated;
-use annulus_execute::engine::Engine;
 use annulus_execute::snapshot::{Claiming, Evaluated};
 use annulus_execute::stop::{Obstacle, Stop};
+use annulus_execute::worker_context::WorkerContext;
 use annulus_program::{Outcome, Program};
 use annulus_protocol::config::work::STEPS;
 use annulus_protocol::message::trace::{Culprit, WaitReason};
 use annulus_reactor::scheduler::commit::CommitState;
 use annulus_reactor::task::Cancellation;
-use annulus_shared::aside::Lane;
 use annulus_shared::found_store::FoundStore;
+use annulus_shared::offload::Lane;
 use annulus_shared::session::transaction::Watches;
 use annulus_store::access::accessor::Precedence;
 use annulus_store::key_locks::{Label, Ticket, WouldBlock};
@@ -49,38 +49,49 @@ enum Work {
 }
 
 impl Work {
-    fn try_once(&mut self, engine: &mut Engine, manner: Manner<'_>, mut outcome: Outcome) -> Tried {
-        engine.read_clock();
+    fn try_once(
+        &mut self,
+        worker: &mut WorkerContext,
+        mode: ExecutionMode<'_>,
+        mut outcome: Outcome,
+    ) -> Tried {
+        worker.read_clock();
         match self {
             Self::Program { program, watches, .. } => {
-                carry_out(engine, program, Some(watches), manner, &mut outcome).map(|()| Some(outcome))
+                carry_out(worker, program, Some(watches), mode, &mut outcome).map(|()| Some(outcome))
             }
-            Self::Continuation(work) => Ok((work.resume(engine)? == Progress::Done).then_some(outcome)),
+            Self::Continuation(work) => Ok((work.resume(worker)? == Progress::Done).then_some(outcome)),
         }
     }
 
     /// Does what [`try_once`](Self::try_once) does, on a helper. A try that is cancelled meets an obstacle.
-    fn commit(&mut self, engine: &mut Engine, job: &Job, manner: Manner<'_>, outcome: Outcome) -> Tried {
-        let shared = Arc::clone(&engine.shared);
+    fn commit(
+        &mut self,
+        worker: &mut WorkerContext,
+        job: &Job,
+        mode: ExecutionMode<'_>,
+        outcome: Outcome,
+    ) -> Tried {
+        let shared = Arc::clone(&worker.shared);
         let _committing = job.command.as_ref().map(|command| shared.helpers.begin_commit(command));
         let has_ended = |tried: &Tried| matches!(tried, Ok(Some(_)) | Err(Stop::Failed(_)));
-        job.commit.run(|| self.try_once(engine, manner, outcome), has_ended).unwrap_or(Err(Stop::LARGE))
+        job.commit.run(|| self.try_once(worker, mode, outcome), has_ended).unwrap_or(Err(Stop::LARGE))
     }
 
     /// Evaluates a large program without locks, and stores its result. If that is outdated and it `is_last`, the
     /// program runs under the locks.
-    fn evaluate(&mut self, engine: &mut Engine, job: &Job, is_last: bool) -> Tried {
+    fn evaluate(&mut self, worker: &mut WorkerContext, job: &Job, is_last: bool) -> Tried {
         let Self::Program { program, claiming, .. } = self else {
             unreachable!("only programs are evaluated")
         };
-        let (evaluated, outcome) = Evaluated::of(program, claiming.take(), &engine.shared, engine.time);
-        let tried = self.commit(engine, job, Manner::Evaluated(&evaluated), outcome);
+        let (evaluated, outcome) = Evaluated::of(program, claiming.take(), &worker.shared, worker.time);
+        let tried = self.commit(worker, job, ExecutionMode::Evaluated(&evaluated), outcome);
         let Evaluated { claiming: outdated, hashes, .. } = evaluated;
         match (tried, &mut *self) {
             (Err(Stop::Retry(_)), _) if is_last => {
-                let manner = Manner::Whole { locks_all: hashes.is_none() };
-                let turns = Arc::clone(&engine.shared.turns);
-                turns.excusing(|| self.commit(engine, job, manner, Outcome::default()))
+                let mode = ExecutionMode::Whole { locks_all: hashes.is_none() };
+                let turns = Arc::clone(&worker.shared.turns);
+                turns.excusing(|| self.commit(worker, job, mode, Outcome::default()))
             }
             (tried @ Err(Stop::Retry(_)), Self::Program { claiming, .. }) => {
                 *claiming = Some(outdated);
@@ -130,7 +141,7 @@ pub(crate) enum Step {
 }
 
 /// Names the command of an attempt for those who wait for it.
-pub(crate) type Describe<'d> = &'d dyn Fn(&Engine) -> Option<Culprit>;
+pub(crate) type Describe<'d> = &'d dyn Fn(&WorkerContext) -> Option<Culprit>;
 
 /// A command whose first try has not ended it.
 pub(crate) struct Attempt {
@@ -159,26 +170,30 @@ impl Attempt {
     /// A program that [`carry_out`] has just left undone.
     #[cold]
     pub(crate) fn of_program(
-        engine: &Engine,
+        worker: &WorkerContext,
         program: Program,
         watches: Watches,
         obstacle: Obstacle,
     ) -> Self {
-        Self::new(engine, Work::Program { program, watches, claiming: None }, Some(obstacle))
+        Self::new(worker, Work::Program { program, watches, claiming: None }, Some(obstacle))
     }
 
     /// A command that has just met an obstacle, or has used up the budget of its turn.
     #[cold]
-    pub(crate) fn of(engine: &Engine, work: Box<dyn Continuation>, obstacle: Option<Obstacle>) -> Self {
-        Self::new(engine, Work::Continuation(work), obstacle)
+    pub(crate) fn of(
+        worker: &WorkerContext,
+        work: Box<dyn Continuation>,
+        obstacle: Option<Obstacle>,
+    ) -> Self {
+        Self::new(worker, Work::Continuation(work), obstacle)
     }
 
-    fn new(engine: &Engine, work: Work, obstacle: Option<Obstacle>) -> Self {
+    fn new(worker: &WorkerContext, work: Work, obstacle: Option<Obstacle>) -> Self {
         let mut attempt = Self {
             state: State::Ended,
             ticket: None,
             commit: Arc::default(),
-            store: FoundStore::of(&engine.shared),
+            store: FoundStore::of(&worker.shared),
             evaluations: 0,
             setbacks: 0,
             tries: 0,
@@ -190,7 +205,7 @@ impl Attempt {
             command: None,
             spent_ns: 0,
         };
-        attempt.keep(engine, Box::new(work), obstacle);
+        attempt.keep(worker, Box::new(work), obstacle);
         // A shard is often free again by the end of the turn.
         attempt.yields = obstacle.is_none();
         attempt
@@ -224,12 +239,12 @@ impl Attempt {
     }
 
     /// Has it make no further try, and releases its keys.
-    pub(crate) fn cancel(&mut self, engine: &Engine) -> Cancellation {
+    pub(crate) fn cancel(&mut self, worker: &WorkerContext) -> Cancellation {
         if !self.commit.cancel() {
             return Cancellation::Committing(Arc::clone(&self.commit));
         }
         self.ticket = None;
-        if matches!(&self.state, State::OnHelper(job, _) if !job.withdraw(&engine.shared)) {
+        if matches!(&self.state, State::OnHelper(job, _) if !job.withdraw(&worker.shared)) {
             return Cancellation::Disarmed;
         }
         self.state = State::Ended;
@@ -238,13 +253,13 @@ impl Attempt {
     }
 
     /// Goes on as far as it can.
-    pub(crate) fn poll(&mut self, engine: &mut Engine, waker: &Waker, describe: Describe<'_>) -> Step {
+    pub(crate) fn poll(&mut self, worker: &mut WorkerContext, waker: &Waker, describe: Describe<'_>) -> Step {
         loop {
             let (work, tried) = match mem::replace(&mut self.state, State::Ended) {
                 State::OnHelper(job, reason) => {
-                    let Some((ended, spent_ns)) = job.poll(engine, waker) else {
+                    let Some((ended, spent_ns)) = job.poll(worker, waker) else {
                         self.state = State::OnHelper(job, reason);
-                        return Step::Sleeps(reason, self.culprit(engine, reason, None));
+                        return Step::Sleeps(reason, self.culprit(worker, reason, None));
                     };
                     self.spent_ns += spent_ns;
                     ended
@@ -252,15 +267,15 @@ impl Attempt {
                 State::Ended => return Step::Cancelled,
                 State::OnWorker(..) if self.commit.is_cancelled() => return Step::Cancelled,
                 State::OnWorker(mut work, obstacle) => {
-                    if let Some(step) = self.wait(engine, &work, obstacle, waker, describe) {
+                    if let Some(step) = self.wait(worker, &work, obstacle, waker, describe) {
                         self.state = State::OnWorker(work, obstacle);
                         return step;
                     }
                     if obstacle == Some(Obstacle::Large) || self.tries > TRIES_ON_WORKER_MAX {
-                        self.delegate(engine, work, obstacle == Some(Obstacle::Large));
+                        self.delegate(worker, work, obstacle == Some(Obstacle::Large));
                         continue;
                     }
-                    let tried = self.try_here(engine, &mut work);
+                    let tried = self.try_here(worker, &mut work);
                     (work, tried)
                 }
             };
@@ -268,25 +283,25 @@ impl Attempt {
                 Ok(Some(outcome)) => Ok(outcome),
                 Err(Stop::Failed(error)) => Err(error),
                 Ok(None) => {
-                    self.keep(engine, work, None);
+                    self.keep(worker, work, None);
                     continue;
                 }
                 Err(Stop::Retry(obstacle)) => {
-                    self.keep(engine, work, Some(obstacle));
+                    self.keep(worker, work, Some(obstacle));
                     continue;
                 }
             };
             self.ticket = None;
             let finished = if let Work::Continuation(work) = *work { Some(work) } else { None };
-            return Step::Ended(self.store.check(&engine.shared).and(result), finished);
+            return Step::Ended(self.store.check(&worker.shared).and(result), finished);
         }
     }
 
     /// Keeps the work after a try that has not ended it. It queues for the keys that this try has used.
-    fn keep(&mut self, engine: &Engine, work: Box<Work>, obstacle: Option<Obstacle>) {
+    fn keep(&mut self, worker: &WorkerContext, work: Box<Work>, obstacle: Option<Obstacle>) {
         self.held_bytes = work.held_bytes();
         self.yields = obstacle.is_none_or(|obstacle| obstacle == Obstacle::SHARD);
-        let used = match (&*work, obstacle, &engine.workbench.hashes[..]) {
+        let used = match (&*work, obstacle, &worker.workbench.hashes[..]) {
             (Work::Program { .. }, _, hashes) => hashes,
             (_, Some(Obstacle::WouldBlock(cause)), hashes)
                 if cause.key().is_some_and(|it| hashes.contains(&it)) =>
@@ -296,7 +311,7 @@ impl Attempt {
             _ => &[],
         };
         let used = used[used.len().saturating_sub(HELD_KEYS_MAX)..].iter().copied();
-        let new_ticket = || Ticket::new(&engine.shared.store);
+        let new_ticket = || Ticket::new(&worker.shared.store);
         match (obstacle, &*work) {
             _ if self.commit.is_cancelled() => {}
             // What it has earned by waiting was for the step that it has now taken.
@@ -320,7 +335,7 @@ impl Attempt {
     /// How it waits before its next try, if it must.
     fn wait(
         &mut self,
-        engine: &Engine,
+        worker: &WorkerContext,
         work: &Work,
         obstacle: Option<Obstacle>,
         waker: &Waker,
@@ -331,21 +346,21 @@ impl Attempt {
             None | Some(Obstacle::SHARD) => false,
             Some(Obstacle::Large) => {
                 if !mem::replace(&mut self.is_large, true) {
-                    self.command = describe(engine).map(Arc::new);
+                    self.command = describe(worker).map(Arc::new);
                 }
                 !self.has_keys(work, waker)
             }
             Some(Obstacle::WouldBlock(blocked)) => {
-                self.is_still_blocked(engine, *cause.insert(blocked), waker)
+                self.is_still_blocked(worker, *cause.insert(blocked), waker)
             }
         };
         if sleeps {
-            return Some(Step::Sleeps(WaitReason::Key, self.culprit(engine, WaitReason::Key, cause)));
+            return Some(Step::Sleeps(WaitReason::Key, self.culprit(worker, WaitReason::Key, cause)));
         }
         let yields =
-            mem::take(&mut self.yields) || obstacle != Some(Obstacle::Large) && engine.budget.is_spent();
+            mem::take(&mut self.yields) || obstacle != Some(Obstacle::Large) && worker.budget.is_spent();
         let reason = if obstacle == Some(Obstacle::SHARD) { WaitReason::Shard } else { WaitReason::Turn };
-        yields.then(|| Step::Yields(reason, self.culprit(engine, reason, None)))
+        yields.then(|| Step::Yields(reason, self.culprit(worker, reason, None)))
     }
 
     /// Whether a large command has locked its keys, or needs not.
@@ -361,7 +376,7 @@ impl Attempt {
     }
 
     /// Whether the cause of its last try lasts. Each poll finds that later requests have passed it.
-    fn is_still_blocked(&mut self, engine: &Engine, cause: WouldBlock, waker: &Waker) -> bool {
+    fn is_still_blocked(&mut self, worker: &WorkerContext, cause: WouldBlock, waker: &Waker) -> bool {
         let ticket = self.ticket.as_mut().expect("it has joined the queue");
         // The order of tickets bounds the waits for other tickets.
         self.setbacks += u32::from(!matches!(cause, WouldBlock::Owned(_) | WouldBlock::Keyspace));
@@ -373,22 +388,22 @@ impl Attempt {
             WouldBlock::Claim(_) => self.goes_ahead |= is_passed,
             _ => {}
         }
-        let sleeps = ticket.sleep_on(&engine.shared.store, cause, waker);
+        let sleeps = ticket.sleep_on(&worker.shared.store, cause, waker);
         // Only later commands about all keys are left.
         self.goes_ahead |=
-            cause == WouldBlock::Keyspace && !sleeps && engine.keys_without_rules().check_wake_up().is_err();
+            cause == WouldBlock::Keyspace && !sleeps && worker.keys_without_rules().check_wake_up().is_err();
         sleeps
     }
 
     fn culprit(
         &self,
-        engine: &Engine,
+        worker: &WorkerContext,
         reason: WaitReason,
         cause: Option<WouldBlock>,
     ) -> Option<Arc<Culprit>> {
         match reason {
             WaitReason::Helper => self.command.clone(),
-            WaitReason::Shard => engine.shared.helpers.committing(),
+            WaitReason::Shard => worker.shared.helpers.committing(),
             WaitReason::Key => self.ticket.as_ref()?.culprit(cause)?.downcast().ok(),
             _ => None,
         }
@@ -399,35 +414,35 @@ impl Attempt {
         if goes_ahead { Precedence::Ahead } else { Precedence::Normal }
     }
 
-    fn try_here(&mut self, engine: &mut Engine, work: &mut Work) -> Tried {
-        let begun = engine.time.now();
-        engine.precedence = self.precedence();
-        let tried = work.try_once(engine, Manner::Metered, Outcome::default());
-        engine.precedence = Precedence::Normal;
-        self.spent_ns += engine.time.now().nanos_since(begun);
+    fn try_here(&mut self, worker: &mut WorkerContext, work: &mut Work) -> Tried {
+        let begun = worker.time.now();
+        worker.precedence = self.precedence();
+        let tried = work.try_once(worker, ExecutionMode::Metered, Outcome::default());
+        worker.precedence = Precedence::Normal;
+        self.spent_ns += worker.time.now().nanos_since(begun);
         if matches!(tried, Err(Stop::Retry(_))) {
-            engine.budget.charge(STEPS_PER_TAKEN_SHARD);
+            worker.budget.charge(STEPS_PER_TAKEN_SHARD);
         }
         tried
     }
 
     /// Has a helper make the next try, because that `is_large`, or because its shard stays taken.
-    fn delegate(&mut self, engine: &Engine, mut work: Box<Work>, is_large: bool) {
+    fn delegate(&mut self, worker: &WorkerContext, mut work: Box<Work>, is_large: bool) {
         let evaluates = is_large && matches!(*work, Work::Program { .. });
         self.evaluations += u32::from(evaluates);
         let is_last = self.evaluations >= EVALUATIONS_ASIDE_MAX;
         let precedence = if evaluates { Precedence::Ahead } else { self.precedence() };
         let job =
             Job { commit: Arc::clone(&self.commit), command: self.command.clone().filter(|_| is_large) };
-        let delegated = engine.delegate(if evaluates { Lane::Long } else { Lane::Brief }, move |engine| {
-            engine.precedence = precedence;
+        let delegated = worker.delegate(if evaluates { Lane::Long } else { Lane::Brief }, move |worker| {
+            worker.precedence = precedence;
             if matches!(*work, Work::Continuation(_)) {
                 // It returns to its worker after a while, where it can be cancelled.
-                engine.budget = Budget::new(STEPS);
+                worker.budget = Budget::new(STEPS);
             }
             let tried = match evaluates {
-                true => work.evaluate(engine, &job, is_last),
-                false => work.commit(engine, &job, Manner::Metered, Outcome::default()),
+                true => work.evaluate(worker, &job, is_last),
+                false => work.commit(worker, &job, ExecutionMode::Metered, Outcome::default()),
             };
             (work, tried)
         });

@@ -16,9 +16,9 @@ use crate::state::features::{Features, TaskContext};
 use annulus_command::program_error::ProgramError;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::types::{Level, Timestamp};
-use annulus_execute::engine::Engine;
 use annulus_execute::refusals::log_refusals;
 use annulus_execute::replies::{count_error, fail, log_if_slow, prepare_reply, reply_with};
+use annulus_execute::worker_context::WorkerContext;
 use annulus_program::Outcome;
 use annulus_reactor::connection::{BySession, Presence};
 use annulus_reactor::task::{Cancellation, Poll, Task};
@@ -43,18 +43,18 @@ pub(crate) fn poll_attempt(
     let client = context.client();
     let connection = client.and_then(|client| context.connections.slab.client(client));
     if let Some(connection) = connection.filter(|_| attempt.is_single_step()) {
-        follow_unsaved(connection, context.engine);
+        follow_unsaved(connection, context.worker);
     }
     Store::set_author(connection.filter(|it| it.session.tracking().is_some()).map(|it| it.session.id));
-    let step = attempt.poll(context.engine, &waker, &|engine| culprit_of(engine, connection, request()));
+    let step = attempt.poll(context.worker, &waker, &|worker| culprit_of(worker, connection, request()));
     Store::set_author(None);
     // The worker then sends wake-ups and invalidations.
-    context.engine.publishing.set_due(true);
+    context.worker.publishing.set_due(true);
     if let Step::Ended(Ok(outcome), _) = &step {
-        log_refusals(context.engine, connection.map(|it| (&it.session, it.peer)), &outcome.refusals);
+        log_refusals(context.worker, connection.map(|it| (&it.session, it.peer)), &outcome.refusals);
     }
     if let Some(client) = client.filter(|_| !attempt.is_single_step() || matches!(step, Step::Ended(..))) {
-        hold_replies(context.connections, context.engine, client.slot);
+        hold_replies(context.connections, context.worker, client.slot);
     }
     match step {
         Step::Ended(result, finished) => Ok(Some((result, finished))),
@@ -88,14 +88,14 @@ pub(crate) struct CommandTask {
 }
 
 impl CommandTask {
-    pub(crate) fn new(engine: &Engine, attempt: Attempt, dialect: Dialect, operation: u16) -> Self {
-        let arrived = engine.now;
+    pub(crate) fn new(worker: &WorkerContext, attempt: Attempt, dialect: Dialect, operation: u16) -> Self {
+        let arrived = worker.now;
         Self { attempt, dialect, operation, excerpt: Vec::new(), actor: None, arrived, closed_since: None }
     }
 
     /// Whether its client has left, or has had enough time for a reply after it has closed its sending side.
     fn is_abandoned(&mut self, context: &TaskContext<'_>) -> bool {
-        let now = context.engine.now;
+        let now = context.worker.now;
         match context.presence() {
             Presence::Waits => false,
             Presence::Finished => now >= self.closed_since.get_or_insert(now).after(work::AFTER_CLOSE),
@@ -106,12 +106,12 @@ impl CommandTask {
     fn reply(&mut self, context: &mut TaskContext<'_>, (result, finished): Ended) -> Poll {
         let Self { dialect, operation, .. } = *self;
         if let Some(client) = context.client() {
-            record_late(context.connections, context.engine, client, operation, self.arrived);
+            record_late(context.connections, context.worker, client, operation, self.arrived);
         } else {
-            context.engine.recorder.count(operation);
+            context.worker.recorder.count(operation);
         }
-        context.reply(|engine, session, output| {
-            log_if_slow(engine, session, operation, self.attempt.spent_ns / 1000, || {
+        context.reply(|worker, session, output| {
+            log_if_slow(worker, session, operation, self.attempt.spent_ns / 1000, || {
                 mem::take(&mut self.excerpt)
             });
             match (result, finished) {
@@ -123,15 +123,15 @@ impl CommandTask {
                     match &result {
                         Ok(Outcome { selected: Some(space), .. }) => session.select(*space),
                         Ok(_) => {}
-                        Err(error) => engine.recorder.error(error.kind(), Some(operation)),
+                        Err(error) => worker.recorder.error(error.kind(), Some(operation)),
                     }
                     prepare_reply(session, result);
                 }
                 (Ok(mut outcome), None) => {
-                    count_error(engine, &outcome, operation);
+                    count_error(worker, &outcome, operation);
                     reply_with(&mut outcome, output);
                 }
-                (Err(error), _) => fail(engine, output, dialect, operation, &error),
+                (Err(error), _) => fail(worker, output, dialect, operation, &error),
             }
         })
     }
@@ -142,13 +142,13 @@ impl Task<Features> for CommandTask {
         if !self.attempt.is_single_step() {
             context.watch_connection();
             if self.is_abandoned(context) {
-                self.attempt.cancel(context.engine);
+                self.attempt.cancel(context.worker);
             }
         }
         let polled =
             poll_attempt(context, &mut self.attempt, || Some((self.operation, self.excerpt.clone())));
         // Each request of a native batch may name a level.
-        let awaits_all = context.engine.named_level.take() == Some(Level::All);
+        let awaits_all = context.worker.named_level.take() == Some(Level::All);
         if let Some(connection) = context.connection_mut() {
             connection.session.awaits_all |= awaits_all;
         }
@@ -171,7 +171,7 @@ impl Task<Features> for CommandTask {
         if let Some(client) =
             context.client().filter(|_| is_killed && context.connections.service.passing.hands_over())
         {
-            cut_off(context.connections, context.engine, client.slot);
+            cut_off(context.connections, context.worker, client.slot);
         }
         self.reply(context, ended)
     }
@@ -180,8 +180,8 @@ impl Task<Features> for CommandTask {
         self.attempt.held_bytes()
     }
 
-    fn cancel(&mut self, engine: &Engine) -> Cancellation {
-        self.attempt.cancel(engine)
+    fn cancel(&mut self, worker: &WorkerContext) -> Cancellation {
+        self.attempt.cancel(worker)
     }
 
     fn outlives_connection(&self) -> bool {

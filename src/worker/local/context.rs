@@ -4,7 +4,7 @@ use crate::state::features::{Features, Spawn};
 use annulus_command::spec::CommandId;
 use annulus_command::{Dialect, Reply, write_resp};
 use annulus_core::types::{KeyHash, Timestamp};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::message::trace::{Culprit, Work};
 use annulus_reactor::net::output::Output;
@@ -14,7 +14,7 @@ use annulus_shared::session::Session;
 
 /// The state of one RESP command. It writes exactly one reply, or becomes a task that ends with the reply.
 pub(crate) struct Context<'w> {
-    pub(crate) engine: &'w mut Engine,
+    pub(crate) worker: &'w mut WorkerContext,
     pub(crate) session: &'w mut Session,
     pub(crate) out: &'w mut Output,
     pub(crate) id: CommandId,
@@ -28,9 +28,9 @@ impl Context<'_> {
     /// The smaller context of a command about keys in the local store.
     #[inline(always)]
     pub(crate) fn local(&mut self) -> LocalContext<'_> {
-        let Self { engine, session, out, id, hash, task } = self;
+        let Self { worker, session, out, id, hash, task } = self;
         let (dialect, operation) = (Dialect::Resp(session.resp), id.0);
-        LocalContext { engine, out, dialect, operation, hash: *hash, task }
+        LocalContext { worker, out, dialect, operation, hash: *hash, task }
     }
 
     /// Has the command go on as a task, which then replies.
@@ -40,9 +40,9 @@ impl Context<'_> {
 
     /// Begins or extends a pause of clients, for which this command is to blame.
     pub(crate) fn pause_clients(&self, now: Timestamp, paused: Paused, until: Timestamp, command: &str) {
-        let culprit = self.engine.shared.culprit(self.id.0, &[], Some((self.session, self.engine.peer)));
+        let culprit = self.worker.shared.culprit(self.id.0, &[], Some((self.session, self.worker.peer)));
         let culprit = Culprit { work: Work::Pause, command: Some(command.into()), ..culprit };
-        self.engine.shared.pause_clients(now, paused, until, culprit);
+        self.worker.shared.pause_clients(now, paused, until, culprit);
     }
 
     /// Writes the reply.
@@ -58,7 +58,7 @@ impl Context<'_> {
 
 /// The state of one command about keys. It writes exactly one reply, or becomes a task that ends with the reply.
 pub(crate) struct LocalContext<'w> {
-    pub(crate) engine: &'w mut Engine,
+    pub(crate) worker: &'w mut WorkerContext,
     pub(crate) out: &'w mut Output,
     /// The protocol of the client.
     pub(crate) dialect: Dialect,

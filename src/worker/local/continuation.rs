@@ -8,17 +8,17 @@ use bytes::Bytes;
 use crate::local::context::LocalContext;
 use annulus_command::Dialect;
 use annulus_core::types::KeyHash;
-use annulus_execute::engine::Engine;
 use annulus_execute::stop::Stop;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_reactor::net::output::Output;
 use annulus_shared::session::Session;
 use annulus_value::budget::Progress;
 
 /// Such a command.
 pub(crate) trait Continuation: Send {
-    /// Goes on until it is finished, the engine's budget is spent, or it meets an obstacle. What it has done before an
+    /// Goes on until it is finished, the worker's budget is spent, or it meets an obstacle. What it has done before an
     /// obstacle is not done again.
-    fn resume(&mut self, engine: &mut Engine) -> Result<Progress, Stop>;
+    fn resume(&mut self, worker: &mut WorkerContext) -> Result<Progress, Stop>;
 
     /// Whether it takes effect in one step. It then runs although its client has hung up.
     fn is_single_step(&self) -> bool {
@@ -50,22 +50,22 @@ pub(crate) struct Retry<F> {
 impl<F> Retry<F> {
     /// The command of this context, which `run` tries again. That holds so many bytes.
     pub(crate) fn new(local: &LocalContext<'_>, held_bytes: usize, run: F) -> Self {
-        let LocalContext { ref engine, dialect, operation, hash, .. } = *local;
-        let long_input = engine.long_input.clone();
+        let LocalContext { ref worker, dialect, operation, hash, .. } = *local;
+        let long_input = worker.long_input.clone();
         Self { run, dialect, operation, hash, long_input, held_bytes, out: Output::default() }
     }
 }
 
 impl<F: FnMut(&mut LocalContext<'_>) -> Result<(), Stop> + Send> Continuation for Retry<F> {
-    fn resume(&mut self, engine: &mut Engine) -> Result<Progress, Stop> {
+    fn resume(&mut self, worker: &mut WorkerContext) -> Result<Progress, Stop> {
         let Self { dialect, operation, hash, .. } = *self;
-        let outer_input = std::mem::replace(&mut engine.long_input, self.long_input.clone());
+        let outer_input = std::mem::replace(&mut worker.long_input, self.long_input.clone());
         self.out = Output::default();
         // The only task of such a command would wait for subscribers, after its reply.
         let task = &mut None;
         let result =
-            (self.run)(&mut LocalContext { engine, out: &mut self.out, dialect, operation, hash, task });
-        engine.long_input = outer_input;
+            (self.run)(&mut LocalContext { worker, out: &mut self.out, dialect, operation, hash, task });
+        worker.long_input = outer_input;
         result.map(|()| Progress::Done)
     }
 

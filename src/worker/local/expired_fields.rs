@@ -10,14 +10,14 @@ use crate::local::command_task::poll_attempt;
 use crate::state::features::{Features, TaskContext};
 use annulus_core::config::turn::SWEEP_SLOTS;
 use annulus_core::types::KeyHash;
-use annulus_execute::commit::{Manner, carry_out};
-use annulus_execute::engine::Engine;
+use annulus_execute::commit::{ExecutionMode, carry_out};
 use annulus_execute::stop::Stop;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_program::{Outcome, Program};
 use annulus_reactor::task::{Cancellation, Poll, Task};
 use annulus_shared::session::transaction::Watches;
 use annulus_store::expiry::expired_fields::{DueHash, DueHashes, Expiring};
-use annulus_store::{Patience, Sweeper};
+use annulus_store::{LockMode, Sweeper};
 
 /// Maximum number of a worker's removals that have become tasks.
 const TASKS_MAX: usize = 16;
@@ -32,14 +32,14 @@ pub(crate) struct Removal {
 impl Task<Features> for Removal {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         // Background work does not spin on a shard.
-        let patience = std::mem::replace(&mut context.engine.patience, Patience::Skips);
+        let lock_mode = std::mem::replace(&mut context.worker.lock_mode, LockMode::Skips);
         let polled = poll_attempt(context, &mut self.attempt, || None);
-        context.engine.patience = patience;
+        context.worker.lock_mode = lock_mode;
         polled.err().unwrap_or(Poll::Done)
     }
 
-    fn cancel(&mut self, engine: &Engine) -> Cancellation {
-        self.attempt.cancel(engine)
+    fn cancel(&mut self, worker: &WorkerContext) -> Cancellation {
+        self.attempt.cancel(worker)
     }
 
     fn uses_store(&self) -> bool {
@@ -58,32 +58,32 @@ pub(crate) struct LocalRemovals {
 
 impl LocalRemovals {
     /// Makes the removals for the sweeper's next shards. The result has the hashes for which that has succeeded.
-    pub(crate) fn step(&mut self, engine: &mut Engine, sweeper: &mut Sweeper) -> DueHashes {
+    pub(crate) fn step(&mut self, worker: &mut WorkerContext, sweeper: &mut Sweeper) -> DueHashes {
         self.under_way.retain(|(_, lasts)| lasts.strong_count() > 0);
         let is_wanted = |hash| self.under_way.iter().all(|(other, _)| *other != hash);
-        let (store, now) = (&engine.shared.store, engine.clock.wall());
+        let (store, now) = (&worker.shared.store, worker.clock.wall());
         let mut due = store.find_expired(Expiring::Fields, sweeper, now, SWEEP_SLOTS, is_wanted);
-        self.remove_found(engine, &mut due.found);
+        self.remove_found(worker, &mut due.found);
         due
     }
 
     /// Makes the removals for these hashes, and keeps those for which that has succeeded.
-    pub(crate) fn remove_found(&mut self, engine: &mut Engine, found: &mut Vec<DueHash>) {
+    pub(crate) fn remove_found(&mut self, worker: &mut WorkerContext, found: &mut Vec<DueHash>) {
         found.retain(|due| {
-            self.under_way.iter().all(|(hash, _)| *hash != due.hash) && self.remove(engine, due)
+            self.under_way.iter().all(|(hash, _)| *hash != due.hash) && self.remove(worker, due)
         });
-        engine.ends_turn = false;
+        worker.ends_turn = false;
     }
 
-    fn remove(&mut self, engine: &mut Engine, due: &DueHash) -> bool {
+    fn remove(&mut self, worker: &mut WorkerContext, due: &DueHash) -> bool {
         let (mut program, mut outcome) =
-            (Program::removing_expired_fields(&due.key, engine.clock.wall()), Outcome::default());
-        match carry_out(engine, &mut program, None, Manner::Metered, &mut outcome) {
+            (Program::removing_expired_fields(&due.key, worker.clock.wall()), Outcome::default());
+        match carry_out(worker, &mut program, None, ExecutionMode::Metered, &mut outcome) {
             Ok(()) => return !outcome.reply.starts_with(b"-"),
             Err(Stop::Retry(obstacle)) if self.under_way.len() < TASKS_MAX => {
                 let lasts = Arc::new(());
                 self.under_way.push((due.hash, Arc::downgrade(&lasts)));
-                let attempt = Attempt::of_program(engine, program, Watches::new(), obstacle);
+                let attempt = Attempt::of_program(worker, program, Watches::new(), obstacle);
                 self.new_tasks.push(Removal { attempt, _lasts: lasts });
             }
             Err(_) => {}

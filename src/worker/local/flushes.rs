@@ -23,8 +23,8 @@ pub(crate) fn run(
     arguments: &Arguments<'_>,
     spaces: Spaces,
 ) -> Result<(), CommandError> {
-    if let Some(cluster) = context.engine.shared.ring() {
-        let (node, requested_at) = (cluster.own.node, context.engine.time.now());
+    if let Some(cluster) = context.worker.shared.ring() {
+        let (node, requested_at) = (cluster.own.node, context.worker.time.now());
         let topology = &cluster.snapshot().topology;
         let incarnation = topology.nodes.get(&node).map(|own| own.incarnation);
         let incarnation = incarnation.ok_or(Failure::Refused(Cause::NotOpen))?;
@@ -38,7 +38,7 @@ pub(crate) fn run(
         );
         return Ok(());
     }
-    let actor = actor(context.session, context.engine.peer);
+    let actor = actor(context.session, context.worker.peer);
     let flush = move |local: &mut LocalContext<'_>| {
         local.run(Command::Scan(Box::new(Scan::Flush(spaces))))?;
         log(&actor, &[flush_in_words(spaces)]);

@@ -30,7 +30,7 @@ const HELP: &[&str] = &[
 /// Answers a subcommand that is no program.
 pub(super) fn answer(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match FUNCTION.choose(arguments)? {
-        FunctionCommand::Kill if context.engine.shared.programs.kill_functions() => {
+        FunctionCommand::Kill if context.worker.shared.programs.kill_functions() => {
             reply::ok(context.out.bytes());
         }
         FunctionCommand::Kill => return Err(ProgramError::NotBusy.into()),

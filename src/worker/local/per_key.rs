@@ -18,10 +18,10 @@ use annulus_command::{CommandError, Dialect, PerKey};
 use annulus_core::config::retired::UNLOCKED_TRIES;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
-use annulus_execute::engine::Engine;
 use annulus_execute::reads;
 use annulus_execute::rules::Keys;
 use annulus_execute::stop::{Obstacle, Stop};
+use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::threads;
 use annulus_program::config::work;
 use annulus_protocol::codec::resp::reply;
@@ -73,13 +73,13 @@ impl Act {
     /// Handles the keys with these numbers at one moment. After an error none of them was changed.
     fn step(
         &mut self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         words: &Arguments<'_>,
         numbers: Range<usize>,
         out: &mut Output,
     ) -> Result<(), Stop> {
         let (each, store, mut hashes) =
-            (self.each, &engine.shared.store, mem::take(&mut engine.workbench.hashes));
+            (self.each, &worker.shared.store, mem::take(&mut worker.workbench.hashes));
         let keys = || words.iter_from(each.place(numbers.start), each.step()).take(numbers.len());
         hashes.clear();
         let mut bytes = 0;
@@ -97,41 +97,41 @@ impl Act {
         let keys = hashes.iter().copied().zip(keys());
         let values = words.iter_from(each.place(numbers.start) + 1, 2);
         let result = match each {
-            PerKey::Get | PerKey::Count => self.read(engine, &hashes, names, out),
-            PerKey::Remove => self.remove(engine, keys),
+            PerKey::Get | PerKey::Count => self.read(worker, &hashes, names, out),
+            PerKey::Remove => self.remove(worker, keys),
             PerKey::Put => {
                 bytes += values.clone().take(numbers.len()).map(<[u8]>::len).sum::<usize>();
                 let pairs = keys.zip(values).map(|((hash, key), value)| (hash, key, value));
-                let Keys { accessor, clock, shareable, .. } = engine.keys();
+                let Keys { accessor, clock, shareable, .. } = worker.keys();
                 let stored = accessor.put_all(pairs, shareable, clock);
                 stored.map_err(Stop::from).and_then(|stored| Ok(stored?))
             }
         };
         bytes += out.waiting_bytes() - before;
-        engine.budget.charge(numbers.len() * work::STEPS_PER_KEY + bytes / BYTES_PER_STEP);
+        worker.budget.charge(numbers.len() * work::STEPS_PER_KEY + bytes / BYTES_PER_STEP);
         // A command that would block queues for all its keys.
         if !matches!(result, Err(Stop::Retry(_))) {
             hashes.clear();
         }
         hashes.shrink_to(work::KEYS_PER_STEP);
-        engine.workbench.hashes = hashes;
+        worker.workbench.hashes = hashes;
         result
     }
 
     fn read<'k>(
         &mut self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         hashes: &[KeyHash],
         keys: impl Iterator<Item = &'k [u8]> + Clone,
         out: &mut Output,
     ) -> Result<(), Stop> {
-        let bytes_max = engine.shared.settings.output_bytes_max();
+        let bytes_max = worker.shared.settings.output_bytes_max();
         let dialect = (self.each == PerKey::Get).then_some(self.dialect);
         let need = if dialect.is_some() { Need::Value } else { Need::Head };
         let tries = if hashes.len() <= KEYS_ON_WORKER_MAX { UNLOCKED_TRIES } else { 0 };
-        let Keys { accessor, store, sightings, .. } = engine.keys();
+        let Keys { accessor, store, read_stamps, .. } = worker.keys();
         let mut found = Found { store, mark: out.mark(), out, dialect, bytes_max };
-        let hits = accessor.read_all(hashes, keys, need, tries, sightings, &mut found)?;
+        let hits = accessor.read_all(hashes, keys, need, tries, read_stamps, &mut found)?;
         if dialect.is_some() && found.out.waiting_bytes() > bytes_max {
             return Err(CommandError::AnswerTooLarge(bytes_max).into());
         }
@@ -141,10 +141,10 @@ impl Act {
 
     fn remove<'k>(
         &mut self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
     ) -> Result<(), Stop> {
-        let Keys { accessor, clock, .. } = engine.keys();
+        let Keys { accessor, clock, .. } = worker.keys();
         self.count += accessor.remove_all(keys, clock)?? as i64;
         Ok(())
     }
@@ -165,11 +165,11 @@ pub(super) fn run(
     keys: usize,
     arguments: &Arguments<'_>,
 ) -> Result<(), Stop> {
-    let LocalContext { engine, out, dialect, .. } = local;
-    let stored_bytes = engine.long_input.as_ref().filter(|_| each == PerKey::Put).map_or(0, Bytes::len);
+    let LocalContext { worker, out, dialect, .. } = local;
+    let stored_bytes = worker.long_input.as_ref().filter(|_| each == PerKey::Put).map_or(0, Bytes::len);
     let is_long =
-        stored_bytes > STORED_ON_WORKER_BYTES_MAX || engine.shared.store.evicts_much_for(stored_bytes);
-    engine.leave_if(keys > KEYS_ON_WORKER_MAX || is_long)?;
+        stored_bytes > STORED_ON_WORKER_BYTES_MAX || worker.shared.store.evicts_much_for(stored_bytes);
+    worker.leave_if(keys > KEYS_ON_WORKER_MAX || is_long)?;
     let mut act = Act { each, dialect: *dialect, count: 0 };
     if each == PerKey::Get {
         reply::array_head(out.bytes(), keys);
@@ -179,11 +179,11 @@ pub(super) fn run(
     let mut done = 0;
     while done < keys {
         let end = keys.min(done + at_once);
-        match act.step(engine, arguments, done..end, out) {
+        match act.step(worker, arguments, done..end, out) {
             Ok(()) => done = end,
             // A command that has begun cannot begin again. It runs on a helper, and a woken client needs only a turn.
-            Err(Stop::Retry(Obstacle::WouldBlock(_))) if done > 0 && engine.is_helper => {
-                if mem::replace(&mut engine.precedence, Precedence::Ahead) == Precedence::Ahead {
+            Err(Stop::Retry(Obstacle::WouldBlock(_))) if done > 0 && worker.is_helper => {
+                if mem::replace(&mut worker.precedence, Precedence::Ahead) == Precedence::Ahead {
                     threads::park_timeout(WOKEN_KEY_PAUSE);
                 }
             }
@@ -194,6 +194,6 @@ pub(super) fn run(
         }
     }
     act.answer(out);
-    engine.ends_turn |= engine.budget.is_spent();
+    worker.ends_turn |= worker.budget.is_spent();
     Ok(())
 }

@@ -18,13 +18,13 @@ use annulus_command::{CommandError, Dialect};
 use annulus_core::notification::EventList;
 use annulus_core::space::Space;
 use annulus_core::types::KeyHash;
-use annulus_execute::commit::{Manner, access_of, carry_out, carry_out_at};
-use annulus_execute::engine::Engine;
+use annulus_execute::commit::{ExecutionMode, access_of, carry_out, carry_out_at};
 use annulus_execute::preparation::{keys_to_watch, obstacle, prepare, prepare_admitted};
 use annulus_execute::refusals::log_refusals;
 use annulus_execute::replies::{count_error, count_inner_errors, reply_with};
 use annulus_execute::stop::{Obstacle, Stop};
 use annulus_execute::workbench::Buffers;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_program::scripts::{SCRIPT, ScriptCommand};
 use annulus_program::{Effect, Outcome, Program};
 use annulus_protocol::codec::resp::reply;
@@ -57,14 +57,14 @@ pub(crate) fn run(
     arguments: &Arguments<'_>,
     command: ProgramCommand,
 ) -> Result<(), CommandError> {
-    let Context { engine, session, .. } = context;
+    let Context { worker, session, .. } = context;
     match command {
         ProgramCommand::Exec => return exec(context, arguments),
         ProgramCommand::Eval { .. } => return run_alone(context, arguments),
         ProgramCommand::Function if concerns_libraries(arguments) => return run_alone(context, arguments),
         ProgramCommand::Function => return functions::answer(context, arguments),
         ProgramCommand::Script => return script(context, arguments),
-        ProgramCommand::SwapDatabases if engine.has_all_keys => return run_alone(context, arguments),
+        ProgramCommand::SwapDatabases if worker.has_all_keys => return run_alone(context, arguments),
         ProgramCommand::SwapDatabases => return Err(SavingError::SwapInRing.into()),
         ProgramCommand::Multi => {
             session.transaction.get_or_insert_default().program.setting.durable = session.awaits_sync;
@@ -77,7 +77,7 @@ pub(crate) fn run(
         }
         ProgramCommand::Watch => {
             let mut words = Words::default();
-            let keys = keys_to_watch(engine, session, &mut words, arguments)?;
+            let keys = keys_to_watch(worker, session, &mut words, arguments)?;
             watching::watch(context, &keys);
             return Ok(());
         }
@@ -98,7 +98,7 @@ fn script(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Co
             }
             return flushes::run(context, arguments, Space::SCRIPTS.into());
         }
-        ScriptCommand::Kill if context.engine.shared.programs.kill_scripts() => {
+        ScriptCommand::Kill if context.worker.shared.programs.kill_scripts() => {
             reply::ok(context.out.bytes());
         }
         ScriptCommand::Kill => return Err(ProgramError::NotBusy.into()),
@@ -111,17 +111,17 @@ fn script(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Co
 
 /// Runs one command as a program, on a node with all keys.
 pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let Context { engine, session, out, id, hash, .. } = context;
-    let mut buffers = engine.workbench.take_buffers();
+    let Context { worker, session, out, id, hash, .. } = context;
+    let mut buffers = worker.workbench.take_buffers();
     let Buffers { program, outcome } = &mut *buffers;
     program.commands.push_request(arguments);
-    prepare_admitted(program, engine, session, false);
+    prepare_admitted(program, worker, session, false);
     if entry(*id).needs_rules() {
         program.user = session.caller();
     }
     let result = match entry(*id).names_one_key() {
-        true => carry_out_at(engine, program, [*hash], access_of(entry(*id)), outcome),
-        false => carry_out(engine, program, None, Manner::Metered, outcome),
+        true => carry_out_at(worker, program, [*hash], access_of(entry(*id)), outcome),
+        false => carry_out(worker, program, None, ExecutionMode::Metered, outcome),
     };
     let result = match result {
         Ok(()) => Ok(()),
@@ -131,13 +131,13 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
             return Ok(());
         }
     };
-    log_refusals(engine, Some((session, engine.peer)), &outcome.refusals);
+    log_refusals(worker, Some((session, worker.peer)), &outcome.refusals);
     if result.is_ok() {
-        flushes::audit(outcome, || flushes::actor(session, engine.peer));
-        count_error(engine, outcome, id.0);
+        flushes::audit(outcome, || flushes::actor(session, worker.peer));
+        count_error(worker, outcome, id.0);
         reply_with(outcome, out);
     }
-    engine.workbench.keep_buffers(buffers);
+    worker.workbench.keep_buffers(buffers);
     result?;
     wait_for_room(context);
     Ok(())
@@ -148,24 +148,24 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
 /// nothing was done, and it says why.
 #[inline]
 pub(crate) fn run_series<'a>(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &Session,
     (hashes, requests): (impl Iterator<Item = KeyHash>, impl Iterator<Item = Arguments<'a>>),
     access: Access,
     out: &mut Output,
-    mut on_error: impl FnMut(&mut Engine, usize, &[u8]),
+    mut on_error: impl FnMut(&mut WorkerContext, usize, &[u8]),
 ) -> Result<(), Stop> {
-    let mut buffers = engine.workbench.take_buffers();
+    let mut buffers = worker.workbench.take_buffers();
     let Buffers { program, outcome } = &mut *buffers;
     requests.for_each(|arguments| program.commands.push_request(&arguments));
-    prepare_admitted(program, engine, session, false);
+    prepare_admitted(program, worker, session, false);
     program.setting.is_pipeline = true;
-    let result = carry_out_at(engine, program, hashes, access, outcome);
+    let result = carry_out_at(worker, program, hashes, access, outcome);
     if result.is_ok() {
-        outcome.errors.iter().for_each(|(number, at)| on_error(engine, *number, &outcome.reply[*at..]));
+        outcome.errors.iter().for_each(|(number, at)| on_error(worker, *number, &outcome.reply[*at..]));
         reply_with(outcome, out);
     }
-    engine.workbench.keep_buffers(buffers);
+    worker.workbench.keep_buffers(buffers);
     result
 }
 
@@ -178,16 +178,16 @@ fn retry(
     watches: Watches,
     obstacle: Obstacle,
 ) {
-    let attempt = Attempt::of_program(context.engine, program, watches, obstacle);
+    let attempt = Attempt::of_program(context.worker, program, watches, obstacle);
     let mut task =
-        CommandTask::new(context.engine, attempt, Dialect::Resp(context.session.resp), context.id.0);
-    task.actor = Some(flushes::actor(context.session, context.engine.peer));
+        CommandTask::new(context.worker, attempt, Dialect::Resp(context.session.resp), context.id.0);
+    task.actor = Some(flushes::actor(context.session, context.worker.peer));
     task.excerpt = excerpt(arguments);
     context.spawn(task);
 }
 
 fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let Context { engine, session, out, .. } = context;
+    let Context { worker, session, out, .. } = context;
     if let Err(obstacle) = obstacle(session) {
         if session.stage() == Stage::Queuing {
             session.end_transaction();
@@ -197,16 +197,16 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
         return Ok(());
     }
     let mut transaction = session.transaction.take().unwrap_or_default();
-    let mut buffers = engine.workbench.take_buffers();
+    let mut buffers = worker.workbench.take_buffers();
     let (program, outcome) = (&mut transaction.program, &mut buffers.outcome);
-    prepare(program, engine, session, true);
+    prepare(program, worker, session, true);
     let durable = program.setting.durable;
-    let result = if durable { engine.check_durable() } else { Ok(()) };
-    let result = result.and_then(|()| transaction.level.map_or(Ok(()), |level| engine.require_level(level)));
+    let result = if durable { worker.check_durable() } else { Ok(()) };
+    let result = result.and_then(|()| transaction.level.map_or(Ok(()), |level| worker.require_level(level)));
     let watched = Some(&transaction.watched);
     let result = result
         .map_err(Stop::from)
-        .and_then(|()| carry_out(engine, program, watched, Manner::Metered, outcome));
+        .and_then(|()| carry_out(worker, program, watched, ExecutionMode::Metered, outcome));
     session.awaits_sync |= durable && !matches!(result, Err(Stop::Failed(_)));
     let result = match result {
         Ok(()) => Ok(()),
@@ -220,9 +220,9 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
             return Ok(());
         }
     };
-    log_refusals(engine, Some((session, engine.peer)), &outcome.refusals);
+    log_refusals(worker, Some((session, worker.peer)), &outcome.refusals);
     if result.is_ok() {
-        flushes::audit(outcome, || flushes::actor(session, engine.peer));
+        flushes::audit(outcome, || flushes::actor(session, worker.peer));
     }
     session.monitoring.note_exec(result.is_ok().then_some(outcome));
     let transaction = session.transaction.insert(transaction);
@@ -233,10 +233,10 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
     } else {
         session.end_transaction();
         result?;
-        count_inner_errors(&mut engine.recorder, &outcome.reply);
+        count_inner_errors(&mut worker.recorder, &outcome.reply);
         reply_with(outcome, out);
     }
-    engine.workbench.keep_buffers(buffers);
+    worker.workbench.keep_buffers(buffers);
     selected.into_iter().for_each(|selected| session.select(selected));
     wait_for_room(context);
     Ok(())
@@ -245,26 +245,26 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
 /// Has the connection wait before its next request, if the messages of its program have filled an inbox.
 #[inline]
 fn wait_for_room(context: &mut Context<'_>) {
-    if let Some(query) = context.engine.room_after_program() {
+    if let Some(query) = context.worker.room_after_program() {
         context.spawn(ChannelTask::new(query));
     }
 }
 
 /// Sends the messages, the events and the lines for monitors among these effects, in a cluster.
-pub(crate) fn publish(engine: &mut Engine, effects: &[(usize, Effect)]) {
+pub(crate) fn publish(worker: &mut WorkerContext, effects: &[(usize, Effect)]) {
     for (_, effect) in effects {
         match effect {
             Effect::Command => {}
-            Effect::Expired(fields) => engine.shared.store.count_expired_fields(*fields),
-            Effect::Publish { channel, message, sharded } => _ = engine.publish(channel, message, *sharded),
+            Effect::Expired(fields) => worker.shared.store.count_expired_fields(*fields),
+            Effect::Publish { channel, message, sharded } => _ = worker.publish(channel, message, *sharded),
             Effect::Announce { key, event } => {
                 let mut events = EventList::default();
                 events.push(key, *event, None);
-                engine.publish_events(&mut events);
+                worker.publish_events(&mut events);
             }
             Effect::Calls(calls) => {
-                engine.publishing.show_calls(&engine.shared, engine.time, calls, None);
-                engine.wake_receivers();
+                worker.publishing.show_calls(&worker.shared, worker.time, calls, None);
+                worker.wake_receivers();
             }
         }
     }

@@ -48,8 +48,8 @@ impl LocalContext<'_> {
 
     /// Runs `work` within the turn's budget. Replies if it is finished; otherwise it goes on as a task.
     pub(crate) fn run_long(&mut self, mut work: impl Continuation + 'static) -> Result<(), Stop> {
-        let progress = work.resume(self.engine);
-        self.engine.ends_turn |= self.engine.budget.is_spent();
+        let progress = work.resume(self.worker);
+        self.worker.ends_turn |= self.worker.budget.is_spent();
         match progress {
             Ok(Progress::Done) => work.answer(self.out),
             Ok(Progress::Unfinished) => self.continue_later(work, None, Vec::new()),
@@ -66,8 +66,8 @@ impl LocalContext<'_> {
         obstacle: Option<Obstacle>,
         excerpt: Vec<Vec<u8>>,
     ) {
-        let attempt = Attempt::of(self.engine, Box::new(work), obstacle);
-        let mut task = CommandTask::new(self.engine, attempt, self.dialect, self.operation);
+        let attempt = Attempt::of(self.worker, Box::new(work), obstacle);
+        let mut task = CommandTask::new(self.worker, attempt, self.dialect, self.operation);
         task.excerpt = excerpt;
         *self.task = Some(Spawn::new(task));
     }

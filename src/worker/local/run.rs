@@ -13,17 +13,17 @@ impl LocalContext<'_> {
     #[inline(always)]
     pub(crate) fn run(&mut self, command: Command<'_>) -> Result<(), Stop> {
         match command {
-            Command::Read { key, read: Read::Frequency } if self.engine.shared.store.evictor().evicts() => {
-                let (frequency, is_here) = self.engine.frequency(self.hash, key)?;
+            Command::Read { key, read: Read::Frequency } if self.worker.shared.store.evictor().evicts() => {
+                let (frequency, is_here) = self.worker.frequency(self.hash, key)?;
                 let reply = if is_here { Reply::Integer(frequency.into()) } else { Reply::Nil };
                 write(self.dialect, &reply, Version::default(), self.out.bytes());
                 Ok(())
             }
             Command::Read { key, read } => {
                 if read.looks_at_all() || matches!(read, Read::Range { .. }) {
-                    reads::leave_if_large(self.engine, self.hash, key, read)?;
+                    reads::leave_if_large(self.worker, self.hash, key, read)?;
                 }
-                reads::read_one(self.engine, self.operation, self.hash, key, read, self.dialect, self.out)
+                reads::read_one(self.worker, self.operation, self.hash, key, read, self.dialect, self.out)
                     .map_err(Stop::from)
             }
             Command::Update { key, update } => updates::run(self, key, &update, None).map(drop),
@@ -31,7 +31,7 @@ impl LocalContext<'_> {
             Command::Scan(scan) => walk::run(self, *scan),
             Command::MultiKey { .. } => unreachable!("it is a program, and no native request is one"),
             Command::Memory(task) => {
-                memory_tasks::answer(&self.engine.shared, task, self.dialect, self.out.bytes());
+                memory_tasks::answer(&self.worker.shared, task, self.dialect, self.out.bytes());
                 Ok(())
             }
             Command::Help(lines) => {

@@ -16,10 +16,10 @@ use annulus_command::{CommandError, Computed, Dialect, Reply, Update};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Stamp, WallTime};
 use annulus_execute::config::program::STEPS_ON_WORKER_MAX;
-use annulus_execute::engine::Engine;
 use annulus_execute::reads;
 use annulus_execute::rules::Keys;
 use annulus_execute::stop::Stop;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::reply;
 use annulus_reactor::net::output::Output;
 use annulus_store::{LiveCell, Shareable, Updated};
@@ -27,9 +27,9 @@ use annulus_value::mutation::{Mutation, NewValue};
 
 /// Stores a value unconditionally.
 #[inline]
-fn put(engine: &mut Engine, hash: KeyHash, key: &[u8], value: &[u8]) -> Result<(), Stop> {
+fn put(worker: &mut WorkerContext, hash: KeyHash, key: &[u8], value: &[u8]) -> Result<(), Stop> {
     let mutation = Mutation::string(NewValue::Bytes(value), None);
-    let Keys { accessor, clock, .. } = engine.keys();
+    let Keys { accessor, clock, .. } = worker.keys();
     accessor.update((hash, key), clock, |_| (mutation, ()))??;
     Ok(())
 }
@@ -74,10 +74,10 @@ pub(crate) fn run(
     update: &Update<'_>,
     parsed_at: Option<WallTime>,
 ) -> Result<Change, Stop> {
-    if local.engine.long_input.is_some() {
+    if local.worker.long_input.is_some() {
         make_room(local, key, update)?;
     }
-    match local.engine.shared.store.announcements().are_on() {
+    match local.worker.shared.store.announcements().are_on() {
         true => run_with_events(local, key, update, parsed_at),
         false => change::<false>(local, key, update, parsed_at),
     }
@@ -86,12 +86,12 @@ pub(crate) fn run(
 /// Has a helper evict the many keys that a long value displaces, before the shard of its own key is locked.
 #[cold]
 fn make_room(local: &LocalContext<'_>, key: &[u8], update: &Update<'_>) -> Result<(), Stop> {
-    let (engine, store) = (&*local.engine, &local.engine.shared.store);
-    if !store.evicts_much_for(engine.long_input.as_ref().map_or(0, Bytes::len)) {
+    let (worker, store) = (&*local.worker, &local.worker.shared.store);
+    if !store.evicts_much_for(worker.long_input.as_ref().map_or(0, Bytes::len)) {
         return Ok(());
     }
-    engine.leave_if(true)?;
-    let (now, value_bytes_max) = (engine.clock.wall(), engine.shared.settings.value_bytes_max());
+    worker.leave_if(true)?;
+    let (now, value_bytes_max) = (worker.clock.wall(), worker.shared.settings.value_bytes_max());
     let growth_bytes = store.peek(local.hash, key, now, |cell| {
         let (before, computed) = (cell.map_or(0, |cell| cell.value().len()), &mut Computed::default());
         match update.evaluate(cell.map(LiveCell::current), now, value_bytes_max, computed) {
@@ -115,10 +115,10 @@ fn run_with_events(
     update: &Update<'_>,
     parsed_at: Option<WallTime>,
 ) -> Result<Change, Stop> {
-    local.engine.publishing.set_due(true);
+    local.worker.publishing.set_due(true);
     let made = change::<true>(local, key, update, parsed_at)?;
     if made == Change::Made && matches!(local.dialect, Dialect::Resp(_)) {
-        *local.task = local.engine.room_after_program().map(|query| Spawn::new(ChannelTask::new(query)));
+        *local.task = local.worker.room_after_program().map(|query| Spawn::new(ChannelTask::new(query)));
     }
     Ok(made)
 }
@@ -130,11 +130,11 @@ fn change<const ANNOUNCES: bool>(
     update: &Update<'_>,
     parsed_at: Option<WallTime>,
 ) -> Result<Change, Stop> {
-    let LocalContext { engine, out, dialect, hash, .. } = local;
-    let (now, value_bytes_max) = (engine.clock.wall(), engine.shared.settings.value_bytes_max());
+    let LocalContext { worker, out, dialect, hash, .. } = local;
+    let (now, value_bytes_max) = (worker.clock.wall(), worker.shared.settings.value_bytes_max());
     let (dialect, mut computed) = (*dialect, Computed::default());
-    let may_leave = update.may_work_much() && !engine.is_helper;
-    let Keys { accessor, store, clock, shareable, .. } = engine.keys();
+    let may_leave = update.may_work_much() && !worker.is_helper;
+    let Keys { accessor, store, clock, shareable, .. } = worker.keys();
     let mut held = None;
     let mut found_bytes = None;
     let mut change = Change::Made;
@@ -167,14 +167,14 @@ fn change<const ANNOUNCES: bool>(
     });
     let Updated { answer, version, copied_bytes } = updated??;
     if change != Change::Made {
-        return engine.leave_if(change == Change::Large).map(|()| change);
+        return worker.leave_if(change == Change::Large).map(|()| change);
     }
-    engine.charge_value(if held.is_some() { 0 } else { copied_bytes });
+    worker.charge_value(if held.is_some() { 0 } else { copied_bytes });
     if update.profile().reads {
-        engine.keys().accessor.count_lookups(found_bytes.is_some().into(), found_bytes.is_none().into());
+        worker.keys().accessor.count_lookups(found_bytes.is_some().into(), found_bytes.is_none().into());
     }
     if update.looks_at_all() {
-        engine.charge_bytes(found_bytes.unwrap_or(0));
+        worker.charge_bytes(found_bytes.unwrap_or(0));
     }
     match (dialect, answer.map_err(CommandError::from)?) {
         (_, None) => {}
@@ -187,7 +187,7 @@ fn change<const ANNOUNCES: bool>(
         (_, Some(reply)) => {
             // If nothing was changed and the key does not exist, the reply gets a new version.
             let version = match (version, dialect) {
-                (None, Dialect::Native(_)) => engine.clock.issue_above(Stamp::default()),
+                (None, Dialect::Native(_)) => worker.clock.issue_above(Stamp::default()),
                 _ => version.unwrap_or_default(),
             };
             let reply = if update.tells_version() { versions::setv_reply(reply, version) } else { reply };
@@ -200,17 +200,17 @@ fn change<const ANNOUNCES: bool>(
 /// SET without options, of a value that is not long.
 #[inline]
 pub(crate) fn set(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     hash: KeyHash,
     (space, key): (Space, &[u8]),
     value: &[u8],
     out: &mut Output,
 ) -> Result<(), Stop> {
-    engine.check_key(space, key)?;
-    if value.len() > engine.shared.settings.value_bytes_max() {
+    worker.check_key(space, key)?;
+    if value.len() > worker.shared.settings.value_bytes_max() {
         return Err(CommandError::ValueTooLarge.into());
     }
-    put(engine, hash, key, value)?;
+    put(worker, hash, key, value)?;
     reply::ok(out.bytes());
     Ok(())
 }

@@ -13,9 +13,9 @@ use annulus_command::{Dialect, Reply, Scan};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{Version, WallTime};
-use annulus_execute::engine::Engine;
 use annulus_execute::replies::write_keys;
 use annulus_execute::stop::Stop;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_program::config::work::{DRAWN_FROM, KEYS_AT_ONCE_MAX, STEPS_PER_KEY, STEPS_PER_PASSED_OVER};
 use annulus_protocol::codec::resp::reply;
 use annulus_reactor::net::output::Output;
@@ -39,33 +39,33 @@ struct FromStore {
 }
 
 impl Continuation for FromStore {
-    fn resume(&mut self, engine: &mut Engine) -> Result<Progress, Stop> {
+    fn resume(&mut self, worker: &mut WorkerContext) -> Result<Progress, Stop> {
         let listing = self.listing.as_mut().expect("it has not answered");
         if self.begins_at_once {
-            let store = &engine.shared.store;
+            let store = &worker.shared.store;
             // The walk passes over the keys of other spaces.
-            engine.leave_if(store.len() > work::KEYS_ON_WORKER_MAX && store.counts(self.space).cells > 0)?;
-            copy_at_once(engine, self.space, listing)?;
+            worker.leave_if(store.len() > work::KEYS_ON_WORKER_MAX && store.counts(self.space).cells > 0)?;
+            copy_at_once(worker, self.space, listing)?;
             self.begins_at_once = false;
         }
         loop {
-            let cursor = match listing.resume(&mut engine.budget)? {
+            let cursor = match listing.resume(&mut worker.budget)? {
                 Needs::Nothing => return Ok(Progress::Done),
-                Needs::Keys(cursor) if !engine.budget.is_spent() => cursor,
+                Needs::Keys(cursor) if !worker.budget.is_spent() => cursor,
                 Needs::Keys(_) | Needs::Turn => return Ok(Progress::Unfinished),
             };
             let (count, mut bytes) = (listing.missing().unwrap_or(work::KEYS_ON_WORKER_MAX), 0);
-            let now = engine.catch_up();
+            let now = worker.catch_up();
             let (keys, scanner) =
-                (engine.keys_without_rules(), engine.shared.store.scanner().with_patience(engine.patience));
+                (worker.keys_without_rules(), worker.shared.store.scanner().with_lock_mode(worker.lock_mode));
             keys.check_keyspace()?;
             let scan = if listing.needs_only_held() { Scanner::scan_held } else { Scanner::scan_in };
             let page = scan(&scanner, self.space.into(), cursor, count, now, |view: LiveCell<'_>| {
                 bytes += view.key().len();
                 keys.is_owed(view) || listing.add(view.key(), view.value_type())
             });
-            engine.shared.store.note_scan(None);
-            engine.budget.charge(steps_of(&page, bytes));
+            worker.shared.store.note_scan(None);
+            worker.budget.charge(steps_of(&page, bytes));
             if page.is_hindered && page.next == cursor {
                 return Err(WouldBlock::Shard.into());
             }
@@ -83,10 +83,10 @@ impl Continuation for FromStore {
 }
 
 /// Adds the keys that a database has at one moment to a listing. They are matched later.
-fn copy_at_once(engine: &mut Engine, space: Space, listing: &mut Listing) -> Result<(), WouldBlock> {
-    let store = &engine.shared.store;
+fn copy_at_once(worker: &mut WorkerContext, space: Space, listing: &mut Listing) -> Result<(), WouldBlock> {
+    let store = &worker.shared.store;
     let (shards, mut cursor, mut bytes) =
-        (store.accessor(engine.patience, engine.precedence).read_keyspace()?, 0, 0);
+        (store.accessor(worker.lock_mode, worker.precedence).read_keyspace()?, 0, 0);
     loop {
         let page = shards.scanner().scan_in(space.into(), cursor, usize::MAX, shards.now(), |view| {
             bytes += view.key().len();
@@ -94,7 +94,7 @@ fn copy_at_once(engine: &mut Engine, space: Space, listing: &mut Listing) -> Res
             bytes < work::LISTED_AT_ONCE_BYTES_MAX
         });
         store.note_scan(None);
-        engine.budget.charge(steps_of(&page, 0));
+        worker.budget.charge(steps_of(&page, 0));
         cursor = page.next;
         if cursor == 0 || bytes >= work::LISTED_AT_ONCE_BYTES_MAX {
             listing.end_page(cursor, page.visited);
@@ -112,9 +112,9 @@ pub(super) fn run(local: &mut LocalContext<'_>, scan: Scan) -> Result<(), Stop> 
             local.run_long(FromStore { listing, space, begins_at_once: false })
         }
         Scan::Keys(space, filter) => {
-            let bytes_max = local.engine.shared.settings.output_bytes_max();
+            let bytes_max = local.worker.shared.settings.output_bytes_max();
             let listing = Some(Listing::of_all(Some(dialect), filter, bytes_max));
-            let begins_at_once = local.engine.shared.store.counts(space).cells <= KEYS_AT_ONCE_MAX;
+            let begins_at_once = local.worker.shared.store.counts(space).cells <= KEYS_AT_ONCE_MAX;
             seeded_bug!(KeysListedShardByShard => let begins_at_once = false);
             local.run_long(FromStore { listing, space, begins_at_once })
         }
@@ -155,22 +155,22 @@ impl Drawing {
 }
 
 impl Continuation for Drawing {
-    fn resume(&mut self, engine: &mut Engine) -> Result<Progress, Stop> {
-        let (now, store) = (engine.catch_up(), &engine.shared.store);
+    fn resume(&mut self, worker: &mut WorkerContext) -> Result<Progress, Stop> {
+        let (now, store) = (worker.catch_up(), &worker.shared.store);
         // A scan shard by shard could miss all of a few keys while they are renamed.
         let are_few = store.counts(self.space).cells < DRAWN_FROM;
-        let keys = store.accessor(engine.patience, engine.precedence);
+        let keys = store.accessor(worker.lock_mode, worker.precedence);
         let shards = are_few.then(|| keys.read_keyspace()).transpose()?;
         keys.check_keyspace()?;
         let scanner =
-            shards.as_ref().map_or(store.scanner().with_patience(engine.patience), ReadShards::scanner);
+            shards.as_ref().map_or(store.scanner().with_lock_mode(worker.lock_mode), ReadShards::scanner);
         while self.seen < DRAWN_FROM {
-            if shards.is_none() && engine.budget.is_spent() {
+            if shards.is_none() && worker.budget.is_spent() {
                 return Ok(Progress::Unfinished);
             }
             let page = self.draw(keys, scanner, now);
             store.note_scan(None);
-            engine.budget.charge(steps_of(&page, 0));
+            worker.budget.charge(steps_of(&page, 0));
             if page.is_hindered {
                 return Err(WouldBlock::Shard.into());
             }
@@ -192,18 +192,18 @@ impl Continuation for Drawing {
 }
 
 fn count(local: &mut LocalContext<'_>, space: Space) -> Result<(), Stop> {
-    let count = local.engine.keys_without_rules().count(space)?;
+    let count = local.worker.keys_without_rules().count(space)?;
     reply::integer(local.out.bytes(), count as i64);
     Ok(())
 }
 
 fn flush(local: &mut LocalContext<'_>, spaces: Spaces) -> Result<(), Stop> {
-    local.engine.leave_if(local.engine.shared.store.len() > work::KEYS_ON_WORKER_MAX)?;
-    let now = local.engine.shared.advance_time(local.engine.time);
-    let mut garbage = local.engine.keys().accessor.flush(spaces, now)?;
+    local.worker.leave_if(local.worker.shared.store.len() > work::KEYS_ON_WORKER_MAX)?;
+    let now = local.worker.shared.advance_time(local.worker.time);
+    let mut garbage = local.worker.keys().accessor.flush(spaces, now)?;
     garbage.free_excess();
-    local.engine.shared.free_flushed(garbage);
-    local.engine.ends_turn = true;
+    local.worker.shared.free_flushed(garbage);
+    local.worker.ends_turn = true;
     reply::ok(local.out.bytes());
     Ok(())
 }

@@ -4,8 +4,8 @@
 
 use crate::local::context::Context;
 use crate::local::continuation::Continuation;
-use annulus_execute::engine::Engine;
 use annulus_execute::stop::{Obstacle, Stop};
+use annulus_execute::worker_context::WorkerContext;
 use annulus_program::config::work::STEPS_PER_KEY;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
@@ -16,12 +16,12 @@ use annulus_store::key_locks::WouldBlock;
 use annulus_value::budget::Progress;
 
 /// What there is to watch of a key.
-fn look(engine: &mut Engine, key: &[u8]) -> Result<Watched, WouldBlock> {
-    let store = &engine.shared.store;
+fn look(worker: &mut WorkerContext, key: &[u8]) -> Result<Watched, WouldBlock> {
+    let store = &worker.shared.store;
     let found = store
-        .accessor(engine.patience, engine.precedence)
-        .watch((store.hash(key), key), &mut engine.clock)?;
-    engine.budget.charge(STEPS_PER_KEY);
+        .accessor(worker.lock_mode, worker.precedence)
+        .watch((store.hash(key), key), &mut worker.clock)?;
+    worker.budget.charge(STEPS_PER_KEY);
     Ok(found.map_or_else(Watched::Absent, Watched::Version))
 }
 
@@ -29,7 +29,7 @@ fn look(engine: &mut Engine, key: &[u8]) -> Result<Watched, WouldBlock> {
 pub(super) fn watch(context: &mut Context<'_>, keys: &Arguments<'_>) {
     let transaction = context.session.transaction.get_or_insert_default();
     for (place, key) in keys.iter_from(0, 1).enumerate() {
-        match look(context.engine, key) {
+        match look(context.worker, key) {
             Ok(watched) => transaction.watch(key.into(), |_| watched),
             Err(cause) => {
                 let keys: Vec<Box<[u8]>> = keys.iter_from(place, 1).map(Box::from).collect();
@@ -50,9 +50,9 @@ struct Rest {
 }
 
 impl Continuation for Rest {
-    fn resume(&mut self, engine: &mut Engine) -> Result<Progress, Stop> {
+    fn resume(&mut self, worker: &mut WorkerContext) -> Result<Progress, Stop> {
         for key in &self.keys[self.found.len()..] {
-            self.found.push(look(engine, key)?);
+            self.found.push(look(worker, key)?);
         }
         Ok(Progress::Done)
     }

@@ -8,7 +8,7 @@ use annulus_command::CommandError;
 use annulus_command::config::users::RULE_BYTES_MAX;
 use annulus_command::users::DEFAULT_USER;
 use annulus_core::config::PASSWORD_BYTES_MAX;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_shared::session::Session;
 use annulus_shared::users::registry::{Login, LoginReply, UserRegistry};
 
@@ -17,13 +17,13 @@ use annulus_shared::users::registry::{Login, LoginReply, UserRegistry};
 /// # Errors
 /// The task that replies later: the password must be hashed, or is wrong.
 pub(crate) fn log_in(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &mut Session,
     user: &[u8],
     guess: &[u8],
     reply: LoginReply,
 ) -> Result<LoginReply, Box<Spawn>> {
-    let Engine { ref shared, peer, now, .. } = *engine;
+    let WorkerContext { ref shared, peer, now, .. } = *worker;
     // What is longer than any password and its line break is wrong, whatever follows.
     let guess = &guess[..guess.len().min(PASSWORD_BYTES_MAX + 3)];
     let users @ UserRegistry { password, wrong_passwords, .. } = &shared.users;
@@ -66,7 +66,7 @@ pub(crate) fn log_in(
             Ok(reply)
         }
         (Err(at), _) => {
-            count_denial(engine, &error);
+            count_denial(worker, &error);
             Err(Spawn::new(LoginTask::Denied { at, user: Some(user.into()), reply, error }))
         }
         (Ok(()), None) => unreachable!("no password of an unknown user is right"),

@@ -3,7 +3,7 @@
 use crate::queries::info;
 use crate::queries::role::Role;
 use annulus_command::{Reply, write_resp};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::client::encode_response;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::message::{self, Outcome};
@@ -11,7 +11,12 @@ use annulus_shared::session::Session;
 use annulus_shared::users::registry::LoginReply;
 
 /// Replies to a successful login.
-pub(crate) fn answer_login(engine: &Engine, session: &mut Session, out: &mut Vec<u8>, reply: LoginReply) {
+pub(crate) fn answer_login(
+    worker: &WorkerContext,
+    session: &mut Session,
+    out: &mut Vec<u8>,
+    reply: LoginReply,
+) {
     match reply {
         LoginReply::Ok => reply::ok(out),
         LoginReply::Native(id) => encode_response(id, &Outcome::Done(message::Reply::Authenticated), out),
@@ -20,19 +25,19 @@ pub(crate) fn answer_login(engine: &Engine, session: &mut Session, out: &mut Vec
             if let Some(name) = name {
                 session.details.name = name;
             }
-            write_resp(&greeting(engine, session), version, out);
+            write_resp(&greeting(worker, session), version, out);
         }
     }
 }
 
-pub(super) fn greeting(engine: &Engine, session: &Session) -> Reply<'static> {
+pub(super) fn greeting(worker: &WorkerContext, session: &Session) -> Reply<'static> {
     Reply::fields([
-        ("server", Reply::text(if engine.shared.settings.is_named_redis() { "redis" } else { "annulus" })),
+        ("server", Reply::text(if worker.shared.settings.is_named_redis() { "redis" } else { "annulus" })),
         ("version", Reply::text(info::COMPATIBLE_VERSION)),
         ("proto", Reply::Integer(if session.resp == RespVersion::Three { 3 } else { 2 })),
         ("id", Reply::Integer(session.id as i64)),
-        ("mode", Reply::text(info::mode(engine))),
-        ("role", Reply::text(Role::of(&engine.shared, Some(session.id)).name())),
+        ("mode", Reply::text(info::mode(worker))),
+        ("role", Reply::text(Role::of(&worker.shared, Some(session.id)).name())),
         ("modules", Reply::array([])),
     ])
 }

@@ -15,7 +15,7 @@ use annulus_command::CommandError;
 use annulus_command::config::work;
 use annulus_command::error::quoted;
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::message::trace::WaitReason;
 use annulus_protocol::metrics::ErrorKind;
 use annulus_reactor::task::{Poll, Task};
@@ -47,8 +47,8 @@ impl LoginTask {
         *self = Self::Checking(waits);
         let is_provisional = context.connection().is_some_and(|it| it.session.login.is_provisional);
         let requester = requester_of(context, is_provisional);
-        let users = &context.engine.shared.users;
-        context.engine.recorder.totals.wrong_passwords += users.drop_abandoned_logins() as u64;
+        let users = &context.worker.shared.users;
+        context.worker.recorder.totals.wrong_passwords += users.drop_abandoned_logins() as u64;
         users.send(UserTask::Login(login, requester));
         Poll::Wait(WaitReason::Login)
     }
@@ -62,15 +62,15 @@ impl LoginTask {
                 return self.poll(context);
             }
         };
-        let current = context.engine.shared.users.current();
+        let current = context.worker.shared.users.current();
         if !current.get(&login.user).is_some_and(|current| Arc::ptr_eq(current, &account)) {
             // The user has changed since, and perhaps its passwords: they are checked again.
             return self.check(context, login);
         }
-        context.reply(|engine, session, output| {
-            engine.shared.users.note_login(engine.now, account.user.name(), engine.peer);
+        context.reply(|worker, session, output| {
+            worker.shared.users.note_login(worker.now, account.user.name(), worker.peer);
             session.log_in(account);
-            answer_login(engine, session, output.bytes(), login.reply);
+            answer_login(worker, session, output.bytes(), login.reply);
         })
     }
 }
@@ -91,9 +91,9 @@ impl Task<Features> for LoginTask {
             Self::Denied { at, user, reply, error } => {
                 if let (Some(user), Some(connection)) = (user.take(), context.connection()) {
                     let user = String::from_utf8_lossy(quoted(&user, work::QUOTED_BYTES_MAX));
-                    note_refusal(connection, context.engine, &user, ("auth", b"AUTH"));
+                    note_refusal(connection, context.worker, &user, ("auth", b"AUTH"));
                 }
-                match context.engine.now < *at {
+                match context.worker.now < *at {
                     true => context.sleep_until(*at, WaitReason::Login),
                     false => reply_plainly(context, reply.dialect(), &Err(error.clone())),
                 }
@@ -107,21 +107,21 @@ impl Task<Features> for LoginTask {
 }
 
 /// Counts a wrong password, whether or not its client waits for the refusal.
-pub(super) fn count_denial(engine: &mut Engine, error: &CommandError) {
-    engine.recorder.totals.wrong_passwords += 1;
-    engine.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
+pub(super) fn count_denial(worker: &mut WorkerContext, error: &CommandError) {
+    worker.recorder.totals.wrong_passwords += 1;
+    worker.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
 }
 
 /// Passes a login whose password was checked to its task.
 pub(crate) fn finish_login(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     requester: Requester,
     checked: Checked,
 ) {
-    engine.shared.users.login_answers.fetch_sub(1, Ordering::Relaxed);
+    worker.shared.users.login_answers.fetch_sub(1, Ordering::Relaxed);
     if let (login, Err(_)) = &checked {
-        count_denial(engine, &login.error);
+        count_denial(worker, &login.error);
     }
     connections.send_to_task(requester.task, checked);
 }

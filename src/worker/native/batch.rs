@@ -15,9 +15,9 @@ use crate::state::features::Spawn;
 use annulus_command::counted::operation_of;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::types::{Level, WallTime};
-use annulus_execute::engine::Engine;
 use annulus_execute::replies::fail;
 use annulus_execute::stop::{Obstacle, Stop};
+use annulus_execute::worker_context::WorkerContext;
 use annulus_program::config::work;
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::client::BatchWriter;
@@ -56,30 +56,30 @@ impl Answer {
     /// Runs requests of `batch` until the budget is spent or one does not end; returns the others.
     fn resume<'a>(
         &mut self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         out: &mut Output,
         batch: RequestBatch<'a>,
     ) -> RequestBatch<'a> {
         let mut requests = batch.requests(self.limits);
-        if !self.finish_last(engine, out) {
+        if !self.finish_last(worker, out) {
             return requests.rest();
         }
         loop {
             let ahead = requests.clone().take(BATCH_KEYS_AHEAD);
             let keys =
                 ahead.clone().filter_map(|request| request.ok().and_then(|envelope| envelope.request.key()));
-            let store = &engine.shared.store;
+            let store = &worker.shared.store;
             keys.clone().for_each(|key| store.prefetch_slot(store.hash(key)));
             store.prefetch_cells(keys.map(|key| store.hash(key)));
             for _ in 0..BATCH_KEYS_AHEAD {
-                if requests.rest().count() == 0 || engine.budget.is_spent() || self.unfinished.is_some() {
+                if requests.rest().count() == 0 || worker.budget.is_spent() || self.unfinished.is_some() {
                     return requests.rest();
                 }
-                engine.budget.charge(work::STEPS_PER_KEY);
+                worker.budget.charge(work::STEPS_PER_KEY);
                 let frames = requests.rest().frames;
                 match requests.next() {
-                    Some(Ok(envelope)) => self.add(engine, out, &envelope, frames),
-                    Some(Err(error)) => refuse_frame(engine, out, &error),
+                    Some(Ok(envelope)) => self.add(worker, out, &envelope, frames),
+                    Some(Err(error)) => refuse_frame(worker, out, &error),
                     None => {}
                 }
             }
@@ -87,10 +87,10 @@ impl Answer {
     }
 
     /// Continues the unfinished request; returns `false` if the batch cannot go on with the next one now.
-    fn finish_last(&mut self, engine: &mut Engine, out: &mut Output) -> bool {
+    fn finish_last(&mut self, worker: &mut WorkerContext, out: &mut Output) -> bool {
         let Some(last) = &mut self.unfinished else { return true };
         if last.result.is_none() {
-            match last.work.resume(engine) {
+            match last.work.resume(worker) {
                 Ok(Progress::Done) => last.result = Some(Ok(())),
                 Ok(Progress::Unfinished) => {}
                 Err(Stop::Failed(error)) => last.result = Some(Err(error)),
@@ -98,18 +98,18 @@ impl Answer {
             }
         }
         // The helper and the precedence are for that request alone.
-        if last.result.is_none() || engine.is_helper || engine.precedence != Precedence::Normal {
+        if last.result.is_none() || worker.is_helper || worker.precedence != Precedence::Normal {
             return false;
         }
         let Unfinished { mut work, dialect, operation, only_reads, result, .. } =
             *self.unfinished.take().expect("it has a result");
         let (mark, before) = (out.mark(), out.shared_bytes());
         match result {
-            Some(Err(error)) => fail(engine, out, dialect, operation, &error),
+            Some(Err(error)) => fail(worker, out, dialect, operation, &error),
             _ => work.answer(out),
         }
         if only_reads {
-            self.fit(engine, out, (dialect, operation), mark, before);
+            self.fit(worker, out, (dialect, operation), mark, before);
         }
         true
     }
@@ -120,20 +120,20 @@ impl Answer {
     }
 
     /// Runs the request at the beginning of `frames`.
-    fn add(&mut self, engine: &mut Engine, out: &mut Output, envelope: &Envelope<'_>, frames: &[u8]) {
+    fn add(&mut self, worker: &mut WorkerContext, out: &mut Output, envelope: &Envelope<'_>, frames: &[u8]) {
         if let Some(level @ (Level::All | Level::Linearizable)) = envelope.level
-            && let Err(error) = engine.require_level(level)
+            && let Err(error) = worker.require_level(level)
         {
             let operation = operation_of(&envelope.request);
-            engine.recorder.count(operation);
-            fail(engine, out, Dialect::Native(envelope.id), operation, &error);
+            worker.recorder.count(operation);
+            fail(worker, out, Dialect::Native(envelope.id), operation, &error);
             return;
         }
         let (mark, before) = (out.mark(), out.shared_bytes());
         let (dialect, only_reads) = (Dialect::Native(envelope.id), only_reads(&envelope.request));
         let spawn =
-            run(engine, out, &self.limits, envelope, None, self.asked_at).unwrap_or_else(|obstacle| {
-                retry(engine, out, frames, &self.limits, obstacle, Some(self.asked_at))
+            run(worker, out, &self.limits, envelope, None, self.asked_at).unwrap_or_else(|obstacle| {
+                retry(worker, out, frames, &self.limits, obstacle, Some(self.asked_at))
             });
         if let Some(spawn) = spawn {
             let task = spawn.into_task::<CommandTask>().expect("the decoder lets no Stats into a batch");
@@ -142,14 +142,14 @@ impl Answer {
             self.unfinished =
                 Some(Box::new(Unfinished { work, dialect, operation, only_reads, obstacle, result: None }));
         } else if only_reads {
-            self.fit(engine, out, (dialect, operation_of(&envelope.request)), mark, before);
+            self.fit(worker, out, (dialect, operation_of(&envelope.request)), mark, before);
         }
     }
 
     /// Replaces the reply to a read by an error if the response would become too long. Nothing was changed.
     fn fit(
         &mut self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         out: &mut Output,
         (dialect, operation): (Dialect, u16),
         mark: Mark,
@@ -158,7 +158,7 @@ impl Answer {
         let (bytes_max, shared_bytes) = (self.limits.frame_bytes_max as usize, out.shared_bytes() - before);
         if self.writer.frame_bytes(out.bytes()) + shared_bytes > bytes_max {
             out.rewind(mark);
-            fail(engine, out, dialect, operation, &CommandError::AnswerTooLarge(bytes_max));
+            fail(worker, out, dialect, operation, &CommandError::AnswerTooLarge(bytes_max));
         } else {
             self.writer.add_elsewhere(shared_bytes);
         }
@@ -167,7 +167,7 @@ impl Answer {
 
 /// Runs a batch; returns the rest for later turns.
 pub(super) fn run_batch(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     out: &mut Output,
     limits: &FrameLimits,
     id: RequestId,
@@ -175,22 +175,22 @@ pub(super) fn run_batch(
 ) -> Option<Box<Spawn>> {
     let mark = out.mark();
     let writer = BatchWriter::begin(id, batch.count(), out.bytes());
-    let asked_at = engine.clock.wall();
+    let asked_at = worker.clock.wall();
     let mut answer = Answer { writer, limits: *limits, asked_at, unfinished: None };
-    let rest = answer.resume(engine, out, batch);
-    engine.ends_turn |= engine.budget.is_spent();
+    let rest = answer.resume(worker, out, batch);
+    worker.ends_turn |= worker.budget.is_spent();
     if rest.count() == 0 && answer.unfinished.is_none() {
         answer.writer.finish(out.bytes());
         return None;
     }
     // A long frame is shared, not copied.
-    let frames = engine.shareable().share(batch.frames).slice(batch.frames.len() - rest.frames.len()..);
+    let frames = worker.shareable().share(batch.frames).slice(batch.frames.len() - rest.frames.len()..);
     answer.writer = answer.writer.at_beginning();
     let obstacle = answer.take_obstacle();
     let rest = Rest { answer, frames, count: rest.count(), out: out.split_off(mark) };
-    let attempt = Attempt::of(engine, Box::new(rest), obstacle);
+    let attempt = Attempt::of(worker, Box::new(rest), obstacle);
     Some(Spawn::new(CommandTask::new(
-        engine,
+        worker,
         attempt,
         Dialect::Native(id),
         operation_of(&Request::Batch(batch)),
@@ -206,9 +206,9 @@ struct Rest {
 }
 
 impl Continuation for Rest {
-    fn resume(&mut self, engine: &mut Engine) -> Result<Progress, Stop> {
+    fn resume(&mut self, worker: &mut WorkerContext) -> Result<Progress, Stop> {
         let batch = RequestBatch { count: self.count, frames: &self.frames };
-        let rest = self.answer.resume(engine, &mut self.out, batch);
+        let rest = self.answer.resume(worker, &mut self.out, batch);
         let at = self.frames.len() - rest.frames.len();
         self.count = rest.count();
         self.frames = self.frames.slice(at..);

@@ -14,10 +14,10 @@ use annulus_command::counted::{BAD_REQUEST, operation_name, operation_of};
 use annulus_command::users::DEFAULT_USER;
 use annulus_command::{Command, CommandError, Dialect, Read};
 use annulus_core::types::{KeyHash, Level, WallTime};
-use annulus_execute::engine::Engine;
 use annulus_execute::reads::read_one;
 use annulus_execute::replies::fail;
 use annulus_execute::stop::{Obstacle, Stop};
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::client::{decode_request, encode_protocol_error, encode_response, key_of};
 use annulus_protocol::codec::frame::{Split, split_frame};
 use annulus_protocol::codec::preamble::{
@@ -53,7 +53,7 @@ pub(crate) fn greet(session: &mut Session, out: &mut Output, input: &[u8]) {
 /// Runs the complete frame at the beginning of `input`.
 #[inline]
 pub(crate) fn execute(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &mut Session,
     out: &mut Output,
     input: &[u8],
@@ -63,31 +63,31 @@ pub(crate) fn execute(
     let Ok(Split::Frame(frame)) = split_frame(input, limits) else { return None };
     match decode_request(frame, limits) {
         Ok(Envelope { id, level: Some(level @ (Level::All | Level::Linearizable)), request, .. })
-            if let Err(error) = engine.require_level(level) =>
+            if let Err(error) = worker.require_level(level) =>
         {
-            engine.recorder.count(operation_of(&request));
-            fail(engine, out, Dialect::Native(id), operation_of(&request), &error);
+            worker.recorder.count(operation_of(&request));
+            fail(worker, out, Dialect::Native(id), operation_of(&request), &error);
             None
         }
         Ok(Envelope { id, request: Request::Get { key }, durable: false, .. }) => {
-            get(engine, out, id, key, hash)
-                .unwrap_or_else(|obstacle| retry(engine, out, input, limits, obstacle, None))
+            get(worker, out, id, key, hash)
+                .unwrap_or_else(|obstacle| retry(worker, out, input, limits, obstacle, None))
         }
         Ok(Envelope { id, request: Request::Authenticate { user, password }, .. }) => {
-            authenticate(engine, session, out, id, (user, password))
+            authenticate(worker, session, out, id, (user, password))
         }
         Ok(Envelope { id, durable: true, request, .. })
-            if !begin_durable(engine, session, out, id, operation_of(&request)) =>
+            if !begin_durable(worker, session, out, id, operation_of(&request)) =>
         {
             None
         }
         Ok(envelope) => {
-            let asked_at = engine.catch_up();
-            run(engine, out, limits, &envelope, hash, asked_at)
-                .unwrap_or_else(|obstacle| retry(engine, out, input, limits, obstacle, None))
+            let asked_at = worker.catch_up();
+            run(worker, out, limits, &envelope, hash, asked_at)
+                .unwrap_or_else(|obstacle| retry(worker, out, input, limits, obstacle, None))
         }
         Err(error) => {
-            refuse_frame(engine, out, &error);
+            refuse_frame(worker, out, &error);
             None
         }
     }
@@ -96,17 +96,17 @@ pub(crate) fn execute(
 /// Has the response to a durable request wait for a sync; refuses the request and returns `false` without a disk.
 #[cold]
 fn begin_durable(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &mut Session,
     out: &mut Output,
     id: RequestId,
     operation: u16,
 ) -> bool {
-    let checked = engine.check_durable();
+    let checked = worker.check_durable();
     session.awaits_sync = checked.is_ok();
     if let Err(error) = checked {
-        engine.recorder.count(operation);
-        fail(engine, out, Dialect::Native(id), operation, &error);
+        worker.recorder.count(operation);
+        fail(worker, out, Dialect::Native(id), operation, &error);
     }
     session.awaits_sync
 }
@@ -114,16 +114,16 @@ fn begin_durable(
 /// Authenticates a client, or delays the error.
 #[cold]
 fn authenticate(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &mut Session,
     out: &mut Output,
     id: RequestId,
     (user, password): (&[u8], &[u8]),
 ) -> Option<Box<Spawn>> {
     let operation = operation_of(&Request::Authenticate { user, password });
-    engine.recorder.count(operation);
+    worker.recorder.count(operation);
     let user = if user.is_empty() { DEFAULT_USER.as_bytes() } else { user };
-    match log_in(engine, session, user, password, LoginReply::Native(id)) {
+    match log_in(worker, session, user, password, LoginReply::Native(id)) {
         Ok(_) => {
             encode_response(id, &Outcome::Done(Reply::Authenticated), out.bytes());
             None
@@ -165,32 +165,32 @@ pub(crate) fn dialect(input: &[u8], limits: &FrameLimits) -> Dialect {
 
 /// Refuses a malformed request, if its id is known.
 #[cold]
-pub(crate) fn refuse_frame(engine: &mut Engine, out: &mut Output, error: &ProtocolError) {
-    engine.recorder.count(BAD_REQUEST);
-    engine.recorder.error(ErrorKind::Protocol, Some(BAD_REQUEST));
+pub(crate) fn refuse_frame(worker: &mut WorkerContext, out: &mut Output, error: &ProtocolError) {
+    worker.recorder.count(BAD_REQUEST);
+    worker.recorder.error(ErrorKind::Protocol, Some(BAD_REQUEST));
     encode_protocol_error(error, out.bytes());
 }
 
 /// The shortcut of the most frequent request.
 #[inline(always)]
 fn get(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     out: &mut Output,
     id: RequestId,
     key: &[u8],
     hash: Option<KeyHash>,
 ) -> Result<Option<Box<Spawn>>, Obstacle> {
     let operation = operation_of(&Request::Get { key });
-    engine.recorder.count(operation);
-    let hash = hash.unwrap_or_else(|| engine.shared.store.hash(key));
-    read_one(engine, operation, hash, key, Read::Value, id, out).map(|()| None).map_err(Obstacle::WouldBlock)
+    worker.recorder.count(operation);
+    let hash = hash.unwrap_or_else(|| worker.shared.store.hash(key));
+    read_one(worker, operation, hash, key, Read::Value, id, out).map(|()| None).map_err(Obstacle::WouldBlock)
 }
 
 /// Makes a task of the request about a single key at the beginning of `input`. Relative expiry times count from now,
 /// unless it was `asked_at` an earlier time.
 #[cold]
 fn retry(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     out: &mut Output,
     input: &[u8],
     limits: &FrameLimits,
@@ -199,8 +199,8 @@ fn retry(
 ) -> Option<Box<Spawn>> {
     const VALID: &str = "the request has run once";
     let Ok(Split::Frame(frame)) = split_frame(input, limits) else { unreachable!("{VALID}") };
-    let kept = engine.shareable().share(&input[..frame.bytes_total()]);
-    let (limits, asked_at) = (*limits, asked_at.unwrap_or(engine.clock.wall()));
+    let kept = worker.shareable().share(&input[..frame.bytes_total()]);
+    let (limits, asked_at) = (*limits, asked_at.unwrap_or(worker.clock.wall()));
     let Envelope { id, request, .. } = decode_request(frame, &limits).expect(VALID);
     let (operation, key, held_bytes) = (operation_of(&request), request.key().expect(VALID), kept.len());
     let run = move |local: &mut LocalContext<'_>| {
@@ -209,8 +209,8 @@ fn retry(
         local.run(Command::of(&request, asked_at).expect(VALID))
     };
     let excerpt = vec![operation_name(usize::from(operation)).into(), cut(key)];
-    let (dialect, hash, mut task) = (Dialect::Native(id), engine.shared.store.hash(key), None);
-    let mut local = LocalContext { engine, out, dialect, operation, hash, task: &mut task };
+    let (dialect, hash, mut task) = (Dialect::Native(id), worker.shared.store.hash(key), None);
+    let mut local = LocalContext { worker, out, dialect, operation, hash, task: &mut task };
     local.retry(obstacle, excerpt, held_bytes, run);
     task
 }
@@ -218,7 +218,7 @@ fn retry(
 /// Runs a request; relative expiry times count from `asked_at`. One that meets an obstacle has only been counted.
 #[inline]
 fn run(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     out: &mut Output,
     limits: &FrameLimits,
     envelope: &Envelope<'_>,
@@ -227,24 +227,24 @@ fn run(
 ) -> Result<Option<Box<Spawn>>, Obstacle> {
     let Envelope { id, request, .. } = *envelope;
     if let Request::Get { key } = request {
-        return get(engine, out, id, key, hash);
+        return get(worker, out, id, key, hash);
     }
     let operation = operation_of(&request);
-    engine.recorder.count(operation);
+    worker.recorder.count(operation);
     let hash = match (hash, request.key()) {
         (Some(hash), _) => hash,
-        (None, Some(key)) => engine.shared.store.hash(key),
+        (None, Some(key)) => worker.shared.store.hash(key),
         (None, None) => KeyHash(0),
     };
     let Some(command) = Command::of(&request, asked_at) else {
-        return Ok(run_other(engine, out, limits, envelope));
+        return Ok(run_other(worker, out, limits, envelope));
     };
     let (dialect, mark, mut task) = (Dialect::Native(id), out.mark(), None);
-    let result = LocalContext { engine, out, dialect, operation, hash, task: &mut task }.run(command);
+    let result = LocalContext { worker, out, dialect, operation, hash, task: &mut task }.run(command);
     if let Err(stop) = result {
         out.rewind(mark);
         match stop {
-            Stop::Failed(error) => fail(engine, out, dialect, operation, &error),
+            Stop::Failed(error) => fail(worker, out, dialect, operation, &error),
             Stop::Retry(obstacle) => return Err(obstacle),
         }
     }
@@ -254,7 +254,7 @@ fn run(
 /// Runs a request that concerns no key, or a batch.
 #[cold]
 fn run_other(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     out: &mut Output,
     limits: &FrameLimits,
     envelope: &Envelope<'_>,
@@ -263,14 +263,14 @@ fn run_other(
     let json;
     let reply = match request {
         Request::Stats => return Some(Spawn::new(QueryTask::new(Query::Stats { id }))),
-        Request::Batch(batch) => return batch::run_batch(engine, out, limits, id, batch),
-        Request::Cluster => match engine.shared.described(engine.now) {
+        Request::Batch(batch) => return batch::run_batch(worker, out, limits, id, batch),
+        Request::Cluster => match worker.shared.described(worker.now) {
             Some(cluster) => {
                 json = serde_json::to_string(&cluster).expect("it is made of texts and numbers");
                 Reply::Cluster { json: &json }
             }
             None => {
-                fail(engine, out, Dialect::Native(id), operation_of(&request), &CommandError::NoCluster);
+                fail(worker, out, Dialect::Native(id), operation_of(&request), &CommandError::NoCluster);
                 return None;
             }
         },

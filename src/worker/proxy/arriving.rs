@@ -23,7 +23,7 @@ use crate::state::passage::{Inbound, Passage, Side, Trunk};
 use annulus_cluster::link::{Breach, HeldLease};
 use annulus_command::CommandError;
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::trunk::Transport;
 use annulus_machine::sockets::Registry;
 use annulus_protocol::codec::handshake::Handshake;
@@ -42,21 +42,21 @@ use annulus_shared::session::readiness::Readiness;
 #[cold]
 pub(crate) fn serve_passed(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     registry: &Registry,
     mut stream: Stream,
 ) {
     let slot = connections.slab.vacant_key();
     if let Err(error) = registry.register(stream.socket(), Token(slot + FIRST_CONNECTION), BOTH_WAYS) {
         tracing::warn!(%error, "cannot serve a connection");
-        engine.shared.clients.loads[connections.index].fetch_sub(1, Ordering::Relaxed);
+        worker.shared.clients.loads[connections.index].fetch_sub(1, Ordering::Relaxed);
         return;
     }
     tolerate_full_buffers(&mut stream);
     let follower = stream.socket().peer_addr().ok();
     await_session(
         connections,
-        engine,
+        worker,
         Transport::Socket(stream),
         follower,
         connections.service.passing.last_kill,
@@ -93,27 +93,27 @@ pub(crate) fn serve_trunk(
 
 /// On the primary's end of a trunk, renews the lease and answers a knock. A process that has lost its place in the
 /// cluster gets only the replies for the clients that it has.
-pub(super) fn attend_follower(connections: &mut Connections, engine: &Engine, key: usize) {
-    catch_up_on_kills(connections, engine);
+pub(super) fn attend_follower(connections: &mut Connections, worker: &WorkerContext, key: usize) {
+    catch_up_on_kills(connections, worker);
     let gathers =
         if let WorkerRole::Gathers(term) = connections.service.passing.role { Some(term) } else { None };
     let serves = (connections.service.passing.serves() || gathers.is_some())
-        && !engine.shared.run.stopping.load(Ordering::Relaxed);
+        && !worker.shared.run.stopping.load(Ordering::Relaxed);
     let Trunk { end, side: Side::Primary(inbound), kills: Some(_), .. } =
         &mut connections.service.passing.trunks[key]
     else {
         return;
     };
     if !end.multiplexer().is_empty() {
-        inbound.used_until = engine.now.after(ENDING_MAX);
+        inbound.used_until = worker.now.after(ENDING_MAX);
     }
-    if inbound.lease.poll_probe(engine.now) {
+    if inbound.lease.poll_probe(worker.now) {
         let Handshake { node, process_id, .. } = inbound.follower;
-        inbound.is_present = engine.shared.cluster.as_ref().is_some_and(|cluster| {
+        inbound.is_present = worker.shared.cluster.as_ref().is_some_and(|cluster| {
             cluster.snapshot().topology.nodes.get(&node).is_some_and(|it| it.process_id == process_id)
         });
         if inbound.is_present {
-            end.send(&TrunkFrame::Probe(engine.now));
+            end.send(&TrunkFrame::Probe(worker.now));
         }
     }
     if let Some(knock) = inbound.knock.take_if(|_| serves && inbound.is_present) {
@@ -127,7 +127,7 @@ pub(super) fn attend_follower(connections: &mut Connections, engine: &Engine, ke
 /// Serves the client of a circuit that a follower has opened, for a session that is new or `has_moved`.
 pub(super) fn serve_circuit(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     (key, id): (usize, CircuitId),
     has_moved: bool,
 ) -> Result<(), Breach> {
@@ -135,11 +135,11 @@ pub(super) fn serve_circuit(
         (&connections.service.passing.trunks[key], connections.slab.vacant_key());
     let circuit = end.accept(id, slot)?;
     if matches!(side, Side::Primary(inbound) if inbound.is_present) {
-        engine.shared.clients.passed.fetch_add(1, Ordering::Relaxed);
-        engine.shared.clients.loads[connections.index].fetch_add(1, Ordering::Relaxed);
+        worker.shared.clients.passed.fetch_add(1, Ordering::Relaxed);
+        worker.shared.clients.loads[connections.index].fetch_add(1, Ordering::Relaxed);
         await_session(
             connections,
-            engine,
+            worker,
             Transport::Circuit(circuit),
             *peer,
             last_answered_kill(connections, key),
@@ -153,15 +153,15 @@ pub(super) fn serve_circuit(
 
 fn await_session(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     transport: Transport,
     follower: Option<SocketAddr>,
     last_kill: u64,
 ) {
-    engine.recorder.totals.connections_accepted += 1;
-    let mut session = engine.new_session(Binding::Relayed);
+    worker.recorder.totals.connections_accepted += 1;
+    let mut session = worker.new_session(Binding::Relayed);
     session.readiness.wait(Readiness::AwaitsSession);
-    let connection = new_connection(transport, follower, session, engine.now);
+    let connection = new_connection(transport, follower, session, worker.now);
     let passage = Some(Passage::arrived(last_kill));
     connections.slab.insert(Connection {
         attachment: Attachment { passage, pending_replies: None },
@@ -174,7 +174,7 @@ fn await_session(
 /// Reads the session that precedes a client's bytes, and continues it when it is complete.
 pub(super) fn receive_session(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     slot: usize,
     space: &mut [u8],
 ) {
@@ -189,13 +189,13 @@ pub(super) fn receive_session(
             connection.broken = true;
             return;
         };
-        engine.recorder.totals.bytes_read += count as u64;
+        worker.recorder.totals.bytes_read += count as u64;
         connection.input.extend(&space[..count]);
     }
     let has_arrived = match has_moved {
         _ if is_incomplete(connection.input.bytes()) => Ok(false),
-        true => receive_moved(connections, engine, slot),
-        false => receive_passed(connections, engine, slot),
+        true => receive_moved(connections, worker, slot),
+        false => receive_passed(connections, worker, slot),
     };
     let connection = &mut connections.slab[slot];
     match has_arrived {
@@ -203,60 +203,68 @@ pub(super) fn receive_session(
         Ok(false) => connection.broken |= connection.finished || connection.session.closing,
         Err(why) => {
             connection.broken = true;
-            connections.note_cut(engine, slot, &why);
+            connections.note_cut(worker, slot, &why);
         }
     }
 }
 
 /// Continues the complete session at the beginning of the input. Returns `false` if that has to wait, or why the
 /// connection must be closed.
-fn receive_passed(connections: &mut Connections, engine: &mut Engine, slot: usize) -> Result<bool, String> {
-    if !knows_user(engine, connections.slab[slot].input.bytes()) {
+fn receive_passed(
+    connections: &mut Connections,
+    worker: &mut WorkerContext,
+    slot: usize,
+) -> Result<bool, String> {
+    if !knows_user(worker, connections.slab[slot].input.bytes()) {
         return Ok(false);
     }
     let connection = &mut connections.slab[slot];
     let mut input = connection.take_input();
-    input.use_up(continue_passed(connection, engine, input.bytes())?);
+    input.use_up(continue_passed(connection, worker, input.bytes())?);
     connection.input = input;
-    admit_passed(connections, engine, slot);
+    admit_passed(connections, worker, slot);
     Ok(true)
 }
 
 /// The same for a session that has moved.
-fn receive_moved(connections: &mut Connections, engine: &mut Engine, slot: usize) -> Result<bool, String> {
+fn receive_moved(
+    connections: &mut Connections,
+    worker: &mut WorkerContext,
+    slot: usize,
+) -> Result<bool, String> {
     let input = connections.slab[slot].input.bytes();
     let length = MovedSession::length(input).unwrap_or_default();
     let (moved, _) = MovedSession::decode(&input[..length]).ok_or("its follower sent no session")?;
-    if !knows_user(engine, &moved.passed) {
+    if !knows_user(worker, &moved.passed) {
         return Ok(false);
     }
     connections.slab[slot].input.use_up(length);
     connections.slab[slot].attachment.passage = Some(Passage::arrived(connections.service.passing.last_kill));
-    resume_session(connections, engine, slot, moved);
-    if engine.shared.traces.is_on() {
-        begin_trace(connections, engine, slot);
+    resume_session(connections, worker, slot, moved);
+    if worker.shared.traces.is_on() {
+        begin_trace(connections, worker, slot);
     }
     Ok(true)
 }
 
 /// Holds a client that is now known to the kills on its way, and to the limit of connections if it takes a socket.
-fn admit_passed(connections: &mut Connections, engine: &mut Engine, slot: usize) {
+fn admit_passed(connections: &mut Connections, worker: &mut WorkerContext, slot: usize) {
     let (peer, protocol) = (connections.slab[slot].peer, connections.slab[slot].session.protocol);
     if let Some(Passage::Arrived { last_kill, .. }) = connections.slab[slot].attachment.passage.as_deref()
-        && has_escaped_kill(connections, engine, slot, *last_kill)
+        && has_escaped_kill(connections, worker, slot, *last_kill)
     {
         connections.slab[slot].broken = true;
     } else if connections.slab[slot].stream.own().is_some()
-        && engine.shared.clients.own_count()
-            > connections_max_for(engine.shared.settings.connections_max(), host_of(peer))
+        && worker.shared.clients.own_count()
+            > connections_max_for(worker.shared.settings.connections_max(), host_of(peer))
     {
-        engine.recorder.totals.connections_refused += 1;
+        worker.recorder.totals.connections_refused += 1;
         connections.slab[slot].session.closing = true;
         let mut output = connections.take_output(slot);
         refuse_connection(protocol, &CommandError::TooManyClients, output.bytes());
-        connections.send_unless_held(engine, slot, output);
-    } else if engine.shared.traces.is_on() {
-        begin_trace(connections, engine, slot);
+        connections.send_unless_held(worker, slot, output);
+    } else if worker.shared.traces.is_on() {
+        begin_trace(connections, worker, slot);
     }
 }
 

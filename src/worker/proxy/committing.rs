@@ -11,7 +11,7 @@ use crate::state::features::Connections;
 use annulus_cluster::config::mirror::PACED_DELAY_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Timestamp};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::sockets::Registry;
 use annulus_mirror::{Mirroring, Reader};
 use annulus_reactor::connection::BySession;
@@ -22,29 +22,29 @@ use annulus_shared::mirror::MirrorHandle;
 #[inline(never)]
 pub(crate) fn ask_to_commit(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     mirroring: &Mirroring,
     registry: &Registry,
 ) {
     let first = connections.service.held.first_group();
-    time_commit(connections, first, mirroring.handle(), engine.now);
+    time_commit(connections, first, mirroring.handle(), worker.now);
     if first.is_none() && connections.service.confirming.for_all.is_empty() {
         return;
     }
-    let journal = engine.shared.store.journal();
-    engine.shared.saving.note_waiting(connections.index);
+    let journal = worker.shared.store.journal();
+    worker.shared.saving.note_waiting(connections.index);
     if std::mem::replace(&mut connections.service.confirming.sent, journal.last())
         != connections.service.confirming.sent
     {
-        mirroring.send(Reader { worker: connections.index, registry }, engine.now);
+        mirroring.send(Reader { worker: connections.index, registry }, worker.now);
     }
     if first.is_some_and(|first| first <= journal.saved()) {
         // If the mailbox is full, the worker does not sleep either.
-        let _ = engine.shared.mailboxes[connections.index].send(ToWorker::Saved);
+        let _ = worker.shared.mailboxes[connections.index].send(ToWorker::Saved);
     }
-    release_for_all(connections, engine, mirroring.handle());
+    release_for_all(connections, worker, mirroring.handle());
     if !connections.service.confirming.for_lease.is_empty() {
-        release_for_lease(connections, engine, mirroring.handle());
+        release_for_lease(connections, worker, mirroring.handle());
     }
 }
 
@@ -64,9 +64,9 @@ fn time_commit(connections: &mut Connections, first: Option<u64>, mirror: &Mirro
 }
 
 #[cold]
-fn release_for_lease(connections: &mut Connections, engine: &mut Engine, mirror: &MirrorHandle) {
+fn release_for_lease(connections: &mut Connections, worker: &mut WorkerContext, mirror: &MirrorHandle) {
     let (has_lease, confirmed_at) =
-        (mirror.has_lease(engine.time, engine.shared.store.time()), mirror.confirmed_at());
+        (mirror.has_lease(worker.time, worker.shared.store.time()), mirror.confirmed_at());
     seeded_bug!(EarlierHeartbeatProves => let has_lease = confirmed_at.0 > 0);
     let proved = connections
         .service
@@ -74,36 +74,36 @@ fn release_for_lease(connections: &mut Connections, engine: &mut Engine, mirror:
         .for_lease
         .extract_if(.., |_, (_, ran_at)| has_lease || *ran_at < confirmed_at);
     for (_, (client, _)) in proved.collect::<Vec<_>>() {
-        release_until(connections, engine, client, u64::MAX);
+        release_until(connections, worker, client, u64::MAX);
     }
 }
 
-fn release_for_all(connections: &mut Connections, engine: &mut Engine, mirror: &MirrorHandle) {
+fn release_for_all(connections: &mut Connections, worker: &mut WorkerContext, mirror: &MirrorHandle) {
     let held = connections
         .service
         .confirming
         .for_all
         .partition_point(|waiting| mirror.is_held_by_all(waiting.group));
     let overdue =
-        connections.service.confirming.for_all.partition_point(|waiting| waiting.until <= engine.now);
+        connections.service.confirming.for_all.partition_point(|waiting| waiting.until <= worker.now);
     // A large change may take any time, as long as no member is missing.
-    let due = if overdue > held && engine.check_level(Level::All).is_err() { overdue } else { held };
+    let due = if overdue > held && worker.check_level(Level::All).is_err() { overdue } else { held };
     let mut ended: Vec<ForAll> = connections.service.confirming.for_all.drain(..due).collect();
     for ForAll { client, group, committed_at, .. } in &ended {
         if let Some(since) = *committed_at {
-            record_wait_for_member(connections, engine, *client, since, mirror.last_of_all.of(*group));
+            record_wait_for_member(connections, worker, *client, since, mirror.last_of_all.of(*group));
         }
     }
     // These are closed first, because they no longer hold back the replies of their connections.
     for ForAll { client, .. } in ended.drain(held..) {
         if connections.slab.client(client).is_some() {
             connections.note_cut(
-                engine,
+                worker,
                 client.slot,
                 "not all members have confirmed its requests at the level all",
             );
-            connections.close(engine, client.slot);
+            connections.close(worker, client.slot);
         }
     }
-    ended.into_iter().for_each(|waiting| release_output(connections, engine, waiting.client));
+    ended.into_iter().for_each(|waiting| release_output(connections, worker, waiting.client));
 }

@@ -15,7 +15,7 @@ use crate::state::passage::{Passage, Passing, Recall, Sending, Side, Trunk, Upst
 use annulus_cluster::config::passing::SHORT_WRITE_BYTES_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::trunk::Transport;
 use annulus_machine::sockets::Event;
 use annulus_protocol::message::trace::ConnectionStep;
@@ -78,7 +78,12 @@ impl Upstream {
     }
 
     /// Forwards what is left of the client's bytes, and then those of one read. Returns whether more can be read.
-    fn forward_requests(&mut self, engine: &mut Engine, client: &mut Connection, space: &mut [u8]) -> bool {
+    fn forward_requests(
+        &mut self,
+        worker: &mut WorkerContext,
+        client: &mut Connection,
+        space: &mut [u8],
+    ) -> bool {
         if self.stream.unsent_bytes() > 0 && self.stream.flush().is_err() {
             (self.sending, self.readable) = (Sending::Closed, true);
         }
@@ -93,7 +98,7 @@ impl Upstream {
         if self.takes_more(client) {
             match client.receive(space) {
                 Received::Bytes(count) => {
-                    engine.recorder.totals.bytes_read += count as u64;
+                    worker.recorder.totals.bytes_read += count as u64;
                     client.input.extend(&space[self.send(&space[..count])..count]);
                 }
                 Received::Failed(_) => client.broken = true,
@@ -148,40 +153,45 @@ impl Upstream {
 
     /// Whether this node ends the passage, and waits no longer for the primary to close. A node that stops waits as
     /// long as it can, because its primary is well and holds replies until they are committed.
-    fn is_given_up(&self, engine: &Engine, passing: &Passing) -> bool {
+    fn is_given_up(&self, worker: &WorkerContext, passing: &Passing) -> bool {
         let Some(since) = self.silent_since else { return false };
         // A primary that is replaced commits nothing more, so its lease does not matter.
         let is_replaced = || ![WorkerRole::Waits, WorkerRole::Passes(self.primary)].contains(&passing.role);
         let may_go_on = |trunk: &Trunk| match (&trunk.side, &self.stream) {
             (Side::Follower(outbound), Transport::Circuit(circuit)) if trunk.end.carries(circuit) => {
                 let is_heard =
-                    engine.now < trunk.end.heard_at.after(TRUNK_SILENCE).min(since.after(ENDING_MAX));
+                    worker.now < trunk.end.heard_at.after(TRUNK_SILENCE).min(since.after(ENDING_MAX));
                 seeded_bug!(LateReplyGivenUp => let is_heard = false);
-                is_heard || !is_replaced() && !outbound.lease.has_ended(engine.now)
+                is_heard || !is_replaced() && !outbound.lease.has_ended(worker.now)
             }
             _ => false,
         };
-        engine.now >= since.after(ENDING_SILENCE)
+        worker.now >= since.after(ENDING_SILENCE)
             && !self.readable
-            && !engine.shared.run.stopping.load(Ordering::Relaxed)
+            && !worker.shared.run.stopping.load(Ordering::Relaxed)
             && !passing.trunks.iter().any(|(_, trunk)| may_go_on(trunk))
     }
 }
 
 /// Gives a client that is passed on its turn.
-pub(super) fn forward(connections: &mut Connections, engine: &mut Engine, slot: usize, space: &mut [u8]) {
+pub(super) fn forward(
+    connections: &mut Connections,
+    worker: &mut WorkerContext,
+    slot: usize,
+    space: &mut [u8],
+) {
     let Some(mut passage) = connections.slab[slot].attachment.passage.take() else { return };
     let Passage::Open(upstream) = &mut *passage else {
         unreachable!("a client is passed on by an open passage")
     };
-    let has_requests = upstream.forward_requests(engine, &mut connections.slab[slot], space);
-    let is_open = forward_replies(connections, engine, slot, upstream, space)
-        && !upstream.is_given_up(engine, &connections.service.passing);
+    let has_requests = upstream.forward_requests(worker, &mut connections.slab[slot], space);
+    let is_open = forward_replies(connections, worker, slot, upstream, space)
+        && !upstream.is_given_up(worker, &connections.service.passing);
     let client = &mut connections.slab[slot];
     client.working_bytes = upstream.stream.held_bytes();
     if let Recall::Returning(message) = &upstream.recall {
         client.working_bytes += message.capacity();
-        if hold_returned(connections, engine, slot, message) {
+        if hold_returned(connections, worker, slot, message) {
             return;
         }
     }
@@ -193,7 +203,7 @@ pub(super) fn forward(connections: &mut Connections, engine: &mut Engine, slot: 
         });
         (client.session.readiness, client.session.closing) = (Readiness::Ready, true);
         client.input = Input::default();
-        return connections.service.passing.attend_by(engine.now);
+        return connections.service.passing.attend_by(worker.now);
     }
     let has_replies = upstream.has_replies_for(client);
     client.attachment.passage = Some(passage);
@@ -205,7 +215,7 @@ pub(super) fn forward(connections: &mut Connections, engine: &mut Engine, slot: 
 /// Forwards the bytes of one read, if the client has taken the earlier ones. Returns whether more may come.
 pub(super) fn forward_replies(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     slot: usize,
     upstream: &mut Upstream,
     space: &mut [u8],
@@ -213,7 +223,7 @@ pub(super) fn forward_replies(
     if !upstream.has_replies_for(&connections.slab[slot]) {
         return true;
     }
-    let Some(bytes) = upstream.receive(engine.now, space) else { return false };
+    let Some(bytes) = upstream.receive(worker.now, space) else { return false };
     if !matches!(upstream.recall, Recall::None) {
         upstream.recalled_bytes += bytes.len();
     }
@@ -227,12 +237,12 @@ pub(super) fn forward_replies(
         } else {
             output.give(bytes);
         }
-        let time = mem::replace(&mut connections.slab[slot].active_at, engine.now)..engine.now;
+        let time = mem::replace(&mut connections.slab[slot].active_at, worker.now)..worker.now;
         if let Some(tap) = connections.slab[slot].stream.tap() {
             // A follower knows no requests, so it counts from the last reply.
             tap.add(ConnectionStep::Waited { time, disk_ns: 0, replica: Some(upstream.primary.node) });
         }
-        connections.send_unless_held(engine, slot, output);
+        connections.send_unless_held(worker, slot, output);
     }
     true
 }

@@ -21,7 +21,7 @@ use crate::push::monitor::send_last_monitor_lines;
 use crate::state::features::{Connection, Connections};
 use crate::state::passage::{Passage, Recall};
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::LinkError;
 use annulus_link::trunk::Transport;
 use annulus_protocol::codec::trunk::{CircuitId, TrunkFrame};
@@ -46,25 +46,25 @@ pub(super) fn protocol_to_move(session: &Session, term: Option<u64>) -> u8 {
 /// it will change and publish nothing more. Returns whether any session is left.
 pub(super) fn hand_back(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     term: u64,
     is_quiet: bool,
 ) -> bool {
-    let Some(mirror) = &engine.shared.mirror else { return false };
+    let Some(mirror) = &worker.shared.mirror else { return false };
     let quiet = &mirror.sessions.quiet;
     if is_quiet && quiet.set(connections.index, term) && quiet.are_all(term) {
         // A worker whose mailbox is full is awake.
-        engine.shared.mailboxes.iter().for_each(|mailbox| _ = mailbox.send(ToWorker::Saved));
+        worker.shared.mailboxes.iter().for_each(|mailbox| _ = mailbox.send(ToWorker::Saved));
         mirror.wake();
     }
-    let are_messages_written = quiet.are_all(term) && connections.service.channels.has_taken_all(engine);
+    let are_messages_written = quiet.are_all(term) && connections.service.channels.has_taken_all(worker);
     seeded_bug!(SubscriberLeavesEarly => let are_messages_written = true);
-    engine.publishing.set_due(true);
+    worker.publishing.set_due(true);
     let mut has_sessions = false;
     for slot in 0..connections.slab.capacity() {
         let is_open = |it: &Connection| it.session.is_bound_to_primary() && it.half_closed_since.is_none();
         if connections.slab.get(slot).is_some_and(is_open) {
-            has_sessions |= !try_to_leave(connections, engine, slot, term, are_messages_written);
+            has_sessions |= !try_to_leave(connections, worker, slot, term, are_messages_written);
         }
     }
     has_sessions
@@ -73,20 +73,20 @@ pub(super) fn hand_back(
 /// Hands a session back or closes it, if it is ready. Returns whether the hand-over is done with it.
 fn try_to_leave(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     slot: usize,
     term: u64,
     are_messages_written: bool,
 ) -> bool {
     let Connection { session, unsaved, .. } = &connections.slab[slot];
-    let awaits_all = (1..=engine.shared.store.journal().saved()).contains(unsaved);
-    if awaits_all && connections.service.passing.is_overdue(engine.now) {
+    let awaits_all = (1..=worker.shared.store.journal().saved()).contains(unsaved);
+    if awaits_all && connections.service.passing.is_overdue(worker.now) {
         connections.note_cut(
-            engine,
+            worker,
             slot,
             "not all members have confirmed its requests before a change of the primary",
         );
-        connections.close(engine, slot);
+        connections.close(worker, slot);
         return true;
     }
     let has_messages = !are_messages_written || session.channels.holds_messages;
@@ -98,12 +98,12 @@ fn try_to_leave(
     {
         return false;
     });
-    send_last_monitor_lines(connections, engine, slot);
-    if can_move(connections, engine, slot, Some(term)) && has_room_for(connections, engine, slot) {
-        detach(connections, engine, slot, Some(term));
+    send_last_monitor_lines(connections, worker, slot);
+    if can_move(connections, worker, slot, Some(term)) && has_room_for(connections, worker, slot) {
+        detach(connections, worker, slot, Some(term));
         return true;
     }
-    close_after_replies(connections, engine, slot)
+    close_after_replies(connections, worker, slot)
 }
 
 fn is_between_commands(connections: &Connections, slot: usize) -> bool {
@@ -118,17 +118,22 @@ fn is_between_commands(connections: &Connections, slot: usize) -> bool {
 }
 
 /// Whether the session of a connection can go on at another primary. It has run its last request in this term.
-pub(super) fn can_move(connections: &Connections, engine: &Engine, slot: usize, term: Option<u64>) -> bool {
+pub(super) fn can_move(
+    connections: &Connections,
+    worker: &WorkerContext,
+    slot: usize,
+    term: Option<u64>,
+) -> bool {
     let connection = &connections.slab[slot];
     let has_way_back = connection.attachment.passage.is_none() || connection.stream.own().is_none();
-    engine.shared.programs.protocol.get() >= protocol_to_move(&connection.session, term)
+    worker.shared.programs.protocol.get() >= protocol_to_move(&connection.session, term)
         && has_way_back
         && connection.session.can_move()
         && !connection.session.closing
 }
 
 /// Whether copying a session keeps the other ones waiting only briefly. If so, its bytes are counted.
-fn has_room_for(connections: &mut Connections, engine: &mut Engine, slot: usize) -> bool {
+fn has_room_for(connections: &mut Connections, worker: &mut WorkerContext, slot: usize) -> bool {
     let Connection { session, stream, input, .. } = &connections.slab[slot];
     // The input of this node's own client stays where it is.
     let input_bytes = if stream.own().is_some() { 0 } else { input.len() };
@@ -136,7 +141,7 @@ fn has_room_for(connections: &mut Connections, engine: &mut Engine, slot: usize)
     if bytes > BULKY_SESSION_BYTES {
         if connections.service.passing.bulky_bytes + bytes > BULKY_SESSIONS_BYTES_MAX {
             connections.note_cut(
-                engine,
+                worker,
                 slot,
                 &format!("its {bytes} queued bytes would delay a change of the primary"),
             );
@@ -149,17 +154,17 @@ fn has_room_for(connections: &mut Connections, engine: &mut Engine, slot: usize)
 
 /// Has a connection closed when its client has read its replies, which the hand-over does not wait for. Returns
 /// `false` if a blocked command must end first.
-fn close_after_replies(connections: &mut Connections, engine: &Engine, slot: usize) -> bool {
-    connections.close_behind_replies(engine, slot);
+fn close_after_replies(connections: &mut Connections, worker: &WorkerContext, slot: usize) -> bool {
+    connections.close_behind_replies(worker, slot);
     if is_blocked_at_rest(connections, slot) {
         return false;
     }
     seeded_bug!(ClosingClientDelaysHandOver => return false);
     connections.slab[slot].session.set_binding(Binding::Unbound);
-    leave_features(connections, engine, slot);
+    leave_features(connections, worker, slot);
     // The follower then takes the last replies even if its client does not, and sees that no session follows.
     if let Transport::Circuit(circuit) = &connections.slab[slot].stream
-        && engine.shared.programs.protocol.get() >= ProtocolVersions::V25
+        && worker.shared.programs.protocol.get() >= ProtocolVersions::V25
     {
         circuit.signal(TrunkFrame::Recall);
     }
@@ -167,17 +172,22 @@ fn close_after_replies(connections: &mut Connections, engine: &Engine, slot: usi
 }
 
 /// Takes the session out of this worker, and sends it on its way to the node of its client.
-pub(super) fn detach(connections: &mut Connections, engine: &mut Engine, slot: usize, term: Option<u64>) {
-    let wait = take_wait(connections, engine, slot);
-    connections.leave_task(engine.now, slot);
-    let (connection, now) = (&connections.slab[slot], engine.time.now());
-    let mut moved = Box::new(connection.session.to_moved(encode_passed(connection, engine), now));
+pub(super) fn detach(
+    connections: &mut Connections,
+    worker: &mut WorkerContext,
+    slot: usize,
+    term: Option<u64>,
+) {
+    let wait = take_wait(connections, worker, slot);
+    connections.leave_task(worker.now, slot);
+    let (connection, now) = (&connections.slab[slot], worker.time.now());
+    let mut moved = Box::new(connection.session.to_moved(encode_passed(connection, worker), now));
     (moved.term, moved.wait, moved.is_recipient) =
         (term, wait, connections.service.tracking.is_recipient(slot));
     moved.subscriptions = connections.service.channels.subscribers.names(slot);
     moved.monitor_sample = connections.service.monitors.sample(slot);
-    engine.tracker.remove(slot);
-    leave_features(connections, engine, slot);
+    worker.tracker.remove(slot);
+    leave_features(connections, worker, slot);
     let connection = &mut connections.slab[slot];
     connection.session = connection.session.emptied(Binding::Unbound);
     (connection.session.readiness, connection.working_bytes) = (Readiness::PassedOn, 0);
@@ -186,14 +196,14 @@ pub(super) fn detach(connections: &mut Connections, engine: &mut Engine, slot: u
         connection.attachment.passage = Some(Box::new(Passage::Recalled(moved, now)));
         connections.queue(slot);
     } else {
-        hold_session(connections, engine, slot, moved);
+        hold_session(connections, worker, slot, moved);
     }
 }
 
 /// Reads a recalled circuit to its end, and returns its session behind its last reply.
 pub(super) fn return_session(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     slot: usize,
     space: &mut [u8],
 ) {
@@ -214,18 +224,18 @@ pub(super) fn return_session(
         unreachable!("only a circuit is recalled")
     };
     circuit.signal(TrunkFrame::Return);
-    moved.pass_time(Duration::from_nanos(engine.now.nanos_since(since)));
+    moved.pass_time(Duration::from_nanos(worker.now.nanos_since(since)));
     let message = moved.encode(connection.take_input().bytes());
     (connection.session.readiness, connection.session.closing) = (Readiness::Ready, true);
     let mut output = connections.take_output(slot);
     output.give(message);
-    connections.send_unless_held(engine, slot, output);
+    connections.send_unless_held(worker, slot, output);
 }
 
 /// On a follower, handles a frame that asks for the end of a circuit's input, or that `ends_replies`.
 pub(super) fn handle_recall(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     (key, id): (usize, CircuitId),
     ends_replies: bool,
 ) -> Result<(), LinkError> {
@@ -240,7 +250,7 @@ pub(super) fn handle_recall(
         upstream.stop_sending();
         upstream.recall = Recall::Asked;
         if ends_replies {
-            forward_replies(connections, engine, slot, upstream, &mut []);
+            forward_replies(connections, worker, slot, upstream, &mut []);
             upstream.recall = Recall::Returning(Vec::new());
         }
     }
@@ -253,7 +263,7 @@ pub(super) fn handle_recall(
 /// client's further ones. Returns whether it has.
 pub(super) fn hold_returned(
     connections: &mut Connections,
-    engine: &Engine,
+    worker: &WorkerContext,
     slot: usize,
     message: &[u8],
 ) -> bool {
@@ -262,13 +272,18 @@ pub(super) fn hold_returned(
     let connection = &mut connections.slab[slot];
     let input = [unexecuted, connection.input.bytes()].concat();
     (connection.input, connection.working_bytes) = (Input::over(input), 0);
-    hold_session(connections, engine, slot, Box::new(moved));
+    hold_session(connections, worker, slot, Box::new(moved));
     true
 }
 
-fn hold_session(connections: &mut Connections, engine: &Engine, slot: usize, moved: Box<MovedSession>) {
+fn hold_session(
+    connections: &mut Connections,
+    worker: &WorkerContext,
+    slot: usize,
+    moved: Box<MovedSession>,
+) {
     let connection = &mut connections.slab[slot];
-    connection.attachment.passage = Some(Box::new(Passage::Held(moved, engine.time.now())));
+    connection.attachment.passage = Some(Box::new(Passage::Held(moved, worker.time.now())));
     connections.service.passing.held.push(connection.id(slot));
-    connections.service.passing.attend_by(engine.now);
+    connections.service.passing.attend_by(worker.now);
 }

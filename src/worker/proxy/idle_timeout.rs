@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use crate::state::features::Connections;
 use crate::state::passage::{Passing, Side, Trunk};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::trunk::Transport;
 use annulus_protocol::codec::trunk::TrunkFrame;
 use annulus_protocol::message::topology::ProtocolVersions;
 
 /// On a follower, sends the timeout to a primary that lacks it and can read it.
-pub(crate) fn send_idle_timeout(connections: &mut Connections, engine: &Engine) {
-    let seconds = engine.shared.settings.idle_timeout().map_or(0, |timeout| timeout.as_secs());
+pub(crate) fn send_idle_timeout(connections: &mut Connections, worker: &WorkerContext) {
+    let seconds = worker.shared.settings.idle_timeout().map_or(0, |timeout| timeout.as_secs());
     if let Some((end, outbound)) = connections.service.passing.outbound()
         && outbound.idle_timeout_s != Some(seconds)
-        && let Some(cluster) = &engine.shared.cluster
+        && let Some(cluster) = &worker.shared.cluster
         && let Some(primary) = cluster.snapshot().topology.nodes.get(&outbound.primary.node)
         && primary.protocol.newest >= ProtocolVersions::V26
     {

@@ -13,7 +13,7 @@ use crate::state::layout::Layout;
 use crate::state::passage::{SentKill, Side, Trunk};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::LinkError;
 use annulus_protocol::codec::trunk::TrunkFrame;
 use annulus_shared::messages::ToWorker;
@@ -21,8 +21,8 @@ use annulus_shared::mirror::kills::Kill;
 use annulus_shared::session::client_filter::ClientFilter;
 
 /// Makes a kill known to all workers. It has an age if another node has sent it.
-fn publish(engine: &Engine, id: u64, filter: ClientFilter, age_ns: Option<u64>) -> Arc<Kill> {
-    let (shared, now) = (&engine.shared, engine.time.now());
+fn publish(worker: &WorkerContext, id: u64, filter: ClientFilter, age_ns: Option<u64>) -> Arc<Kill> {
+    let (shared, now) = (&worker.shared, worker.time.now());
     let before = shared.kills.last();
     let kill = shared.kills.add(Kill::new(id, filter, now, age_ns, shared.mailboxes.len()), now);
     if shared.kills.last() != before {
@@ -33,10 +33,11 @@ fn publish(engine: &Engine, id: u64, filter: ClientFilter, age_ns: Option<u64>) 
 }
 
 impl Layout {
-    /// Has the other nodes carry out a kill, if they act as one server. This must precede the census on this node.
-    pub(crate) fn spread_kill(&self, engine: &Engine, filter: &ClientFilter) -> Option<Arc<Kill>> {
+    /// Has the other nodes carry out a kill, if they act as one server. This must precede the scatter-gather on this
+    /// node.
+    pub(crate) fn spread_kill(&self, worker: &WorkerContext, filter: &ClientFilter) -> Option<Arc<Kill>> {
         seeded_bug!(KillStaysOnPrimary => return None);
-        matches!(self, Self::Mirror(_)).then(|| publish(engine, fastrand::u64(..), filter.clone(), None))
+        matches!(self, Self::Mirror(_)).then(|| publish(worker, fastrand::u64(..), filter.clone(), None))
     }
 }
 
@@ -59,12 +60,12 @@ impl Trunk {
 }
 
 /// Applies the kills that this worker has not seen, and sends them on.
-pub(super) fn catch_up_on_kills(connections: &mut Connections, engine: &Engine) {
-    let (kills, last) = (&engine.shared.kills, engine.shared.kills.last());
+pub(super) fn catch_up_on_kills(connections: &mut Connections, worker: &WorkerContext) {
+    let (kills, last) = (&worker.shared.kills, worker.shared.kills.last());
     for (number, kill) in kills.between(mem::replace(&mut connections.service.passing.last_kill, last), last)
     {
         if !kill.is_own {
-            let closed = kill_clients(connections, engine, &kill.filter, |session| {
+            let closed = kill_clients(connections, worker, &kill.filter, |session| {
                 kill.concerns(session.details.connected_at)
             });
             kill.closed[connections.index].fetch_add(closed, Ordering::Relaxed);
@@ -74,34 +75,34 @@ pub(super) fn catch_up_on_kills(connections: &mut Connections, engine: &Engine) 
             .passing
             .trunks
             .iter_mut()
-            .for_each(|(_, trunk)| trunk.send_kill(engine.now, number, &kill));
+            .for_each(|(_, trunk)| trunk.send_kill(worker.now, number, &kill));
         kill.outstanding.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
 /// Sends all kept kills on a trunk, unless it has had them.
-pub(super) fn send_kept_kills(connections: &mut Connections, engine: &Engine, key: usize) {
+pub(super) fn send_kept_kills(connections: &mut Connections, worker: &WorkerContext, key: usize) {
     let trunk = &mut connections.service.passing.trunks[key];
     if trunk.kills.is_none() {
         trunk.kills.get_or_insert_default();
         seeded_bug!(MissedKillForgotten => return);
-        for (number, kill) in engine.shared.kills.between(0, connections.service.passing.last_kill) {
-            trunk.send_kill(engine.now, number, &kill);
+        for (number, kill) in worker.shared.kills.between(0, connections.service.passing.last_kill) {
+            trunk.send_kill(worker.now, number, &kill);
         }
     }
 }
 
 pub(super) fn handle_kill(
     connections: &mut Connections,
-    engine: &Engine,
+    worker: &WorkerContext,
     key: usize,
     id: u64,
     age_ns: u64,
     filter: &[u8],
 ) -> Result<(), LinkError> {
     let filter = postcard::from_bytes(filter).map_err(|_| LinkError::Misplaced)?;
-    let kill = publish(engine, id, filter, Some(age_ns));
-    catch_up_on_kills(connections, engine);
+    let kill = publish(worker, id, filter, Some(age_ns));
+    catch_up_on_kills(connections, worker);
     let closed = if kill.is_own { 0 } else { kill.closed[connections.index].swap(0, Ordering::Relaxed) };
     connections.service.passing.trunks[key].end.send(&TrunkFrame::Killed(closed));
     Ok(())

@@ -7,20 +7,20 @@ use crate::clients::killing::cut_off;
 use crate::config::passing::LARGE_COMMAND_WAIT_MAX;
 use crate::state::features::{Connections, Running};
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_shared::session::readiness::Readiness;
 use annulus_shared::session::transaction::Stage;
 
 /// Cancels the commands that have had their time, on a primary that hands over.
-pub(super) fn end_late_commands(connections: &mut Connections, engine: &mut Engine) {
+pub(super) fn end_late_commands(connections: &mut Connections, worker: &mut WorkerContext) {
     seeded_bug!(CommandDelaysHandOver => return);
-    if engine.now < connections.service.passing.role_since.after(LARGE_COMMAND_WAIT_MAX) {
+    if worker.now < connections.service.passing.role_since.after(LARGE_COMMAND_WAIT_MAX) {
         return;
     }
-    let is_overdue = connections.service.passing.is_overdue(engine.now);
+    let is_overdue = connections.service.passing.is_overdue(worker.now);
     seeded_bug!(LargeCommandsEndLast => if !is_overdue { return });
-    engine.shared.programs.kill_scripts();
-    connections.cancel_tasks(engine, |it| it.client().is_none() && (is_overdue || it.is_large()));
+    worker.shared.programs.kill_scripts();
+    connections.cancel_tasks(worker, |it| it.client().is_none() && (is_overdue || it.is_large()));
     for slot in 0..connections.slab.capacity() {
         let Some(session) = connections.slab.get(slot).map(|it| &it.session) else { continue };
         let task = session.readiness.task().filter(|_| session.readiness.is_within_command());
@@ -32,9 +32,9 @@ pub(super) fn end_late_commands(connections: &mut Connections, engine: &mut Engi
         // A helper that is storing a result brings the reply in a moment.
         if is_late
             && session.is_bound_to_primary()
-            && task.is_none_or(|task| connections.cancel_task(engine, task))
+            && task.is_none_or(|task| connections.cancel_task(worker, task))
         {
-            cut_off(connections, engine, slot);
+            cut_off(connections, worker, slot);
         }
     }
 }

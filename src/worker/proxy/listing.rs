@@ -9,7 +9,7 @@ use crate::clients::killing::list_clients;
 use crate::config::passing::KILL_WAIT_MAX;
 use crate::state::features::Connections;
 use crate::state::passage::Side;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::LinkError;
 use annulus_protocol::codec::trunk::{PAYLOAD_BYTES_MAX, TrunkFrame};
 use annulus_protocol::message::topology::ProtocolVersions;
@@ -19,27 +19,27 @@ use annulus_shared::mirror::listing::{AwaitedListing, Listing};
 use annulus_shared::session::client_filter::ClientFilter;
 
 /// Lets go of a question, and wakes its worker, which may be waiting for just that.
-fn release(engine: &Engine, listing: Arc<Listing>) {
+fn release(worker: &WorkerContext, listing: Arc<Listing>) {
     let asker = listing.asker;
     drop(listing);
     // If the mailbox is full, the worker is awake.
-    let _ = engine.shared.mailboxes[asker].send(ToWorker::Collected);
+    let _ = worker.shared.mailboxes[asker].send(ToWorker::Collected);
 }
 
 /// Has the other nodes list their connections for a client, if they act as one server.
 pub(crate) fn list_others(
     connections: &Connections,
-    engine: &Engine,
+    worker: &WorkerContext,
     client: ConnectionId,
     filter: &ClientFilter,
 ) -> Option<AwaitedListing> {
-    let shared = &engine.shared;
+    let shared = &worker.shared;
     let can_ask = shared.mirror.is_some() && shared.programs.protocol.get() >= ProtocolVersions::V25;
     if !can_ask || *filter == ClientFilter::of_id(client.session) {
         return None;
     }
     let filter = postcard::to_stdvec(filter).ok().filter(|it| it.len() <= PAYLOAD_BYTES_MAX)?;
-    let (listing, awaited) = Listing::new(filter, connections.index, engine.now.after(KILL_WAIT_MAX));
+    let (listing, awaited) = Listing::new(filter, connections.index, worker.now.after(KILL_WAIT_MAX));
     for mailbox in &shared.mailboxes {
         let _ = mailbox.send(ToWorker::Layout(ToLayout::List(Arc::clone(&listing))));
     }
@@ -47,27 +47,27 @@ pub(crate) fn list_others(
 }
 
 /// On the primary, asks on each trunk of this worker.
-pub(crate) fn ask_for_lines(connections: &mut Connections, engine: &Engine, listing: Arc<Listing>) {
+pub(crate) fn ask_for_lines(connections: &mut Connections, worker: &WorkerContext, listing: Arc<Listing>) {
     for (_, trunk) in &mut connections.service.passing.trunks {
         if let Side::Primary(inbound) = &mut trunk.side
-            && engine.now < inbound.lease.until()
+            && worker.now < inbound.lease.until()
         {
             inbound.listings.push_back(Arc::clone(&listing));
             trunk.end.send(&TrunkFrame::List(&listing.filter));
         }
     }
-    release(engine, listing);
+    release(worker, listing);
 }
 
 /// On a follower, answers with the lines of this worker's connections.
 pub(super) fn handle_list(
     connections: &Connections,
-    engine: &Engine,
+    worker: &WorkerContext,
     key: usize,
     filter: &[u8],
 ) -> Result<(), LinkError> {
     let (filter, end) = (postcard::from_bytes(filter), &connections.service.passing.trunks[key].end);
-    for (_, line) in list_clients(connections, engine, &filter.map_err(|_| LinkError::Misplaced)?) {
+    for (_, line) in list_clients(connections, worker, &filter.map_err(|_| LinkError::Misplaced)?) {
         end.send(&TrunkFrame::Listed(line.as_bytes()));
     }
     end.send(&TrunkFrame::Listed(&[]));
@@ -76,7 +76,7 @@ pub(super) fn handle_list(
 
 pub(super) fn handle_listed(
     connections: &mut Connections,
-    engine: &Engine,
+    worker: &WorkerContext,
     key: usize,
     line: &[u8],
 ) -> Result<(), LinkError> {
@@ -84,7 +84,7 @@ pub(super) fn handle_listed(
         return Err(LinkError::Misplaced);
     };
     match line {
-        [] => release(engine, inbound.listings.pop_front().ok_or(LinkError::Misplaced)?),
+        [] => release(worker, inbound.listings.pop_front().ok_or(LinkError::Misplaced)?),
         _ => inbound.listings.front().ok_or(LinkError::Misplaced)?.add(&String::from_utf8_lossy(line)),
     }
     Ok(())

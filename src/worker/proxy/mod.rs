@@ -32,13 +32,11 @@ use crate::proxy::forwarding::forward;
 use crate::proxy::handing_back::return_session;
 use crate::proxy::opening::greet_primary;
 use crate::proxy::relaying::greet_member;
-use crate::proxy::sockets::OPENING;
-use crate::proxy::sockets::PASSAGES;
-use crate::proxy::sockets::TRUNKS;
+use crate::proxy::sockets::{OPENING, PASSAGES, TRUNKS};
 use crate::state::features::Connections;
 use crate::state::passage::Passage;
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::sockets::Event;
 use annulus_shared::session::readiness::Readiness;
 
@@ -67,22 +65,22 @@ pub(super) fn handle_passage_event(connections: &mut Connections, token: usize, 
 /// Gives its turn to a connection that has a passage and runs no request. `space` is a buffer for one read.
 pub(crate) fn attend_passage(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     slot: usize,
     space: &mut [u8],
 ) {
-    if engine.shared.mirror.is_some() {
-        greet_primary(connections, engine, slot);
+    if worker.shared.mirror.is_some() {
+        greet_primary(connections, worker, slot);
     } else {
-        greet_member(connections, engine, slot);
+        greet_member(connections, worker, slot);
     }
     match connections.slab[slot].session.readiness {
         Readiness::PassedOn => match connections.slab[slot].attachment.passage.as_deref() {
-            Some(Passage::Open(_)) => forward(connections, engine, slot, space),
-            Some(Passage::Recalled(..)) => return_session(connections, engine, slot, space),
+            Some(Passage::Open(_)) => forward(connections, worker, slot, space),
+            Some(Passage::Recalled(..)) => return_session(connections, worker, slot, space),
             _ => {}
         },
-        Readiness::AwaitsSession => receive_session(connections, engine, slot, space),
+        Readiness::AwaitsSession => receive_session(connections, worker, slot, space),
         _ => {}
     }
 }

@@ -11,25 +11,25 @@ use crate::state::passage::Side;
 use annulus_cluster::config::passing::TRUNK_QUEUED_BYTES_HIGH;
 use annulus_command::monitor::{Origin, write_gap};
 use annulus_core::space::Space;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::trunk::{PAYLOAD_BYTES_MAX, TrunkFrame};
 use annulus_protocol::message::topology::ProtocolVersions;
 
 /// Queues what the other ends of the trunks must know for monitors, at the end of a turn.
 #[inline]
-pub(super) fn relay_monitoring(connections: &mut Connections, engine: &mut Engine) {
+pub(super) fn relay_monitoring(connections: &mut Connections, worker: &mut WorkerContext) {
     for (_, trunk) in &mut connections.service.passing.trunks {
         if let Side::Primary(inbound) = &mut trunk.side
-            && inbound.is_monitored != engine.shared.monitors.has_own()
+            && inbound.is_monitored != worker.shared.monitors.has_own()
             && trunk.kills.is_some()
-            && engine.shared.programs.protocol.get() >= ProtocolVersions::V25
+            && worker.shared.programs.protocol.get() >= ProtocolVersions::V25
         {
             inbound.is_monitored = !inbound.is_monitored;
             trunk.end.send(&TrunkFrame::Monitored(inbound.is_monitored));
         }
     }
-    if !engine.publishing.relayed_lines.is_empty() {
-        relay_lines(connections, &mem::take(&mut engine.publishing.relayed_lines));
+    if !worker.publishing.relayed_lines.is_empty() {
+        relay_lines(connections, &mem::take(&mut worker.publishing.relayed_lines));
     }
 }
 
@@ -50,14 +50,14 @@ fn relay_lines(connections: &mut Connections, lines: &[Vec<u8>]) {
 }
 
 /// On the primary, passes a follower's line on, and tells every monitor of those that were dropped before it.
-pub(super) fn show_relayed(engine: &mut Engine, dropped: u64, line: &[u8]) {
+pub(super) fn show_relayed(worker: &mut WorkerContext, dropped: u64, line: &[u8]) {
     if dropped > 0 {
-        let (at_us, client) = (engine.time.wall_us(), Some(engine.shared.clients.address.into()));
-        show_line(engine, 0, |out| {
+        let (at_us, client) = (worker.time.wall_us(), Some(worker.shared.clients.address.into()));
+        show_line(worker, 0, |out| {
             write_gap(out, Origin { at_us, database: Space::DEFAULT, client }, dropped);
         });
     }
     if !line.is_empty() {
-        show_line(engine, fastrand::u32(1..), |out| out.extend_from_slice(line));
+        show_line(worker, fastrand::u32(1..), |out| out.extend_from_slice(line));
     }
 }

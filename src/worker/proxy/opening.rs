@@ -18,7 +18,7 @@ use crate::state::passage::{Opening, Outbound, Passage, Side, Upstream};
 use annulus_cluster::link::GrantedLease;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::config::link::HANDSHAKE_TIMEOUT;
 use annulus_link::trunk::Transport;
 use annulus_link::{LinkError, Wire};
@@ -36,8 +36,8 @@ use annulus_shared::mirror::{PrimaryAddress, WorkerRole};
 use annulus_shared::session::readiness::Readiness;
 
 /// Whether a primary's release accepts trunks.
-pub(super) fn has_trunks(engine: &Engine, primary: PrimaryAddress) -> bool {
-    let Some(snapshot) = engine.shared.cluster.as_ref().map(|cluster| cluster.snapshot()) else {
+pub(super) fn has_trunks(worker: &WorkerContext, primary: PrimaryAddress) -> bool {
+    let Some(snapshot) = worker.shared.cluster.as_ref().map(|cluster| cluster.snapshot()) else {
         return false;
     };
     snapshot
@@ -97,43 +97,43 @@ impl Opening {
 }
 
 /// Sees to it that a follower's worker has a trunk. It needs one without clients too, to learn of kills.
-pub(super) fn keep_trunk(connections: &mut Connections, engine: &Engine, registry: &Registry) {
+pub(super) fn keep_trunk(connections: &mut Connections, worker: &WorkerContext, registry: &Registry) {
     let (WorkerRole::Passes(primary), Some(cluster)) =
-        (connections.service.passing.role, &engine.shared.cluster)
+        (connections.service.passing.role, &worker.shared.cluster)
     else {
         return;
     };
-    let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
-    if connections.service.passing.outbound().is_some() || is_stopping || !has_trunks(engine, primary) {
+    let is_stopping = worker.shared.run.stopping.load(Ordering::Relaxed);
+    if connections.service.passing.outbound().is_some() || is_stopping || !has_trunks(worker, primary) {
         return;
     }
-    if engine.now < connections.service.passing.retry_at {
+    if worker.now < connections.service.passing.retry_at {
         connections.service.passing.attend_by(connections.service.passing.retry_at);
-    } else if let Err(error) = open_trunk(connections, engine, cluster, registry, primary) {
-        pause_after(connections, engine.now, &error);
+    } else if let Err(error) = open_trunk(connections, worker, cluster, registry, primary) {
+        pause_after(connections, worker.now, &error);
     }
 }
 
 fn open_trunk(
     connections: &mut Connections,
-    engine: &Engine,
+    worker: &WorkerContext,
     cluster: &ClusterHandle,
     registry: &Registry,
     primary: PrimaryAddress,
 ) -> Result<(), LinkError> {
     let mut opening = match connections.service.passing.opening.take() {
         Some(opening) => opening,
-        None => Box::new(Opening::begin(engine.now, cluster, primary, registry, Token(OPENING))?),
+        None => Box::new(Opening::begin(worker.now, cluster, primary, registry, Token(OPENING))?),
     };
     if !opening.is_welcomed(cluster)? {
-        if engine.now >= opening.deadline {
+        if worker.now >= opening.deadline {
             return Err(LinkError::Kernel(ErrorKind::TimedOut.into()));
         }
         connections.service.passing.attend_by(opening.deadline);
         connections.service.passing.opening = Some(opening);
         return Ok(());
     }
-    let (mut stream, now) = (opening.wire.into_stream().ok_or(LinkError::Hasty)?, engine.now);
+    let (mut stream, now) = (opening.wire.into_stream().ok_or(LinkError::Hasty)?, worker.now);
     registry.deregister(stream.socket())?;
     registry.register(stream.socket(), next_trunk_token(connections), BOTH_WAYS)?;
     let outbound = Outbound {
@@ -147,23 +147,23 @@ fn open_trunk(
     };
     let key = add_trunk(connections, stream, Side::Follower(outbound));
     connections.service.passing.trunks[key].end.send(&TrunkFrame::Knock(now));
-    send_kept_kills(connections, engine, key);
-    send_idle_timeout(connections, engine);
+    send_kept_kills(connections, worker, key);
+    send_idle_timeout(connections, worker);
     Ok(())
 }
 
 /// Passes on a client that has waited `since` then, or knocks for it. Returns whether it is passed on.
 pub(super) fn pass_on_trunk(
     connections: &mut Connections,
-    engine: &Engine,
+    worker: &WorkerContext,
     slot: usize,
     since: Timestamp,
     is_overdue: bool,
 ) -> bool {
-    let is_admitted = is_admitted(connections, engine, since, is_overdue);
+    let is_admitted = is_admitted(connections, worker, since, is_overdue);
     if let Some((end, outbound)) = connections.service.passing.outbound().filter(|_| is_admitted) {
         let (circuit, primary) = (end.open(slot), outbound.primary);
-        pass_on(connections, engine, slot, Transport::Circuit(circuit), primary);
+        pass_on(connections, worker, slot, Transport::Circuit(circuit), primary);
     }
     is_admitted
 }
@@ -171,17 +171,17 @@ pub(super) fn pass_on_trunk(
 /// Whether the primary takes a client that has waited `since` then. If not, it is asked.
 pub(super) fn is_admitted(
     connections: &mut Connections,
-    engine: &Engine,
+    worker: &WorkerContext,
     since: Timestamp,
     is_overdue: bool,
 ) -> bool {
     let Some((end, outbound)) = connections.service.passing.outbound() else { return false };
     // If the heartbeats go on, the primary's worker is only busy, and the client waits for it as a direct one does.
-    let is_heard = || engine.shared.mirror.as_ref().is_some_and(|mirror| mirror.status().is_ready);
+    let is_heard = || worker.shared.mirror.as_ref().is_some_and(|mirror| mirror.status().is_ready);
     let is_admitted = outbound.admitted.is_some_and(|knock| since <= knock || is_overdue && is_heard());
     seeded_bug!(PassedWithoutAdmission => let is_admitted = true);
     if !is_admitted && outbound.knocked < since {
-        outbound.knocked = engine.now.max(since);
+        outbound.knocked = worker.now.max(since);
         end.send(&TrunkFrame::Knock(outbound.knocked));
     }
     is_admitted
@@ -190,70 +190,70 @@ pub(super) fn is_admitted(
 /// Sees to it that a connection to `primary` is being opened for a client, or will be after a pause.
 pub(super) fn open_passage(
     connections: &mut Connections,
-    engine: &Engine,
+    worker: &WorkerContext,
     registry: &Registry,
     slot: usize,
     primary: PrimaryAddress,
 ) {
-    let Some(cluster) = &engine.shared.cluster else { return };
+    let Some(cluster) = &worker.shared.cluster else { return };
     match connections.slab[slot].attachment.passage.as_deref() {
-        Some(Passage::Opening(opening)) if engine.now < opening.deadline => {
+        Some(Passage::Opening(opening)) if worker.now < opening.deadline => {
             connections.service.passing.attend_by(opening.deadline);
         }
         Some(_) => {
-            fail_opening(connections, engine.now, slot, &LinkError::Kernel(ErrorKind::TimedOut.into()))
+            fail_opening(connections, worker.now, slot, &LinkError::Kernel(ErrorKind::TimedOut.into()))
         }
-        None if engine.now < connections.service.passing.retry_at => {
+        None if worker.now < connections.service.passing.retry_at => {
             connections.service.passing.attend_by(connections.service.passing.retry_at)
         }
-        None => match Opening::begin(engine.now, cluster, primary, registry, Token(PASSAGES + slot)) {
+        None => match Opening::begin(worker.now, cluster, primary, registry, Token(PASSAGES + slot)) {
             Ok(opening) => {
                 connections.service.passing.attend_by(opening.deadline);
                 connections.slab[slot].attachment.passage =
                     Some(Box::new(Passage::Opening(Box::new(opening))));
             }
-            Err(error) => fail_opening(connections, engine.now, slot, &error.into()),
+            Err(error) => fail_opening(connections, worker.now, slot, &error.into()),
         },
     }
 }
 
 /// Goes on with the handshake for a client, and passes the client on when that is complete.
-pub(super) fn greet_primary(connections: &mut Connections, engine: &Engine, slot: usize) {
-    let (connection, shared) = (&mut connections.slab[slot], &engine.shared);
+pub(super) fn greet_primary(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
+    let (connection, shared) = (&mut connections.slab[slot], &worker.shared);
     let (Some(Passage::Opening(opening)), Some(cluster)) =
         (connection.attachment.passage.as_deref_mut(), &shared.cluster)
     else {
         return;
     };
     if connection.session.closing || shared.run.stopping.load(Ordering::Relaxed) {
-        return connections.service.passing.attend_by(engine.now);
+        return connections.service.passing.attend_by(worker.now);
     }
     match opening.is_welcomed(cluster) {
         Ok(true) => {}
         Ok(false) => return,
-        Err(error) => return fail_opening(connections, engine.now, slot, &error),
+        Err(error) => return fail_opening(connections, worker.now, slot, &error),
     }
     let Some(Passage::Opening(opening)) = connection.attachment.passage.take().map(|passage| *passage) else {
         return;
     };
     let Opening { wire, primary, .. } = *opening;
     let Some(mut stream) = wire.into_stream() else {
-        return fail_opening(connections, engine.now, slot, &LinkError::Hasty);
+        return fail_opening(connections, worker.now, slot, &LinkError::Hasty);
     };
     tolerate_full_buffers(&mut stream);
-    pass_on(connections, engine, slot, Transport::Socket(stream), primary);
+    pass_on(connections, worker, slot, Transport::Socket(stream), primary);
 }
 
 pub(crate) fn pass_on(
     connections: &mut Connections,
-    engine: &Engine,
+    worker: &WorkerContext,
     slot: usize,
     transport: Transport,
     primary: PrimaryAddress,
 ) {
-    connections.leave_task(engine.now, slot);
+    connections.leave_task(worker.now, slot);
     let connection = &mut connections.slab[slot];
-    let session = encode_passed(connection, engine);
+    let session = encode_passed(connection, worker);
     connection.attachment.passage = Some(Box::new(Passage::Open(Upstream::new(transport, primary, session))));
     connection.session.readiness = Readiness::PassedOn;
 }

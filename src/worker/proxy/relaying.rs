@@ -12,7 +12,7 @@ use crate::state::features::{Connections, Features, TaskContext};
 use crate::state::passage::{Opening, Passage};
 use annulus_command::Dialect;
 use annulus_command::saving_error::SavingError;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::trunk::Transport;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::message::trace::WaitReason;
@@ -32,9 +32,9 @@ impl Task<Features> for Relay {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         context.watch_connection();
         let Some(client) = context.client() else { return Poll::Done };
-        let now = context.engine.now;
+        let now = context.worker.now;
         let passage = &mut context.connections.slab[client.slot].attachment.passage;
-        if let (Some(member), Some(cluster)) = (self.0.take(), &context.engine.shared.cluster) {
+        if let (Some(member), Some(cluster)) = (self.0.take(), &context.worker.shared.cluster) {
             let opening =
                 Opening::begin(now, cluster, member, context.registry, Token(PASSAGES + client.slot));
             *passage = opening.ok().map(|opening| Box::new(Passage::Opening(Box::new(opening))));
@@ -59,10 +59,10 @@ impl Task<Features> for Relay {
 }
 
 /// Goes on with the handshake, and passes the client on when that is complete. A failure leaves no passage.
-pub(crate) fn greet_member(connections: &mut Connections, engine: &mut Engine, slot: usize) {
+pub(crate) fn greet_member(connections: &mut Connections, worker: &mut WorkerContext, slot: usize) {
     let connection = &mut connections.slab[slot];
     let (Some(Passage::Opening(opening)), Some(cluster)) =
-        (connection.attachment.passage.as_deref_mut(), &engine.shared.cluster)
+        (connection.attachment.passage.as_deref_mut(), &worker.shared.cluster)
     else {
         return;
     };
@@ -77,8 +77,8 @@ pub(crate) fn greet_member(connections: &mut Connections, engine: &mut Engine, s
     let Opening { wire, primary: member, .. } = *opening;
     let Some(mut stream) = wire.into_stream() else { return };
     tolerate_full_buffers(&mut stream);
-    pass_on(connections, engine, slot, Transport::Socket(stream), member);
+    pass_on(connections, worker, slot, Transport::Socket(stream), member);
     let mut output = connections.take_output(slot);
     reply::ok(output.bytes());
-    connections.send_unless_held(engine, slot, output);
+    connections.send_unless_held(worker, slot, output);
 }

@@ -19,7 +19,7 @@ use crate::state::passage::{Passage, Side, Upstream};
 use annulus_cluster::config::mirror::DRAIN_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::trunk::Transport;
 use annulus_protocol::codec::trunk::TrunkFrame;
 use annulus_reactor::connection::BySession;
@@ -29,31 +29,31 @@ use annulus_shared::session::moved::MovedSession;
 use annulus_shared::session::readiness::Readiness;
 
 /// Continues the held sessions here, passes them on, or closes those that have waited too long.
-pub(super) fn attend_held(connections: &mut Connections, engine: &mut Engine) {
-    let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
+pub(super) fn attend_held(connections: &mut Connections, worker: &mut WorkerContext) {
+    let is_stopping = worker.shared.run.stopping.load(Ordering::Relaxed);
     if connections.service.passing.held.is_empty() {
         return;
     }
     // The last primary may wait for other sessions before it asks for the seal.
-    let held_max = DRAIN_MAX + wait_max(&engine.shared);
+    let held_max = DRAIN_MAX + wait_max(&worker.shared);
     for client in mem::take(&mut connections.service.passing.held) {
         let (slot, passage) =
             (client.slot, connections.slab.client_mut(client).and_then(|it| it.attachment.passage.take()));
         let Some(Passage::Held(mut moved, since)) = passage.map(|passage| *passage) else { continue };
-        let (deadline, held) = (since.after(held_max), engine.now.nanos_since(since));
+        let (deadline, held) = (since.after(held_max), worker.now.nanos_since(since));
         let is_primary =
             matches!(connections.service.passing.role, WorkerRole::Gathers(_) | WorkerRole::Serves);
-        if is_stopping || engine.now >= deadline {
-            give_up(connections, engine, slot, (!is_stopping).then_some("no primary has taken its session"));
-        } else if engine.shared.programs.protocol.get()
+        if is_stopping || worker.now >= deadline {
+            give_up(connections, worker, slot, (!is_stopping).then_some("no primary has taken its session"));
+        } else if worker.shared.programs.protocol.get()
             < protocol_to_move(&connections.slab[slot].session, moved.term)
         {
-            give_up(connections, engine, slot, Some("its scripts cannot move until all nodes are upgraded"));
-        } else if is_primary && knows_user(engine, &moved.passed) {
+            give_up(connections, worker, slot, Some("its scripts cannot move until all nodes are upgraded"));
+        } else if is_primary && knows_user(worker, &moved.passed) {
             moved.pass_time(Duration::from_nanos(held));
             connections.slab[slot].session = connections.slab[slot].session.emptied(Binding::Unbound);
-            resume_session(connections, engine, slot, *moved);
-        } else if is_admitted(connections, engine, since, false)
+            resume_session(connections, worker, slot, *moved);
+        } else if is_admitted(connections, worker, since, false)
             && let Some((end, outbound)) = connections.service.passing.outbound()
         {
             moved.pass_time(Duration::from_nanos(held));
@@ -65,7 +65,7 @@ pub(super) fn attend_held(connections: &mut Connections, engine: &mut Engine) {
             connections.slab[slot].attachment.passage = Some(Box::new(Passage::Held(moved, since)));
             connections.service.passing.held.push(client);
             connections.service.passing.attend_by(if is_primary {
-                engine.now.after(ADOPTION_INTERVAL)
+                worker.now.after(ADOPTION_INTERVAL)
             } else {
                 deadline
             });
@@ -76,35 +76,35 @@ pub(super) fn attend_held(connections: &mut Connections, engine: &mut Engine) {
 /// Continues a session whose user this node knows, or closes its connection.
 pub(super) fn resume_session(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     slot: usize,
     moved: MovedSession,
 ) {
-    match try_resume(connections, engine, slot, moved) {
+    match try_resume(connections, worker, slot, moved) {
         Ok(()) => connections.queue(slot),
-        Err(why) => give_up(connections, engine, slot, Some(&why)),
+        Err(why) => give_up(connections, worker, slot, Some(&why)),
     }
 }
 
 fn try_resume(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     slot: usize,
     mut moved: MovedSession,
 ) -> Result<(), String> {
     let connection = &mut connections.slab[slot];
-    continue_passed(connection, engine, &moved.passed)?;
-    connection.session.continue_moved(&mut moved, engine.now);
+    continue_passed(connection, worker, &moved.passed)?;
+    connection.session.continue_moved(&mut moved, worker.now);
     let Some(term) = moved.term else { return Ok(()) };
     let continued =
-        engine.shared.mirror.as_ref().map(|it| it.sessions.continued_term.load(Ordering::Acquire));
+        worker.shared.mirror.as_ref().map(|it| it.sessions.continued_term.load(Ordering::Acquire));
     seeded_bug!(SessionOutlivesScripts => let continued = Some(term));
     if connection.session.relies_on_scripts(moved.term) && continued != Some(term) {
         return Err("this primary lacks the scripts of the last one".into());
     }
     let (session, subscribers) = (&mut connection.session, &mut connections.service.channels.subscribers);
     session.set_binding(Binding::Draining);
-    subscribers.resume(engine, slot, moved.subscriptions).map_err(|error| error.to_string())?;
+    subscribers.resume(worker, slot, moved.subscriptions).map_err(|error| error.to_string())?;
     session.set_subscriptions(subscribers.counts(slot));
     if session.restricted_user().is_some_and(|user| !subscribers.are_allowed(slot, user)) {
         return Err("its user has lost a channel".into());
@@ -113,15 +113,15 @@ fn try_resume(
         connections
             .service
             .monitors
-            .begin(engine, (slot, session), sample)
+            .begin(worker, (slot, session), sample)
             .map_err(|error| error.to_string())?;
     }
     if moved.is_recipient {
-        resume_recipient(connections, engine, slot);
+        resume_recipient(connections, worker, slot);
     }
     let is_in_time = connections.service.passing.role == WorkerRole::Gathers(term)
-        && engine.shared.mirror.as_ref().is_some_and(|mirror| {
-            mirror.sessions.gathering().as_mut().map(|it| it.note_arrival(engine.now)).is_some()
+        && worker.shared.mirror.as_ref().is_some_and(|mirror| {
+            mirror.sessions.gathering().as_mut().map(|it| it.note_arrival(worker.now)).is_some()
         });
     seeded_bug!(LateSessionResumes => if !is_in_time {
         connections.slab[slot].session.set_binding(Binding::Bound);
@@ -130,13 +130,13 @@ fn try_resume(
     if !is_in_time {
         return Err("its session has come after the primary began to serve".into());
     }
-    let is_resumed = moved.wait.is_none_or(|wait| resume_wait(connections, engine, slot, &wait).is_some());
+    let is_resumed = moved.wait.is_none_or(|wait| resume_wait(connections, worker, slot, &wait).is_some());
     if is_resumed { Ok(()) } else { Err("its blocked command is unknown".into()) }
 }
 
 /// Closes a connection whose session is lost, after the replies that it still has to get.
-fn give_up(connections: &mut Connections, engine: &mut Engine, slot: usize, why: Option<&str>) {
-    why.into_iter().for_each(|why| connections.note_cut(engine, slot, why));
+fn give_up(connections: &mut Connections, worker: &mut WorkerContext, slot: usize, why: Option<&str>) {
+    why.into_iter().for_each(|why| connections.note_cut(worker, slot, why));
     let session = &mut connections.slab[slot].session;
     (session.readiness, session.closing) = (Readiness::Ready, true);
     connections.queue(slot);
@@ -158,36 +158,36 @@ fn awaits_returns(connections: &Connections, now: Timestamp) -> bool {
 }
 
 /// Tells a primary that gathers which workers have no further session for it.
-pub(super) fn report_gathered(connections: &mut Connections, engine: &Engine) {
-    let (Some(mirror), Some(cluster)) = (&engine.shared.mirror, &engine.shared.cluster) else { return };
-    let (worker, workers) = (connections.index as u16, engine.shared.mailboxes.len() as u16);
+pub(super) fn report_gathered(connections: &mut Connections, worker: &WorkerContext) {
+    let (Some(mirror), Some(cluster)) = (&worker.shared.mirror, &worker.shared.cluster) else { return };
+    let (worker_index, workers) = (connections.index as u16, worker.shared.mailboxes.len() as u16);
     let has_passed_on =
-        connections.service.passing.held.is_empty() && !awaits_returns(connections, engine.now);
+        connections.service.passing.held.is_empty() && !awaits_returns(connections, worker.now);
     if let Some((end, outbound)) = connections.service.passing.outbound()
         && let Some(term) = outbound.gathers.take_if(|_| has_passed_on)
     {
-        end.send(&TrunkFrame::Gathered { term, worker, workers });
+        end.send(&TrunkFrame::Gathered { term, worker: worker_index, workers });
         mirror.sessions.passed_on.set(connections.index, term);
         mirror.wake();
     }
     let WorkerRole::Gathers(term) = connections.service.passing.role else { return };
     let mut arriving =
         connections.slab.iter().filter(|(_, it)| matches!(it.session.readiness, Readiness::AwaitsSession));
-    if arriving.any(|(_, it)| is_awaited(connections, it.input.len(), engine.now)) {
-        return connections.service.passing.attend_by(engine.now.after(ADOPTION_INTERVAL));
+    if arriving.any(|(_, it)| is_awaited(connections, it.input.len(), worker.now)) {
+        return connections.service.passing.attend_by(worker.now.after(ADOPTION_INTERVAL));
     }
-    let note = |term: u64, node: NodeNumber, worker: (u16, u16)| {
-        mirror.sessions.gathering().iter_mut().for_each(|gathering| gathering.note(term, node, worker));
+    let note = |term: u64, node: NodeNumber, worker_index: (u16, u16)| {
+        mirror.sessions.gathering().iter_mut().for_each(|gathering| gathering.note(term, node, worker_index));
         mirror.wake();
     };
     if has_passed_on && mirror.sessions.passed_on.set(connections.index, term) {
-        note(term, cluster.own.node, (worker, workers));
+        note(term, cluster.own.node, (worker_index, workers));
     }
     for (_, trunk) in &mut connections.service.passing.trunks {
         if let Side::Primary(inbound) = &mut trunk.side
-            && let Some((term, worker)) = inbound.gathered.take()
+            && let Some((term, worker_index)) = inbound.gathered.take()
         {
-            note(term, inbound.follower.node, worker);
+            note(term, inbound.follower.node, worker_index);
         }
     }
 }

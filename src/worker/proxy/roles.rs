@@ -17,17 +17,17 @@ use crate::push::tracking::moving::resume_tracking;
 use crate::state::features::{Connection, Connections, Host};
 use crate::state::held_replies::HeldReplies;
 use crate::state::passage::NEVER;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_shared::mirror::{MirrorHandle, WorkerRole};
 use annulus_shared::session::binding::Binding;
 use annulus_shared::session::transaction::Stage;
 
 /// Whether the role has changed, a wait is over, or another worker has published a kill.
 #[inline]
-pub(crate) fn is_role_due(connections: &Connections, engine: &Engine, mirror: &MirrorHandle) -> bool {
+pub(crate) fn is_role_due(connections: &Connections, worker: &WorkerContext, mirror: &MirrorHandle) -> bool {
     mirror.role_changes() != connections.service.passing.change
-        || engine.now >= connections.service.passing.next_at
-        || engine.shared.kills.last() != connections.service.passing.last_kill
+        || worker.now >= connections.service.passing.next_at
+        || worker.shared.kills.last() != connections.service.passing.last_kill
 }
 
 #[cold]
@@ -36,45 +36,45 @@ pub(crate) fn follow_role(
     host: &mut Host<'_>,
     (role, change): (WorkerRole, u64),
 ) {
-    let engine = &mut *host.engine;
+    let worker = &mut *host.worker;
     connections.service.passing.next_at = NEVER;
     if change != connections.service.passing.change {
-        adopt_role(connections, engine, role, change);
+        adopt_role(connections, worker, role, change);
     }
     if connections.service.passing.is_adopting {
         if role != WorkerRole::Serves
             && connections.service.passing.has_served
-            && is_busy(connections, engine)
+            && is_busy(connections, worker)
         {
             // The client of a script is gone by now, and SCRIPT KILL would go to the next primary.
             if matches!(role, WorkerRole::Waits | WorkerRole::Passes(_)) {
-                engine.shared.programs.kill_scripts();
+                worker.shared.programs.kill_scripts();
             }
-            connections.service.passing.attend_by(engine.now.after(ADOPTION_INTERVAL));
+            connections.service.passing.attend_by(worker.now.after(ADOPTION_INTERVAL));
         } else {
-            finish_adoption(connections, engine);
+            finish_adoption(connections, worker);
         }
     }
-    catch_up_on_kills(connections, engine);
-    keep_trunk(connections, engine, host.registry);
+    catch_up_on_kills(connections, worker);
+    keep_trunk(connections, worker, host.registry);
     for task in connections.service.passing.waiting.take() {
         connections.poll_task(host, task);
     }
-    let engine = &mut *host.engine;
-    attend_ending(connections, engine.now);
-    attend_held(connections, engine);
-    report_gathered(connections, engine);
+    let worker = &mut *host.worker;
+    attend_ending(connections, worker.now);
+    attend_held(connections, worker);
+    report_gathered(connections, worker);
 }
 
 /// Whether a worker that has ceased to serve has yet to carry out its role.
-fn is_busy(connections: &mut Connections, engine: &mut Engine) -> bool {
+fn is_busy(connections: &mut Connections, worker: &mut WorkerContext) -> bool {
     if connections.service.passing.hands_over() {
-        end_late_commands(connections, engine);
+        end_late_commands(connections, worker);
     }
     if !connections.service.passing.serves() {
         // A helper may be removing expired fields, or running the command of a client that has hung up.
         let ends_term = matches!(connections.service.passing.role, WorkerRole::Waits | WorkerRole::Passes(_));
-        connections.cancel_tasks(engine, |it| !it.is_request() || ends_term && it.client().is_none());
+        connections.cancel_tasks(worker, |it| !it.is_request() || ends_term && it.client().is_none());
     }
     let runs_commands = connections.tasks.iter().any(|(_, running)| running.uses_store());
     // The rest of an EXEC may publish.
@@ -84,28 +84,28 @@ fn is_busy(connections: &mut Connections, engine: &mut Engine) -> bool {
     match connections.service.passing.role {
         WorkerRole::Serves | WorkerRole::Gathers(_) => false,
         WorkerRole::Drains => !is_quiet,
-        WorkerRole::HandsBack(term) => hand_back(connections, engine, term, is_quiet) || !is_quiet,
+        WorkerRole::HandsBack(term) => hand_back(connections, worker, term, is_quiet) || !is_quiet,
         WorkerRole::Waits | WorkerRole::Passes(_) => runs_commands || !connections.service.blocked.is_empty(),
     }
 }
 
-fn adopt_role(connections: &mut Connections, engine: &mut Engine, role: WorkerRole, change: u64) {
+fn adopt_role(connections: &mut Connections, worker: &mut WorkerContext, role: WorkerRole, change: u64) {
     // A connection that is on its way from another worker must not miss the hand-over.
-    take_arrivals(connections, engine);
+    take_arrivals(connections, worker);
     let passing = &mut connections.service.passing;
     (passing.role, passing.change, passing.is_adopting) = (role, change, true);
-    passing.role_since = engine.now;
+    passing.role_since = worker.now;
     passing.bulky_bytes = 0;
     if matches!(role, WorkerRole::Waits | WorkerRole::Passes(_)) {
         passing.closed_in = change;
     } else {
         passing.has_served = true;
     }
-    passing.retry_at = engine.now;
+    passing.retry_at = worker.now;
     release_held_back(connections);
     end_passages(
         connections,
-        engine.now,
+        worker.now,
         if let WorkerRole::Passes(primary) = role { Some(primary) } else { None },
     );
     for slot in 0..connections.slab.capacity() {
@@ -119,7 +119,7 @@ fn adopt_role(connections: &mut Connections, engine: &mut Engine, role: WorkerRo
             (WorkerRole::Waits | WorkerRole::Passes(_), _)
                 if session.is_bound_to_primary() || connection.unsaved > 0 =>
             {
-                connections.close(engine, slot);
+                connections.close(worker, slot);
             }
             (WorkerRole::Serves | WorkerRole::Passes(_), Binding::Refused(_)) => {
                 session.set_binding(Binding::Unbound);
@@ -133,21 +133,21 @@ fn adopt_role(connections: &mut Connections, engine: &mut Engine, role: WorkerRo
     }
     if matches!(role, WorkerRole::Serves | WorkerRole::Drains) {
         wake_all_blocked(connections);
-        resume_tracking(connections, engine);
+        resume_tracking(connections, worker);
     }
 }
 
-fn finish_adoption(connections: &mut Connections, engine: &Engine) {
+fn finish_adoption(connections: &mut Connections, worker: &WorkerContext) {
     connections.service.passing.is_adopting = false;
     if matches!(connections.service.passing.role, WorkerRole::Waits | WorkerRole::Passes(_)) {
         connections.service.passing.has_served = false;
         // The groups that closed connections have waited for may never be committed, and must delay no other reply.
-        let _ = engine.shared.store.journal().take_awaited();
+        let _ = worker.shared.store.journal().take_awaited();
         if connections.slab.iter().all(|(_, connection)| connection.unsaved == 0) {
             connections.service.held = HeldReplies::default();
         }
     }
-    engine
+    worker
         .shared
         .mirror
         .iter()

@@ -8,33 +8,33 @@ use crate::state::features::Connection;
 use crate::state::passage::Passage;
 use annulus_command::users::DEFAULT_USER;
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::passed_session::{PassedConnection, decode_session, encode_session};
 use annulus_shared::session::passed::Credentials;
 use annulus_shared::session::readiness::Readiness;
 
 /// Encodes its session for another node. It must be authenticated, and between two commands.
-pub(super) fn encode_passed(connection: &Connection, engine: &Engine) -> Vec<u8> {
+pub(super) fn encode_passed(connection: &Connection, worker: &WorkerContext) -> Vec<u8> {
     let details = &connection.session.details;
-    let [_, local] = engine.shared.clients.ends_of(connection.peer, details.local.as_deref());
+    let [_, local] = worker.shared.clients.ends_of(connection.peer, details.local.as_deref());
     let is_idle = !connection.session.readiness.waits() && connection.input.is_empty();
     let passed = PassedConnection {
         local: &local,
         descriptor: details.descriptor,
-        age: details.age(engine.now),
-        idle: Duration::from_nanos(if is_idle { engine.now.nanos_since(connection.active_at) } else { 0 }),
+        age: details.age(worker.now),
+        idle: Duration::from_nanos(if is_idle { worker.now.nanos_since(connection.active_at) } else { 0 }),
     };
-    let revision = engine.shared.users.current().table.revision;
+    let revision = worker.shared.users.current().table.revision;
     encode_session(&connection.session.to_passed(connection.peer, &credentials(connection), revision, passed))
 }
 
 /// Continues the session at the beginning of `bytes`. Returns its length, or why the connection must be closed.
 pub(super) fn continue_passed(
     connection: &mut Connection,
-    engine: &Engine,
+    worker: &WorkerContext,
     bytes: &[u8],
 ) -> Result<usize, String> {
-    let users = engine.shared.users.current();
+    let users = worker.shared.users.current();
     let decoded = decode_session(bytes).map_err(|error| format!("its follower sent no session: {error}"))?;
     let (passed, length) = decoded.ok_or("its follower sent a part of a session")?;
     connection.peer = passed.peer;
@@ -45,22 +45,22 @@ pub(super) fn continue_passed(
     if let Some(Passage::Arrived { credentials, .. }) = connection.attachment.passage.as_deref_mut() {
         *credentials = Credentials { is_encrypted: passed.is_encrypted, certificate_names };
     }
-    begin_session(connection, &engine.shared);
+    begin_session(connection, &worker.shared);
     connection.session.continue_passed(&passed, account);
     connection.session.readiness = Readiness::Ready;
-    (connection.active_at, connection.received_at) = (engine.now, engine.now);
+    (connection.active_at, connection.received_at) = (worker.now, worker.now);
     if let Some(PassedConnection { local, descriptor, age, idle }) = passed.connection {
         let details = &mut connection.session.details;
         details.local = Some(local.into());
         details.descriptor = descriptor;
-        details.set_age(age, engine.now);
-        connection.active_at = Timestamp(engine.now.0.saturating_sub(idle.as_nanos() as u64));
+        details.set_age(age, worker.now);
+        connection.active_at = Timestamp(worker.now.0.saturating_sub(idle.as_nanos() as u64));
     }
     Ok(length)
 }
 
 /// Whether this node has every change of users that the sender of an encoded session had.
-pub(super) fn knows_user(engine: &Engine, passed: &[u8]) -> bool {
-    let revision = engine.shared.users.current().table.revision;
+pub(super) fn knows_user(worker: &WorkerContext, passed: &[u8]) -> bool {
+    let revision = worker.shared.users.current().table.revision;
     !matches!(decode_session(passed), Ok(Some((passed, _))) if passed.users_revision > revision)
 }

@@ -15,13 +15,13 @@ use crate::state::features::{Connections, Features};
 use crate::state::passage::{MonitorRelay, Passage, SentKill, Side, Trunk};
 use annulus_cluster::link::CircuitEvent;
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::LinkError;
 use annulus_protocol::codec::trunk::{TrunkFrame, decode_trunk_frame};
 
 /// Handles the frames that have arrived, at the start of a turn.
 #[inline(never)]
-pub(crate) fn receive_trunks(connections: &mut Connections, engine: &mut Engine) {
+pub(crate) fn receive_trunks(connections: &mut Connections, worker: &mut WorkerContext) {
     for key in 0..connections.service.passing.trunks.capacity() {
         let Some(trunk) = connections.service.passing.trunks.get(key) else { continue };
         let is_done = matches!(&trunk.side, Side::Follower(it) if it.lease.is_withdrawn())
@@ -29,20 +29,24 @@ pub(crate) fn receive_trunks(connections: &mut Connections, engine: &mut Engine)
         if is_done {
             connections.service.passing.trunks.remove(key).end.abandon();
         } else if trunk.end.is_readable()
-            && let Err(error) = receive_trunk(connections, engine, key)
+            && let Err(error) = receive_trunk(connections, worker, key)
         {
-            lose_trunk(connections, engine.now, key, &error);
+            lose_trunk(connections, worker.now, key, &error);
         } else {
-            attend_follower(connections, engine, key);
+            attend_follower(connections, worker, key);
         }
     }
 }
 
-fn receive_trunk(connections: &mut Connections, engine: &mut Engine, key: usize) -> Result<(), LinkError> {
+fn receive_trunk(
+    connections: &mut Connections,
+    worker: &mut WorkerContext,
+    key: usize,
+) -> Result<(), LinkError> {
     let end = &mut connections.service.passing.trunks[key].end;
-    let (ended, mut input, mut used) = (end.receive(engine.now), mem::take(&mut end.input), 0);
+    let (ended, mut input, mut used) = (end.receive(worker.now), mem::take(&mut end.input), 0);
     while let Some((frame, length)) = decode_trunk_frame(&input[used..])? {
-        handle_frame(connections, engine, key, frame)?;
+        handle_frame(connections, worker, key, frame)?;
         used += length;
     }
     input.drain(..used);
@@ -52,7 +56,7 @@ fn receive_trunk(connections: &mut Connections, engine: &mut Engine, key: usize)
 
 fn handle_frame(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     key: usize,
     frame: TrunkFrame<'_>,
 ) -> Result<(), LinkError> {
@@ -62,28 +66,28 @@ fn handle_frame(
             let event = end.multiplexer().handle(id, frame)?;
             event.into_iter().for_each(|event| stir_circuit(connections, event));
         }
-        (TrunkFrame::Open(id), Side::Primary(_)) => serve_circuit(connections, engine, (key, id), false)?,
-        (TrunkFrame::Resume(id), Side::Primary(_)) => serve_circuit(connections, engine, (key, id), true)?,
-        (TrunkFrame::Recall(id), Side::Follower(_)) => handle_recall(connections, engine, (key, id), false)?,
-        (TrunkFrame::Return(id), Side::Follower(_)) => handle_recall(connections, engine, (key, id), true)?,
+        (TrunkFrame::Open(id), Side::Primary(_)) => serve_circuit(connections, worker, (key, id), false)?,
+        (TrunkFrame::Resume(id), Side::Primary(_)) => serve_circuit(connections, worker, (key, id), true)?,
+        (TrunkFrame::Recall(id), Side::Follower(_)) => handle_recall(connections, worker, (key, id), false)?,
+        (TrunkFrame::Return(id), Side::Follower(_)) => handle_recall(connections, worker, (key, id), true)?,
         (TrunkFrame::Gather(term), Side::Follower(outbound)) => {
             outbound.gathers = Some(term);
-            connections.service.passing.attend_by(engine.now);
+            connections.service.passing.attend_by(worker.now);
         }
-        (TrunkFrame::Gathered { term, worker, workers }, Side::Primary(inbound)) => {
-            inbound.gathered = Some((term, (worker, workers)));
-            connections.service.passing.attend_by(engine.now);
+        (TrunkFrame::Gathered { term, worker: worker_index, workers }, Side::Primary(inbound)) => {
+            inbound.gathered = Some((term, (worker_index, workers)));
+            connections.service.passing.attend_by(worker.now);
         }
         (TrunkFrame::Knock(at), Side::Primary(inbound)) => {
             inbound.knock = Some(at);
-            send_kept_kills(connections, engine, key);
+            send_kept_kills(connections, worker, key);
         }
         (TrunkFrame::Admit(at), Side::Follower(outbound)) => {
             outbound.admitted = Some(at);
-            connections.service.passing.attend_by(engine.now);
+            connections.service.passing.attend_by(worker.now);
         }
         (TrunkFrame::Probe(at), Side::Follower(outbound)) => {
-            if outbound.lease.handle_probe(engine.time.now()) {
+            if outbound.lease.handle_probe(worker.time.now()) {
                 end.send(&TrunkFrame::Grant(at));
             }
         }
@@ -92,14 +96,14 @@ fn handle_frame(
             end.set_lease(inbound.lease.until());
         }
         (TrunkFrame::Kill { id, age_ns, filter }, _) => {
-            handle_kill(connections, engine, key, id, age_ns, filter)?;
+            handle_kill(connections, worker, key, id, age_ns, filter)?;
         }
-        (TrunkFrame::List(filter), Side::Follower(_)) => handle_list(connections, engine, key, filter)?,
-        (TrunkFrame::Listed(line), _) => handle_listed(connections, engine, key, line)?,
+        (TrunkFrame::List(filter), Side::Follower(_)) => handle_list(connections, worker, key, filter)?,
+        (TrunkFrame::Listed(line), _) => handle_listed(connections, worker, key, line)?,
         (TrunkFrame::Monitored(is_monitored), Side::Follower(outbound)) => {
-            outbound.monitor_relay = is_monitored.then(|| MonitorRelay::new(&engine.shared));
+            outbound.monitor_relay = is_monitored.then(|| MonitorRelay::new(&worker.shared));
         }
-        (TrunkFrame::Shown { dropped, line }, Side::Primary(_)) => show_relayed(engine, dropped, line),
+        (TrunkFrame::Shown { dropped, line }, Side::Primary(_)) => show_relayed(worker, dropped, line),
         (TrunkFrame::IdleTimeout(seconds), Side::Primary(inbound)) => {
             inbound.idle_timeout_s = Some(seconds);
         }
@@ -145,8 +149,8 @@ fn lose_trunk(connections: &mut Connections, now: Timestamp, key: usize, error: 
 
 /// Sends what a turn has queued. Returns whether a trunk has more to read.
 #[inline(never)]
-pub(crate) fn end_turn_of_trunks(connections: &mut Connections, engine: &mut Engine) -> bool {
-    relay_monitoring(connections, engine);
+pub(crate) fn end_turn_of_trunks(connections: &mut Connections, worker: &mut WorkerContext) -> bool {
+    relay_monitoring(connections, worker);
     flush_trunks(connections)
 }
 

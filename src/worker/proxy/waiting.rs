@@ -15,7 +15,7 @@ use crate::proxy::opening::{open_passage, pass_on_trunk};
 use crate::state::features::{Connections, Features, TaskContext};
 use crate::state::passage::{NEVER, Passage};
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::task::{Poll, Task};
 use annulus_shared::Shared;
@@ -39,17 +39,17 @@ struct AwaitsPrimary {
 impl Task<Features> for AwaitsPrimary {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         let Some(client) = context.client() else { return Poll::Done };
-        let TaskContext { engine, connections, registry, id, .. } = context;
-        if !waits_on(connections, engine, client.slot, self) {
+        let TaskContext { worker, connections, registry, id, .. } = context;
+        if !waits_on(connections, worker, client.slot, self) {
             return Poll::Done;
         }
         connections.service.passing.waiting.add(*id);
         if !connections.slab[client.slot].session.is_bound_to_primary() {
             connections.service.passing.attend_by(self.deadline);
             if let WorkerRole::Passes(primary) = connections.service.passing.role
-                && !has_trunks(engine, primary)
+                && !has_trunks(worker, primary)
             {
-                open_passage(connections, engine, registry, client.slot, primary);
+                open_passage(connections, worker, registry, client.slot, primary);
             }
         }
         Poll::Wait(WaitReason::Primary)
@@ -62,12 +62,12 @@ impl Task<Features> for AwaitsPrimary {
 
 /// Decides on a connection whose request has just stopped at the gate. Returns whether the request can run now.
 #[cold]
-pub(crate) fn admit_at_gate(connections: &mut Connections, engine: &Engine, slot: usize) -> bool {
+pub(crate) fn admit_at_gate(connections: &mut Connections, worker: &WorkerContext, slot: usize) -> bool {
     let session = &mut connections.slab[slot].session;
     if session.binding() == Binding::Draining {
-        await_primary(connections, engine, slot, AwaitsPrimary { since: engine.now, deadline: NEVER });
-        if engine.shared.run.stopping.load(Ordering::Relaxed) {
-            connections.service.passing.attend_by(engine.now);
+        await_primary(connections, worker, slot, AwaitsPrimary { since: worker.now, deadline: NEVER });
+        if worker.shared.run.stopping.load(Ordering::Relaxed) {
+            connections.service.passing.attend_by(worker.now);
         }
         return false;
     }
@@ -75,16 +75,16 @@ pub(crate) fn admit_at_gate(connections: &mut Connections, engine: &Engine, slot
         session.set_binding(Binding::Bound);
         return true;
     }
-    let deadline = engine.now.after(wait_max(&engine.shared));
-    await_primary(connections, engine, slot, AwaitsPrimary { since: engine.time.now(), deadline });
+    let deadline = worker.now.after(wait_max(&worker.shared));
+    await_primary(connections, worker, slot, AwaitsPrimary { since: worker.time.now(), deadline });
     let passes = matches!(connections.service.passing.role, WorkerRole::Passes(_) | WorkerRole::HandsBack(_));
-    let is_due = passes || engine.shared.run.stopping.load(Ordering::Relaxed);
-    connections.service.passing.attend_by(if is_due { engine.now } else { deadline });
+    let is_due = passes || worker.shared.run.stopping.load(Ordering::Relaxed);
+    connections.service.passing.attend_by(if is_due { worker.now } else { deadline });
     false
 }
 
-fn await_primary(connections: &mut Connections, engine: &Engine, slot: usize, task: AwaitsPrimary) {
-    let id = connections.delay_request(engine, slot, task, WaitReason::Primary, None);
+fn await_primary(connections: &mut Connections, worker: &WorkerContext, slot: usize, task: AwaitsPrimary) {
+    let id = connections.delay_request(worker, slot, task, WaitReason::Primary, None);
     connections.service.passing.waiting.add(id);
 }
 
@@ -98,16 +98,21 @@ pub(crate) fn runs_writes_here(connections: &mut Connections, slot: usize) -> bo
 }
 
 /// Ends the wait of a connection if it can end, and otherwise returns `true`.
-fn waits_on(connections: &mut Connections, engine: &mut Engine, slot: usize, wait: &AwaitsPrimary) -> bool {
-    let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
+fn waits_on(
+    connections: &mut Connections,
+    worker: &mut WorkerContext,
+    slot: usize,
+    wait: &AwaitsPrimary,
+) -> bool {
+    let is_stopping = worker.shared.run.stopping.load(Ordering::Relaxed);
     let connection = &connections.slab[slot];
     let is_bound = connection.session.is_bound_to_primary();
     let is_misplaced = !is_bound
         && matches!(connection.attachment.passage.as_deref(), Some(Passage::Arrived { .. }))
         && matches!(connections.service.passing.role, WorkerRole::Passes(_) | WorkerRole::HandsBack(_));
     // A client is never passed on twice in a row. It goes back to its follower, or reconnects.
-    if is_misplaced && can_move(connections, engine, slot, None) {
-        detach(connections, engine, slot, None);
+    if is_misplaced && can_move(connections, worker, slot, None) {
+        detach(connections, worker, slot, None);
         return false;
     }
     let session = &mut connections.slab[slot].session;
@@ -118,10 +123,10 @@ fn waits_on(connections: &mut Connections, engine: &mut Engine, slot: usize, wai
         end_wait(connections, slot, Binding::Unbound);
     } else if is_bound {
         return true;
-    } else if pass_on_trunk(connections, engine, slot, wait.since, engine.now >= wait.deadline) {
+    } else if pass_on_trunk(connections, worker, slot, wait.since, worker.now >= wait.deadline) {
         connections.activate(slot);
-    } else if engine.now >= wait.deadline {
-        end_wait(connections, slot, Binding::Refused(engine.now.after(REFUSAL_PERIOD)));
+    } else if worker.now >= wait.deadline {
+        end_wait(connections, slot, Binding::Refused(worker.now.after(REFUSAL_PERIOD)));
     } else {
         return true;
     }

@@ -12,7 +12,7 @@ use annulus_command::spec::{CommandId, named};
 use annulus_command::users::forbidden_of_command;
 use annulus_command::words::Words;
 use annulus_core::space::Space;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_shared::clients::monitors::Backlog;
 use annulus_shared::session::Session;
 use annulus_value::budget::Budget;
@@ -20,25 +20,25 @@ use annulus_value::budget::Budget;
 const MONITOR: CommandId = named("monitor");
 
 /// Sends the lines that wait; returns `true` if some must wait longer.
-pub(crate) fn send_monitor_lines(connections: &mut Connections, engine: &mut Engine) -> bool {
+pub(crate) fn send_monitor_lines(connections: &mut Connections, worker: &mut WorkerContext) -> bool {
     let mut has_more = false;
     for (slot, monitor) in connections.service.monitors.0.clone() {
         let connection = &connections.slab[slot];
         let is_busy = connection.waiting_bytes() > 0 || delays_messages(connection);
         let backlog = (!is_busy).then(|| monitor.take());
         // Another worker may have changed the rules, and run a later request, since this turn adopted them.
-        adopt_users(connections, engine);
+        adopt_users(connections, worker);
         let session = &mut connections.slab[slot].session;
         if !session.monitoring.is_monitor || session.closing {
-            connections.service.monitors.forget(engine, slot);
+            connections.service.monitors.forget(worker, slot);
         } else if !may_monitor(session) {
             session.closing = true;
-            connections.service.monitors.forget(engine, slot);
+            connections.service.monitors.forget(worker, slot);
             connections.queue(slot);
         } else if let Some(backlog) = backlog {
             if !backlog.is_empty() {
-                send_backlog(connections, engine, slot, backlog);
-                connections.settle(engine, slot);
+                send_backlog(connections, worker, slot, backlog);
+                connections.settle(worker, slot);
             }
         } else {
             has_more |= !monitor.backlog().is_empty();
@@ -48,21 +48,25 @@ pub(crate) fn send_monitor_lines(connections: &mut Connections, engine: &mut Eng
 }
 
 /// Puts the lines that wait behind the output of a connection that is about to move, even if that is unread.
-pub(crate) fn send_last_monitor_lines(connections: &mut Connections, engine: &mut Engine, slot: usize) {
+pub(crate) fn send_last_monitor_lines(
+    connections: &mut Connections,
+    worker: &mut WorkerContext,
+    slot: usize,
+) {
     let backlog = connections.service.monitors.0.get(&slot).map(|monitor| monitor.take()).unwrap_or_default();
     if !backlog.is_empty() && may_monitor(&connections.slab[slot].session) {
-        send_backlog(connections, engine, slot, backlog);
+        send_backlog(connections, worker, slot, backlog);
     }
 }
 
-fn send_backlog(connections: &mut Connections, engine: &mut Engine, slot: usize, backlog: Backlog) {
+fn send_backlog(connections: &mut Connections, worker: &mut WorkerContext, slot: usize, backlog: Backlog) {
     let mut output = connections.take_output(slot);
     output.give(backlog.lines);
     if backlog.dropped > 0 {
-        let (at_us, client) = (engine.time.wall_us(), Some(engine.shared.clients.address.into()));
+        let (at_us, client) = (worker.time.wall_us(), Some(worker.shared.clients.address.into()));
         write_gap(output.bytes(), Origin { at_us, database: Space::DEFAULT, client }, backlog.dropped);
     }
-    connections.send_unless_held(engine, slot, output);
+    connections.send_unless_held(worker, slot, output);
 }
 
 /// Whether the user of a monitor still has the permission: its rules may have changed, or it has logged in again.
@@ -75,11 +79,11 @@ fn may_monitor(session: &Session) -> bool {
 }
 
 /// Gives a line to those monitors of this node whose samples have `lot`.
-pub(crate) fn show_line(engine: &mut Engine, lot: u32, write: impl Fn(&mut Vec<u8>)) {
-    let wake = |worker| {
-        engine.wake_for_messages([worker]);
-        engine.publishing.set_due(true);
+pub(crate) fn show_line(worker: &mut WorkerContext, lot: u32, write: impl Fn(&mut Vec<u8>)) {
+    let wake = |worker_index| {
+        worker.wake_for_messages([worker_index]);
+        worker.publishing.set_due(true);
     };
-    let bytes = engine.shared.monitors.show(lot, write, wake);
-    engine.charge_value(bytes);
+    let bytes = worker.shared.monitors.show(lot, write, wake);
+    worker.charge_value(bytes);
 }

@@ -14,7 +14,7 @@ use annulus_command::error::small_letters;
 use annulus_core::config::Durability;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::clock::Clock;
 use annulus_machine::log_queue::dropped_lines;
 use annulus_machine::memory;
@@ -101,9 +101,9 @@ pub(crate) fn want_histograms(sections: &[String], histograms: &mut Histograms) 
 }
 
 /// Returns the text of INFO from the merged counters of all workers.
-pub(crate) fn info(engine: &Engine, merged: &Recorder, sections: &[String], session: u64) -> String {
+pub(crate) fn info(worker: &WorkerContext, merged: &Recorder, sections: &[String], session: u64) -> String {
     let (merged, session) = (Some(merged), Some(session));
-    text_of(&Facts { shared: &engine.shared, now: engine.now, time: engine.time, merged, session }, sections)
+    text_of(&Facts { shared: &worker.shared, now: worker.now, time: worker.time, merged, session }, sections)
 }
 
 /// Returns the text of INFO without the counters of the workers.
@@ -165,8 +165,8 @@ fn lines(text: &mut String, fields: Fields) {
 }
 
 /// The mode that clients are told.
-pub(crate) fn mode(engine: &Engine) -> &'static str {
-    mode_of(&engine.shared)
+pub(crate) fn mode(worker: &WorkerContext) -> &'static str {
+    mode_of(&worker.shared)
 }
 
 fn mode_of(shared: &Shared) -> &'static str {
@@ -581,9 +581,9 @@ fn cells(text: &mut String, node: &Facts<'_>) {
 pub(crate) fn latencies(merged: &Recorder, wanted: &[usize]) -> Reply<'static> {
     let is_chosen = |number: &usize| wanted.is_empty() || wanted.contains(number);
     let operations = merged.operations().iter().enumerate();
-    let ran = operations.filter(|(number, operation)| is_chosen(number) && operation.count > 0);
+    let used = operations.filter(|(number, operation)| is_chosen(number) && operation.count > 0);
     let integer = |number: u64| Reply::Integer(number as i64);
-    Reply::fields(ran.map(|(number, operation)| {
+    Reply::fields(used.map(|(number, operation)| {
         let buckets = operation.latencies().doubling_buckets().into_iter();
         let histogram = Reply::Map(buckets.map(|(us, count)| (integer(us), integer(count))).collect());
         let fields = [("calls", integer(operation.count)), ("histogram_usec", histogram)];
@@ -593,8 +593,8 @@ pub(crate) fn latencies(merged: &Recorder, wanted: &[usize]) -> Reply<'static> {
 
 /// Encodes the reply to the native `Stats` from the merged counters of all workers. Names are those of INFO, and each
 /// stage is listed like an operation.
-pub(crate) fn answer_stats(engine: &Engine, merged: &Recorder, id: RequestId, out: &mut Vec<u8>) {
-    let counters = stats_counters(&engine.shared, engine.now, merged);
+pub(crate) fn answer_stats(worker: &WorkerContext, merged: &Recorder, id: RequestId, out: &mut Vec<u8>) {
+    let counters = stats_counters(&worker.shared, worker.now, merged);
     let row = |name, count, errors, latencies: &Latencies| OperationStats {
         name,
         count,

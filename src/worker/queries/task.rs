@@ -13,20 +13,20 @@ use crate::local::context::Context;
 use crate::proxy::listing::list_others;
 use crate::queries::info;
 use crate::queries::query::Query;
-use crate::state::census_rounds::Merged;
 use crate::state::features::{Features, TaskContext};
+use crate::state::gather_rounds::Merged;
 use annulus_command::{Reply, write_resp};
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_program::config::work::STEPS_PER_ANSWER;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::message::trace::WaitReason;
 use annulus_protocol::metrics::Histograms;
 use annulus_reactor::net::output::Output;
 use annulus_reactor::task::{Cancellation, Poll, Task, WhenSilent};
-use annulus_shared::clients::census::Wanted;
+use annulus_shared::clients::scatter_gather::Wanted;
 use annulus_shared::mirror::kills::Kill;
 use annulus_shared::mirror::listing::AwaitedListing;
 use annulus_shared::statistics::slow_log;
@@ -42,7 +42,7 @@ impl Context<'_> {
 pub(crate) struct QueryTask {
     query: Query,
     is_new: bool,
-    /// The result of its census, once it has joined one.
+    /// The result of its scatter-gather, once it has joined one.
     merged: Option<Arc<OnceLock<Merged>>>,
     /// Index of its list, or of its number of closed connections.
     place: usize,
@@ -60,17 +60,17 @@ impl QueryTask {
 
     /// Goes on until the query can be answered, and until then returns the poll of its task.
     pub(crate) fn wait(&mut self, context: &mut TaskContext<'_>) -> Option<Poll> {
-        let now = context.engine.now;
+        let now = context.worker.now;
         if std::mem::take(&mut self.is_new)
             && let (Query::Clients(filter), Some(client)) = (&self.query, context.client())
         {
-            self.others = list_others(context.connections, context.engine, client, filter);
+            self.others = list_others(context.connections, context.worker, client, filter);
         }
         if self.others.as_ref().is_some_and(|others| !others.is_over(now)) {
             return Some(context.wait_for_worker(WaitReason::Cluster));
         }
         if self.merged.is_none() {
-            self.join_census(context);
+            self.join_round(context);
         }
         let Some(Merged { known, .. }) = self.merged.as_ref().and_then(|merged| merged.get()) else {
             return Some(Poll::Wait(WaitReason::Workers));
@@ -86,20 +86,20 @@ impl QueryTask {
             .then(|| context.sleep_until(now.after(KILL_CHECK_INTERVAL), reason))
     }
 
-    fn join_census(&mut self, context: &mut TaskContext<'_>) {
-        let censuses = &mut context.connections.service.censuses;
-        let (wanted, round) = censuses.next.get_or_insert_default();
+    fn join_round(&mut self, context: &mut TaskContext<'_>) {
+        let gather_rounds = &mut context.connections.service.gather_rounds;
+        let (wanted, round) = gather_rounds.next.get_or_insert_default();
         if !self.add_to(wanted) {
-            return censuses.crowded.add(context.id);
+            return gather_rounds.crowded.add(context.id);
         }
         round.tasks.add(context.id);
         self.merged = Some(Arc::clone(&round.merged));
         if let Query::Kill { filter, .. } = &self.query {
-            self.spread = context.layout.spread_kill(context.engine, filter);
+            self.spread = context.layout.spread_kill(context.worker, filter);
         }
     }
 
-    /// Adds the data that the query needs to `wanted`; returns `false` if one census cannot have more.
+    /// Adds the data that the query needs to `wanted`; returns `false` if one scatter-gather cannot have more.
     fn add_to(&mut self, wanted: &mut Wanted) -> bool {
         let has_room =
             wanted.lists.len() + wanted.kills.len() + wanted.unblocks.len() < work::FILTERS_AT_ONCE_MAX;
@@ -146,11 +146,11 @@ impl Task<Features> for QueryTask {
             return waits;
         }
         let merged = self.merged.as_ref().and_then(|merged| merged.get()).expect("it has waited for it");
-        context.engine.budget.charge(STEPS_PER_ANSWER);
-        context.reply(|engine, session, output| answer(engine, self, merged, session.resp, output))
+        context.worker.budget.charge(STEPS_PER_ANSWER);
+        context.reply(|worker, session, output| answer(worker, self, merged, session.resp, output))
     }
 
-    fn cancel(&mut self, _: &Engine) -> Cancellation {
+    fn cancel(&mut self, _: &WorkerContext) -> Cancellation {
         // A client may kill itself.
         Cancellation::Continues
     }
@@ -170,7 +170,7 @@ impl Task<Features> for QueryTask {
 
 /// Answers a query with the data of all workers.
 fn answer(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     pending: &QueryTask,
     merged: &Merged,
     version: RespVersion,
@@ -180,19 +180,19 @@ fn answer(
     let out = output.bytes();
     match (&pending.query, &known.counters) {
         (Query::Info { sections, session }, Some(merged)) => {
-            reply::verbatim(out, version, &info::info(engine, merged, sections, *session));
+            reply::verbatim(out, version, &info::info(worker, merged, sections, *session));
         }
-        (Query::Stats { id }, Some(merged)) => info::answer_stats(engine, merged, *id, out),
+        (Query::Stats { id }, Some(merged)) => info::answer_stats(worker, merged, *id, out),
         (Query::Latencies { operations }, Some(merged)) => {
             write_resp(&info::latencies(merged, operations), version, out);
         }
         (Query::SlowLog { count, before }, _) => {
             let entries = known.slow.iter().filter(|entry| entry.id < *before);
-            let entries = entries.take(engine.shared.settings.slow_entries_max());
+            let entries = entries.take(worker.shared.settings.slow_entries_max());
             let Some(count) = *count else { return reply::integer(out, entries.count() as i64) };
             let entries = entries.take(count);
             let entries = entries
-                .map(|entry| slow_log::describe(entry, engine.shared.clients.ends_of(entry.peer, None)));
+                .map(|entry| slow_log::describe(entry, worker.shared.clients.ends_of(entry.peer, None)));
             write_resp(&Reply::array(entries), version, out);
         }
         (Query::Clients(_), _) => {
@@ -211,7 +211,7 @@ fn answer(
             let here = known.killed.get(pending.place).copied().unwrap_or(0);
             let others = pending.spread.iter().flat_map(|kill| &kill.closed);
             let killed = others.fold(here, |sum, count| sum.saturating_add(count.load(Ordering::Relaxed)));
-            answer_kill(engine, killed, *counted, version, out);
+            answer_kill(worker, killed, *counted, version, out);
         }
         (Query::Unblock(..), _) => {
             reply::integer(out, (known.unblocked.get(pending.place) == Some(&true)).into());

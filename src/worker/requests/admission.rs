@@ -7,7 +7,7 @@ use crate::admin::unknown;
 use crate::clients::connection::note_refusal;
 use crate::native;
 use crate::proxy::waiting::admit_at_gate;
-use crate::requests::batch::{Kind, Ran, Request};
+use crate::requests::batch::{Kind, Pipeline, Request};
 use crate::requests::client_pause::hold_back;
 use crate::requests::transactions;
 use crate::state::features::{Connection, Connections};
@@ -20,7 +20,7 @@ use annulus_command::users::error::{Forbidden, UserError};
 use annulus_command::users::{forbidden_of_command, forbidden_of_frame};
 use annulus_command::{CommandError, Dialect, refuse};
 use annulus_execute::client_line::record_subcommand;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::metrics::ErrorKind;
 use annulus_reactor::net::output::Output;
 use annulus_shared::session::Session;
@@ -71,24 +71,29 @@ impl From<Reason> for Admission {
 impl Later {
     /// Has the connection wait. Returns `false` if its request can be judged again at once.
     #[inline(never)]
-    pub(super) fn begin(self, engine: &mut Engine, connections: &mut Connections, slot: usize) -> bool {
-        engine.ends_turn = false;
+    pub(super) fn begin(
+        self,
+        worker: &mut WorkerContext,
+        connections: &mut Connections,
+        slot: usize,
+    ) -> bool {
+        worker.ends_turn = false;
         match self {
             Self::Replies(until) => {
                 connections.slab[slot].session.readiness.wait(Readiness::BehindReplies(until));
             }
-            Self::Gate => return !admit_at_gate(connections, engine, slot),
-            Self::ClientPause => hold_back(connections, engine, slot),
+            Self::Gate => return !admit_at_gate(connections, worker, slot),
+            Self::ClientPause => hold_back(connections, worker, slot),
         }
         true
     }
 }
 
-impl Ran<'_> {
+impl Pipeline<'_> {
     #[inline(always)]
     pub(super) fn admit(
         &self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         layout: &Layout,
         session: &mut Session,
         request: &Request,
@@ -96,7 +101,7 @@ impl Ran<'_> {
         if self.is_admitted_at_once(session, request) {
             return Admission::Run;
         }
-        self.judge(engine, layout, session, request)
+        self.judge(worker, layout, session, request)
     }
 
     /// Whether a few steps without any effect show that a request runs.
@@ -120,7 +125,7 @@ impl Ran<'_> {
     #[inline(never)]
     fn judge(
         &self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         layout: &Layout,
         session: &mut Session,
         request: &Request,
@@ -130,17 +135,17 @@ impl Ran<'_> {
             return Admission::Run;
         }
         layout.apply_default_level(session);
-        let admission = self.judge_by_session(engine, session, request);
+        let admission = self.judge_by_session(worker, session, request);
         if session.is_under_pause()
             && !matches!(admission, Admission::Refuse(_))
-            && (layout.serves_here(session) && self.is_held_back(engine, session, request)
-                || self.waits_for_log(engine, session, request))
+            && (layout.serves_here(session) && self.is_held_back(worker, session, request)
+                || self.waits_for_log(worker, session, request))
         {
             return Admission::Wait(Later::ClientPause);
         }
         // The gate goes before a refusal, because the node that serves the client may know newer users.
         if session.is_gated()
-            && let Some(stopped) = self.stop_at_gate(engine, session, request)
+            && let Some(stopped) = self.stop_at_gate(worker, session, request)
         {
             return stopped;
         }
@@ -149,7 +154,12 @@ impl Ran<'_> {
 
     /// What the user and the mode of the session make of a request.
     #[inline(always)]
-    fn judge_by_session(&self, engine: &mut Engine, session: &mut Session, request: &Request) -> Admission {
+    fn judge_by_session(
+        &self,
+        worker: &mut WorkerContext,
+        session: &mut Session,
+        request: &Request,
+    ) -> Admission {
         if let (Some(_), Kind::Command(id)) = (session.restricted_user(), request.kind) {
             // ACL LOG names the command that is running.
             session.details.command = Some(id);
@@ -159,7 +169,7 @@ impl Ran<'_> {
             && !self.is_allowed_unauthenticated(request);
         if is_locked_out && session.is_authenticated() {
             Reason::BehindRefusedMulti.into()
-        } else if let Some(forbidden) = self.forbidden(engine, session, request) {
+        } else if let Some(forbidden) = self.forbidden(worker, session, request) {
             Reason::Forbidden(forbidden).into()
         } else if let Some(error) = self.barred(session, request) {
             Reason::Barred(error).into()
@@ -191,7 +201,12 @@ impl Ran<'_> {
 
     /// What the client's user may not do, if the request needs it. A request that fails anyway is not refused here.
     #[inline]
-    fn forbidden(&self, engine: &mut Engine, session: &Session, request: &Request) -> Option<Forbidden> {
+    fn forbidden(
+        &self,
+        worker: &mut WorkerContext,
+        session: &Session,
+        request: &Request,
+    ) -> Option<Forbidden> {
         let user = session.restricted_user().filter(|_| session.is_authenticated())?;
         let mut budget = Budget::new(STEPS_OF_PERMISSION);
         let forbidden = match request.kind {
@@ -206,8 +221,8 @@ impl Ran<'_> {
             Kind::UnknownCommand | Kind::Preamble => None,
         };
         let steps = (STEPS_OF_PERMISSION - budget.steps_left()) as usize;
-        engine.budget.charge(steps);
-        engine.ends_turn |= steps > CHARGED_AT_ONCE && engine.budget.is_spent();
+        worker.budget.charge(steps);
+        worker.ends_turn |= steps > CHARGED_AT_ONCE && worker.budget.is_spent();
         forbidden
     }
 
@@ -227,7 +242,7 @@ impl Ran<'_> {
     #[cold]
     pub(super) fn refuse(
         &self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
@@ -238,15 +253,15 @@ impl Ran<'_> {
         command.into_iter().for_each(|id| record_subcommand(session, id, arguments));
         let (mut error, failed) = match reason {
             Reason::BehindRefusedMulti => {
-                return unknown::refuse_in_transaction(engine, session, output, arguments);
+                return unknown::refuse_in_transaction(worker, session, output, arguments);
             }
             Reason::Barred(error) => {
                 session.doom_transaction();
-                engine.recorder.error(ErrorKind::Command, None);
+                worker.recorder.error(ErrorKind::Command, None);
                 return refuse(Dialect::Resp(session.resp), "", &error, output.bytes());
             }
             Reason::Gate(error) => {
-                engine.recorder.error(error.kind(), None);
+                worker.recorder.error(error.kind(), None);
                 (
                     error,
                     command
@@ -255,15 +270,15 @@ impl Ran<'_> {
             }
             Reason::Forbidden(forbidden) => {
                 let error = command.and_then(|id| unknown::subcommand(id, arguments)).unwrap_or_else(|| {
-                    note_refusal(connection, engine, connection.session.user_name(), refused(&forbidden));
+                    note_refusal(connection, worker, connection.session.user_name(), refused(&forbidden));
                     connection.session.refusal(UserError::Forbidden(forbidden).into())
                 });
-                engine.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
+                worker.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
                 (error, command)
             }
             Reason::Unauthenticated => {
                 let error = session.demand_for_login(CommandError::NotAuthenticated);
-                engine.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
+                worker.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
                 (error, None)
             }
         };

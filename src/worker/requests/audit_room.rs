@@ -3,21 +3,21 @@
 //! Invariant: such a request waits as under CLIENT PAUSE, before it has any effect. Other requests go on.
 
 use crate::admin::changes_cluster;
-use crate::requests::batch::{Kind, Ran, Request};
+use crate::requests::batch::{Kind, Pipeline, Request};
 use crate::requests::transactions::behind_level;
 use annulus_command::spec::{NodeCommand, ProgramCommand, Spec, Subject, entry, find};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::log_queue::AuditRoom;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::session::Session;
 use annulus_shared::session::binding::Binding;
 use annulus_shared::session::transaction::Stage;
 
-impl Ran<'_> {
+impl Pipeline<'_> {
     /// Whether a request must wait for room in the log.
     #[cold]
-    pub(super) fn waits_for_log(&self, engine: &Engine, session: &Session, request: &Request) -> bool {
-        let room = engine.shared.clients.pause.audit_room();
+    pub(super) fn waits_for_log(&self, worker: &WorkerContext, session: &Session, request: &Request) -> bool {
+        let room = worker.shared.clients.pause.audit_room();
         let Kind::Command(id) = request.kind else { return false };
         let Ok((id, arguments, _)) = behind_level(id, &self.arguments(request)) else { return false };
         match (session.stage(), entry(id).subject) {

@@ -140,7 +140,7 @@ pub(crate) struct Batch {
 }
 
 /// The requests of one span while they run.
-pub(crate) struct Ran<'b> {
+pub(crate) struct Pipeline<'b> {
     pub(crate) batch: &'b Batch,
     pub(crate) input: &'b [u8],
     pub(crate) requests: Range<usize>,

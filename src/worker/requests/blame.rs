@@ -4,14 +4,14 @@
 //! request of the connection that has sent most of the bytes.
 
 use crate::native;
-use crate::requests::batch::{Kind, Ran, Request};
+use crate::requests::batch::{Kind, Pipeline, Request};
 use crate::state::features::Connection;
 use annulus_command::spec::entry;
 use annulus_protocol::message::trace::{Culprit, Work};
 use annulus_shared::Shared;
 use annulus_shared::statistics::slow_log::{cut, excerpt};
 
-impl Ran<'_> {
+impl Pipeline<'_> {
     /// The name of the first key of a request.
     pub(super) fn first_key(&self, request: &Request) -> Option<&[u8]> {
         match request.kind {

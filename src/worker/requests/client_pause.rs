@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::admin::ends_pause;
-use crate::requests::batch::{Kind, Ran, Request};
+use crate::requests::batch::{Kind, Pipeline, Request};
 use crate::requests::transactions::behind_level;
 use crate::state::features::{Connections, Features, TaskContext};
 use annulus_command::functions::{changes_libraries, function_key};
 use annulus_command::spec::{Code, NodeCommand, ProgramCommand, Spec, Subject, entry, find};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_program::function_calls::function_only_reads;
 use annulus_program::script::{Script, Sha};
 use annulus_program::scripts::key_of;
@@ -29,15 +29,15 @@ use annulus_shared::clients::pause::Paused;
 use annulus_shared::session::Session;
 use annulus_shared::session::transaction::Stage;
 
-impl Ran<'_> {
+impl Pipeline<'_> {
     /// Whether a request must wait for the end of the pause.
     #[cold]
-    pub(super) fn is_held_back(&self, engine: &Engine, session: &Session, request: &Request) -> bool {
-        let Some((paused, _)) = engine.shared.clients.pause.at(engine.now) else { return false };
+    pub(super) fn is_held_back(&self, worker: &WorkerContext, session: &Session, request: &Request) -> bool {
+        let Some((paused, _)) = worker.shared.clients.pause.at(worker.now) else { return false };
         // An operator must be able to log in and to end the pause.
         session.is_authenticated()
             && matches!(session.stage(), Stage::None | Stage::Queuing)
-            && self.weakest_pause(&engine.shared, session, request).is_some_and(|weakest| weakest <= paused)
+            && self.weakest_pause(&worker.shared, session, request).is_some_and(|weakest| weakest <= paused)
     }
 
     /// The weakest pause that holds a request back, if any does.
@@ -148,18 +148,18 @@ impl Drop for HeldBack {
 
 /// Has a connection wait whose request has just been held back.
 #[cold]
-pub(super) fn hold_back(connections: &mut Connections, engine: &Engine, slot: usize) {
-    let pause = &engine.shared.clients.pause;
+pub(super) fn hold_back(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
+    let pause = &worker.shared.clients.pause;
     pause.waiting.fetch_add(1, Ordering::Relaxed);
-    let task = HeldBack(Arc::clone(&engine.shared));
-    let id = connections.delay_request(engine, slot, task, WaitReason::ClientPause, pause.culprit());
+    let task = HeldBack(Arc::clone(&worker.shared));
+    let id = connections.delay_request(worker, slot, task, WaitReason::ClientPause, pause.culprit());
     connections.service.held_back.add(id);
 }
 
 /// Ends a pause whose time is over, looks at the room in the log, and has the waiting clients checked.
-pub(crate) fn attend_client_pause(connections: &mut Connections, engine: &Engine) {
-    engine.shared.end_client_pause(engine.now);
-    engine.shared.attend_audit_room();
+pub(crate) fn attend_client_pause(connections: &mut Connections, worker: &WorkerContext) {
+    worker.shared.end_client_pause(worker.now);
+    worker.shared.attend_audit_room();
     for id in connections
         .service
         .held_back

@@ -22,10 +22,10 @@ use annulus_command::{Command, CommandError, Dialect, Scan};
 use annulus_core::notification::{EventClasses, KeyEvent};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Level, Timestamp};
-use annulus_execute::engine::Engine;
 use annulus_execute::reads;
 use annulus_execute::replies::{fail, log_if_slow};
 use annulus_execute::stop::Stop;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_reactor::config::buffers::KEPT_ARGUMENTS_MAX;
@@ -40,11 +40,11 @@ const WATCH: CommandId = named("watch");
 #[inline(always)]
 pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
     let (id, spec) = (context.id, entry(context.id));
-    context.engine.recorder.count(id.0);
+    context.worker.recorder.count(id.0);
     let mark = context.out.mark();
     let result = if !spec.fits(arguments.len()) {
         Err(CommandError::Arity)
-    } else if context.engine.times_all || spec.may_take_long() {
+    } else if context.worker.times_all || spec.may_take_long() {
         run_timed(context, arguments)
     } else {
         run(context, arguments)
@@ -52,9 +52,9 @@ pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
     if let Err(error) = result {
         context.out.rewind(mark);
         // After AT this is another command.
-        let Context { engine, session, out, id, .. } = context;
+        let Context { worker, session, out, id, .. } = context;
         let error = if *id == WATCH { refusal(session, *id, error) } else { error };
-        fail(engine, out, Dialect::Resp(session.resp), id.0, &error);
+        fail(worker, out, Dialect::Resp(session.resp), id.0, &error);
     }
 }
 
@@ -62,7 +62,7 @@ pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
 /// it would block.
 #[inline(always)]
 pub(super) fn execute_short(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &Session,
     out: &mut Output,
     hash: KeyHash,
@@ -70,26 +70,32 @@ pub(super) fn execute_short(
     value: Option<&[u8]>,
 ) -> bool {
     let id = if value.is_some() { SET } else { GET };
-    engine.recorder.count(id.0);
+    worker.recorder.count(id.0);
     let result = match value {
-        None => reads::get(engine, hash, (space, key), session.resp, out),
-        Some(value) => updates::set(engine, hash, (space, key), value, out),
+        None => reads::get(worker, hash, (space, key), session.resp, out),
+        Some(value) => updates::set(worker, hash, (space, key), value, out),
     };
-    result.map_or_else(|stop| fail_short(engine, session, out, id, &stop), |()| true)
+    result.map_or_else(|stop| fail_short(worker, session, out, id, &stop), |()| true)
 }
 
 #[cold]
-fn fail_short(engine: &mut Engine, session: &Session, out: &mut Output, id: CommandId, stop: &Stop) -> bool {
+fn fail_short(
+    worker: &mut WorkerContext,
+    session: &Session,
+    out: &mut Output,
+    id: CommandId,
+    stop: &Stop,
+) -> bool {
     match stop {
-        Stop::Failed(error) => fail(engine, out, Dialect::Resp(session.resp), id.0, error),
-        Stop::Retry(_) => engine.recorder.uncount(id.0),
+        Stop::Failed(error) => fail(worker, out, Dialect::Resp(session.resp), id.0, error),
+        Stop::Retry(_) => worker.recorder.uncount(id.0),
     }
     matches!(stop, Stop::Failed(_))
 }
 
 fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let spec = entry(context.id);
-    context.engine.catch_up();
+    context.worker.catch_up();
     match spec.subject {
         Subject::Node(command) => admin::run(context, arguments, command),
         Subject::Program(command) => programs::run(context, arguments, command),
@@ -102,14 +108,14 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
             let (space, mut stored) = (context.session.database(), arguments);
             let (mut words, prefixed);
             words =
-                (space != Space::DEFAULT).then(|| context.engine.workbench.words.take().unwrap_or_default());
+                (space != Space::DEFAULT).then(|| context.worker.workbench.words.take().unwrap_or_default());
             if let Some(words) = &mut words {
                 prefixed = words.in_space(space, spec, arguments);
                 stored = &prefixed;
             }
             let result = run_on_keys(context, (spec, parser), arguments, stored);
             if let Some(words) = words.filter(|words| words.bytes() <= KEPT_ARGUMENTS_MAX) {
-                context.engine.workbench.words = Some(words);
+                context.worker.workbench.words = Some(words);
             }
             result
         }
@@ -124,8 +130,8 @@ fn run_on_keys(
     arguments: &Arguments<'_>,
     stored: &Arguments<'_>,
 ) -> Result<(), CommandError> {
-    let command = parse(parser, stored, &context.engine.bounds(context.session.database()))?;
-    let announcements = context.engine.shared.store.announcements();
+    let command = parse(parser, stored, &context.worker.bounds(context.session.database()))?;
+    let announcements = context.worker.shared.store.announcements();
     if matches!(command, Command::MultiKey { .. })
         || announcements.are_on() && has_program_events(announcements.classes(), &command)
     {
@@ -163,7 +169,7 @@ fn has_program_events(classes: EventClasses, command: &Command<'_>) -> bool {
 #[inline(always)]
 fn run_parsed(local: &mut LocalContext<'_>, command: Command<'_>) -> Result<Change, Stop> {
     let Command::Update { key, update } = command else { return local.run(command).map(|()| Change::Made) };
-    updates::run(local, key, &update, Some(local.engine.clock.wall()))
+    updates::run(local, key, &update, Some(local.worker.clock.wall()))
 }
 
 /// Makes a task of such a command. It is parsed again for each try.
@@ -174,11 +180,11 @@ fn retry(
     arguments: &Arguments<'_>,
     stop: Stop,
 ) -> Result<(), CommandError> {
-    let (space, owned) = (context.session.database(), context.engine.own(arguments));
+    let (space, owned) = (context.session.database(), context.worker.own(arguments));
     context.retry(arguments, stop, owned.held_bytes(), move |local| {
         let mut words = Words::default();
         let stored = words.in_space(space, spec, &owned.arguments());
-        while run_parsed(local, parse(parser, &stored, &local.engine.bounds(space))?)? == Change::Outdated {}
+        while run_parsed(local, parse(parser, &stored, &local.worker.bounds(space))?)? == Change::Outdated {}
         Ok(())
     })
 }
@@ -187,22 +193,22 @@ fn retry(
 fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let leveled = Leveled::of(arguments).inspect_err(|_| note_transaction(context.session, arguments))?;
     let Leveled { id, spec, durable, level, ref arguments } = leveled;
-    context.engine.recorder.recount(AT.0, id.0);
+    context.worker.recorder.recount(AT.0, id.0);
     context.id = id;
     if !spec.fits(arguments.len()) {
         return Err(CommandError::Arity);
     }
-    context.engine.require_level(level)?;
+    context.worker.require_level(level)?;
     if durable {
-        context.engine.check_durable()?;
+        context.worker.check_durable()?;
         context.session.awaits_sync = true;
     }
-    context.hash = context.engine.first_hash(context.session.database(), spec, arguments);
+    context.hash = context.worker.first_hash(context.session.database(), spec, arguments);
     if level == Level::Linearizable && spec.is_atomic_if_linearizable(arguments) {
         return programs::run_alone(context, arguments);
     }
     // If every command is timed, this one already is.
-    let is_timed = spec.may_take_long() && !context.engine.times_all;
+    let is_timed = spec.may_take_long() && !context.worker.times_all;
     let result = if is_timed { run_timed(context, arguments) } else { run(context, arguments) };
     if matches!(spec.subject, Subject::Program(ProgramCommand::Multi)) {
         context.session.transaction.iter_mut().for_each(|transaction| transaction.raise_level(level));
@@ -210,17 +216,17 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
     if let Some(BlockedCommand { wait, .. }) = context.task.as_mut().and_then(|task| task.task_mut()) {
         (wait.level, wait.durable) = (Some(level), durable);
         // In a cluster, the replicas sync.
-        context.session.awaits_sync &= context.engine.has_all_keys;
+        context.session.awaits_sync &= context.worker.has_all_keys;
     }
     result
 }
 
 /// Runs a command that may take long, and logs it if it did.
 fn run_timed(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let started = context.engine.time.now();
+    let started = context.worker.time.now();
     let result = run(context, arguments);
-    let Context { engine, session, id, task, .. } = context;
-    note_time(engine, session, task, id.0, started, || excerpt(arguments));
+    let Context { worker, session, id, task, .. } = context;
+    note_time(worker, session, task, id.0, started, || excerpt(arguments));
     result
 }
 
@@ -228,56 +234,56 @@ fn run_timed(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(),
 /// long, and is logged if it did.
 #[inline(always)]
 pub(super) fn execute_frame(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &mut Session,
     out: &mut Output,
     input: &[u8],
     limits: &FrameLimits,
     hash: Option<KeyHash>,
 ) -> Option<Box<Spawn>> {
-    if hash.is_some() && !engine.times_all {
-        return native::execute(engine, session, out, input, limits, hash);
+    if hash.is_some() && !worker.times_all {
+        return native::execute(worker, session, out, input, limits, hash);
     }
-    let started = engine.time.now();
-    let mut task = native::execute(engine, session, out, input, limits, hash);
+    let started = worker.time.now();
+    let mut task = native::execute(worker, session, out, input, limits, hash);
     if let Some((operation, key)) = native::described(input, limits) {
         let name = || Vec::from(operation_name(usize::from(operation)));
         let words = || [Some(name()), key.map(cut)].into_iter().flatten().collect();
-        note_time(engine, session, &mut task, operation, started, words);
+        note_time(worker, session, &mut task, operation, started, words);
     }
     task
 }
 
 /// Logs a command that started at `started` if it took long: now, or when it is finished.
 fn note_time(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &Session,
     task: &mut Option<Box<Spawn>>,
     operation: u16,
     started: Timestamp,
     excerpt: impl Fn() -> Vec<Vec<u8>>,
 ) {
-    let spent_ns = time_request(engine, session, operation, started, &excerpt);
+    let spent_ns = time_request(worker, session, operation, started, &excerpt);
     if let Some(command) = task.as_mut().and_then(|task| task.task_mut::<CommandTask>()) {
         command.attempt.spent_ns += spent_ns;
         if command.excerpt.is_empty() {
             command.excerpt = excerpt();
         }
     } else if task.as_mut().and_then(|task| task.task_mut::<BlockedCommand>()).is_none() {
-        log_if_slow(engine, session, operation, spent_ns / 1000, excerpt);
+        log_if_slow(worker, session, operation, spent_ns / 1000, excerpt);
     }
 }
 
 /// Returns for how many nanoseconds a request has run on this worker, and blames it if that was long.
 #[inline]
 pub(super) fn time_request(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &Session,
     operation: u16,
     started: Timestamp,
     excerpt: impl FnOnce() -> Vec<Vec<u8>>,
 ) -> u64 {
-    let now = engine.time.now();
-    engine.lap_if_long(started..now, |it| it.shared.culprit(operation, &excerpt(), Some((session, it.peer))));
+    let now = worker.time.now();
+    worker.lap_if_long(started..now, |it| it.shared.culprit(operation, &excerpt(), Some((session, it.peer))));
     now.nanos_since(started)
 }

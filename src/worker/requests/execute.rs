@@ -10,7 +10,7 @@ use crate::local::context::Context;
 use crate::native;
 use crate::push::channels::inbox::subscribe_at_once;
 use crate::requests::admission::{Admission, Later};
-use crate::requests::batch::{Batch, Failure, Kind, Ran, Request};
+use crate::requests::batch::{Batch, Failure, Kind, Pipeline, Request};
 use crate::requests::monitored::BeforeMonitored;
 use crate::requests::series::Series;
 use crate::requests::{dispatch, transactions};
@@ -21,7 +21,7 @@ use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{PREFIX_BYTES, Space};
 use annulus_core::types::{KeyHash, Level};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::metrics::ErrorKind;
@@ -43,26 +43,26 @@ struct BeforeObserved {
 
 /// Whether the client's reads are answered from the local store at once.
 #[inline]
-fn looks_here(engine: &Engine, session: &Session) -> bool {
-    engine.has_all_keys || session.context.level == Level::One
+fn looks_here(worker: &WorkerContext, session: &Session) -> bool {
+    worker.has_all_keys || session.context.level == Level::One
 }
 
 impl Batch {
     /// Prefetches the cells of the requests from this index on, and the slots of those behind them, as far as that has
     /// not been done. A series prefetches its own, and so do replicas.
     #[inline(never)]
-    fn prefetch(&self, engine: &Engine, session: &Session, index: usize) {
-        let (store, is_first) = (&engine.shared.store, self.prefetched.get() <= index);
+    fn prefetch(&self, worker: &WorkerContext, session: &Session, index: usize) {
+        let (store, is_first) = (&worker.shared.store, self.prefetched.get() <= index);
         let some = |from: usize, to: usize| {
             let requests = self.requests.get(from..to.min(self.requests.len())).unwrap_or_default();
             requests.iter().filter(|it| !it.begins_series).filter_map(|it| Some((it.hash?, it.is_get())))
         };
         let (first, end) = (self.prefetched.get().max(index), index + SLOTS_AHEAD);
         self.prefetched.set(end);
-        if looks_here(engine, session) {
+        if looks_here(worker, session) {
             for (hash, is_get) in some(if is_first { first } else { first + CELLS_AHEAD }, end + CELLS_AHEAD)
             {
-                if is_get && engine.has_all_keys {
+                if is_get && worker.has_all_keys {
                     store.prefetch_slot_to_read(hash);
                 } else {
                     store.prefetch_slot(hash);
@@ -78,8 +78,8 @@ impl Batch {
 
 /// Whether a GET or SET without options needs nothing but the store.
 #[inline(always)]
-fn allows_short(engine: &Engine) -> bool {
-    !engine.times_all && engine.long_input.is_none() && !engine.shared.store.announcements().are_on()
+fn allows_short(worker: &WorkerContext) -> bool {
+    !worker.times_all && worker.long_input.is_none() && !worker.shared.store.announcements().are_on()
 }
 
 /// Whether the session goes on with a request as it was parsed. One whose key was hashed for another database must be
@@ -89,15 +89,15 @@ fn is_runnable(session: &Session, request: &Request) -> bool {
     !session.closing && (request.space == session.database() || session.stage() != Stage::None)
 }
 
-impl Ran<'_> {
+impl Pipeline<'_> {
     /// If the turn's budget is spent, leaves the first long request, or one about a long value, and all later ones for
     /// another turn; returns its offset. Earlier short requests still run.
     #[cold]
-    pub(super) fn leave_long(&mut self, engine: &Engine, consumed: usize) -> Option<usize> {
+    pub(super) fn leave_long(&mut self, worker: &WorkerContext, consumed: usize) -> Option<usize> {
         let requests = &self.batch.requests[self.requests.clone()];
         let ends = requests.iter().skip(1).map(|next| next.start).chain([consumed]);
         let is_long = |(request, end): (&Request, usize)| {
-            end - request.start >= LONG_VALUE_BYTES_MIN || self.works_long(engine, request)
+            end - request.start >= LONG_VALUE_BYTES_MIN || self.works_long(worker, request)
         };
         let at = requests.iter().zip(ends).position(is_long)?;
         self.requests.end = self.requests.start + at;
@@ -105,7 +105,7 @@ impl Ran<'_> {
     }
 
     /// Whether the cost of a request may depend on the length of its key's value.
-    fn works_long(&self, engine: &Engine, request: &Request) -> bool {
+    fn works_long(&self, worker: &WorkerContext, request: &Request) -> bool {
         // In a cluster, the local cell shows approximately how long the value is.
         let Some(hash) = request.hash else { return false };
         let key = match request.kind {
@@ -115,10 +115,10 @@ impl Ran<'_> {
             _ => native::key(&self.input[request.start..], &self.batch.frame_limits),
         };
         let is_long = |view: Option<LiveCell<'_>>| view.is_some_and(|view| is_long(view.value()));
-        let (store, now) = (&engine.shared.store, engine.clock.wall());
+        let (store, now) = (&worker.shared.store, worker.clock.wall());
         let sight =
-            |key| engine.has_all_keys.then(|| store.sight((hash, key), (now, Need::Value), || true, is_long));
-        let peek = |key| store.try_peek((hash, key), now, engine.patience, is_long).unwrap_or(true);
+            |key| worker.has_all_keys.then(|| store.sight((hash, key), (now, Need::Value), || true, is_long));
+        let peek = |key| store.try_peek((hash, key), now, worker.lock_mode, is_long).unwrap_or(true);
         key.is_some_and(|key| sight(key).flatten().map_or_else(|| peek(key), |(is_long, _)| is_long))
     }
 
@@ -127,7 +127,7 @@ impl Ran<'_> {
     #[inline]
     pub(super) fn run(
         &self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         layout: &mut Layout,
         connections: &mut Connections,
         output: &mut Output,
@@ -136,11 +136,11 @@ impl Ran<'_> {
         let mut first = self.requests.start;
         loop {
             let connection = &mut connections.slab[self.slot];
-            let (at, waits) = self.run_from(first, engine, layout, connection, output, output_bytes_high);
+            let (at, waits) = self.run_from(first, worker, layout, connection, output, output_bytes_high);
             let task = match waits {
                 Ok(None) => return (at, None),
-                Ok(Some(task)) => subscribe_at_once(connections, engine, self.slot, task, output),
-                Err(later) if later.begin(engine, connections, self.slot) => return (at, None),
+                Ok(Some(task)) => subscribe_at_once(connections, worker, self.slot, task, output),
+                Err(later) if later.begin(worker, connections, self.slot) => return (at, None),
                 Err(_) => None,
             };
             let (Some(at), None) = (at, &task) else { return (at, task) };
@@ -154,7 +154,7 @@ impl Ran<'_> {
     fn run_from(
         &self,
         first: usize,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         layout: &mut Layout,
         connection: &mut Connection,
         output: &mut Output,
@@ -162,7 +162,7 @@ impl Ran<'_> {
     ) -> (Option<usize>, Result<Option<Box<Spawn>>, Later>) {
         let requests = &self.batch.requests;
         // No short request changes this, and what another worker does after the requests have arrived is concurrent.
-        let mut runs_short = allows_short(engine);
+        let mut runs_short = allows_short(worker);
         let (mut indexes, mut pinned) = (first..self.requests.end, None);
         while let Some(index) = indexes.next() {
             let request = &requests[index];
@@ -174,49 +174,49 @@ impl Ran<'_> {
                 return (Some(request.start), Ok(None));
             }
             if index + CELLS_AHEAD >= self.batch.prefetched.get() {
-                self.batch.prefetch(engine, &connection.session, index);
+                self.batch.prefetch(worker, &connection.session, index);
             }
-            let task = match self.admit(engine, layout, &mut connection.session, request) {
+            let task = match self.admit(worker, layout, &mut connection.session, request) {
                 Admission::Run if connection.session.is_plain() => {
                     // GETs in a row share one pin.
                     match request.is_get() && runs_short {
                         true if pinned.is_some() => {}
-                        true => pinned = engine.shared.store.pin(),
+                        true => pinned = worker.shared.store.pin(),
                         false => pinned = None,
                     }
                     if request.is_short
                         && runs_short
-                        && self.run_short(engine, &connection.session, output, request)
+                        && self.run_short(worker, &connection.session, output, request)
                     {
-                        if !engine.ends_turn {
+                        if !worker.ends_turn {
                             continue;
                         }
                         None
                     } else if request.begins_series
-                        && let Some(series) = self.run_series(engine, &mut connection.session, output, index)
+                        && let Some(series) = self.run_series(worker, &mut connection.session, output, index)
                     {
                         let (count, task) = match series {
                             Series::Ran(count, task) => (count, task),
                             Series::Waits(task) => return (Some(request.start), Ok(Some(task))),
                         };
-                        (indexes.start, runs_short) = (index + count, allows_short(engine));
+                        (indexes.start, runs_short) = (index + count, allows_short(worker));
                         task
                     } else {
                         pinned = None;
-                        let task = self.run_one(engine, connection, output, request);
-                        runs_short = !matches!(request.kind, Kind::Frame) && allows_short(engine);
+                        let task = self.run_one(worker, connection, output, request);
+                        runs_short = !matches!(request.kind, Kind::Frame) && allows_short(worker);
                         task
                     }
                 }
                 admission => {
                     pinned = None;
-                    let served = self.serve(engine, layout, connection, output, request, admission);
+                    let served = self.serve(worker, layout, connection, output, request, admission);
                     let Ok(task) = served else { return (Some(request.start), served) };
-                    runs_short = allows_short(engine);
+                    runs_short = allows_short(worker);
                     task
                 }
             };
-            if task.is_some() || mem::take(&mut engine.ends_turn) {
+            if task.is_some() || mem::take(&mut worker.ends_turn) {
                 if connection.session.stage() == Stage::Replying {
                     return (Some(request.start), Ok(task));
                 }
@@ -230,7 +230,7 @@ impl Ran<'_> {
     #[inline(never)]
     fn serve(
         &self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         layout: &mut Layout,
         connection: &mut Connection,
         output: &mut Output,
@@ -241,42 +241,47 @@ impl Ran<'_> {
             return Err(later);
         }
         let (session, is_refused) = (&connection.session, matches!(admission, Admission::Refuse(_)));
-        let observed = session.is_observed().then(|| self.begin_observed(engine, session, request));
+        let observed = session.is_observed().then(|| self.begin_observed(worker, session, request));
         let tracked =
-            session.tracking().is_some().then(|| self.begin_tracked(engine, connection, output, request));
-        let result = self.answer(engine, layout, connection, output, request, admission);
+            session.tracking().is_some().then(|| self.begin_tracked(worker, connection, output, request));
+        let result = self.answer(worker, layout, connection, output, request, admission);
         let admitted = Some(request).filter(|_| !is_refused);
         if let Some(before) = tracked {
-            self.end_tracked(engine, connection, output, (request, is_refused), before, &result);
+            self.end_tracked(worker, connection, output, (request, is_refused), before, &result);
         }
         if let Some(before) = observed {
-            self.end_observed(engine, &mut connection.session, admitted, before, result.is_ok());
+            self.end_observed(worker, &mut connection.session, admitted, before, result.is_ok());
         }
         result
     }
 
     #[cold]
-    fn begin_observed(&self, engine: &mut Engine, session: &Session, request: &Request) -> BeforeObserved {
+    fn begin_observed(
+        &self,
+        worker: &mut WorkerContext,
+        session: &Session,
+        request: &Request,
+    ) -> BeforeObserved {
         BeforeObserved {
-            monitored: session.is_monitored().then(|| self.begin_monitored(engine, session, request)),
-            is_counted: self.is_counted(engine, session, request),
+            monitored: session.is_monitored().then(|| self.begin_monitored(worker, session, request)),
+            is_counted: self.is_counted(worker, session, request),
         }
     }
 
     #[cold]
     fn end_observed(
         &self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         session: &mut Session,
         admitted: Option<&Request>,
         before: BeforeObserved,
         has_begun: bool,
     ) {
         if before.is_counted && admitted.is_some() && has_begun {
-            engine.shared.count_write(session);
+            worker.shared.count_write(session);
         }
         if let Some(before) = before.monitored {
-            self.end_monitored(engine, session, admitted, before, has_begun);
+            self.end_monitored(worker, session, admitted, before, has_begun);
         }
     }
 
@@ -284,7 +289,7 @@ impl Ran<'_> {
     #[inline(always)]
     fn answer(
         &self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         layout: &mut Layout,
         connection: &mut Connection,
         output: &mut Output,
@@ -292,7 +297,7 @@ impl Ran<'_> {
         admission: Admission,
     ) -> Result<Option<Box<Spawn>>, Later> {
         if connection.session.stage() == Stage::Replying {
-            return Ok(transactions::reply_to_exec(engine, &mut connection.session, output));
+            return Ok(transactions::reply_to_exec(worker, &mut connection.session, output));
         }
         let under_way = connection.attachment.pending_replies.as_ref().map_or(0, |it| it.len());
         let begun = match admission {
@@ -300,7 +305,7 @@ impl Ran<'_> {
             _ if under_way > 0 && connection.session.channels.holds_messages => Dispatch::AFTER_ALL,
             Admission::Refuse(_) if under_way > 0 => Dispatch::AFTER_ALL,
             Admission::Queue(_) if under_way > HELD_REPLIES_MAX => Dispatch::AFTER_ALL,
-            Admission::Run => layout.dispatch(engine, self, connection, output, request),
+            Admission::Run => layout.dispatch(worker, self, connection, output, request),
             _ => Dispatch::Local,
         };
         if let Dispatch::Deferred(until) = begun {
@@ -315,17 +320,17 @@ impl Ran<'_> {
         match admission {
             Admission::Run
                 if request.is_short
-                    && allows_short(engine)
-                    && self.run_short(engine, &connection.session, output, request) => {}
-            Admission::Run => task = self.run_one(engine, connection, output, request),
+                    && allows_short(worker)
+                    && self.run_short(worker, &connection.session, output, request) => {}
+            Admission::Run => task = self.run_one(worker, connection, output, request),
             Admission::Queue(id) => {
-                transactions::queue(engine, &mut connection.session, output, id, &self.arguments(request));
+                transactions::queue(worker, &mut connection.session, output, id, &self.arguments(request));
             }
-            Admission::Refuse(reason) => self.refuse(engine, connection, output, request, *reason),
+            Admission::Refuse(reason) => self.refuse(worker, connection, output, request, *reason),
             Admission::Wait(_) => unreachable!("a request that waits is not answered"),
         }
         if connection.session.stage() == Stage::Replying {
-            return Ok(task.or_else(|| transactions::reply_to_exec(engine, &mut connection.session, output)));
+            return Ok(task.or_else(|| transactions::reply_to_exec(worker, &mut connection.session, output)));
         }
         Ok(end_command(connection, output, mark, task))
     }
@@ -348,17 +353,23 @@ impl Ran<'_> {
 
     /// Runs a GET or SET without options. Returns `false` if it must run as any other command, which can become a task.
     #[inline(always)]
-    fn run_short(&self, engine: &mut Engine, session: &Session, out: &mut Output, request: &Request) -> bool {
+    fn run_short(
+        &self,
+        worker: &mut WorkerContext,
+        session: &Session,
+        out: &mut Output,
+        request: &Request,
+    ) -> bool {
         let (arguments, hash) = (self.arguments(request), request.hash.expect("it has a key"));
         let key = (request.space, self.stored_key(request, &arguments[1]));
-        dispatch::execute_short(engine, session, out, hash, key, arguments.get(2))
+        dispatch::execute_short(worker, session, out, hash, key, arguments.get(2))
     }
 
     // Without this attribute the compiler does not inline the function into the loop.
     #[inline(always)]
     fn run_one(
         &self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
@@ -369,23 +380,23 @@ impl Ran<'_> {
         match request.kind {
             Kind::Command(id) => {
                 let hash = request.hash.unwrap_or(KeyHash(0));
-                let mut context = Context { engine, session, out: output, id, hash, task: None };
+                let mut context = Context { worker, session, out: output, id, hash, task: None };
                 dispatch::execute(&mut context, &arguments());
                 context.task
             }
             // A web page can make a browser send this, with a body that looks like commands.
             Kind::UnknownCommand if unknown::is_http(&arguments()) => {
-                engine.recorder.error(ErrorKind::Protocol, None);
+                worker.recorder.error(ErrorKind::Protocol, None);
                 session.closing = true;
                 None
             }
             Kind::UnknownCommand => {
-                unknown::refuse_unknown(engine, session, output, &arguments());
+                unknown::refuse_unknown(worker, session, output, &arguments());
                 None
             }
             Kind::Frame => {
                 let limits = &self.batch.frame_limits;
-                dispatch::execute_frame(engine, session, output, input, limits, request.hash)
+                dispatch::execute_frame(worker, session, output, input, limits, request.hash)
             }
             Kind::Preamble => {
                 native::greet(session, output, input);
@@ -418,18 +429,23 @@ fn end_command(
 
 /// Sends the reason, and closes the connection.
 #[cold]
-pub(super) fn fail(engine: &mut Engine, connection: &mut Connection, output: &mut Output, failure: &Failure) {
+pub(super) fn fail(
+    worker: &mut WorkerContext,
+    connection: &mut Connection,
+    output: &mut Output,
+    failure: &Failure,
+) {
     if connection.session.closing {
         return;
     }
     match failure {
         Failure::Resp(error) => {
-            engine.recorder.error(ErrorKind::Protocol, None);
+            worker.recorder.error(ErrorKind::Protocol, None);
             reply::error(output.bytes(), format!("ERR {error}"));
         }
-        Failure::Native(error) => native::refuse_frame(engine, output, error),
+        Failure::Native(error) => native::refuse_frame(worker, output, error),
         // The client would misinterpret a reply.
-        Failure::Foreign(_) => engine.recorder.error(ErrorKind::Protocol, None),
+        Failure::Foreign(_) => worker.recorder.error(ErrorKind::Protocol, None),
     }
     connection.session.closing = true;
 }

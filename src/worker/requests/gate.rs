@@ -9,14 +9,14 @@ use crate::admin;
 use crate::admin::capture::commands::capture_needs_primary;
 use crate::admin::latency::latency_needs_primary;
 use crate::requests::admission::{Admission, Later, Reason};
-use crate::requests::batch::{Kind, Ran, Request};
+use crate::requests::batch::{Kind, Pipeline, Request};
 use annulus_command::CommandError;
 use annulus_command::blocking::Shape;
 use annulus_command::level::Leveled;
 use annulus_command::saving_error::SavingError;
 use annulus_command::spec::{CommandId, Flags, NodeCommand, Subject, entry};
 use annulus_core::types::Level;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::client::decode_request;
 use annulus_protocol::codec::frame::{Split, split_frame};
@@ -34,12 +34,12 @@ enum Need {
     Primary,
 }
 
-impl Ran<'_> {
+impl Pipeline<'_> {
     /// Judges a request of a session that [is gated](Session::is_gated); `None` if it passes.
     #[inline(never)]
     pub(crate) fn stop_at_gate(
         &self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         session: &Session,
         request: &Request,
     ) -> Option<Admission> {
@@ -70,12 +70,12 @@ impl Ran<'_> {
             Kind::UnknownCommand | Kind::Preamble => Need::Nothing,
         };
         let is_readable =
-            engine.shared.mirror.as_ref().is_some_and(|it| it.is_readable.load(Ordering::Acquire));
+            worker.shared.mirror.as_ref().is_some_and(|it| it.is_readable.load(Ordering::Acquire));
         match (need, session.binding()) {
             (Need::Nothing, _) => None,
             (Need::AnyStore, _) if is_readable => None,
-            (_, Binding::Bound) => engine.require_level(level).err().map(|error| Reason::Gate(error).into()),
-            (_, Binding::Refused(until)) if engine.now < until => {
+            (_, Binding::Bound) => worker.require_level(level).err().map(|error| Reason::Gate(error).into()),
+            (_, Binding::Refused(until)) if worker.now < until => {
                 Some(Reason::Gate(CommandError::NoPrimary).into())
             }
             _ => Some(Admission::Wait(Later::Gate)),

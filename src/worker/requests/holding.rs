@@ -5,7 +5,7 @@
 use crate::clients::saving::enqueue;
 use crate::native;
 use crate::proxy::waiting::runs_writes_here;
-use crate::requests::batch::{Kind, Ran, Request};
+use crate::requests::batch::{Kind, Pipeline, Request};
 use crate::state::features::Connections;
 use crate::state::held_replies::{HeldReplies, Waiting};
 use annulus_command::counted::is_write;
@@ -13,15 +13,15 @@ use annulus_command::level::Leveled;
 use annulus_command::spec::{self, Subject};
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::clients::pause::Paused;
 use annulus_shared::config::work::SLOW_ARGUMENT_BYTES_MAX;
 use annulus_shared::session::transaction::Stage;
 
 /// The operation and the first key of a request.
-fn described<'b>(ran: &Ran<'b>, request: &Request) -> Option<(u16, &'b [u8])> {
-    let (input, batch) = (&ran.input[request.start..], ran.batch);
+fn described<'b>(pipeline: &Pipeline<'b>, request: &Request) -> Option<(u16, &'b [u8])> {
+    let (input, batch) = (&pipeline.input[request.start..], pipeline.batch);
     let Kind::Command(id) = request.kind else {
         let frame = Some(input).filter(|_| matches!(request.kind, Kind::Frame))?;
         return native::described(frame, &batch.frame_limits).map(|(it, key)| (it, key.unwrap_or_default()));
@@ -41,45 +41,49 @@ fn described<'b>(ran: &Ran<'b>, request: &Request) -> Option<(u16, &'b [u8])> {
 #[inline]
 pub(crate) fn hold_requests(
     connections: &mut Connections,
-    engine: &mut Engine,
-    ran: &Ran<'_>,
+    worker: &mut WorkerContext,
+    pipeline: &Pipeline<'_>,
     stopped_at: Option<usize>,
 ) {
-    if engine.shared.store.journal().is_on() {
-        hold_and_time(connections, engine, ran, stopped_at);
+    if worker.shared.store.journal().is_on() {
+        hold_and_time(connections, worker, pipeline, stopped_at);
     }
 }
 
 #[inline(never)]
 fn hold_and_time(
     connections: &mut Connections,
-    engine: &mut Engine,
-    ran: &Ran<'_>,
+    worker: &mut WorkerContext,
+    pipeline: &Pipeline<'_>,
     stopped_at: Option<usize>,
 ) {
-    let logged = engine.slow_log.take_new(connections.slab[ran.slot].peer);
-    connections.service.confirming.confirm(engine, &mut connections.slab[ran.slot].session, ran.slot);
+    let logged = worker.slow_log.take_new(connections.slab[pipeline.slot].peer);
+    connections.service.confirming.confirm(
+        worker,
+        &mut connections.slab[pipeline.slot].session,
+        pipeline.slot,
+    );
     let HeldReplies { queue, counted, keys } = &mut connections.service.held;
     let Some(held) = enqueue(
         queue,
         &mut connections.service.confirming,
-        engine,
-        &mut connections.slab[ran.slot],
-        ran.slot,
+        worker,
+        &mut connections.slab[pipeline.slot],
+        pipeline.slot,
     ) else {
-        return engine.recorder.note_sent();
+        return worker.recorder.note_sent();
     };
     let others = counted.len();
-    engine.recorder.take_held(|requests| counted.push_back(requests));
-    let requests = ran.batch.requests[ran.requests.clone()].iter();
+    worker.recorder.take_held(|requests| counted.push_back(requests));
+    let requests = pipeline.batch.requests[pipeline.requests.clone()].iter();
     let requests = requests.take_while(|request| stopped_at.is_none_or(|at| request.start < at));
-    let mut all = requests.filter_map(|request| described(ran, request)).peekable();
+    let mut all = requests.filter_map(|request| described(pipeline, request)).peekable();
     let first = all.peek().copied();
     let about = all.find(|(operation, _)| is_write(*operation)).or(first);
     keys.extend(about.map_or(&[][..], |(_, key)| &key[..key.len().min(SLOW_ARGUMENT_BYTES_MAX)]));
     held.requests = Some(Waiting {
-        read_at: engine.now,
-        held_at: engine.time.now(),
+        read_at: worker.now,
+        held_at: worker.time.now(),
         counted: counted.len() - others,
         logged,
         about: about.map(|(operation, key)| (operation, key.len())),
@@ -91,29 +95,29 @@ fn hold_and_time(
 #[cold]
 pub(crate) fn hold_back_writes(
     connections: &mut Connections,
-    engine: &Engine,
-    ran: &mut Ran<'_>,
+    worker: &WorkerContext,
+    pipeline: &mut Pipeline<'_>,
     end: usize,
 ) -> Option<usize> {
     seeded_bug!(BurstRefused => return None);
-    let journal = engine.shared.store.journal();
-    let session = &connections.slab[ran.slot].session;
+    let journal = worker.shared.store.journal();
+    let session = &connections.slab[pipeline.slot].session;
     // The rest of an EXEC has run already, and replicas have bounds of their own.
-    if !engine.has_all_keys || !session.is_authenticated() || session.stage() == Stage::Replying {
+    if !worker.has_all_keys || !session.is_authenticated() || session.stage() == Stage::Replying {
         return None;
     }
-    let requests = &ran.batch.requests[ran.requests.clone()];
+    let requests = &pipeline.batch.requests[pipeline.requests.clone()];
     let ends = requests.iter().skip(1).map(|next| next.start).chain([end]);
     let must_wait = |(request, end): (&Request, usize)| {
         (journal.is_behind() || end - request.start >= LONG_VALUE_BYTES_MIN)
-            && ran.weakest_pause(&engine.shared, session, request) == Some(Paused::Writes)
+            && pipeline.weakest_pause(&worker.shared, session, request) == Some(Paused::Writes)
     };
     let at = requests.iter().zip(ends).position(must_wait)?;
-    if !runs_writes_here(connections, ran.slot) {
+    if !runs_writes_here(connections, pipeline.slot) {
         return None;
     }
     // The connection is then held, and so [`bound_held`] has it wait.
     journal.wait_for(journal.last());
-    ran.requests.end = ran.requests.start + at;
+    pipeline.requests.end = pipeline.requests.start + at;
     Some(requests[at].start)
 }

@@ -14,13 +14,13 @@ use crate::clients::users::adopt_users;
 use crate::config::turn;
 use crate::local::command_task::CommandTask;
 use crate::proxy::attend_passage;
-use crate::requests::batch::{Batch, Behind, Failure, Kind, Ran, Source, Span};
+use crate::requests::batch::{Batch, Behind, Failure, Kind, Pipeline, Source, Span};
 use crate::requests::execute::fail;
 use crate::requests::holding::{hold_back_writes, hold_requests};
 use crate::state::features::{Connection, Connections, Spawn};
 use crate::state::layout::Layout;
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::request::ParseProgress;
 use annulus_protocol::message::trace::{Culprit, Work};
 use annulus_protocol::node::Limits;
@@ -75,7 +75,7 @@ impl Intake {
 
     /// Reads the requests of a connection.
     #[inline(always)]
-    pub(crate) fn read(&mut self, engine: &mut Engine, connections: &mut Connections, slot: usize) {
+    pub(crate) fn read(&mut self, worker: &mut WorkerContext, connections: &mut Connections, slot: usize) {
         let space = &mut self.input[self.used..][..turn::READ_BYTES];
         let Some(connection) = connections.slab.get_mut(slot) else { return };
         // If the connection was closed meanwhile, another one may have its slot and an entry of its own.
@@ -83,34 +83,34 @@ impl Intake {
             return;
         }
         if connection.half_closed_since.is_some() {
-            return connections.drain(engine, slot, space);
+            return connections.drain(worker, slot, space);
         }
         if connection.unsaved > 0 {
-            bound_held(connections, engine, slot);
+            bound_held(connections, worker, slot);
         }
         if connections.slab[slot].waiting_bytes() > 0 {
-            connections.write(engine, slot);
+            connections.write(worker, slot);
         }
         let Some(connection) = connections.slab.get_mut(slot) else { return };
         if connection.session.readiness.waits() || connection.waiting_bytes() > 0 {
             if connection.session.readiness.waits() {
-                return settle_waiting(connections, engine, slot, space);
+                return settle_waiting(connections, worker, slot, space);
             }
-            if connection.session.closing || connection.is_full(&engine.limits) {
-                return connections.read_ahead(engine, slot, space);
+            if connection.session.closing || connection.is_full(&worker.limits) {
+                return connections.read_ahead(worker, slot, space);
             }
         }
         if connection.session.closing {
-            return connections.settle(engine, slot);
+            return connections.settle(worker, slot);
         }
-        let seed = engine.shared.store.seed();
+        let seed = worker.shared.store.seed();
         if !connection.has_requests() && connection.readable {
             if connection.session.protocol == Protocol::Unknown && connection.stream.is_handshaking() {
                 return connections.defer_handshake(slot);
             }
             let awaits_long = !connection.input.is_empty() && connection.input.awaits_long();
             let received = if awaits_long {
-                let is_first = mem::replace(&mut self.read_long_at, engine.now) != engine.now;
+                let is_first = mem::replace(&mut self.read_long_at, worker.now) != worker.now;
                 connection
                     .receive_long(if is_first { turn::LONG_READ_BYTES } else { turn::READ_BYTES }, space)
             } else {
@@ -118,14 +118,14 @@ impl Intake {
             };
             let count = match received {
                 Received::Bytes(count) => count,
-                Received::Failed(error) => return connections.close_failed(engine, slot, &error),
+                Received::Failed(error) => return connections.close_failed(worker, slot, &error),
             };
             if count > 0 {
                 if connection.session.protocol == Protocol::Unknown && connection.stream.is_certified() {
-                    begin_session(connection, &engine.shared);
+                    begin_session(connection, &worker.shared);
                 }
-                (connection.active_at, connection.received_at) = (engine.now, engine.now);
-                engine.recorder.totals.bytes_read += count as u64;
+                (connection.active_at, connection.received_at) = (worker.now, worker.now);
+                worker.recorder.totals.bytes_read += count as u64;
                 if connection.input.is_empty() {
                     let (input, progress) = (&space[..count], ParseProgress::default());
                     let span = self.batch.add(slot, &mut connection.session, input, progress, seed);
@@ -143,14 +143,14 @@ impl Intake {
             self.batch.add(slot, session, input.bytes(), input.progress, seed);
             self.batch.note_own(input.held_bytes());
         } else {
-            connections.settle(engine, slot);
+            connections.settle(worker, slot);
         }
     }
 
     /// Runs all requests that were read, and writes the replies.
     pub(crate) fn execute(
         &mut self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         layout: &mut Layout,
         connections: &mut Connections,
     ) {
@@ -158,9 +158,9 @@ impl Intake {
             return;
         }
         // Whatever was read after a change of users was answered is subject to it.
-        adopt_users(connections, engine);
-        layout.begin_batch(engine);
-        let Engine { key_samples, shared, clock, .. } = engine;
+        adopt_users(connections, worker);
+        layout.begin_batch(worker);
+        let WorkerContext { key_samples, shared, clock, .. } = worker;
         key_samples.count(self.batch.requests.len(), |index| {
             let hash = self.batch.requests[index].hash?;
             if shared.store.evictor().evicts() {
@@ -169,39 +169,43 @@ impl Intake {
             Some(hash)
         });
         for index in 0..self.batch.spans.len() {
-            self.execute_span(engine, layout, connections, index);
+            self.execute_span(worker, layout, connections, index);
         }
-        engine.worked_until = engine.time.now();
-        engine.lap_at(engine.worked_until, |engine| self.culprit(engine, connections));
+        worker.worked_until = worker.time.now();
+        worker.lap_at(worker.worked_until, |worker| self.culprit(worker, connections));
         self.batch.clear();
         self.used = 0;
-        let elapsed_ns = engine.worked_until.nanos_since(engine.now);
-        engine.recorder.finish_turn(elapsed_ns);
+        let elapsed_ns = worker.worked_until.nanos_since(worker.now);
+        worker.recorder.finish_turn(elapsed_ns);
     }
 
-    fn ran<'b>(&'b self, span: &Span, input: &'b [u8]) -> Ran<'b> {
+    fn pipeline<'b>(&'b self, span: &Span, input: &'b [u8]) -> Pipeline<'b> {
         let (requests, slot) = (span.first..span.end, span.connection);
-        Ran { batch: &self.batch, input, requests, slot, alone_until: 0.into() }
+        Pipeline { batch: &self.batch, input, requests, slot, alone_until: 0.into() }
     }
 
     /// The requests that were read from the only connection of a batch.
-    pub(crate) fn unexecuted<'b>(&'b self, connection: &'b Connection) -> Ran<'b> {
+    pub(crate) fn unexecuted<'b>(&'b self, connection: &'b Connection) -> Pipeline<'b> {
         let span = &self.batch.spans[0];
         match span.source {
-            Source::Arena(start) => self.ran(span, &self.input[start..]),
-            Source::Own | Source::Held => self.ran(span, connection.input.bytes()),
+            Source::Arena(start) => self.pipeline(span, &self.input[start..]),
+            Source::Own | Source::Held => self.pipeline(span, connection.input.bytes()),
         }
     }
 
     /// What has made a batch slow. Requests in a connection's own buffer have had their own lap.
     #[cold]
-    fn culprit(&self, Engine { shared, laps, .. }: &Engine, connections: &Connections) -> Culprit {
+    fn culprit(
+        &self,
+        WorkerContext { shared, laps, .. }: &WorkerContext,
+        connections: &Connections,
+    ) -> Culprit {
         let has_most = |span: &&Span| matches!(span.source, Source::Arena(_)) && 2 * span.length > self.used;
         match self.batch.spans.iter().find(has_most).map(|it| (it, connections.slab.get(it.connection))) {
             // Short requests are rarely to blame.
             _ if !laps.is_certain => Work::Other.into(),
             Some((span @ &Span { source: Source::Arena(start), .. }, Some(connection))) => {
-                self.ran(span, &self.input[start..]).culprit(shared, connection, span.consumed)
+                self.pipeline(span, &self.input[start..]).culprit(shared, connection, span.consumed)
             }
             _ => Work::Requests.into(),
         }
@@ -210,7 +214,7 @@ impl Intake {
     /// Runs the requests of one span.
     fn execute_span(
         &mut self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         layout: &mut Layout,
         connections: &mut Connections,
         index: usize,
@@ -229,28 +233,29 @@ impl Intake {
             (Source::Arena(start), _) => &self.input[start..][..length],
             (_, own) => own.as_ref().map_or(&[][..], Own::bytes),
         };
-        engine.peer = connection.peer;
-        follow_unsaved(connection, engine);
-        let mut ran = Ran { batch, input, requests: span.first..span.end, slot, alone_until: 0.into() };
-        let waits = if engine.budget.is_spent() { ran.leave_long(engine, consumed) } else { None };
-        let waits = match engine.shared.store.journal().is_crowded() {
-            true => hold_back_writes(connections, engine, &mut ran, waits.unwrap_or(consumed)).or(waits),
+        worker.peer = connection.peer;
+        follow_unsaved(connection, worker);
+        let mut pipeline =
+            Pipeline { batch, input, requests: span.first..span.end, slot, alone_until: 0.into() };
+        let waits = if worker.budget.is_spent() { pipeline.leave_long(worker, consumed) } else { None };
+        let waits = match worker.shared.store.journal().is_crowded() {
+            true => hold_back_writes(connections, worker, &mut pipeline, waits.unwrap_or(consumed)).or(waits),
             false => waits,
         };
         let connection = &mut connections.slab[slot];
-        let high = output_bytes_max(&engine.limits, length);
+        let high = output_bytes_max(&worker.limits, length);
         let authenticated = connection.session.is_authenticated();
         if let Some(Own::Held(bytes)) = &own {
-            layout.share_input(engine, Some(bytes));
+            layout.share_input(worker, Some(bytes));
         }
-        let (stopped_at, task) = ran.run(engine, layout, connections, &mut output, high);
+        let (stopped_at, task) = pipeline.run(worker, layout, connections, &mut output, high);
         let (stopped_at, connection) = (stopped_at.or(waits), &mut connections.slab[slot]);
         if let Some(Own::Held(_)) = own {
-            layout.share_input(engine, None);
+            layout.share_input(worker, None);
         }
         if own.is_some() {
             let end = waits.unwrap_or(consumed);
-            engine.lap_at(engine.time.glance(), |engine| ran.culprit(&engine.shared, connection, end));
+            worker.lap_at(worker.time.glance(), |worker| pipeline.culprit(&worker.shared, connection, end));
         }
         if let Some(Kind::Command(id)) = batch.requests[span.first..span.end].last().map(|last| last.kind) {
             connection.session.details.command = Some(id);
@@ -258,19 +263,19 @@ impl Intake {
         let behind = if stopped_at.is_some() { &Behind::Unseen } else { &span.behind };
         if let Behind::Failure(failure) = behind {
             if let Failure::Foreign(name) = failure {
-                log_foreign(engine, &mut connections.limited_log, name);
+                log_foreign(worker, &mut connections.limited_log, name);
             }
             // A client that was authenticated in this turn may continue with a request that was too long before. An
             // error behind a task is found again, and reported, when the task has ended.
             if task.is_none() && authenticated == connection.session.is_authenticated() {
-                fail(engine, connection, &mut output, failure);
+                fail(worker, connection, &mut output, failure);
             }
         }
         if let Some(task) = task {
-            spawn(engine, connections, slot, *task);
+            spawn(worker, connections, slot, *task);
         }
-        spare_unbound(connections, engine, slot);
-        hold_requests(connections, engine, &ran, stopped_at);
+        spare_unbound(connections, worker, slot);
+        hold_requests(connections, worker, &pipeline, stopped_at);
         let connection = &mut connections.slab[slot];
         let rest = stopped_at.unwrap_or(consumed);
         if rest < length && !connection.session.closing {
@@ -284,37 +289,37 @@ impl Intake {
         {
             self.spare_inputs.extend(input.into_buffer());
         }
-        connections.send_unless_held(engine, slot, output);
-        connections.settle(engine, slot);
+        connections.send_unless_held(worker, slot, output);
+        connections.settle(worker, slot);
     }
 }
 
 /// Settles a connection that runs no request now. The event may matter to its task.
 #[inline(never)]
-fn settle_waiting(connections: &mut Connections, engine: &mut Engine, slot: usize, space: &mut [u8]) {
+fn settle_waiting(connections: &mut Connections, worker: &mut WorkerContext, slot: usize, space: &mut [u8]) {
     if connections.slab[slot].attachment.passage.is_some() {
-        attend_passage(connections, engine, slot, space);
+        attend_passage(connections, worker, slot, space);
     }
     connections.on_connection_event(slot);
-    connections.settle(engine, slot);
+    connections.settle(worker, slot);
 }
 
 /// Counts and logs the running client, which speaks the protocol with this name.
 #[cold]
-fn log_foreign(engine: &mut Engine, log: &mut LimitedLog, name: &str) {
-    engine.recorder.totals.foreign_connections += 1;
+fn log_foreign(worker: &mut WorkerContext, log: &mut LimitedLog, name: &str) {
+    worker.recorder.totals.foreign_connections += 1;
     let why = format!("it speaks {name}, and this port is for RESP and the native protocol");
-    log.log_client(engine.now, "closed", engine.peer, &why);
+    log.log_client(worker.now, "closed", worker.peer, &why);
 }
 
 /// Hands the task that a request has become to the scheduler.
 #[cold]
-fn spawn(engine: &mut Engine, connections: &mut Connections, slot: usize, mut task: Spawn) {
+fn spawn(worker: &mut WorkerContext, connections: &mut Connections, slot: usize, mut task: Spawn) {
     // A command that goes on is counted when it ends, with its whole time.
     if let Some(command) = task.task_mut::<CommandTask>() {
-        engine.recorder.uncount(command.operation);
+        worker.recorder.uncount(command.operation);
     }
-    connections.spawn_task(engine, slot, task);
+    connections.spawn_task(worker, slot, task);
 }
 
 /// Keeps the bytes that were not executed: `rest` of the connection's own buffer, or of the worker's `input`.

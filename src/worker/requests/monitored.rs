@@ -6,14 +6,14 @@
 use std::num::NonZeroU32;
 
 use crate::push::monitor::show_line;
-use crate::requests::batch::{Kind, Ran, Request};
+use crate::requests::batch::{Kind, Pipeline, Request};
 use crate::requests::transactions::behind_level;
 use annulus_command::monitor::{Origin, is_shown, words_of, write_command, write_words};
 use annulus_command::parse::database;
 use annulus_command::spec::{CommandId, entry, find, named};
 use annulus_core::space::Space;
-use annulus_execute::engine::Engine;
 use annulus_execute::preparation::obstacle;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_program::calls::Calls;
 use annulus_protocol::codec::client::decode_request;
 use annulus_protocol::codec::frame::{Split, split_frame};
@@ -36,12 +36,12 @@ pub(crate) struct BeforeMonitored {
     may_run: bool,
 }
 
-impl Ran<'_> {
+impl Pipeline<'_> {
     /// Draws the lot of a request, and has the calls of its scripts held.
     #[cold]
     pub(crate) fn begin_monitored(
         &self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         session: &Session,
         request: &Request,
     ) -> BeforeMonitored {
@@ -49,9 +49,9 @@ impl Ran<'_> {
             Stage::None => Some(fastrand::u32(1..)),
             _ => session.monitoring.transaction.as_ref().map(|transaction| transaction.queued.lot),
         };
-        let has_calls = |lot: &u32| self.runs_scripts(session, request) && engine.shared.monitors.want(*lot);
+        let has_calls = |lot: &u32| self.runs_scripts(session, request) && worker.shared.monitors.want(*lot);
         let script = lot.filter(has_calls).and_then(NonZeroU32::new);
-        (engine.publishing.monitored.lot, engine.publishing.monitored.holds_calls) = (script, true);
+        (worker.publishing.monitored.lot, worker.publishing.monitored.holds_calls) = (script, true);
         BeforeMonitored { stage: session.stage(), lot, may_run: obstacle(session).is_ok() }
     }
 
@@ -59,13 +59,13 @@ impl Ran<'_> {
     #[cold]
     pub(crate) fn end_monitored(
         &self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         session: &mut Session,
         admitted: Option<&Request>,
         BeforeMonitored { stage: before, lot, may_run }: BeforeMonitored,
         has_begun: bool,
     ) {
-        let mut calls = std::mem::take(&mut engine.publishing.monitored).held;
+        let mut calls = std::mem::take(&mut worker.publishing.monitored).held;
         // EXEC runs again until its reply is complete.
         let ends = before != Stage::None && session.stage() == Stage::None;
         let has_run = ends || has_begun && (before == Stage::None || session.stage() == Stage::Queuing);
@@ -75,20 +75,20 @@ impl Ran<'_> {
                 let is_exec = matches!(behind_level(id, &arguments), Ok((EXEC, ..)));
                 if ends && is_exec && (may_run || before != Stage::Queuing) {
                     // As in Valkey, what a transaction has run stands before its EXEC.
-                    let client = Some(engine.shared.clients.origin_of(engine.peer));
-                    show_calls(engine, session.monitoring.transaction.as_ref().map(|it| &it.queued), client);
-                    show_calls(engine, calls.take().as_deref(), None);
+                    let client = Some(worker.shared.clients.origin_of(worker.peer));
+                    show_calls(worker, session.monitoring.transaction.as_ref().map(|it| &it.queued), client);
+                    show_calls(worker, calls.take().as_deref(), None);
                 }
-                show_command(engine, session, lot, id, &arguments);
+                show_command(worker, session, lot, id, &arguments);
             }
-            (Some(request @ Request { kind: Kind::Frame, .. }), _) => self.show_frame(engine, request),
+            (Some(request @ Request { kind: Kind::Frame, .. }), _) => self.show_frame(worker, request),
             // Without a lot, the transaction began before anyone monitored.
             _ => {}
         }
         if session.stage() == Stage::None {
             session.monitoring.transaction = None;
         }
-        show_calls(engine, calls.as_deref(), None);
+        show_calls(worker, calls.as_deref(), None);
     }
 
     /// Whether a request runs a script now, by itself or in its transaction.
@@ -106,13 +106,13 @@ impl Ran<'_> {
     }
 
     /// Shows a native request, or each request of a batch.
-    fn show_frame(&self, engine: &mut Engine, request: &Request) {
+    fn show_frame(&self, worker: &mut WorkerContext, request: &Request) {
         let limits = &self.batch.frame_limits;
         let Ok(Split::Frame(frame)) = split_frame(&self.input[request.start..], limits) else { return };
         let Ok(envelope) = decode_request(frame, limits) else { return };
         let mut show_native = |request: &NativeRequest<'_>| {
             let Some(words) = words_of(request) else { return };
-            show(engine, fastrand::u32(..), Space::DEFAULT, |out, origin| write_words(out, origin, &words));
+            show(worker, fastrand::u32(..), Space::DEFAULT, |out, origin| write_words(out, origin, &words));
         };
         match envelope.request {
             NativeRequest::Batch(batch) => {
@@ -123,16 +123,16 @@ impl Ran<'_> {
     }
 }
 
-fn show_calls(engine: &mut Engine, calls: Option<&Calls>, client: Option<Address>) {
+fn show_calls(worker: &mut WorkerContext, calls: Option<&Calls>, client: Option<Address>) {
     if let Some(calls) = calls {
-        engine.publishing.show_calls(&engine.shared, engine.time, calls, client);
-        engine.wake_receivers();
+        worker.publishing.show_calls(&worker.shared, worker.time, calls, client);
+        worker.wake_receivers();
     }
 }
 
 /// Shows a command, or keeps its line for the EXEC of its transaction.
 fn show_command(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &mut Session,
     lot: u32,
     id: CommandId,
@@ -155,20 +155,20 @@ fn show_command(
         transaction => {
             let begun = || Box::new(ShownTransaction { queued: Calls::new(lot), database: space });
             *transaction = is_queuing.then(begun);
-            show(engine, lot, space, |out, origin| write_command(out, Some(origin), id, at, arguments));
+            show(worker, lot, space, |out, origin| write_command(out, Some(origin), id, at, arguments));
         }
     }
 }
 
 /// Gives the line of the running request to the monitors whose samples have `lot`.
-fn show(engine: &mut Engine, lot: u32, database: Space, write: impl Fn(&mut Vec<u8>, Origin)) {
-    let client = Some(engine.shared.clients.origin_of(engine.peer));
-    let origin = Origin { at_us: engine.time.wall_us(), database, client };
-    if engine.shared.monitors.are_relayed() {
+fn show(worker: &mut WorkerContext, lot: u32, database: Space, write: impl Fn(&mut Vec<u8>, Origin)) {
+    let client = Some(worker.shared.clients.origin_of(worker.peer));
+    let origin = Origin { at_us: worker.time.wall_us(), database, client };
+    if worker.shared.monitors.are_relayed() {
         let mut line = Vec::new();
         write(&mut line, origin);
-        engine.charge_value(line.len());
-        engine.publishing.relayed_lines.push(line);
+        worker.charge_value(line.len());
+        worker.publishing.relayed_lines.push(line);
     }
-    show_line(engine, lot, |out| write(out, origin));
+    show_line(worker, lot, |out| write(out, origin));
 }

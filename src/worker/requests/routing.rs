@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 
-use crate::requests::batch::{Kind, Ran, Request};
+use crate::requests::batch::{Kind, Pipeline, Request};
 use crate::requests::outlook::outlook;
 use crate::state::features::{Attachment, Connection};
 use crate::state::layout::Layout;
 use annulus_core::types::KeyHash;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_reactor::net::output::Output;
 use annulus_ring::{Client, Dispatch, begin_native};
 use annulus_shared::mirror::WorkerRole;
@@ -17,16 +17,16 @@ use annulus_shared::session::{Replies, Session};
 impl Layout {
     /// Reads the clock, if the following requests will wait for their replicas.
     #[inline]
-    pub(crate) fn begin_batch(&self, engine: &mut Engine) {
+    pub(crate) fn begin_batch(&self, worker: &mut WorkerContext) {
         if let Self::Ring(_) = self {
-            engine.batch_at = engine.time.now();
+            worker.batch_at = worker.time.now();
         }
     }
 
     /// Lets the requests that run next share the long values in `input`.
     #[cold]
-    pub(crate) fn share_input(&mut self, engine: &mut Engine, input: Option<&Bytes>) {
-        engine.long_input = input.cloned();
+    pub(crate) fn share_input(&mut self, worker: &mut WorkerContext, input: Option<&Bytes>) {
+        worker.long_input = input.cloned();
         self.ring_mut().into_iter().for_each(|ring| ring.share_input(input));
     }
 
@@ -50,8 +50,8 @@ impl Layout {
     #[inline]
     pub(crate) fn dispatch(
         &mut self,
-        engine: &mut Engine,
-        ran: &Ran<'_>,
+        worker: &mut WorkerContext,
+        pipeline: &Pipeline<'_>,
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
@@ -61,24 +61,24 @@ impl Layout {
         };
         let silent = connection.session.replies() != Replies::All;
         let hash = request.hash.unwrap_or(KeyHash(0));
-        let input = &ran.input[request.start..];
+        let input = &pipeline.input[request.start..];
         let Connection { session, attachment: Attachment { pending_replies, .. }, received_at, .. } =
             connection;
         let received = *received_at;
         let outlook = &|| {
-            let requests = &ran.batch.requests[ran.requests.clone()];
+            let requests = &pipeline.batch.requests[pipeline.requests.clone()];
             outlook(&requests[requests.partition_point(|it| it.start < request.start)..])
         };
         let mut client =
-            Client { slot: ran.slot, session, pending_replies, received, out: output, silent, outlook };
-        let mut dispatcher = ring.dispatcher(engine, &mut client);
+            Client { slot: pipeline.slot, session, pending_replies, received, out: output, silent, outlook };
+        let mut dispatcher = ring.dispatcher(worker, &mut client);
         let begun = match request.kind {
-            Kind::Command(id) => dispatcher.begin(id, &ran.arguments(request), hash),
-            Kind::Frame => begin_native(&mut dispatcher, input, &ran.batch.frame_limits, hash),
+            Kind::Command(id) => dispatcher.begin(id, &pipeline.arguments(request), hash),
+            Kind::Frame => begin_native(&mut dispatcher, input, &pipeline.batch.frame_limits, hash),
             Kind::UnknownCommand | Kind::Preamble => dispatcher.begin_other(),
         };
         // Work on a long value may have been done at once.
-        engine.ends_turn |= ring.charge(&mut engine.budget);
+        worker.ends_turn |= ring.charge(&mut worker.budget);
         begun
     }
 }

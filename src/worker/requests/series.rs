@@ -10,15 +10,15 @@ use crate::config::turn::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_MEET_ONE
 use crate::config::work::STEPS_PER_TAKEN_SHARD;
 use crate::local::programs::run_series;
 use crate::push::channels::task::ChannelTask;
-use crate::requests::batch::{Kind, Ran, Request};
+use crate::requests::batch::{Kind, Pipeline, Request};
 use crate::requests::dispatch::time_request;
 use crate::state::features::{Features, Spawn, TaskContext};
 use annulus_command::spec::{CommandId, entry};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::commit::access_of;
-use annulus_execute::engine::Engine;
 use annulus_execute::replies::log_if_slow;
 use annulus_execute::stop::{Obstacle, Stop};
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::message::trace::WaitReason;
 use annulus_protocol::metrics::ErrorKind;
 use annulus_reactor::net::output::Output;
@@ -47,7 +47,7 @@ impl Task<Features> for ShardWait {
         if std::mem::replace(&mut self.has_yielded, true) {
             return Poll::Done;
         }
-        context.culprit = context.engine.shared.helpers.committing();
+        context.culprit = context.worker.shared.helpers.committing();
         context.yield_turn(WaitReason::Shard)
     }
 }
@@ -71,14 +71,14 @@ fn may_lock(shared: &Shared, keys: usize) -> bool {
     keys == 1 || keys * keys * (shared.mailboxes.len() - 1) * SERIES_MEET_ONE_IN <= shared.store.shard_count()
 }
 
-impl Ran<'_> {
+impl Pipeline<'_> {
     /// The series that begins with the admitted request at this index, if there is one. None of its commands changes
     /// the session, so all can be admitted before the first one runs.
-    fn series_at(&self, engine: &Engine, session: &Session, index: usize) -> Option<&[Request]> {
-        if index < self.alone_until.get() || engine.times_all {
+    fn series_at(&self, worker: &WorkerContext, session: &Session, index: usize) -> Option<&[Request]> {
+        if index < self.alone_until.get() || worker.times_all {
             return None;
         }
-        let (requests, shared) = (&self.batch.requests[index..self.requests.end], &*engine.shared);
+        let (requests, shared) = (&self.batch.requests[index..self.requests.end], &*worker.shared);
         let (mut bytes, mut keys, mut last) = (0, 0, None);
         let is_part = |request: &&Request| {
             let (Some(hash), Some(_)) = (request.hash, command_of(request)) else { return false };
@@ -100,20 +100,20 @@ impl Ran<'_> {
     #[inline(never)]
     pub(super) fn run_series(
         &self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         session: &mut Session,
         output: &mut Output,
         index: usize,
     ) -> Option<Series> {
-        let series = self.series_at(engine, session, index)?;
+        let series = self.series_at(worker, session, index)?;
         self.alone_until.set(index + series.len());
         let may_wait = u32::from(session.series_tries) < TRIES_ON_WORKER_MAX;
         // However many clients wait for a taken shard, their tries end with the budget of the turn.
-        if may_wait && session.series_tries > 0 && engine.budget.is_spent() {
+        if may_wait && session.series_tries > 0 && worker.budget.is_spent() {
             session.series_tries += 1;
             return Some(Series::waits());
         }
-        let (started, first) = (engine.time.now(), &series[0]);
+        let (started, first) = (worker.time.now(), &series[0]);
         let operation = |request: &Request| command_of(request).expect("it is a part of a series").0;
         let commands = series.iter().map(|request| self.arguments(request));
         let hashes = series.iter().filter_map(|request| request.hash);
@@ -121,25 +121,25 @@ impl Ran<'_> {
             series.iter().filter_map(command_of).all(|id| access_of(entry(id)) == Access::Shared);
         let access = if only_reads { Access::Shared } else { Access::Exclusive };
         let result =
-            run_series(engine, session, (hashes, commands), access, output, |engine, number, error| {
-                engine.recorder.error_reply(ErrorKind::State, Some(operation(&series[number])), error);
+            run_series(worker, session, (hashes, commands), access, output, |worker, number, error| {
+                worker.recorder.error_reply(ErrorKind::State, Some(operation(&series[number])), error);
             });
         // Alone, each request would meet the taken shard too, and make a commit of its own.
         let waits = matches!(result, Err(Stop::Retry(Obstacle::SHARD))) && may_wait;
         seeded_bug!(TakenShardEndsSeries => let waits = false);
         session.series_tries = if waits { session.series_tries + 1 } else { 0 };
         if result.is_err() {
-            engine.budget.charge(if waits { STEPS_PER_TAKEN_SHARD } else { 0 });
+            worker.budget.charge(if waits { STEPS_PER_TAKEN_SHARD } else { 0 });
             return waits.then(Series::waits);
         }
-        series.iter().for_each(|request| engine.recorder.count(operation(request)));
+        series.iter().for_each(|request| worker.recorder.count(operation(request)));
         // A series is small work, so a slow one has waited, as its first request would have.
         let words = || excerpt(&self.arguments(first));
-        let spent_us = time_request(engine, session, operation(first), started, words) / 1000;
-        log_if_slow(engine, session, operation(first), spent_us, words);
+        let spent_us = time_request(worker, session, operation(first), started, words) / 1000;
+        log_if_slow(worker, session, operation(first), spent_us, words);
         Some(Series::Ran(
             series.len(),
-            engine.room_after_program().map(|query| Spawn::new(ChannelTask::new(query))),
+            worker.room_after_program().map(|query| Spawn::new(ChannelTask::new(query))),
         ))
     }
 }

@@ -8,7 +8,7 @@ use crate::state::features::{Connection, Connections};
 use crate::state::layout::Layout;
 use crate::state::tracer::Tracer;
 use annulus_execute::config::trace::REQUESTS_PER_TRACED_KEY;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::sockets::Events;
 use annulus_protocol::message::trace::{ConnectionStep, TraceRecord, UsedKey, Work};
 use annulus_reactor::config::turn;
@@ -17,10 +17,10 @@ use annulus_shared::statistics::slow_log::cut;
 impl Tracer {
     /// Records the keys of some of the requests that were read from one connection.
     fn sample_keys(&mut self, intake: &Intake, connection: &Connection) {
-        let ran = intake.unexecuted(connection);
+        let pipeline = intake.unexecuted(connection);
         while let Some(request) = intake.batch.requests.get(self.unsampled) {
             self.unsampled += REQUESTS_PER_TRACED_KEY;
-            let key = ran
+            let key = pipeline
                 .first_key(request)
                 .map(|name| UsedKey { database: request.space.number(), name: cut(name) });
             key.into_iter().for_each(|key| self.recording.add(&TraceRecord::Used(key)));
@@ -33,27 +33,27 @@ impl Tracer {
 #[cold]
 pub(crate) fn serve_traced(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     layout: &mut Layout,
     intake: &mut Intake,
     events: &Events,
 ) {
     let Some(mut tracer) = connections.service.tracer.take() else { return };
-    tracer.lookout.end_poll(engine.now, events.into_iter().count() >= turn::EVENTS);
+    tracer.lookout.end_poll(worker.now, events.into_iter().count() >= turn::EVENTS);
     let mut active = mem::take(&mut connections.active);
     for slot in active.drain(..) {
         let readable = connections.slab.get_mut(slot).filter(|connection| connection.readable);
         if let Some(tap) = readable.and_then(|connection| connection.stream.tap()) {
             tap.note_readable(tracer.lookout.unseen_since());
         }
-        intake.read(engine, connections, slot);
+        intake.read(worker, connections, slot);
         if intake.batch.spans.is_empty() {
             continue;
         }
         tracer.sample_keys(intake, &connections.slab[slot]);
-        let (client, begun) = (connections.slab[slot].id(slot), engine.lap(Work::Other));
-        intake.execute(engine, layout, connections);
-        let time = begun..engine.worked_until;
+        let (client, begun) = (connections.slab[slot].id(slot), worker.lap(Work::Other));
+        intake.execute(worker, layout, connections);
+        let time = begun..worker.worked_until;
         if let Some((earlier, since)) = tracer.unfinished.remove(&slot) {
             trace_step(connections, earlier, ConnectionStep::Ran(since..time.start));
         }

@@ -6,12 +6,12 @@
 use crate::clients::connection::is_within_reply;
 use crate::push::tracking::delivery::release;
 use crate::requests::admission::Later;
-use crate::requests::batch::{Kind, Ran, Request};
+use crate::requests::batch::{Kind, Pipeline, Request};
 use crate::requests::transactions::behind_level;
 use crate::state::features::{Connection, Spawn};
 use annulus_command::config::tracking::COMMAND_KEYS_MAX;
 use annulus_command::spec::{CommandId, Flags, ProgramCommand, SET, Spec, Subject, entry, find, named};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_program::config::work::STEPS_PER_KEY;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_reactor::connection::ConnectionId;
@@ -26,23 +26,23 @@ const CLIENT: CommandId = named("client");
 const EXEC: CommandId = named("exec");
 const MULTI: CommandId = named("multi");
 
-impl Ran<'_> {
+impl Pipeline<'_> {
     /// Prepares a request of a client that tracks. Returns its stage, and the sequence number that it would get.
     #[inline(never)]
     pub(crate) fn begin_tracked(
         &self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
     ) -> (Stage, u64) {
         let (stage, sequence) = (connection.session.stage(), next_sequence(connection));
-        self.catch_up(engine, connection, output);
+        self.catch_up(worker, connection, output);
         // A cluster takes the commands of a transaction when it begins.
         if stage == Stage::Queuing && self.command(request).is_some_and(|(id, _)| id == EXEC) {
-            note_transaction(engine, self.slot, &connection.session);
+            note_transaction(worker, self.slot, &connection.session);
         }
-        Store::set_author(engine.has_all_keys.then_some(connection.session.id));
+        Store::set_author(worker.has_all_keys.then_some(connection.session.id));
         (stage, sequence)
     }
 
@@ -56,7 +56,7 @@ impl Ran<'_> {
     #[inline(never)]
     pub(crate) fn end_tracked(
         &self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         connection: &mut Connection,
         output: &mut Output,
         (request, is_refused): (&Request, bool),
@@ -68,32 +68,32 @@ impl Ran<'_> {
         // No CLIENT command uses up a CLIENT CACHING.
         let command = self.command(request).filter(|(id, _)| !is_refused || *id == CLIENT);
         if connection.session.tracking().is_none() {
-            engine.tracker.remove(self.slot);
+            worker.tracker.remove(self.slot);
         } else if stage == Stage::None {
             let sequence = (next_sequence(connection) > sequence).then_some(sequence);
-            note_command(engine, self.slot, &mut connection.session, command, sequence);
+            note_command(worker, self.slot, &mut connection.session, command, sequence);
         }
         if query.is_none() {
-            self.catch_up(engine, connection, output);
+            self.catch_up(worker, connection, output);
         }
-        engine.count_tracked();
+        worker.count_tracked();
     }
 
     /// Writes the invalidations that are due, if the output ends with a complete reply.
-    fn catch_up(&self, engine: &mut Engine, connection: &mut Connection, output: &mut Output) {
-        if engine.has_all_keys {
-            engine.collect_changes();
+    fn catch_up(&self, worker: &mut WorkerContext, connection: &mut Connection, output: &mut Output) {
+        if worker.has_all_keys {
+            worker.collect_changes();
         }
         if !is_within_reply(connection) && !connection.session.readiness.waits() {
-            release(engine, self.slot, &mut connection.session, output);
+            release(worker, self.slot, &mut connection.session, output);
         }
     }
 }
 
 /// Records the version of the key that a reply in a cluster is made from.
 #[inline]
-pub(crate) fn note_version(engine: &mut Engine, Finished { reply_to, reply, .. }: &Finished) {
-    if !engine.tracker.has_clients() {
+pub(crate) fn note_version(worker: &mut WorkerContext, Finished { reply_to, reply, .. }: &Finished) {
+    if !worker.tracker.has_clients() {
         return;
     }
     let version = match reply {
@@ -106,7 +106,7 @@ pub(crate) fn note_version(engine: &mut Engine, Finished { reply_to, reply, .. }
     };
     // A ballot is the version of all changes of its round, also of those that come after this request.
     let version = version.filter(|version| !version.is_ballot());
-    engine.tracker.note_reply(reply_to.client, reply_to.sequence, version);
+    worker.tracker.note_reply(reply_to.client, reply_to.sequence, version);
 }
 
 /// The sequence number of the connection's next request that waits for replicas.
@@ -120,7 +120,7 @@ fn next_sequence(connection: &Connection) -> u64 {
 
 /// Records the keys of a request outside a transaction, which has just begun.
 fn note_command(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     slot: usize,
     session: &mut Session,
     command: Option<(CommandId, Arguments<'_>)>,
@@ -134,15 +134,15 @@ fn note_command(
         Some(MULTI) if is_exception => Exception::Transaction,
         _ => Exception::None,
     };
-    if let Some(client) = engine.tracker.client(ConnectionId { slot, session: client }) {
+    if let Some(client) = worker.tracker.client(ConnectionId { slot, session: client }) {
         client.writes = id.is_some_and(|id| entry(id).writes() && !reads(entry(id)));
     }
     let mut keys = Keys { slot, records: tracking.records(is_exception), left: COMMAND_KEYS_MAX };
-    command.into_iter().for_each(|(id, arguments)| keys.note(engine, id, &arguments, sequence));
+    command.into_iter().for_each(|(id, arguments)| keys.note(worker, id, &arguments, sequence));
 }
 
 /// Records the keys of the transaction that an EXEC is about to run.
-fn note_transaction(engine: &mut Engine, slot: usize, session: &Session) {
+fn note_transaction(worker: &mut WorkerContext, slot: usize, session: &Session) {
     let (Some(tracking), Some(transaction)) = (session.tracking(), &session.transaction) else { return };
     // A CLIENT CACHING inside the transaction runs only after its reads, so all of them are recorded.
     let is_caching =
@@ -151,7 +151,7 @@ fn note_transaction(engine: &mut Engine, slot: usize, session: &Session) {
     let records = opts_in || tracking.records(tracking.exception == Exception::Transaction);
     let mut keys = Keys { slot, records, left: COMMAND_KEYS_MAX };
     for arguments in transaction.program.commands.iter() {
-        arguments.get(0).and_then(find).into_iter().for_each(|id| keys.note(engine, id, &arguments, None));
+        arguments.get(0).and_then(find).into_iter().for_each(|id| keys.note(worker, id, &arguments, None));
     }
 }
 
@@ -166,8 +166,14 @@ struct Keys {
 
 impl Keys {
     /// Records the keys of a command, whose reply in a cluster has the number `sequence`.
-    fn note(&mut self, engine: &mut Engine, id: CommandId, arguments: &Arguments<'_>, sequence: Option<u64>) {
-        let (spec, Engine { tracker, limits, budget, has_all_keys, .. }) = (entry(id), engine);
+    fn note(
+        &mut self,
+        worker: &mut WorkerContext,
+        id: CommandId,
+        arguments: &Arguments<'_>,
+        sequence: Option<u64>,
+    ) {
+        let (spec, WorkerContext { tracker, limits, budget, has_all_keys, .. }) = (entry(id), worker);
         let matters = if reads(spec) { self.records } else { spec.writes() && !*has_all_keys };
         if !matters || !spec.fits(arguments.len()) {
             return;

@@ -18,9 +18,9 @@ use annulus_command::users::actions::Action;
 use annulus_command::users::error::UserError;
 use annulus_command::{CommandError, Dialect};
 use annulus_execute::client_line::record_subcommand;
-use annulus_execute::engine::Engine;
 use annulus_execute::refusals::log_refusals;
 use annulus_execute::replies::{count_inner_errors, fail};
+use annulus_execute::worker_context::WorkerContext;
 use annulus_program::evaluate::is_evaluated;
 use annulus_program::rights::{Origin, Refused};
 use annulus_program::{Effect, Outcome};
@@ -55,7 +55,7 @@ pub(super) fn runs_at_once(id: CommandId, arguments: &Arguments<'_>) -> bool {
 
 /// Queues a command. If it is refused, EXEC will be refused too.
 pub(crate) fn queue(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &mut Session,
     out: &mut Output,
     id: CommandId,
@@ -70,21 +70,21 @@ pub(crate) fn queue(
         id = inner;
         transaction.program.setting.durable |= durable;
         check(inner, &arguments)?;
-        entry(id).check_protocol(engine.shared.programs.protocol.get())?;
+        entry(id).check_protocol(worker.shared.programs.protocol.get())?;
         is_apart =
-            !(is_evaluated(entry(id), &arguments) || shares_moment(id, &arguments, transaction, engine));
+            !(is_evaluated(entry(id), &arguments) || shares_moment(id, &arguments, transaction, worker));
         transaction.changes_subscriptions |= entry(id).channel_use().is_some() && !entry(id).publishes();
-        Ok(transaction.queue(&arguments, !is_apart, engine.queue_limit())?)
+        Ok(transaction.queue(&arguments, !is_apart, worker.queue_limit())?)
     });
     // The commands that the connection runs itself are counted then.
     if queued.is_err() || !is_apart {
-        engine.recorder.count(id.0);
+        worker.recorder.count(id.0);
     }
     match queued {
         Ok(()) => reply::simple(out.bytes(), "QUEUED"),
         Err(error) => {
             let error = refusal(session, id, error);
-            fail(engine, out, Dialect::Resp(session.resp), id.0, &error);
+            fail(worker, out, Dialect::Resp(session.resp), id.0, &error);
         }
     }
 }
@@ -96,12 +96,12 @@ fn shares_moment(
     id: CommandId,
     arguments: &Arguments<'_>,
     transaction: &Transaction,
-    engine: &Engine,
+    worker: &WorkerContext,
 ) -> bool {
-    engine.has_all_keys && matches!(entry(id).subject, Subject::Node(NodeCommand::Time))
+    worker.has_all_keys && matches!(entry(id).subject, Subject::Node(NodeCommand::Time))
         || entry(id).publishes()
             && !transaction.changes_subscriptions
-            && (engine.has_all_keys || !engine.is_congested(entry(id), arguments))
+            && (worker.has_all_keys || !worker.is_congested(entry(id), arguments))
 }
 
 /// What can be said against a command before it runs.
@@ -149,7 +149,7 @@ pub(crate) fn refusal(session: &mut Session, id: CommandId, error: CommandError)
 /// Goes on with the reply to EXEC until it is complete, or until a command becomes a task.
 #[cold]
 pub(super) fn reply_to_exec(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &mut Session,
     out: &mut Output,
 ) -> Option<Box<Spawn>> {
@@ -157,9 +157,9 @@ pub(super) fn reply_to_exec(
     let mut transaction = session.transaction.take().unwrap_or_default();
     if transaction.unsent.effects == 0 {
         session.monitoring.note_exec(Some(&transaction.unsent.outcome));
-        count_inner_errors(&mut engine.recorder, &transaction.unsent.outcome.reply);
+        count_inner_errors(&mut worker.recorder, &transaction.unsent.outcome.reply);
     }
-    let task = run_effects(engine, session, out, &mut transaction, is_sent);
+    let task = run_effects(worker, session, out, &mut transaction, is_sent);
     session.transaction = Some(transaction);
     if !is_sent {
         out.rewind(mark);
@@ -173,7 +173,7 @@ pub(super) fn reply_to_exec(
 }
 
 fn run_effects(
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     session: &mut Session,
     out: &mut Output,
     Transaction { unsent, own_commands, .. }: &mut Transaction,
@@ -184,7 +184,7 @@ fn run_effects(
         out.bytes().extend_from_slice(reply.get(unsent.bytes..*at).unwrap_or_default());
         (unsent.bytes, unsent.effects) = (*at, unsent.effects + 1);
         let Effect::Command = effect else {
-            publish(engine, std::slice::from_ref(entire));
+            publish(worker, std::slice::from_ref(entire));
             continue;
         };
         let Some(arguments) = own_commands.get(unsent.commands) else { continue };
@@ -195,12 +195,12 @@ fn run_effects(
         if let Some(forbidden) = session.forbidden(id, &arguments) {
             let (user, error) = (session.user_name().to_owned(), UserError::Forbidden(forbidden.clone()));
             let refused = Refused { user, origin: Origin::Transaction, forbidden, count: 1 };
-            log_refusals(engine, Some((session, engine.peer)), &[refused]);
-            fail(engine, out, Dialect::Resp(session.resp), id.0, &error.into());
+            log_refusals(worker, Some((session, worker.peer)), &[refused]);
+            fail(worker, out, Dialect::Resp(session.resp), id.0, &error.into());
             continue;
         }
-        let hash = engine.first_hash(session.database(), entry(id), &arguments);
-        let mut context = Context { engine, session, out, id, hash, task: None };
+        let hash = worker.first_hash(session.database(), entry(id), &arguments);
+        let mut context = Context { worker, session, out, id, hash, task: None };
         dispatch::execute(&mut context, &arguments);
         let task = if is_sent { context.task } else { context.task.and_then(Spawn::silenced) };
         if task.is_some() {

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use annulus_cluster::link::{Backlog, StreamMark};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::NodeNumber;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::message::peer::Publication;
 use annulus_reactor::scheduler::{TaskId, WaitList};
 use annulus_shared::channels::Route;
@@ -36,19 +36,19 @@ pub(crate) enum Awaited {
 
 impl Awaited {
     /// All nodes must confirm what their streams were told so far.
-    pub(crate) fn all_nodes(engine: &Engine) -> Self {
-        Self::Nodes(engine.publishing.streams.iter().map(|(node, stream)| (*node, stream.mark())).collect())
+    pub(crate) fn all_nodes(worker: &WorkerContext) -> Self {
+        Self::Nodes(worker.publishing.streams.iter().map(|(node, stream)| (*node, stream.mark())).collect())
     }
 
-    pub(crate) fn is_over(&self, engine: &Engine) -> bool {
-        let streams = &engine.publishing.streams;
+    pub(crate) fn is_over(&self, worker: &WorkerContext) -> bool {
+        let streams = &worker.publishing.streams;
         match self {
             Self::Nothing => true,
             Self::Nodes(marks) => {
                 seeded_bug!(SubscribedBeforeKnown => return true);
                 !marks.iter().any(|(node, mark)| streams.get(node).is_some_and(|stream| stream.awaits(*mark)))
             }
-            Self::Room(route) => !engine.any_backlog(route, Backlog::is_congested),
+            Self::Room(route) => !worker.any_backlog(route, Backlog::is_congested),
         }
     }
 }
@@ -77,20 +77,20 @@ impl WorkerChannels {
     }
 
     /// Whether every message and event that the node has published so far has left this worker's inbox.
-    pub(crate) fn has_taken_all(&self, engine: &Engine) -> bool {
-        let channels = &engine.shared.channels;
+    pub(crate) fn has_taken_all(&self, worker: &WorkerContext) -> bool {
+        let channels = &worker.shared.channels;
         // Events are on their way from the store to the inboxes only under this lock.
         let _order = channels.in_order();
-        !engine.shared.store.announcements().are_waiting()
-            && channels.inbox(engine.publishing.worker).added == self.taken
+        !worker.shared.store.announcements().are_waiting()
+            && channels.inbox(worker.publishing.worker).added == self.taken
     }
 
     /// Ends the subscriptions of a closed connection, and drops its held messages.
-    pub(crate) fn forget(&mut self, engine: &Engine, slot: usize) {
-        self.subscribers.remove(engine, slot);
+    pub(crate) fn forget(&mut self, worker: &WorkerContext, slot: usize) {
+        self.subscribers.remove(worker, slot);
         let dropped = self.deliveries.take_held(slot).len();
         if dropped > 0 {
-            engine.shared.channels.note_dropped(dropped);
+            worker.shared.channels.note_dropped(dropped);
         }
     }
 }

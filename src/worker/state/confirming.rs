@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use crate::config::passing::WAIT_MIN;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Timestamp};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_reactor::connection::ConnectionId;
 use annulus_shared::session::Session;
 
@@ -41,19 +41,19 @@ pub(crate) struct Confirming {
 
 impl Confirming {
     /// Has the replies to the requests of a bound session, which have just run, wait for what their level needs.
-    pub(crate) fn confirm(&mut self, engine: &mut Engine, session: &mut Session, slot: usize) {
-        let named = engine.named_level.take();
+    pub(crate) fn confirm(&mut self, worker: &mut WorkerContext, session: &mut Session, slot: usize) {
+        let named = worker.named_level.take();
         session.awaits_all = named == Some(Level::All) && session.readiness.waits();
-        let Some(mirror) = engine.shared.mirror.as_ref().filter(|_| session.is_bound_to_primary()) else {
+        let Some(mirror) = worker.shared.mirror.as_ref().filter(|_| session.is_bound_to_primary()) else {
             return;
         };
-        let (store, levels) = (&engine.shared.store, [named, Some(session.context.level)]);
-        let has_lease = || mirror.has_lease(engine.time, store.time());
+        let (store, levels) = (&worker.shared.store, [named, Some(session.context.level)]);
+        let has_lease = || mirror.has_lease(worker.time, store.time());
         seeded_bug!(ReadWithoutLease => return);
         // The gate names the level of a session at `all` for those of its requests that need the primary.
         if named == Some(Level::All) {
             store.journal().begin_group();
-            let (client, until) = (ConnectionId { slot, session: session.id }, engine.now.after(WAIT_MIN));
+            let (client, until) = (ConnectionId { slot, session: session.id }, worker.now.after(WAIT_MIN));
             self.for_all.push(ForAll { client, group: store.journal().last(), until, committed_at: None });
         } else if levels.contains(&Some(Level::Linearizable)) {
             store.journal().begin_group();
@@ -66,13 +66,13 @@ impl Confirming {
     }
 
     /// Confirms a request that has ended in a later turn.
-    pub(crate) fn confirm_late(&mut self, engine: &mut Engine, session: &mut Session, slot: usize) {
+    pub(crate) fn confirm_late(&mut self, worker: &mut WorkerContext, session: &mut Session, slot: usize) {
         if session.is_bound_to_primary() {
             // Of the levels that a request may have named, only `all` is remembered. The others need at most this.
             let level = if session.awaits_all { Level::All } else { Level::Linearizable };
             seeded_bug!(LateCommandForgetsAll => let level = Level::Linearizable);
-            engine.named_level = Some(level);
-            self.confirm(engine, session, slot);
+            worker.named_level = Some(level);
+            self.confirm(worker, session, slot);
         }
     }
 
@@ -80,15 +80,15 @@ impl Confirming {
     #[inline]
     pub(crate) fn take_awaited(
         &mut self,
-        engine: &Engine,
+        worker: &WorkerContext,
         client: ConnectionId,
         is_held: bool,
     ) -> Option<u64> {
         let lacks_only_lease = std::mem::take(&mut self.lacks_only_lease);
-        let awaited = engine.shared.store.journal().take_awaited()?;
+        let awaited = worker.shared.store.journal().take_awaited()?;
         let was_listed = !self.for_lease.is_empty() && self.for_lease.remove(&client.slot).is_some();
         if lacks_only_lease && (was_listed || !is_held) {
-            self.for_lease.insert(client.slot, (client, engine.time.now()));
+            self.for_lease.insert(client.slot, (client, worker.time.now()));
         }
         Some(awaited)
     }

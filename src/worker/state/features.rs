@@ -3,9 +3,9 @@
 //! Invariant: this file only holds state. What the event loop asks of it is answered in `turn::hooks`.
 
 use crate::state::blocking::BlockedClients;
-use crate::state::census_rounds::Censuses;
 use crate::state::channels::WorkerChannels;
 use crate::state::confirming::Confirming;
+use crate::state::gather_rounds::GatherRounds;
 use crate::state::held_replies::HeldReplies;
 use crate::state::layout::PendingReplies;
 use crate::state::monitors::WorkerMonitors;
@@ -30,7 +30,7 @@ pub(crate) struct Features {
     pub(crate) held: HeldReplies,
     /// The tasks that wait for the end of CLIENT PAUSE.
     pub(crate) held_back: WaitList,
-    pub(crate) censuses: Censuses,
+    pub(crate) gather_rounds: GatherRounds,
     pub(crate) confirming: Confirming,
     pub(crate) users: WorkerUsers,
     pub(crate) channels: WorkerChannels,

@@ -3,10 +3,10 @@
 //! Invariant: nothing here acts on a connection. The other folders do, and they all import these types.
 
 mod blocking;
-pub(crate) mod census_rounds;
 pub(crate) mod channels;
 pub(crate) mod confirming;
 pub(crate) mod features;
+pub(crate) mod gather_rounds;
 pub(crate) mod held_replies;
 pub mod layout;
 mod monitors;

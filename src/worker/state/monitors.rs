@@ -8,7 +8,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use annulus_command::channels::ChannelError;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_shared::clients::monitors::Monitor;
 use annulus_shared::session::Session;
 
@@ -20,20 +20,20 @@ impl WorkerMonitors {
     /// Makes a connection a monitor, or changes its sample.
     pub(crate) fn begin(
         &mut self,
-        engine: &Engine,
+        worker: &WorkerContext,
         (slot, session): (usize, &mut Session),
         sample: NonZeroU32,
     ) -> Result<(), ChannelError> {
-        let monitor = engine.shared.monitors.add(engine.publishing.worker as u16, sample);
+        let monitor = worker.shared.monitors.add(worker.publishing.worker as u16, sample);
         let monitor = monitor.ok_or(ChannelError::TooManyMonitors)?;
         if let Some(earlier) = self.0.insert(slot, monitor) {
-            engine.shared.monitors.remove(&earlier);
+            worker.shared.monitors.remove(&earlier);
         }
         session.monitoring.is_monitor = true;
-        engine.shared.users.review_sessions();
-        if engine.shared.mirror.is_some() {
+        worker.shared.users.review_sessions();
+        if worker.shared.mirror.is_some() {
             // Each of them tells the followers on its trunks.
-            engine.wake_for_messages(0..engine.shared.mailboxes.len() as u16);
+            worker.wake_for_messages(0..worker.shared.mailboxes.len() as u16);
         }
         Ok(())
     }
@@ -44,10 +44,10 @@ impl WorkerMonitors {
     }
 
     /// Ends the monitoring of a connection, if it monitors.
-    pub(crate) fn forget(&mut self, engine: &Engine, slot: usize) {
+    pub(crate) fn forget(&mut self, worker: &WorkerContext, slot: usize) {
         if let Some(monitor) = self.0.remove(&slot) {
-            engine.shared.monitors.remove(&monitor);
-            engine.shared.users.review_sessions();
+            worker.shared.monitors.remove(&monitor);
+            worker.shared.users.review_sessions();
         }
     }
 }

@@ -5,15 +5,15 @@
 use crate::state::layout::{Layout, Tried};
 use annulus_cluster::link::StreamSender;
 use annulus_core::types::{Epoch, KeyHash, NodeNumber};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::metrics::Recorder;
 use annulus_ring::RingWorker;
 use annulus_store::Changes;
 
 impl Layout {
     /// Takes the tries that have ended at the replicas of their keys.
-    pub(crate) fn take_tried(&mut self, engine: &mut Engine) -> Vec<Tried> {
-        self.ring_mut().map_or_else(Vec::new, |ring| ring.take_tried(engine))
+    pub(crate) fn take_tried(&mut self, worker: &mut WorkerContext) -> Vec<Tried> {
+        self.ring_mut().map_or_else(Vec::new, |ring| ring.take_tried(worker))
     }
 
     /// The node that wakes the waiters of a key.
@@ -32,25 +32,29 @@ impl Layout {
     }
 
     /// Handles the streams of other nodes. `introduce` tells a new stream all subscriptions of the worker.
-    pub(crate) fn receive_relayed(&mut self, engine: &mut Engine, introduce: impl Fn(&mut StreamSender)) {
-        self.ring_mut().into_iter().for_each(|ring| ring.receive_relayed(engine, &introduce));
+    pub(crate) fn receive_relayed(
+        &mut self,
+        worker: &mut WorkerContext,
+        introduce: impl Fn(&mut StreamSender),
+    ) {
+        self.ring_mut().into_iter().for_each(|ring| ring.receive_relayed(worker, &introduce));
     }
 
     /// Writes the streams to other nodes; returns whether a stream of theirs is paused.
-    pub(crate) fn send_relayed(&mut self, engine: &mut Engine) -> bool {
-        self.ring_mut().is_some_and(|ring| ring.send_relayed(engine))
+    pub(crate) fn send_relayed(&mut self, worker: &mut WorkerContext) -> bool {
+        self.ring_mut().is_some_and(|ring| ring.send_relayed(worker))
     }
 
     /// If other nodes change keys too, reports this node's changes to them, and theirs to the tracker. Returns whether
     /// any of them wants further reports, and the epoch of the keys' owners.
     pub(crate) fn exchange_changes(
         &mut self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         changes: &Changes,
     ) -> Option<(bool, Epoch)> {
         let ring = self.ring_mut()?;
         let is_followed = ring.report_changes(changes);
-        engine.tracker.report(&ring.take_reported());
+        worker.tracker.report(&ring.take_reported());
         Some((is_followed, ring.epoch()))
     }
 

@@ -1,4 +1,4 @@
-//! A worker's part in client-side caching. Its tracker, which the engine has, decides what is invalidated.
+//! A worker's part in client-side caching. Its tracker, which the context has, decides what is invalidated.
 //!
 //! Invariant: a client is answered when its own node and every node with a link report their changes to this worker.
 //! While the store's feed is on, every worker empties it at the end of each turn.
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_reactor::scheduler::TaskId;
 use annulus_shared::clients::tracking::{Recipient, Search};
 
@@ -37,29 +37,35 @@ impl WorkerTracking {
     }
 
     /// Has all workers search for the recipient with this id, if that names one, and wakes the task at the end.
-    pub(crate) fn search(&mut self, engine: &Engine, recipient: u64, task: TaskId) -> Option<Arc<Search>> {
+    pub(crate) fn search(
+        &mut self,
+        worker: &WorkerContext,
+        recipient: u64,
+        task: TaskId,
+    ) -> Option<Arc<Search>> {
         if recipient == 0 {
             return None;
         }
-        let workers = engine.shared.mailboxes.len();
+        let workers = worker.shared.mailboxes.len();
         let search = Arc::new(Search {
             session: recipient,
-            asker: engine.publishing.worker as u16,
+            asker: worker.publishing.worker as u16,
             unanswered: workers.into(),
             found: OnceLock::new(),
-            _survey: engine.shared.clients.moves.begin_survey(),
+            _survey: worker.shared.clients.moves.begin_survey(),
         });
-        (0..workers)
-            .for_each(|worker| engine.shared.tracking.notices(worker).searches.push(Arc::clone(&search)));
-        engine.wake_for_messages(0..workers as u16);
-        engine.publishing.set_due(true);
+        (0..workers).for_each(|worker_index| {
+            worker.shared.tracking.notices(worker_index).searches.push(Arc::clone(&search))
+        });
+        worker.wake_for_messages(0..workers as u16);
+        worker.publishing.set_due(true);
         self.searching.push((task, Arc::clone(&search)));
         Some(search)
     }
 
     /// Records that a connection is closed.
-    pub(crate) fn forget(&mut self, engine: &Engine, slot: usize) {
-        if engine.tracker.has(slot) {
+    pub(crate) fn forget(&mut self, worker: &WorkerContext, slot: usize) {
+        if worker.tracker.has(slot) {
             self.closed.push(slot);
         }
         if let Some(recipient) = self.recipients.remove(&slot) {

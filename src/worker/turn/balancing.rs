@@ -20,7 +20,7 @@ use crate::config::balancing::{
 use crate::requests::intake::Intake;
 use crate::state::features::{Connections, Host};
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::simulate;
 use annulus_reactor::connection::{BySession, ConnectionId};
 use annulus_shared::clients::moves::Moves;
@@ -50,10 +50,10 @@ pub(super) struct Balancing {
 impl Balancing {
     /// Counts the turn that is ending.
     #[inline]
-    pub(super) fn count_turn(&mut self, engine: &Engine, connections: &Connections) {
-        self.busy_ns += engine.worked_until.nanos_since(engine.now);
-        if let Some(departure) = feigned_departure(engine, connections).filter(|_| self.step.is_none()) {
-            self.begin(Step::Sends(vec![departure]), engine.now.after(DEPARTURE_WAIT_MAX));
+    pub(super) fn count_turn(&mut self, worker: &WorkerContext, connections: &Connections) {
+        self.busy_ns += worker.worked_until.nanos_since(worker.now);
+        if let Some(departure) = feigned_departure(worker, connections).filter(|_| self.step.is_none()) {
+            self.begin(Step::Sends(vec![departure]), worker.now.after(DEPARTURE_WAIT_MAX));
         }
     }
 
@@ -62,7 +62,11 @@ impl Balancing {
     }
 
     /// Tells the others its load now and then, and begins to time the connections if that is much higher than theirs.
-    pub(super) fn measure(&mut self, Engine { shared, now, has_all_keys, .. }: &Engine, worker: usize) {
+    pub(super) fn measure(
+        &mut self,
+        WorkerContext { shared, now, has_all_keys, .. }: &WorkerContext,
+        worker: usize,
+    ) {
         if *now < self.measured_at.after(LOAD_INTERVAL / 2) || !has_all_keys {
             return;
         }
@@ -85,25 +89,25 @@ impl Balancing {
     #[cold]
     pub(super) fn advance(
         &mut self,
-        Host { engine, layout, registry }: &mut Host<'_>,
+        Host { worker, layout, registry }: &mut Host<'_>,
         connections: &mut Connections,
         intake: &mut Intake,
     ) {
-        let (now, is_over) = (engine.now, engine.now >= self.until);
+        let (now, is_over) = (worker.now, worker.now >= self.until);
         match &mut self.step {
             // The trace serves them in its own way.
             Some(Step::Times(times)) if !is_over && connections.service.tracer.is_none() => {
                 for slot in mem::take(&mut connections.active) {
                     let Some(client) = connections.slab.get(slot).map(|it| it.id(slot)) else { continue };
-                    let begun = engine.time.now();
-                    intake.read(engine, connections, slot);
-                    intake.execute(engine, layout, connections);
+                    let begun = worker.time.now();
+                    intake.read(worker, connections, slot);
+                    intake.execute(worker, layout, connections);
                     times.entry(client.session).or_insert((client, 0)).1 +=
-                        engine.worked_until.nanos_since(begun);
+                        worker.worked_until.nanos_since(begun);
                 }
             }
             Some(Step::Times(times)) => {
-                let (times, moves) = (mem::take(times).into_values().collect(), &engine.shared.clients.moves);
+                let (times, moves) = (mem::take(times).into_values().collect(), &worker.shared.clients.moves);
                 let may_move =
                     |client| connections.slab.client(client).is_some() && may_move(connections, client.slot);
                 match choose(moves, (connections.index, self.load), times, may_move, now) {
@@ -113,7 +117,7 @@ impl Balancing {
             }
             Some(Step::Sends(departures)) => {
                 departures
-                    .retain(|(client, to)| !depart(connections, engine, registry, (*client, *to), is_over));
+                    .retain(|(client, to)| !depart(connections, worker, registry, (*client, *to), is_over));
                 if departures.is_empty() {
                     // The present measurement still has the load of those that have left.
                     (self.step, self.until) = (None, now.after(2 * LOAD_INTERVAL));
@@ -154,14 +158,14 @@ fn choose(
 
 /// The simulator has connections move at any time.
 #[inline(always)]
-fn feigned_departure(engine: &Engine, connections: &Connections) -> Option<Departure> {
+fn feigned_departure(worker: &WorkerContext, connections: &Connections) -> Option<Departure> {
     simulate!(kernel => {
-        let (number, workers) = (kernel.draw_move()?, engine.shared.mailboxes.len());
+        let (number, workers) = (kernel.draw_move()?, worker.shared.mailboxes.len());
         let (slot, connection) = connections.slab.iter().nth(number % connections.slab.len().max(1))?;
         let to = number / connections.slab.len() % workers;
-        (engine.has_all_keys && to != connections.index).then(|| (connection.id(slot), to))
+        (worker.has_all_keys && to != connections.index).then(|| (connection.id(slot), to))
     });
-    let _ = (engine, connections);
+    let _ = (worker, connections);
     None
 }
 

@@ -20,26 +20,26 @@ use annulus_shared::messages::ToWorker;
 #[cold]
 pub(super) fn attend_features(connections: &mut Connections, host: &mut Host<'_>) {
     // Blocking comes first, so that its wake-ups leave with the streams of this turn.
-    exchange_notices(connections, host.engine, host.layout);
+    exchange_notices(connections, host.worker, host.layout);
     // No message is delivered under rules that have been replaced.
-    adopt_users(connections, host.engine);
-    prepare_tracking(connections, host.engine);
+    adopt_users(connections, host.worker);
+    prepare_tracking(connections, host.worker);
     let is_unfinished = attend_channels(connections, host);
     // Changes are followed before a client learns that it tracks.
-    follow_changes(connections, host.engine, host.layout);
-    let has_paused = host.layout.send_relayed(host.engine);
+    follow_changes(connections, host.worker, host.layout);
+    let has_paused = host.layout.send_relayed(host.worker);
     answer_delayed(connections, host);
-    let Host { engine, layout, .. } = host;
-    send_invalidations(connections, engine);
-    send_messages(connections, engine);
-    let has_lines = send_monitor_lines(connections, engine);
+    let Host { worker, layout, .. } = host;
+    send_invalidations(connections, worker);
+    send_messages(connections, worker);
+    let has_lines = send_monitor_lines(connections, worker);
 
     let has_more =
         is_unfinished || connections.service.channels.subscribers.has_untold() || layout.has_relayed();
     if has_more {
         // If the mailbox is full, the worker does not sleep either.
-        let _ = engine.shared.mailboxes[connections.index].send(ToWorker::Channels);
+        let _ = worker.shared.mailboxes[connections.index].send(ToWorker::Channels);
     }
     let is_waiting = has_paused || has_lines || connections.service.channels.is_waiting();
-    engine.publishing.set_due(has_more || is_waiting || engine.shared.store.is_followed());
+    worker.publishing.set_due(has_more || is_waiting || worker.shared.store.is_followed());
 }

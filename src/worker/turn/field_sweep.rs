@@ -10,11 +10,11 @@ use crate::state::layout::Layout;
 use annulus_cluster::background::{Job, OtherWork};
 use annulus_core::notification::KeyEvent;
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_reactor::config::turn;
 use annulus_ring::upkeep::expired_fields::ProposedRemovals;
 use annulus_store::expiry::expired_fields::{DueHash, Expiring};
-use annulus_store::{Patience, Sweeper};
+use annulus_store::{LockMode, Sweeper};
 
 /// The sweep continues soon if it has examined fewer cells than this for each expired field.
 const CELLS_PER_FIELD_MAX: usize = 512;
@@ -50,56 +50,56 @@ impl FieldSweep {
     }
 
     /// Removes the expired fields of the hashes that this helper has found.
-    pub(crate) fn remove_found(&mut self, engine: &mut Engine, mut found: Vec<DueHash>) {
-        skipping(engine, |engine| self.local.remove_found(engine, &mut found));
+    pub(crate) fn remove_found(&mut self, worker: &mut WorkerContext, mut found: Vec<DueHash>) {
+        skipping(worker, |worker| self.local.remove_found(worker, &mut found));
     }
 
     /// Sweeps for a while, as a part of this job; returns `true` if it should continue soon.
-    pub(crate) fn run(&mut self, engine: &mut Engine, layout: &mut Layout, job: Job) -> bool {
-        let (store, classes) = (&engine.shared.store, engine.shared.store.announcements().classes());
+    pub(crate) fn run(&mut self, worker: &mut WorkerContext, layout: &mut Layout, job: Job) -> bool {
+        let (store, classes) = (&worker.shared.store, worker.shared.store.announcements().classes());
         let (is_needed, is_announced) = match self.expiring {
             Expiring::Fields => (store.had_expiring_fields(), classes.include(KeyEvent::Hexpired)),
-            Expiring::Keys => (!engine.has_all_keys && classes.include(KeyEvent::Expired), true),
+            Expiring::Keys => (!worker.has_all_keys && classes.include(KeyEvent::Expired), true),
         };
-        if !is_needed || engine.now < self.next_at {
+        if !is_needed || worker.now < self.next_at {
             return false;
         }
-        let (begun, mut fields, mut cells, mut is_unfinished) = (engine.time.now(), 0, 0, false);
-        self.sweeper.set_patience(engine.patience);
-        let awaits_removals = self.proposed.settle(&engine.shared.store, engine.now);
+        let (begun, mut fields, mut cells, mut is_unfinished) = (worker.time.now(), 0, 0, false);
+        self.sweeper.set_lock_mode(worker.lock_mode);
+        let awaits_removals = self.proposed.settle(&worker.shared.store, worker.now);
         loop {
             let due = match layout.ring_mut() {
                 Some(ring) => {
-                    self.proposed.step(self.expiring, ring, &engine.shared.store, &mut self.sweeper)
+                    self.proposed.step(self.expiring, ring, &worker.shared.store, &mut self.sweeper)
                 }
-                None => Some(skipping(engine, |engine| self.local.step(engine, &mut self.sweeper))),
+                None => Some(skipping(worker, |worker| self.local.step(worker, &mut self.sweeper))),
             };
             let Some(due) = due else { break };
             fields += due.found.iter().map(|due| due.fields).sum::<usize>();
             cells += due.cells;
             is_unfinished = !self.sweeper.has_come_round();
-            if !is_unfinished || engine.time.now() >= begun.after(turn::SWEEP_TIME_MAX) {
+            if !is_unfinished || worker.time.now() >= begun.after(turn::SWEEP_TIME_MAX) {
                 break;
             }
         }
         let continues =
             awaits_removals || fields * CELLS_PER_FIELD_MAX > cells || is_announced && is_unfinished;
-        let now = engine.time.now();
+        let now = worker.time.now();
         let background_ns = now.nanos_since(begun);
-        engine.client_waits.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
+        worker.client_waits.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
         if continues {
-            engine.shared.background.spent(job, now, background_ns);
+            worker.shared.background.spent(job, now, background_ns);
         } else {
-            self.next_at = engine.now.after(turn::HOUSEKEEPING_INTERVAL / 2);
+            self.next_at = worker.now.after(turn::HOUSEKEEPING_INTERVAL / 2);
         }
         continues
     }
 }
 
 /// Runs removals that give up at once if their shard is taken. They then become tasks, as requests do.
-fn skipping<R>(engine: &mut Engine, remove: impl FnOnce(&mut Engine) -> R) -> R {
-    let patience = std::mem::replace(&mut engine.patience, Patience::Skips);
-    let result = remove(engine);
-    engine.patience = patience;
+fn skipping<R>(worker: &mut WorkerContext, remove: impl FnOnce(&mut WorkerContext) -> R) -> R {
+    let lock_mode = std::mem::replace(&mut worker.lock_mode, LockMode::Skips);
+    let result = remove(worker);
+    worker.lock_mode = lock_mode;
     result
 }

@@ -10,7 +10,7 @@ use crate::state::features::{Attachment, Connection, Connections, Features};
 use crate::state::layout::Layout;
 use annulus_command::CommandError;
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::trunk::Circuit;
 use annulus_protocol::message::trace::Work;
 use annulus_protocol::tls::KEYS;
@@ -20,7 +20,7 @@ use annulus_reactor::task::Task;
 use annulus_shared::session::{Protocol, Session};
 
 impl Service for Features {
-    type Engine = Engine;
+    type Context = WorkerContext;
     type Layout = Layout;
     type Session = Session;
     type Attachment = Attachment;
@@ -45,16 +45,16 @@ impl Service for Features {
     }
 
     #[inline]
-    fn before_send(connections: &mut Connections, engine: &Engine, slot: usize) {
-        spare_unbound(connections, engine, slot);
-        hold_replies(connections, engine, slot);
+    fn before_send(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
+        spare_unbound(connections, worker, slot);
+        hold_replies(connections, worker, slot);
     }
 
-    fn on_closing(connections: &mut Connections, engine: &Engine, slot: usize) {
-        leave_features(connections, engine, slot);
+    fn on_closing(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
+        leave_features(connections, worker, slot);
     }
 
-    fn on_closed(connections: &mut Connections, engine: &Engine, connection: &Connection) {
+    fn on_closed(connections: &mut Connections, worker: &WorkerContext, connection: &Connection) {
         let Connection { stream, session, peer, .. } = connection;
         // A client leaves out a certificate that this node could not verify, and then sees nothing but `NOAUTH`.
         if stream.is_encrypted()
@@ -70,37 +70,37 @@ impl Service for Features {
                     "it showed no certificate; one with a key such as P-521 is left out, so use {KEYS}"
                 ),
             };
-            connections.limited_log.log_client(engine.now, "did not log in", *peer, &why);
+            connections.limited_log.log_client(worker.now, "did not log in", *peer, &why);
         }
-        engine.shared.clients.loads[connections.index].fetch_sub(1, Ordering::Relaxed);
+        worker.shared.clients.loads[connections.index].fetch_sub(1, Ordering::Relaxed);
         if connection.stream.own().is_none() {
-            engine.shared.clients.passed.fetch_sub(1, Ordering::Relaxed);
+            worker.shared.clients.passed.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
-    fn before_tasks(connections: &mut Connections, engine: &mut Engine) {
+    fn before_tasks(connections: &mut Connections, worker: &mut WorkerContext) {
         // No task goes on under rules that have been replaced.
-        adopt_users(connections, engine);
+        adopt_users(connections, worker);
     }
 
-    fn after_tasks(engine: &mut Engine) {
-        engine.ends_turn = false;
+    fn after_tasks(worker: &mut WorkerContext) {
+        worker.ends_turn = false;
     }
 
     fn after_poll(
         connections: &Connections,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         client: Option<ConnectionId>,
         task: &dyn Task<Self>,
         begun: Timestamp,
     ) {
-        engine.lap_if_long(begun..engine.time.glance(), |engine| {
+        worker.lap_if_long(begun..worker.time.glance(), |worker| {
             let connection = client.and_then(|client| connections.slab.client(client));
-            culprit_of(engine, connection, task.request()).unwrap_or_else(|| Work::Other.into())
+            culprit_of(worker, connection, task.request()).unwrap_or_else(|| Work::Other.into())
         });
     }
 
-    fn after_late_reply(connections: &mut Connections, engine: &mut Engine, slot: usize) {
-        connections.service.confirming.confirm_late(engine, &mut connections.slab[slot].session, slot);
+    fn after_late_reply(connections: &mut Connections, worker: &mut WorkerContext, slot: usize) {
+        connections.service.confirming.confirm_late(worker, &mut connections.slab[slot].session, slot);
     }
 }

@@ -18,13 +18,13 @@ use annulus_cluster::background::{Job, OtherWork};
 use annulus_core::config::turn::{SWEEP_SLOTS, SWEEP_YIELD_MIN};
 use annulus_core::notification::KeyEvent;
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::purge::Purge;
 use annulus_protocol::message::trace::Work;
 use annulus_reactor::config::turn;
 use annulus_store::config::store::SKIPS_MAX;
 use annulus_store::expiry::expired_fields::Expiring;
-use annulus_store::{Patience, Store, Sweeper};
+use annulus_store::{LockMode, Store, Sweeper};
 
 /// The state of the periodic work.
 pub(super) struct Housekeeping {
@@ -74,50 +74,55 @@ impl Housekeeping {
     }
 
     /// Runs one round.
-    pub(super) fn keep(&mut self, engine: &mut Engine, connections: &mut Connections, layout: &mut Layout) {
-        let frees = layout.frees(engine, connections);
-        let unused_bytes = engine.shared.freeing.unused_bytes.load(Ordering::Relaxed);
-        let freeing = &engine.shared.freeing;
-        let looks = self.purge.look(engine.now, unused_bytes, freeing.last(), engine.time);
+    pub(super) fn keep(
+        &mut self,
+        worker: &mut WorkerContext,
+        connections: &mut Connections,
+        layout: &mut Layout,
+    ) {
+        let frees = layout.frees(worker, connections);
+        let unused_bytes = worker.shared.freeing.unused_bytes.load(Ordering::Relaxed);
+        let freeing = &worker.shared.freeing;
+        let looks = self.purge.look(worker.now, unused_bytes, freeing.last(), worker.time);
         freeing.follow(self.index, self.purge.followed());
-        engine.lap(Work::Other);
-        let mut sweeps = (frees != Frees::Nothing && self.keys.run(engine, layout, self.job))
-            | self.sweep(engine, frees)
-            | (frees != Frees::Nothing && self.fields.run(engine, layout, self.job));
-        self.attend_overdue(engine, connections, frees);
-        engine.lap(Work::Expiry);
-        sweeps |= frees == Frees::Cells && self.evict_excess(engine);
-        engine.lap(Work::Eviction);
+        worker.lap(Work::Other);
+        let mut sweeps = (frees != Frees::Nothing && self.keys.run(worker, layout, self.job))
+            | self.sweep(worker, frees)
+            | (frees != Frees::Nothing && self.fields.run(worker, layout, self.job));
+        self.attend_overdue(worker, connections, frees);
+        worker.lap(Work::Expiry);
+        sweeps |= frees == Frees::Cells && self.evict_excess(worker);
+        worker.lap(Work::Eviction);
         if sweeps {
-            engine.shared.freeing.step();
+            worker.shared.freeing.step();
         }
-        engine.shared.store.attend_readers();
-        let defragments = self.defragment(engine);
-        engine.lap(Work::Defragmentation);
-        let idle_until = engine.now.after(turn::HOUSEKEEPING_INTERVAL);
+        worker.shared.store.attend_readers();
+        let defragments = self.defragment(worker);
+        worker.lap(Work::Defragmentation);
+        let idle_until = worker.now.after(turn::HOUSEKEEPING_INTERVAL);
         self.next_at = if sweeps || looks || defragments {
             // Writes wait for a crowded store, whatever the budget says.
-            let budget = || engine.shared.background.next(self.job, engine.now);
-            let next_at = if engine.shared.store.is_crowded() { engine.now } else { budget() };
-            next_at.max(engine.now.after(turn::SWEEP_PAUSE)).min(idle_until)
+            let budget = || worker.shared.background.next(self.job, worker.now);
+            let next_at = if worker.shared.store.is_crowded() { worker.now } else { budget() };
+            next_at.max(worker.now.after(turn::SWEEP_PAUSE)).min(idle_until)
         } else {
             idle_until
         };
-        engine.recorder.sample_rate(engine.now);
-        self.log_dead_cells(&engine.shared.store);
-        self.meet_deadlines(engine, connections);
-        self.look_at_shards(engine);
+        worker.recorder.sample_rate(worker.now);
+        self.log_dead_cells(&worker.shared.store);
+        self.meet_deadlines(worker, connections);
+        self.look_at_shards(worker);
     }
 
     /// Takes the result of the helper that has waited for overdue shards, and gives it the next ones. A worker that
     /// may sleep waits for them itself.
-    fn attend_overdue(&mut self, engine: &mut Engine, connections: &mut Connections, frees: Frees) {
+    fn attend_overdue(&mut self, worker: &mut WorkerContext, connections: &mut Connections, frees: Frees) {
         if let Some(job) = &self.overdue {
             let Some(done) = job.take() else { return };
             self.overdue = None;
-            engine.recorder.totals.expired += done.expired_keys;
+            worker.recorder.totals.expired += done.expired_keys;
             if frees == Frees::Cells {
-                self.fields.remove_found(engine, done.due_hashes);
+                self.fields.remove_found(worker, done.due_hashes);
             }
         }
         if frees == Frees::Cells {
@@ -126,60 +131,60 @@ impl Housekeeping {
                 fields: self.fields.take_overdue(),
                 has_excess: self.blocked_evictions == SKIPS_MAX,
             };
-            self.overdue = work.begin(engine, connections);
+            self.overdue = work.begin(worker, connections);
         }
     }
 
     /// Evicts keys of a cache that holds more than its limit, because that was lowered or its saved values are
     /// larger; returns `true` if it should continue soon.
-    fn evict_excess(&mut self, engine: &mut Engine) -> bool {
-        let begun = engine.time.now();
+    fn evict_excess(&mut self, worker: &mut WorkerContext) -> bool {
+        let begun = worker.time.now();
         let deadline = begun.after(turn::SWEEP_TIME_MAX);
         let mut has_evicted = false;
         loop {
-            let evicted = engine.shared.store.evict_excess(Patience::Skips);
+            let evicted = worker.shared.store.evict_excess(LockMode::Skips);
             self.blocked_evictions =
                 if evicted.is_err() { SKIPS_MAX.min(self.blocked_evictions + 1) } else { 0 };
             has_evicted |= evicted == Ok(true);
-            if evicted != Ok(true) || engine.time.now() >= deadline {
+            if evicted != Ok(true) || worker.time.now() >= deadline {
                 break;
             }
         }
         if has_evicted {
-            let background_ns = engine.time.now().nanos_since(begun);
-            engine.client_waits.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
+            let background_ns = worker.time.now().nanos_since(begun);
+            worker.client_waits.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
         }
         has_evicted
     }
 
     /// Continues a pass that empties sparse slabs; returns `true` while one runs.
-    fn defragment(&self, engine: &mut Engine) -> bool {
-        let defragmentation = &engine.shared.freeing.defragmentation;
+    fn defragment(&self, worker: &mut WorkerContext) -> bool {
+        let defragmentation = &worker.shared.freeing.defragmentation;
         if !defragmentation.is_running() {
             return false;
         }
         // Rounds that other work brings forward do not exceed the budget.
-        if engine.shared.background.next(self.job, engine.now) > engine.now {
+        if worker.shared.background.next(self.job, worker.now) > worker.now {
             return true;
         }
-        let begun = engine.time.now();
+        let begun = worker.time.now();
         let deadline = begun.after(turn::SWEEP_TIME_MAX);
-        defragmentation.advance(&engine.shared.store, || engine.time.now() < deadline);
-        let now = engine.time.now();
+        defragmentation.advance(&worker.shared.store, || worker.time.now() < deadline);
+        let now = worker.time.now();
         let background_ns = now.nanos_since(begun);
-        engine.client_waits.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
-        engine.shared.background.spent(self.job, now, background_ns);
+        worker.client_waits.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
+        worker.shared.background.spent(self.job, now, background_ns);
         true
     }
 
     /// Logs a shard that is much larger than the others: clients choose keys with colliding hashes, or the hash is bad.
-    fn look_at_shards(&mut self, engine: &Engine) {
+    fn look_at_shards(&mut self, worker: &WorkerContext) {
         // The first worker checks all shards.
-        if self.index != 0 || engine.now < self.shards_at {
+        if self.index != 0 || worker.now < self.shards_at {
             return;
         }
-        self.shards_at = engine.now.after(SHARDS_INTERVAL);
-        let store = &engine.shared.store;
+        self.shards_at = worker.now.after(SHARDS_INTERVAL);
+        let store = &worker.shared.store;
         let (shard, cells, shards) = store.greatest_shard();
         let mean = store.len() / shards;
         if is_far_above(cells, mean) {
@@ -192,33 +197,33 @@ impl Housekeeping {
 
     /// Removes expired cells or, in a cluster, frees their values; returns `true` if many had expired, so that it
     /// should continue soon.
-    fn sweep(&mut self, engine: &mut Engine, frees: Frees) -> bool {
-        self.sweeper.set_patience(engine.patience);
-        self.collector.set_patience(engine.patience);
+    fn sweep(&mut self, worker: &mut WorkerContext, frees: Frees) -> bool {
+        self.sweeper.set_lock_mode(worker.lock_mode);
+        self.collector.set_lock_mode(worker.lock_mode);
         let collected = matches!(frees, Frees::Values { .. })
-            && engine.shared.store.collect(&mut self.collector, SWEEP_SLOTS) > 0;
-        let is_due = engine.shared.store.had_expiring() && engine.now >= self.sweeps_at;
-        is_due && self.free_expired(engine, frees) || collected
+            && worker.shared.store.collect(&mut self.collector, SWEEP_SLOTS) > 0;
+        let is_due = worker.shared.store.had_expiring() && worker.now >= self.sweeps_at;
+        is_due && self.free_expired(worker, frees) || collected
     }
 
-    fn free_expired(&mut self, engine: &mut Engine, frees: Frees) -> bool {
-        let begun = engine.time.now();
+    fn free_expired(&mut self, worker: &mut WorkerContext, frees: Frees) -> bool {
+        let begun = worker.time.now();
         let deadline = begun.after(turn::SWEEP_TIME_MAX);
         let mut fruitful = false;
         loop {
-            let store = &engine.shared.store;
+            let store = &worker.shared.store;
             let swept = match frees {
                 Frees::Nothing => return false,
                 Frees::Values { until } => store.free_expired(&mut self.sweeper, until, SWEEP_SLOTS),
-                Frees::Cells => store.sweep(&mut self.sweeper, engine.clock.wall(), SWEEP_SLOTS),
+                Frees::Cells => store.sweep(&mut self.sweeper, worker.clock.wall(), SWEEP_SLOTS),
             };
-            engine.recorder.totals.expired += swept;
+            worker.recorder.totals.expired += swept;
             fruitful |= swept * SWEEP_YIELD_MIN > SWEEP_SLOTS as u64;
             // The few expired cells may be anywhere, so all slots are visited within seconds.
-            let now = engine.time.now();
+            let now = worker.time.now();
             if self.sweeper.has_come_round() || now >= deadline {
                 let worked_ns = now.nanos_since(begun);
-                engine
+                worker
                     .client_waits
                     .note_other_work(OtherWork { peers_waited_ns: 0, background_ns: worked_ns });
                 // Subscribers wait for the expired keys in the other shards.
@@ -227,9 +232,9 @@ impl Housekeeping {
                 fruitful |= is_announced && !self.sweeper.has_come_round();
                 // Looking for expired cells takes little, and should not count as a job.
                 if fruitful {
-                    engine.shared.background.spent(self.job, now, worked_ns);
+                    worker.shared.background.spent(self.job, now, worked_ns);
                 } else {
-                    self.sweeps_at = engine.now.after(turn::HOUSEKEEPING_INTERVAL / 2);
+                    self.sweeps_at = worker.now.after(turn::HOUSEKEEPING_INTERVAL / 2);
                 }
                 return fruitful;
             }
@@ -254,8 +259,8 @@ impl Housekeeping {
     }
 
     /// Closes those of the next connections that have exceeded a timeout.
-    fn meet_deadlines(&mut self, engine: &mut Engine, connections: &mut Connections) {
-        let own_timeout = engine.shared.settings.idle_timeout();
+    fn meet_deadlines(&mut self, worker: &mut WorkerContext, connections: &mut Connections) {
+        let own_timeout = worker.shared.settings.idle_timeout();
         let slots = connections.slab.capacity();
         let first = if self.deadline_slot < slots { self.deadline_slot } else { 0 };
         let end = slots.min(first + slots.div_ceil(DEADLINE_ROUNDS));
@@ -263,14 +268,14 @@ impl Housekeeping {
             connections.charge_anew(slot);
             let Some(connection) = connections.slab.get_mut(slot) else { continue };
             let idle_timeout = connections.service.passing.idle_timeout(&connection.stream, own_timeout);
-            if connection.may_close(engine.now) {
-                connections.close(engine, slot);
+            if connection.may_close(worker.now) {
+                connections.close(worker, slot);
             } else if connection.awaits_commit() {
                 // A waiting client is neither idle nor slow to read.
-                connection.active_at = engine.now;
-            } else if is_late(connection, engine.now, &engine.limits, idle_timeout) {
-                engine.recorder.totals.connections_timed_out += 1;
-                connections.close(engine, slot);
+                connection.active_at = worker.now;
+            } else if is_late(connection, worker.now, &worker.limits, idle_timeout) {
+                worker.recorder.totals.connections_timed_out += 1;
+                connections.close(worker, slot);
             }
         }
         self.deadline_slot = end;

@@ -16,7 +16,7 @@ use crate::state::features::{Connections, Host};
 use crate::state::layout::{Frees, Layout};
 use crate::turn::ring_replies;
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_link::LINKS;
 use annulus_machine::sockets::{Event, Registry};
 use annulus_mirror::{Reader, follower_of};
@@ -25,14 +25,14 @@ use annulus_shared::messages::ToLayout;
 
 impl Layout {
     /// Begins to listen for other nodes, before the first turn.
-    pub(crate) fn start(&mut self, engine: &Engine, registry: &Registry) -> io::Result<()> {
-        self.ring_mut().map_or(Ok(()), |ring| ring.start(engine, registry))
+    pub(crate) fn start(&mut self, worker: &WorkerContext, registry: &Registry) -> io::Result<()> {
+        self.ring_mut().map_or(Ok(()), |ring| ring.start(worker, registry))
     }
 
     /// Sends the bytes of the clients that are passed on. Returns whether more can be read without an event.
     #[inline]
-    pub(crate) fn flush_passed(&self, engine: &mut Engine, connections: &mut Connections) -> bool {
-        matches!(self, Self::Mirror(_)) && end_turn_of_trunks(connections, engine)
+    pub(crate) fn flush_passed(&self, worker: &mut WorkerContext, connections: &mut Connections) -> bool {
+        matches!(self, Self::Mirror(_)) && end_turn_of_trunks(connections, worker)
     }
 
     /// How long a worker may sleep whose own work is due at this time.
@@ -45,9 +45,9 @@ impl Layout {
 
     /// Passes the cluster's time to the worker's clock.
     #[inline]
-    pub(crate) fn steer_clock(&mut self, engine: &mut Engine) {
+    pub(crate) fn steer_clock(&mut self, worker: &mut WorkerContext) {
         if let Self::Ring(ring) = self {
-            engine.clock.observe(ring.observe(engine.now));
+            worker.clock.observe(ring.observe(worker.now));
         }
     }
 
@@ -55,15 +55,15 @@ impl Layout {
     #[inline]
     pub(crate) fn follow_role(
         &mut self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         connections: &mut Connections,
         registry: &Registry,
     ) {
         if let Self::Mirror(mirror) = self
-            && is_role_due(connections, engine, mirror.handle())
+            && is_role_due(connections, worker, mirror.handle())
         {
             let role = mirror.handle().role();
-            follow_role(connections, &mut Host { engine, layout: self, registry }, role);
+            follow_role(connections, &mut Host { worker, layout: self, registry }, role);
         }
     }
 
@@ -71,7 +71,7 @@ impl Layout {
     #[inline(never)]
     pub(crate) fn handle_event(
         &mut self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         connections: &mut Connections,
         registry: &Registry,
         event: &Event,
@@ -79,7 +79,7 @@ impl Layout {
         match self {
             Self::Mirror(mirror) if let Some(node) = follower_of(event.token()) => {
                 mirror.take_answer(Reader { worker: connections.index, registry }, node);
-                release_saved(connections, engine);
+                release_saved(connections, worker);
             }
             Self::Ring(ring) if event.token().0 >= LINKS => ring.handle_event(event),
             _ => handle_passage_event(connections, event.token().0, event),
@@ -88,9 +88,9 @@ impl Layout {
 
     /// Reads the bytes of the clients that are passed on, and gives those clients a part in this turn.
     #[inline]
-    pub(crate) fn receive_passed(&self, engine: &mut Engine, connections: &mut Connections) {
+    pub(crate) fn receive_passed(&self, worker: &mut WorkerContext, connections: &mut Connections) {
         if let Self::Mirror(_) = self {
-            receive_trunks(connections, engine);
+            receive_trunks(connections, worker);
         }
     }
 
@@ -98,28 +98,28 @@ impl Layout {
     #[inline]
     pub(crate) fn exchange(
         &mut self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         connections: &mut Connections,
         registry: &Registry,
     ) {
         if let Self::Ring(ring) = self {
-            ring_replies::run_turn(ring, engine, connections, registry);
+            ring_replies::run_turn(ring, worker, connections, registry);
         }
     }
 
     pub(crate) fn handle_message(
         &mut self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         connections: &mut Connections,
         registry: &Registry,
         message: ToLayout,
     ) {
         match (message, self) {
-            (ToLayout::ServePassed(stream), _) => serve_passed(connections, engine, registry, *stream),
+            (ToLayout::ServePassed(stream), _) => serve_passed(connections, worker, registry, *stream),
             (ToLayout::ServeTrunk(trunk, place), _) => serve_trunk(connections, registry, *trunk, place),
-            (ToLayout::List(listing), _) => ask_for_lines(connections, engine, listing),
+            (ToLayout::List(listing), _) => ask_for_lines(connections, worker, listing),
             (ToLayout::Forwarded(forwarded), Self::Ring(ring)) => {
-                ring.handle_forwarded(engine.now, &forwarded, &engine.shared.store);
+                ring.handle_forwarded(worker.now, &forwarded, &worker.shared.store);
             }
             (ToLayout::Forwarded(_), _) => {}
         }
@@ -127,13 +127,13 @@ impl Layout {
 
     /// Adopts another view of the cluster.
     #[cold]
-    pub(crate) fn adopt(&mut self, engine: &mut Engine, cluster_view: &PublishedView) {
-        engine.shared.settings.set_value_bytes_max(cluster_view.value_bytes_max);
-        engine.limits = engine.shared.limits.with_values_of(cluster_view.value_bytes_max);
+    pub(crate) fn adopt(&mut self, worker: &mut WorkerContext, cluster_view: &PublishedView) {
+        worker.shared.settings.set_value_bytes_max(cluster_view.value_bytes_max);
+        worker.limits = worker.shared.limits.with_values_of(cluster_view.value_bytes_max);
         if let Self::Ring(ring) = self {
-            ring.set_doubt(engine.shared.saving.doubt());
-            ring.adopt(engine.now, cluster_view, &engine.shared.store);
-            ring.bound_links(&engine.limits);
+            ring.set_doubt(worker.shared.saving.doubt());
+            ring.adopt(worker.now, cluster_view, &worker.shared.store);
+            ring.bound_links(&worker.limits);
         }
     }
 
@@ -148,36 +148,36 @@ impl Layout {
     #[inline]
     pub(crate) fn ask_to_commit(
         &self,
-        engine: &mut Engine,
+        worker: &mut WorkerContext,
         connections: &mut Connections,
         registry: &Registry,
     ) {
         if let Self::Mirror(mirror) = self {
-            ask_to_commit(connections, engine, mirror, registry);
+            ask_to_commit(connections, worker, mirror, registry);
         } else if connections.service.held.first_group().is_some()
             || matches!(self, Self::Ring(ring) if ring.awaits_saving())
         {
-            engine.shared.saving.ask(connections.index);
+            worker.shared.saving.ask(connections.index);
         }
     }
 
     /// What the worker may free of expired cells.
-    pub(crate) fn frees(&self, engine: &Engine, connections: &Connections) -> Frees {
+    pub(crate) fn frees(&self, worker: &WorkerContext, connections: &Connections) -> Frees {
         match self {
             Self::Mirror(_) if !connections.service.passing.serves() => Frees::Nothing,
             Self::Standalone | Self::Mirror(_) => Frees::Cells,
             Self::Ring(ring) => ring
-                .frees_expired_at(engine.now, engine.clock.wall())
+                .frees_expired_at(worker.now, worker.clock.wall())
                 .map_or(Frees::Nothing, |until| Frees::Values { until }),
         }
     }
 
     /// Does the periodic work for passed clients: it ends the relays of a node that stops, and sends a changed timeout.
-    pub(crate) fn meet_deadlines(&self, engine: &mut Engine, connections: &mut Connections) {
+    pub(crate) fn meet_deadlines(&self, worker: &mut WorkerContext, connections: &mut Connections) {
         match self {
             Self::Standalone => {}
-            Self::Ring(_) => attend_ending(connections, engine.now),
-            Self::Mirror(_) => send_idle_timeout(connections, engine),
+            Self::Ring(_) => attend_ending(connections, worker.now),
+            Self::Mirror(_) => send_idle_timeout(connections, worker),
         }
     }
 

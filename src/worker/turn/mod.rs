@@ -32,7 +32,7 @@ use crate::clients::trace::end_traced_turn;
 use crate::clients::unread::charge_unread_input;
 use crate::clients::users::adopt_users;
 use crate::login::task::finish_login;
-use crate::queries::census::Collector;
+use crate::queries::gathering::Collector;
 use crate::queries::info;
 use crate::requests::client_pause::attend_client_pause;
 use crate::requests::intake::Intake;
@@ -42,7 +42,7 @@ use crate::state::layout::Layout;
 use crate::turn::balancing::Balancing;
 use crate::turn::features::attend_features;
 use crate::turn::housekeeping::Housekeeping;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::sockets::{Event, Events, Poll, Registry};
 use annulus_protocol::message::trace::Work;
 use annulus_reactor::acceptor::{Accepted, Listener};
@@ -53,7 +53,7 @@ use annulus_shared::messages::ToWorker;
 /// The state of a worker, apart from its connections.
 pub struct Worker {
     index: usize,
-    engine: Engine,
+    context: WorkerContext,
     layout: Layout,
     intake: Intake,
     housekeeping: Housekeeping,
@@ -62,16 +62,16 @@ pub struct Worker {
 }
 
 impl Worker {
-    pub fn new(index: usize, mut engine: Engine, layout: Layout) -> Self {
-        engine.publishing.worker = index;
+    pub fn new(index: usize, mut context: WorkerContext, layout: Layout) -> Self {
+        context.publishing.worker = index;
         Self {
             index,
             layout,
-            intake: Intake::new(&engine.limits),
-            housekeeping: Housekeeping::new(index, engine.shared.mailboxes.len()),
+            intake: Intake::new(&context.limits),
+            housekeeping: Housekeeping::new(index, context.shared.mailboxes.len()),
             balancing: Balancing::default(),
             has_begun_stop: false,
-            engine,
+            context,
         }
     }
 
@@ -81,7 +81,7 @@ impl Worker {
     /// An error of polling.
     pub fn run(self, poll: Poll, listeners: Vec<Listener>, spin: Duration) -> io::Result<()> {
         let index = self.index;
-        let shared = Arc::downgrade(&self.engine.shared);
+        let shared = Arc::downgrade(&self.context.shared);
         let signal = move || {
             if let Some(shared) = shared.upgrade() {
                 // If the mailbox is full, the next housekeeping finds the wake-ups.
@@ -95,13 +95,14 @@ impl Worker {
     /// How long the worker may sleep if no event arrives.
     #[inline]
     fn idle_for(&self, connections: &Connections) -> Duration {
-        if connections.service.censuses.is_due() || !self.engine.shared.mailboxes[self.index].is_empty() {
+        if connections.service.gather_rounds.is_due() || !self.context.shared.mailboxes[self.index].is_empty()
+        {
             return Duration::ZERO;
         }
         let due_at = self.housekeeping.next_at.min(self.balancing.due_at());
         self.layout.idle_for(
             connections,
-            self.engine.now,
+            self.context.now,
             connections.due_at().map_or(due_at, |at| at.min(due_at)),
         )
     }
@@ -111,28 +112,28 @@ impl Worker {
     /// The gate counts the instructions within this function, which it finds by its name.
     #[cfg_attr(debug_assertions, inline(never))]
     fn serve_active(&mut self, connections: &mut Connections) {
-        let Self { engine, layout, intake, .. } = self;
+        let Self { context, layout, intake, .. } = self;
         let mut active = mem::take(&mut connections.active);
         for &slot in &active {
             if intake.is_full() {
-                intake.execute(engine, layout, connections);
+                intake.execute(context, layout, connections);
             }
-            intake.read(engine, connections, slot);
+            intake.read(context, connections, slot);
         }
-        intake.execute(engine, layout, connections);
+        intake.execute(context, layout, connections);
         active.clear();
         connections.active = active;
     }
 
     fn collector<'w>(&'w mut self, connections: &'w mut Connections) -> Collector<'w> {
-        Collector { engine: &mut self.engine, connections, layout: &mut self.layout }
+        Collector { worker: &mut self.context, connections, layout: &mut self.layout }
     }
 
     /// Handles a bounded number of messages.
     #[inline]
     fn receive_messages(&mut self, connections: &mut Connections, registry: &Registry) {
         for _ in 0..turn::MAILBOX_MESSAGES {
-            let Some(message) = self.engine.shared.mailboxes[self.index].receive() else { return };
+            let Some(message) = self.context.shared.mailboxes[self.index].receive() else { return };
             // It has a budget of its own, and may remind the worker again.
             let is_last = matches!(message, ToWorker::Aside);
             self.receive(connections, registry, message);
@@ -143,35 +144,36 @@ impl Worker {
     }
 
     fn receive(&mut self, connections: &mut Connections, registry: &Registry, message: ToWorker) {
-        let Self { engine, layout, .. } = self;
+        let Self { context, layout, .. } = self;
         match message {
-            ToWorker::Serve(accepted) => accept::serve(engine, connections, registry, accepted),
-            ToWorker::Arrived => take_arrivals(connections, engine),
+            ToWorker::Serve(accepted) => accept::serve(context, connections, registry, accepted),
+            ToWorker::Arrived => take_arrivals(connections, context),
             ToWorker::Layout(message) => {
-                layout.handle_message(engine, connections, registry, message);
+                layout.handle_message(context, connections, registry, message);
             }
-            ToWorker::Collect(census) => self.collector(connections).contribute(&census),
+            ToWorker::Collect(gather) => self.collector(connections).contribute(&gather),
             ToWorker::Adopt(cluster_view) => {
-                layout.adopt(engine, &cluster_view);
-                self.intake.batch.limit(&engine.limits);
+                layout.adopt(context, &cluster_view);
+                self.intake.batch.limit(&context.limits);
                 if cluster_view.closes_clients {
-                    close_all(connections, engine);
+                    close_all(connections, context);
                 }
             }
             ToWorker::ChangeOutcome { requester, outcome } => {
                 connections.send_to_task(requester.task, (requester, outcome));
             }
             ToWorker::LoggedIn { login, requester, outcome } => {
-                finish_login(connections, engine, requester, (login, outcome));
+                finish_login(connections, context, requester, (login, outcome));
             }
             ToWorker::Notices(batch) => {
-                engine.notices.add_batch(engine.own_destination(), batch);
-                engine.publishing.set_due(true);
+                context.notices.add_batch(context.own_destination(), batch);
+                context.publishing.set_due(true);
             }
             ToWorker::Aside => self.attend_aside(),
             ToWorker::Woken => connections.tasks.receive_wakes(),
-            ToWorker::Channels => engine.publishing.set_due(true),
-            // These only wake the loop, which checks its census, users, what is saved and `stopping` in every turn.
+            ToWorker::Channels => context.publishing.set_due(true),
+            // These only wake the loop, which checks its scatter-gather, users, what is saved and `stopping` in every
+            // turn.
             ToWorker::Collected | ToWorker::Saved | ToWorker::Stop | ToWorker::UsersChanged => {}
         }
     }
@@ -179,169 +181,169 @@ impl Worker {
     /// Takes the results of the jobs that helpers have run for the layout, if one has ended.
     #[cold]
     fn attend_aside(&mut self) {
-        if self.engine.shared.helpers.take_due(self.index) {
+        if self.context.shared.helpers.take_due(self.index) {
             self.layout.take_from_helpers();
         }
     }
 
     fn run_housekeeping(&mut self, connections: &mut Connections) {
         self.attend_aside();
-        let Self { engine, layout, .. } = self;
-        engine.shared.turns.note(self.index);
-        info::sample(engine);
-        self.balancing.measure(engine, self.index);
-        self.housekeeping.keep(engine, connections, layout);
+        let Self { context, layout, .. } = self;
+        context.shared.turns.note(self.index);
+        info::sample(context);
+        self.balancing.measure(context, self.index);
+        self.housekeeping.keep(context, connections, layout);
         for removal in self.housekeeping.fields.take_tasks() {
-            connections.spawn_background(engine, removal);
+            connections.spawn_background(context, removal);
         }
         // The signal of a waker is lost if the mailbox is full.
         connections.tasks.receive_wakes();
-        engine.shared.store.settle_key_locks();
-        renew_waiters(connections, engine, layout);
-        attend_client_pause(connections, engine);
-        layout.meet_deadlines(engine, connections);
-        if let Some((_, until)) = engine.shared.clients.pause.at(engine.now) {
+        context.shared.store.settle_key_locks();
+        renew_waiters(connections, context, layout);
+        attend_client_pause(connections, context);
+        layout.meet_deadlines(context, connections);
+        if let Some((_, until)) = context.shared.clients.pause.at(context.now) {
             self.housekeeping.next_at = self.housekeeping.next_at.min(until);
         }
-        engine.shared.store.end_dropped_captures();
+        context.shared.store.end_dropped_captures();
         // A wake-up for published messages is lost if the mailbox is full.
-        engine.publishing.set_due(true);
+        context.publishing.set_due(true);
     }
 }
 
 impl Handler<Features> for Worker {
     #[inline]
-    fn engine(&mut self) -> &mut Engine {
-        &mut self.engine
+    fn context(&mut self) -> &mut WorkerContext {
+        &mut self.context
     }
 
     #[inline]
     fn host<'a>(&'a mut self, registry: &'a Registry) -> Host<'a> {
-        Host { engine: &mut self.engine, layout: &mut self.layout, registry }
+        Host { worker: &mut self.context, layout: &mut self.layout, registry }
     }
 
     fn start(&mut self, registry: &Registry) -> io::Result<()> {
-        self.layout.start(&self.engine, registry)
+        self.layout.start(&self.context, registry)
     }
 
     #[inline]
     fn before_sleep(&mut self, connections: &mut Connections, stays_awake: bool) -> Duration {
-        let has_more = self.layout.flush_passed(&mut self.engine, connections);
+        let has_more = self.layout.flush_passed(&mut self.context, connections);
         let mut timeout = if has_more || stays_awake { Duration::ZERO } else { self.idle_for(connections) };
         if connections.service.tracer.is_some() {
-            timeout = end_traced_turn(connections, &self.engine, timeout);
+            timeout = end_traced_turn(connections, &self.context, timeout);
         }
-        self.engine.end_laps(timeout);
+        self.context.end_laps(timeout);
         timeout
     }
 
     /// Adopts what other threads have changed, and sends the replies whose changes are committed.
     #[inline]
     fn after_sleep(&mut self, connections: &mut Connections, registry: &Registry) {
-        let Self { engine, layout, .. } = self;
-        engine.begin_turn();
-        annulus_store::Patience::renew();
-        engine.begin_laps(connections.service.tracer.is_some());
-        layout.steer_clock(engine);
-        adopt_users(connections, engine);
+        let Self { context, layout, .. } = self;
+        context.begin_turn();
+        annulus_store::LockMode::renew();
+        context.begin_laps(connections.service.tracer.is_some());
+        layout.steer_clock(context);
+        adopt_users(connections, context);
         // A node that has lost its role must not send the replies that it holds.
-        layout.follow_role(engine, connections, registry);
-        release_saved(connections, engine);
+        layout.follow_role(context, connections, registry);
+        release_saved(connections, context);
     }
 
     /// The event belongs to another node, or to a connection that was closed meanwhile.
     #[inline]
     fn on_event(&mut self, connections: &mut Connections, registry: &Registry, event: &Event) {
-        self.layout.handle_event(&mut self.engine, connections, registry, event);
+        self.layout.handle_event(&mut self.context, connections, registry, event);
     }
 
     #[inline]
     fn after_events(&mut self, connections: &mut Connections) {
-        self.layout.receive_passed(&mut self.engine, connections);
-        charge_unread_input(connections, &mut self.engine);
+        self.layout.receive_passed(&mut self.context, connections);
+        charge_unread_input(connections, &mut self.context);
     }
 
     #[inline]
     fn serve(&mut self, connections: &mut Connections, registry: &Registry, events: &Events) {
-        let Self { engine, layout, intake, balancing, .. } = self;
+        let Self { context, layout, intake, balancing, .. } = self;
         if balancing.has_step() && !self.has_begun_stop {
-            balancing.advance(&mut Host { engine, layout, registry }, connections, intake);
+            balancing.advance(&mut Host { worker: context, layout, registry }, connections, intake);
         }
         if connections.service.tracer.is_some() {
-            serve_traced(connections, engine, layout, intake, events);
+            serve_traced(connections, context, layout, intake, events);
         }
         self.serve_active(connections);
     }
 
     #[inline]
     fn after_requests(&mut self, connections: &mut Connections, registry: &Registry) {
-        self.layout.exchange(&mut self.engine, connections, registry);
+        self.layout.exchange(&mut self.context, connections, registry);
         self.receive_messages(connections, registry);
-        self.balancing.count_turn(&self.engine, connections);
-        self.layout.ask_to_commit(&mut self.engine, connections, registry);
+        self.balancing.count_turn(&self.context, connections);
+        self.layout.ask_to_commit(&mut self.context, connections, registry);
     }
 
     fn on_accept(&mut self, connections: &mut Connections, registry: &Registry, accepted: Accepted) {
-        accept::place(&mut self.engine, connections, registry, accepted);
+        accept::place(&mut self.context, connections, registry, accepted);
     }
 
     #[inline]
     fn run_periodic(&mut self, connections: &mut Connections) {
-        if self.engine.now >= self.housekeeping.next_at {
+        if self.context.now >= self.housekeeping.next_at {
             self.run_housekeeping(connections);
         }
-        if connections.service.censuses.has_work() {
+        if connections.service.gather_rounds.has_work() {
             self.collector(connections).advance();
         }
     }
 
     #[inline]
     fn end_turn(&mut self, connections: &mut Connections, registry: &Registry) {
-        if self.engine.publishing.is_due() {
-            self.engine.lap(Work::Other);
+        if self.context.publishing.is_due() {
+            self.context.lap(Work::Other);
             attend_features(connections, &mut self.host(registry));
-            self.engine.lap(Work::Delivery);
+            self.context.lap(Work::Delivery);
         }
     }
 
     #[inline]
     fn is_stopping(&self) -> bool {
-        self.engine.shared.run.stopping.load(Ordering::Relaxed)
+        self.context.shared.run.stopping.load(Ordering::Relaxed)
     }
 
     fn begin_stop(&mut self, connections: &mut Connections) {
-        Layout::begin_stop(connections, self.engine.now);
+        Layout::begin_stop(connections, self.context.now);
         self.balancing = Balancing::default();
         self.has_begun_stop = true;
     }
 
     fn has_stopped(&mut self, connections: &mut Connections, registry: &Registry, is_late: bool) -> bool {
-        let Self { engine, layout, .. } = self;
-        if !layout.has_departed(connections, engine.now, is_late) {
+        let Self { context, layout, .. } = self;
+        if !layout.has_departed(connections, context.now, is_late) {
             return false;
         }
-        connections.cancel_tasks(engine, |_| true);
+        connections.cancel_tasks(context, |_| true);
         if connections.cancelled_commits().next().is_some() {
             if is_late {
                 // A script that a helper runs under the locks of its shards would go on committing.
-                engine.shared.programs.kill_scripts();
+                context.shared.programs.kill_scripts();
             }
             return false;
         }
         // Delayed messages to other nodes are sent before the worker ends.
-        layout.exchange(engine, connections, registry);
+        layout.exchange(context, connections, registry);
         // This reports the versions of the last turn, which the lowered clock bound must cover.
-        layout.steer_clock(engine);
+        layout.steer_clock(context);
         true
     }
 }
 
 /// Closes the connections of all clients. The outcomes of their requests are unknown to them.
-fn close_all(connections: &mut Connections, engine: &Engine) {
-    take_arrivals(connections, engine);
+fn close_all(connections: &mut Connections, context: &WorkerContext) {
+    take_arrivals(connections, context);
     let slots: Vec<usize> = connections.slab.iter().map(|(slot, _)| slot).collect();
     tracing::warn!("closed {} client connections: this node was replaced", slots.len());
     for slot in slots {
-        connections.close(engine, slot);
+        connections.close(context, slot);
     }
 }

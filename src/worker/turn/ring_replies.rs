@@ -14,9 +14,9 @@ use annulus_command::counted::{is_write, operation_name};
 use annulus_command::spec::{CommandId, ProgramCommand, Subject, entry};
 use annulus_command::{CommandError, Reply};
 use annulus_core::types::{Level, Timestamp};
-use annulus_execute::engine::Engine;
 use annulus_execute::refusals::log_refusals;
 use annulus_execute::replies::{count_inner_errors, log_if_slow, prepare_reply};
+use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::sockets::Registry;
 use annulus_program::Outcome;
 use annulus_protocol::metrics::{ErrorKind, Recorder, Timing};
@@ -31,11 +31,11 @@ use annulus_shared::users::registry::Actor;
 
 /// Records how long these replies have taken. Times are taken per turn and batch, so many replies have the same.
 #[inline]
-fn record_timings(engine: &mut Engine, finished: &[Finished], now: Timestamp) {
+fn record_timings(worker: &mut WorkerContext, finished: &[Finished], now: Timestamp) {
     for alike in finished.chunk_by(|one, next| measured(one, now) == measured(next, now)) {
         if let Some((operation, level, timing)) = measured(&alike[0], now) {
-            engine.recorder.record_many(operation, level, &timing, alike.len() as u64);
-            record_ring_waits(engine, alike, &timing);
+            worker.recorder.record_many(operation, level, &timing, alike.len() as u64);
+            record_ring_waits(worker, alike, &timing);
         }
     }
 }
@@ -44,23 +44,23 @@ fn record_timings(engine: &mut Engine, finished: &[Finished], now: Timestamp) {
 #[inline(never)]
 pub(crate) fn run_turn(
     ring: &mut RingWorker,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     connections: &mut Connections,
     registry: &Registry,
 ) {
-    let (time, wall) = (engine.time, engine.clock.wall());
+    let (time, wall) = (worker.time, worker.clock.wall());
     if ring.scans_in_progress() > 0 {
-        ring.look_at_scanners(engine.now, |client| connections.presence(client));
+        ring.look_at_scanners(worker.now, |client| connections.presence(client));
     }
-    ring.run_turn(engine.now, time, wall, registry, &engine.shared, &mut engine.budget);
+    ring.run_turn(worker.now, time, wall, registry, &worker.shared, &mut worker.budget);
     if ring.scans_in_progress() > 0 {
         let held = ring.held_by_scans();
         held.into_iter().for_each(|(client, bytes)| charge_walk(connections, client, bytes));
     }
     if ring.has_relayed() {
-        engine.publishing.set_due(true);
+        worker.publishing.set_due(true);
     }
-    engine.client_waits.note_other_work(std::mem::take(&mut ring.other_work));
+    worker.client_waits.note_other_work(std::mem::take(&mut ring.other_work));
     let (mut finished, bytes) = ring.take_finished();
     let searching = ring.take_unscanned();
     if finished.is_empty() && searching.is_empty() {
@@ -75,16 +75,16 @@ pub(crate) fn run_turn(
         searching.iter().filter(|owner| is_there(owner)).map(|owner| owner.client.slot).collect();
     for reply in &mut finished {
         let slot = reply.reply_to.client.slot;
-        conclude(engine, connections, reply);
-        note_version(engine, reply);
-        count_content(&mut engine.recorder, reply);
-        let slow = slow_request(engine, connections, reply);
-        let told = deliver(connections, reply, &bytes[reply.short.clone()], engine.limits.output_bytes_max);
+        conclude(worker, connections, reply);
+        note_version(worker, reply);
+        count_content(&mut worker.recorder, reply);
+        let slow = slow_request(worker, connections, reply);
+        let told = deliver(connections, reply, &bytes[reply.short.clone()], worker.limits.output_bytes_max);
         if let (Some((duration_us, arguments)), Some(_)) = (slow, reply.answers) {
             let client = &connections.slab[slot];
-            engine.peer = client.peer;
-            log_if_slow(engine, &client.session, reply.reply_to.operation, duration_us, || arguments);
-            engine.slow_log.close();
+            worker.peer = client.peer;
+            log_if_slow(worker, &client.session, reply.reply_to.operation, duration_us, || arguments);
+            worker.slow_log.close();
         }
         if told && touched.last() != Some(&slot) {
             touched.push(slot);
@@ -97,22 +97,22 @@ pub(crate) fn run_turn(
         let (client, received, presence) =
             (connection.id(slot), connection.received_at, connection.presence());
         if let Some(pending_replies) = &mut connection.attachment.pending_replies {
-            if pending_replies.is_given_up(presence, engine.now) {
+            if pending_replies.is_given_up(presence, worker.now) {
                 connection.broken = true;
             } else {
-                let owner = Owner { client, received, begun: engine.now };
-                ring.resume_multi_key(&engine.shared, &mut engine.budget, pending_replies, owner);
+                let owner = Owner { client, received, begun: worker.now };
+                ring.resume_multi_key(&worker.shared, &mut worker.budget, pending_replies, owner);
             }
         }
-        append_invalidations(connections, engine, slot);
-        connections.write(engine, slot);
-        connections.settle(engine, slot);
+        append_invalidations(connections, worker, slot);
+        connections.write(worker, slot);
+        connections.settle(worker, slot);
     }
     let now = time.now();
-    engine.worked_until = now;
-    record_timings(engine, &finished, now);
+    worker.worked_until = now;
+    record_timings(worker, &finished, now);
     for reply in &finished {
-        count(&mut engine.recorder, reply);
+        count(&mut worker.recorder, reply);
     }
     ring.give_back(finished, bytes);
 }
@@ -128,10 +128,14 @@ fn charge_walk(connections: &mut Connections, client: ConnectionId, bytes: usize
 
 /// Duration in microseconds and key of a completed request, if it is slow and its client is still connected.
 #[inline]
-fn slow_request(engine: &Engine, connections: &Connections, reply: &Finished) -> Option<(u64, Vec<Vec<u8>>)> {
+fn slow_request(
+    worker: &WorkerContext,
+    connections: &Connections,
+    reply: &Finished,
+) -> Option<(u64, Vec<Vec<u8>>)> {
     let ReplyTo { operation, begun, sequence, .. } = reply.reply_to;
     let duration_us = reply.decided.nanos_since(begun) / 1000;
-    if !engine.is_slow(duration_us) {
+    if !worker.is_slow(duration_us) {
         return None;
     }
     let client = connections.slab.client(reply.reply_to.client)?;
@@ -248,7 +252,7 @@ fn deliver(connections: &mut Connections, finished: &mut Finished, short: &[u8],
 }
 
 /// Does what follows a program in a ring, and leaves in `finished` what is to be written.
-fn conclude(engine: &mut Engine, connections: &mut Connections, finished: &mut Finished) {
+fn conclude(worker: &mut WorkerContext, connections: &mut Connections, finished: &mut Finished) {
     let Some(KeptReply::Program(result)) =
         finished.reply.take_if(|reply| matches!(reply, KeptReply::Program(_)))
     else {
@@ -257,7 +261,7 @@ fn conclude(engine: &mut Engine, connections: &mut Connections, finished: &mut F
     let (reply_to, mut result) = (finished.reply_to, *result);
     let connection = connections.slab.client_mut(reply_to.client);
     let client = connection.as_ref().map(|connection| (&connection.session, connection.peer));
-    result.iter().for_each(|outcome| log_refusals(engine, client, &outcome.refusals));
+    result.iter().for_each(|outcome| log_refusals(worker, client, &outcome.refusals));
     let actor = || match client {
         Some((session, peer)) => flushes::actor(session, peer),
         None => Actor { user: "?".into(), peer: None },
@@ -275,7 +279,7 @@ fn conclude(engine: &mut Engine, connections: &mut Connections, finished: &mut F
             kept
         }
         (None, Ok(outcome)) => {
-            publish(engine, &outcome.effects);
+            publish(worker, &outcome.effects);
             KeptReply::Resp(outcome.reply)
         }
         (None, Err(error)) => error.into(),

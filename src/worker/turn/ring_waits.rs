@@ -5,24 +5,24 @@
 use annulus_command::spec::{COMMANDS, Subject};
 use annulus_core::types::Timestamp;
 use annulus_execute::config::trace::LONG_WAIT_NS_MIN;
-use annulus_execute::engine::Engine;
 use annulus_execute::waits::{Origin, Wait};
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::message::trace::WaitReason;
 use annulus_protocol::metrics::Timing;
 use annulus_ring::{Finished, ReplyTo};
 
 /// Records the waits of a ring's requests, which all have this timing.
 #[inline]
-pub(crate) fn record_ring_waits(engine: &mut Engine, alike: &[Finished], timing: &Timing) {
+pub(crate) fn record_ring_waits(worker: &mut WorkerContext, alike: &[Finished], timing: &Timing) {
     if timing.disk_ns + timing.replicas_ns >= LONG_WAIT_NS_MIN {
-        return attribute_ring_waits(engine, alike, timing);
+        return attribute_ring_waits(worker, alike, timing);
     }
-    engine.recorder.wait_times.add(WaitReason::Log, timing.disk_ns, alike.len() as u64);
-    engine.recorder.wait_times.add(WaitReason::Replicas, timing.replicas_ns, alike.len() as u64);
+    worker.recorder.wait_times.add(WaitReason::Log, timing.disk_ns, alike.len() as u64);
+    worker.recorder.wait_times.add(WaitReason::Replicas, timing.replicas_ns, alike.len() as u64);
 }
 
 #[cold]
-fn attribute_ring_waits(engine: &mut Engine, alike: &[Finished], timing: &Timing) {
+fn attribute_ring_waits(worker: &mut WorkerContext, alike: &[Finished], timing: &Timing) {
     let parties = |it: &Finished| (it.reply_to.client, it.reply_to.awaited, it.reply_to.begun);
     for pipelined in alike.chunk_by(|one, next| parties(one) == parties(next)) {
         let reply_to = &pipelined[0].reply_to;
@@ -32,9 +32,9 @@ fn attribute_ring_waits(engine: &mut Engine, alike: &[Finished], timing: &Timing
         };
         // Only the lengths of the two parts are known. As in the trace, the disk comes first.
         let saved_at = Timestamp(reply_to.begun.0 + timing.disk_ns);
-        engine.add_wait(wait(WaitReason::Log, reply_to.begun..saved_at));
+        worker.add_wait(wait(WaitReason::Log, reply_to.begun..saved_at));
         let wait = wait(WaitReason::Replicas, saved_at..Timestamp(saved_at.0 + timing.replicas_ns));
-        engine.add_wait(match may_work_long(reply_to) {
+        worker.add_wait(match may_work_long(reply_to) {
             true => Wait { origin: Origin::OwnWork, ..wait },
             false => Wait { member: reply_to.awaited, ..wait },
         });

@@ -11,8 +11,8 @@ use crate::local::continuation::Continuation;
 use annulus_command::CommandError;
 use annulus_command::saving_error::SavingError;
 use annulus_core::types::WallTime;
-use annulus_execute::engine::Engine;
 use annulus_execute::stop::{Obstacle, Stop};
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::reply;
 use annulus_reactor::net::output::Output;
 use annulus_shared::session::Session;
@@ -31,15 +31,15 @@ pub(super) enum Pass {
 
 impl Pass {
     /// The moment that it would have if it began now.
-    pub(super) fn moment(self, engine: &Engine) -> Result<WallTime, SavingError> {
+    pub(super) fn moment(self, worker: &WorkerContext) -> Result<WallTime, SavingError> {
         let Self::FirstAfter(earliest) = self else {
-            return Ok(if engine.has_all_keys {
-                engine.shared.advance_time(engine.time)
+            return Ok(if worker.has_all_keys {
+                worker.shared.advance_time(worker.time)
             } else {
-                engine.clock.wall()
+                worker.clock.wall()
             });
         };
-        let mirror = engine.shared.mirror.as_ref().filter(|mirror| mirror.is_readable.load(Ordering::SeqCst));
+        let mirror = worker.shared.mirror.as_ref().filter(|mirror| mirror.is_readable.load(Ordering::SeqCst));
         let applied = mirror.map(|mirror| WallTime(mirror.applied_ms.load(Ordering::SeqCst)));
         applied.filter(|applied| *applied > earliest).ok_or(SavingError::FollowerBehind)
     }
@@ -47,12 +47,12 @@ impl Pass {
     /// Begins it, unless a shard is taken.
     pub(super) fn try_begin(
         self,
-        engine: &Engine,
+        worker: &WorkerContext,
         capturing: &mut Capturing,
     ) -> Result<Progress, SavingError> {
-        let (store, is_first) = (&engine.shared.store, self != Self::Further);
+        let (store, is_first) = (&worker.shared.store, self != Self::Further);
         let begun =
-            store.try_begin_pass(&capturing.capture, is_first, engine.patience, || self.moment(engine));
+            store.try_begin_pass(&capturing.capture, is_first, worker.lock_mode, || self.moment(worker));
         let Ok(moment) = begun else { return Ok(Progress::Unfinished) };
         (capturing.moment, capturing.is_read) =
             (moment?, is_first && capturing.capture.kind() == CaptureKind::Names);
@@ -84,9 +84,9 @@ struct Beginning {
 }
 
 impl Continuation for Beginning {
-    fn resume(&mut self, engine: &mut Engine) -> Result<Progress, Stop> {
+    fn resume(&mut self, worker: &mut WorkerContext) -> Result<Progress, Stop> {
         let capturing = self.capturing.as_mut().expect("it has not answered");
-        if self.pass.try_begin(engine, capturing).map_err(CommandError::from)? == Progress::Unfinished {
+        if self.pass.try_begin(worker, capturing).map_err(CommandError::from)? == Progress::Unfinished {
             return Err(Stop::Retry(Obstacle::SHARD));
         }
         self.moment = capturing.moment;

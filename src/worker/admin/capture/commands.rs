@@ -80,7 +80,7 @@ pub(crate) fn capture_needs_primary(arguments: &Arguments<'_>) -> bool {
 
 pub(crate) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let verb = verb(arguments).ok_or(CommandError::Syntax)?;
-    let shared = &*context.engine.shared;
+    let shared = &*context.worker.shared;
     match verb {
         Verb::Begin | Verb::Follow if !shared.has_all_keys() => {
             begin(context, CaptureKind::Names, Pass::First)
@@ -97,7 +97,7 @@ pub(crate) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
             if shared.commits_by_majority() {
                 shared.store.journal().begin_group();
             }
-            let now = Pass::Further.moment(context.engine)?;
+            let now = Pass::Further.moment(context.worker)?;
             reply::integer(context.out.bytes(), now.0 as i64);
             Ok(())
         }
@@ -141,10 +141,10 @@ pub(crate) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
 /// Begins the first pass, and replies with its moment.
 fn begin(context: &mut Context<'_>, kind: CaptureKind, pass: Pass) -> Result<(), CommandError> {
     context.session.capture.current = None;
-    let moment = pass.moment(context.engine)?;
-    let capture = context.engine.shared.store.capture(kind).ok_or(SavingError::ManyCaptures)?;
+    let moment = pass.moment(context.worker)?;
+    let capture = context.worker.shared.store.capture(kind).ok_or(SavingError::ManyCaptures)?;
     let mut capturing = Box::new(Capturing { capture, moment, is_read: true, holds_until: None });
-    if pass.try_begin(context.engine, &mut capturing)? == Progress::Done {
+    if pass.try_begin(context.worker, &mut capturing)? == Progress::Done {
         reply::integer(context.out.bytes(), capturing.moment.0 as i64);
         context.session.capture.current = Some(capturing);
     } else {
@@ -160,11 +160,11 @@ fn next(context: &mut Context<'_>) -> Result<(), CommandError> {
     let mut page = if let Some(unsent) = capturing.capture.take_unsent().map_err(overrun)? {
         unsent
     } else {
-        if capturing.is_read && Pass::Further.try_begin(context.engine, &mut capturing)? != Progress::Done {
+        if capturing.is_read && Pass::Further.try_begin(context.worker, &mut capturing)? != Progress::Done {
             Pass::Further.begin_later(context, capturing);
             return Ok(());
         }
-        let store = &context.engine.shared.store;
+        let store = &context.worker.shared.store;
         let page;
         (page, capturing.is_read) = store.captured_page(&capturing.capture, PAGE_BYTES).map_err(overrun)?;
         check_page(context.session, page.spaces())?;
@@ -176,13 +176,13 @@ fn next(context: &mut Context<'_>) -> Result<(), CommandError> {
     reply_with_page(context.out.bytes(), capturing.moment, is_end, &parts);
     context.session.capture.current =
         Some(capturing).filter(|it| !is_end || it.capture.kind() != CaptureKind::Once);
-    context.engine.ends_turn = true;
+    context.worker.ends_turn = true;
     Ok(())
 }
 
 /// Holds the writes of this node's clients for a moment, as CLIENT PAUSE does.
 fn hold(context: &mut Context<'_>) -> Result<(), CommandError> {
-    let (shared, now) = (&context.engine.shared, context.engine.time.now());
+    let (shared, now) = (&context.worker.shared, context.worker.time.now());
     let capturing =
         context.session.capture.current.as_mut().filter(|it| it.capture.kind() == CaptureKind::Names);
     let capturing = capturing.ok_or(SavingError::NoCapture)?;
@@ -197,7 +197,7 @@ fn hold(context: &mut Context<'_>) -> Result<(), CommandError> {
 /// The client may be unable to reach that node. Its address comes from the topology log, so only a member is reached.
 fn via(context: &mut Context<'_>, cluster: &[u8], name: &[u8]) -> Result<(), CommandError> {
     let ring = context
-        .engine
+        .worker
         .shared
         .ring()
         .filter(|ring| format!("{:016x}", ring.own.cluster.0).as_bytes() == cluster);
@@ -237,11 +237,11 @@ pub(crate) fn replconf(context: &mut Context<'_>, arguments: &Arguments<'_>) -> 
 /// A replica of Redis is refused, because no changes would follow its file. Only a client that has asked for the file
 /// alone gets one, and its connection is closed afterwards.
 pub(crate) fn sync(context: &mut Context<'_>) -> Result<(), CommandError> {
-    let (engine, store) = (&context.engine, &context.engine.shared.store);
+    let (worker, store) = (&context.worker, &context.worker.shared.store);
     if !context.session.capture.wants_rdb_only || context.session.stage() != Stage::None {
         return Err(SavingError::NoReplicas.into());
     }
-    if !engine.shared.has_all_keys() {
+    if !worker.shared.has_all_keys() {
         return Err(SavingError::NoFileOfRing.into());
     }
     check_reads_all(context.session)?;

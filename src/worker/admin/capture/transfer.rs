@@ -8,7 +8,7 @@ use crate::config::capture::REPLY_BYTES_MAX;
 use crate::state::features::{Features, TaskContext};
 use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::task::{Poll, Task, WhenSilent};
-use annulus_shared::aside::{Aside, Lane};
+use annulus_shared::offload::{Aside, Lane};
 
 /// The next bytes, and whether they are the last; or why there are none.
 type Part = Result<(Vec<u8>, bool), String>;
@@ -40,7 +40,7 @@ impl Task<Features> for RdbTransfer {
                 return context.wait_for_worker(WaitReason::Receivers);
             }
             if let Some(mut copy) = self.copy.take() {
-                self.encoding = Some(context.engine.shared.run_in_lane(Lane::Long, move |shared| {
+                self.encoding = Some(context.worker.shared.run_in_lane(Lane::Long, move |shared| {
                     let part = copy.next(&shared.store);
                     (copy, part)
                 }));
@@ -50,7 +50,7 @@ impl Task<Features> for RdbTransfer {
             };
             let (bytes, is_last) = part.unwrap_or_else(|why| {
                 let why = format!("its RDB file is incomplete: {why}");
-                context.connections.note_cut(context.engine, client.slot, &why);
+                context.connections.note_cut(context.worker, client.slot, &why);
                 (Vec::new(), true)
             });
             if is_last {
@@ -61,8 +61,8 @@ impl Task<Features> for RdbTransfer {
             }
             let mut output = context.connections.take_output(client.slot);
             output.give(bytes);
-            context.connections.send(context.engine, client.slot, output);
-            context.connections.settle(context.engine, client.slot);
+            context.connections.send(context.worker, client.slot, output);
+            context.connections.settle(context.worker, client.slot);
             self.copy = Some(copy);
         }
     }

@@ -14,7 +14,7 @@ use crate::clients::users::adopt_users;
 use crate::config::channels::{DELIVERED_BYTES_PER_STEP, STEPS_PER_DELIVERY};
 use crate::state::features::Connections;
 use annulus_cluster::config::channels::MESSAGE_BYTES;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::message::peer::Publication;
 use annulus_reactor::net::output::Output;
@@ -24,12 +24,12 @@ use annulus_value::budget::Budget;
 /// Hands a message to all its subscribers on this worker.
 pub(super) fn deliver_message(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     publication: &Publication,
     budget: &mut Budget,
 ) {
     // The message may be newer than the rules that this turn has adopted.
-    adopt_users(connections, engine);
+    adopt_users(connections, worker);
     let mut receivers = Vec::new();
     connections.service.channels.subscribers.audience.find(
         publication.channel(),
@@ -42,14 +42,14 @@ pub(super) fn deliver_message(
     let steps = STEPS_PER_DELIVERY + publication.bytes.len() / DELIVERED_BYTES_PER_STEP;
     budget.charge(steps * receivers.len().max(1));
     for (slot, pattern) in receivers {
-        hand_over(connections, engine, slot, pattern, publication);
+        hand_over(connections, worker, slot, pattern, publication);
     }
 }
 
 /// Writes a message to one subscriber, holds it, or closes the connection.
 fn hand_over(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     slot: usize,
     pattern: Option<Bytes>,
     publication: &Publication,
@@ -59,15 +59,15 @@ fn hand_over(
     let bytes = MESSAGE_BYTES + publication.bytes.len();
     let unread_bytes = connection.waiting_bytes() + deliveries.held.get(&slot).map_or(0, |held| held.bytes);
     let waits = connection.session.channels.holds_messages || delays_messages(connection);
-    let holds_too_much = waits && deliveries.held_bytes > engine.shared.clients.buffers.bytes_max();
-    if unread_bytes + bytes > engine.limits.output_bytes_max || holds_too_much {
-        engine.shared.channels.note_dropped(1);
+    let holds_too_much = waits && deliveries.held_bytes > worker.shared.clients.buffers.bytes_max();
+    if unread_bytes + bytes > worker.limits.output_bytes_max || holds_too_much {
+        worker.shared.channels.note_dropped(1);
         connections.note_cut(
-            engine,
+            worker,
             slot,
             &format!("it has subscribed, and {unread_bytes} bytes for it are unread"),
         );
-        connections.close(engine, slot);
+        connections.close(worker, slot);
     } else if waits {
         connection.session.channels.holds_messages = true;
         let held = deliveries.held.entry(slot).or_default();
@@ -106,24 +106,24 @@ pub(crate) fn release_messages(connections: &mut Connections, slot: usize) {
 }
 
 /// Writes the held messages of the connections that have got their replies, and sends all messages of this turn.
-pub(crate) fn send_messages(connections: &mut Connections, engine: &mut Engine) {
+pub(crate) fn send_messages(connections: &mut Connections, worker: &mut WorkerContext) {
     let is_free = |slot: &usize| !delays_messages(&connections.slab[*slot]);
     let free: Vec<usize> =
         connections.service.channels.deliveries.held.keys().copied().filter(is_free).collect();
     free.into_iter().for_each(|slot| release_messages(connections, slot));
     let count = mem::take(&mut connections.service.channels.deliveries.count);
     if count > 0 {
-        engine.shared.channels.counts.delivered.fetch_add(count, Ordering::Relaxed);
+        worker.shared.channels.counts.delivered.fetch_add(count, Ordering::Relaxed);
     }
     for slot in mem::take(&mut connections.service.channels.deliveries.written) {
         if let Some(output) = connections.slab.get_mut(slot).and_then(|connection| connection.output.take()) {
             let is_tracking = connections.slab[slot].session.tracking().is_some();
             if is_tracking || connections.service.tracking.is_recipient(slot) {
-                engine.await_commit_of_changes();
-                hold_replies(connections, engine, slot);
+                worker.await_commit_of_changes();
+                hold_replies(connections, worker, slot);
             }
-            connections.send_unless_held(engine, slot, output);
-            connections.settle(engine, slot);
+            connections.send_unless_held(worker, slot, output);
+            connections.settle(worker, slot);
         }
     }
 }

@@ -10,8 +10,8 @@ use crate::state::channels::{Awaited, WorkerChannels};
 use crate::state::features::{Connections, Host, Spawn};
 use annulus_command::users::error::UserError;
 use annulus_command::{CommandError, Dialect, refuse};
-use annulus_execute::engine::Engine;
 use annulus_execute::publishing::ChannelQuery;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::config::work;
 use annulus_protocol::metrics::ErrorKind;
@@ -22,14 +22,14 @@ use annulus_value::budget::Budget;
 
 /// Delivers the messages of this node and of others, and changes subscriptions; returns `true` if some may be left.
 pub(crate) fn attend_channels(connections: &mut Connections, host: &mut Host<'_>) -> bool {
-    let Host { engine, layout, .. } = host;
-    if engine.shared.store.announcements().are_waiting() {
-        engine.publish_announced();
+    let Host { worker, layout, .. } = host;
+    if worker.shared.store.announcements().are_waiting() {
+        worker.publish_announced();
     }
-    connections.service.channels.subscribers.tell(engine);
-    layout.receive_relayed(engine, |stream| connections.service.channels.subscribers.introduce(stream));
+    connections.service.channels.subscribers.tell(worker);
+    layout.receive_relayed(worker, |stream| connections.service.channels.subscribers.introduce(stream));
     let is_unfinished = empty_inbox(connections, host);
-    connections.service.channels.subscribers.tell(host.engine);
+    connections.service.channels.subscribers.tell(host.worker);
     is_unfinished
 }
 
@@ -48,18 +48,18 @@ fn empty_inbox(connections: &mut Connections, host: &mut Host<'_>) -> bool {
         if let Some((_, id)) = connections.service.channels.asked.pop_front_if(|(behind, _)| *behind <= taken)
         {
             connections.service.channels.next = Some(id);
-            std::mem::swap(&mut host.engine.budget, &mut budget);
+            std::mem::swap(&mut host.worker.budget, &mut budget);
             connections.poll_task(host, id);
-            std::mem::swap(&mut host.engine.budget, &mut budget);
+            std::mem::swap(&mut host.worker.budget, &mut budget);
             continue;
         }
-        let engine = &mut *host.engine;
-        let mut inbox = engine.shared.channels.inbox(connections.index);
+        let worker = &mut *host.worker;
+        let mut inbox = worker.shared.channels.inbox(connections.index);
         let mut holds_back =
-            || inbox.holds_back(connections.service.channels.taken, engine.shared.store.journal().saved());
+            || inbox.holds_back(connections.service.channels.taken, worker.shared.store.journal().saved());
         // The group may be saved just before the worker asks to be woken.
         connections.service.channels.awaits_saving = holds_back() && {
-            engine.shared.saving.ask(connections.index);
+            worker.shared.saving.ask(connections.index);
             holds_back()
         };
         if connections.service.channels.awaits_saving {
@@ -70,10 +70,10 @@ fn empty_inbox(connections: &mut Connections, host: &mut Host<'_>) -> bool {
         has_made_room |= was_congested && !inbox.backlog.is_congested();
         drop(inbox);
         connections.service.channels.taken += 1;
-        deliver_message(connections, engine, &publication, &mut budget);
+        deliver_message(connections, worker, &publication, &mut budget);
     }
     if has_made_room {
-        host.engine.wake_for_messages(0..host.engine.shared.mailboxes.len() as u16);
+        host.worker.wake_for_messages(0..host.worker.shared.mailboxes.len() as u16);
     }
     budget.is_spent()
 }
@@ -83,7 +83,7 @@ fn empty_inbox(connections: &mut Connections, host: &mut Host<'_>) -> bool {
 #[cold]
 pub(crate) fn subscribe_at_once(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     slot: usize,
     mut spawn: Box<Spawn>,
     output: &mut Output,
@@ -93,22 +93,22 @@ pub(crate) fn subscribe_at_once(
     let (client, holds_messages) = (connection.id(slot), connection.session.channels.holds_messages);
     let is_next = |task: &&mut ChannelTask| {
         task.changes_subscriptions()
-            && engine.has_all_keys
-            && !(holds_messages || is_within_reply(connection) || engine.budget.is_spent())
+            && worker.has_all_keys
+            && !(holds_messages || is_within_reply(connection) || worker.budget.is_spent())
             && asked.is_empty()
-            && engine.shared.channels.inbox(connections.index).added == *taken
+            && worker.shared.channels.inbox(connections.index).added == *taken
     };
     let Some(query) = spawn.task_mut().filter(is_next).and_then(|task| task.query.take()) else {
         return Some(spawn);
     };
-    confirm_query(connections, engine, client, query, output.bytes());
+    confirm_query(connections, worker, client, query, output.bytes());
     None
 }
 
 /// Carries out a query, and appends its reply or its error to `out`; returns what that waits for.
 pub(super) fn confirm_query(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     client @ ConnectionId { slot, .. }: ConnectionId,
     query: ChannelQuery,
     out: &mut Vec<u8>,
@@ -116,20 +116,20 @@ pub(super) fn confirm_query(
     let (version, start) = (connections.slab[slot].session.resp, out.len());
     let mut replies = Confirmations { version, bytes: out };
     let before: u32 = connections.service.channels.subscribers.counts(slot).iter().sum();
-    let awaited = apply_query(connections, engine, client, query, &mut replies).unwrap_or_else(|error| {
-        engine.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
+    let awaited = apply_query(connections, worker, client, query, &mut replies).unwrap_or_else(|error| {
+        worker.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
         refuse(Dialect::Resp(version), "", &error, replies.bytes);
         Awaited::Nothing
     });
     let changed = before.abs_diff(connections.service.channels.subscribers.counts(slot).iter().sum());
-    engine.budget.charge(STEPS_PER_SUBSCRIPTION * (1 + changed as usize) + replies.bytes.len() - start);
+    worker.budget.charge(STEPS_PER_SUBSCRIPTION * (1 + changed as usize) + replies.bytes.len() - start);
     awaited
 }
 
 /// Does what a query asks for, and writes its reply; returns what the reply waits for.
 fn apply_query(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     client @ ConnectionId { slot, .. }: ConnectionId,
     query: ChannelQuery,
     replies: &mut Confirmations<'_>,
@@ -144,38 +144,38 @@ fn apply_query(
         }
         ChannelQuery::Room(route) => return Ok(Awaited::Room(route)),
         ChannelQuery::Forbidden(forbidden) => {
-            note_refusal(connection, engine, connection.session.user_name(), refused(&forbidden));
+            note_refusal(connection, worker, connection.session.user_name(), refused(&forbidden));
             return Err(CommandError::User(UserError::Forbidden(forbidden)));
         }
         ChannelQuery::Subscribe(..) | ChannelQuery::Track(..) | ChannelQuery::Monitor(_) if is_gone => {
             return Ok(Awaited::Nothing);
         }
         ChannelQuery::Monitor(sample) => {
-            connections.service.monitors.begin(engine, (slot, &mut connection.session), sample)?;
+            connections.service.monitors.begin(worker, (slot, &mut connection.session), sample)?;
             reply::ok(replies.bytes);
             return Ok(Awaited::Nothing);
         }
         ChannelQuery::Track(tracking, search) => {
-            begin_tracking(connections, engine, slot, tracking, search.as_deref())?;
+            begin_tracking(connections, worker, slot, tracking, search.as_deref())?;
             reply::ok(replies.bytes);
-            return Ok(Awaited::all_nodes(engine));
+            return Ok(Awaited::all_nodes(worker));
         }
         ChannelQuery::Subscribe(kind, names) => {
-            subscribers.subscribe(engine, slot, kind, &names, replies)?;
+            subscribers.subscribe(worker, slot, kind, &names, replies)?;
             // The rules of the user may have changed since the command was checked.
             let user = connection.session.restricted_user();
             let is_allowed = user.is_none_or(|user| names.iter().all(|name| user.may_keep(kind, name)));
             connection.session.closing |= !is_allowed;
         }
         ChannelQuery::Unsubscribe(kind, names) => {
-            subscribers.unsubscribe(engine, slot, kind, names, Some(replies));
+            subscribers.unsubscribe(worker, slot, kind, names, Some(replies));
         }
         ChannelQuery::Reset => {
-            subscribers.remove(engine, slot);
+            subscribers.remove(worker, slot);
             reply::simple(replies.bytes, "RESET");
         }
     }
     connection.session.set_subscriptions(subscribers.counts(slot));
-    subscribers.tell(engine);
-    Ok(Awaited::all_nodes(engine))
+    subscribers.tell(worker);
+    Ok(Awaited::all_nodes(worker))
 }

@@ -12,8 +12,8 @@ use crate::push::channels::inbox::confirm_query;
 use crate::state::channels::Awaited;
 use crate::state::features::{Features, TaskContext};
 use annulus_core::types::Timestamp;
-use annulus_execute::engine::Engine;
 use annulus_execute::publishing::ChannelQuery;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::task::{Cancellation, Poll, Task, WhenSilent};
 
@@ -57,7 +57,7 @@ impl ChannelTask {
         }
         self.state = State::Queued;
         context.connections.service.channels.asked.push_back((behind, context.id));
-        context.engine.publishing.set_due(true);
+        context.worker.publishing.set_due(true);
         Poll::Wait(WaitReason::Turn)
     }
 
@@ -69,9 +69,9 @@ impl ChannelTask {
             release_messages(connections, client.slot);
         }
         let mut reply = Vec::new();
-        let awaited = confirm_query(connections, context.engine, client, query, &mut reply);
+        let awaited = confirm_query(connections, context.worker, client, query, &mut reply);
         connections.service.channels.delayed.add(context.id);
-        self.state = State::Delayed { reply, awaited, until: context.engine.now.after(WAIT_MAX) };
+        self.state = State::Delayed { reply, awaited, until: context.worker.now.after(WAIT_MAX) };
         Poll::Wait(WaitReason::Turn)
     }
 }
@@ -80,10 +80,10 @@ impl Task<Features> for ChannelTask {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         match &mut self.state {
             State::New => {
-                let behind = context.engine.shared.channels.inbox(context.connections.index).added;
+                let behind = context.worker.shared.channels.inbox(context.connections.index).added;
                 if let Some(ChannelQuery::Track(tracking, search)) = &mut self.query {
                     *search = context.connections.service.tracking.search(
-                        context.engine,
+                        context.worker,
                         tracking.redirection,
                         context.id,
                     );
@@ -96,7 +96,7 @@ impl Task<Features> for ChannelTask {
             }
             State::Queued => Poll::Wait(WaitReason::Turn),
             State::Delayed { awaited, until, .. }
-                if context.engine.now < *until && !awaited.is_over(context.engine) =>
+                if context.worker.now < *until && !awaited.is_over(context.worker) =>
             {
                 context.connections.service.channels.delayed.add(context.id);
                 Poll::Wait(if let Awaited::Room(_) = awaited {
@@ -107,14 +107,14 @@ impl Task<Features> for ChannelTask {
             }
             State::Delayed { reply, awaited, .. } => {
                 if let Awaited::Nodes(marks) = awaited {
-                    context.connections.service.tracking.coverage.doubt(context.engine, marks);
+                    context.connections.service.tracking.coverage.doubt(context.worker, marks);
                 }
                 context.reply(|_, _, output| output.give(std::mem::take(reply)))
             }
         }
     }
 
-    fn cancel(&mut self, _: &Engine) -> Cancellation {
+    fn cancel(&mut self, _: &WorkerContext) -> Cancellation {
         Cancellation::Continues
     }
 

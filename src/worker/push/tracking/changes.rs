@@ -10,20 +10,20 @@ use crate::clients::moving::take_arrivals;
 use crate::state::features::Connections;
 use crate::state::layout::Layout;
 use annulus_command::tracking_error::TrackingError;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_reactor::connection::ConnectionId;
 use annulus_shared::clients::tracking::{Recipient, Search};
 use annulus_shared::session::tracking::Tracking;
 use annulus_shared::session::transaction::Stage;
 
 /// Removes closed clients, answers the searches of all workers, and wakes the tasks whose search has ended.
-pub(crate) fn prepare_tracking(connections: &mut Connections, engine: &mut Engine) {
-    let searches = mem::take(&mut engine.shared.tracking.notices(connections.index).searches);
+pub(crate) fn prepare_tracking(connections: &mut Connections, worker: &mut WorkerContext) {
+    let searches = mem::take(&mut worker.shared.tracking.notices(connections.index).searches);
     if !searches.is_empty() {
-        take_arrivals(connections, engine);
+        take_arrivals(connections, worker);
     }
     let tracking = &mut connections.service.tracking;
-    tracking.closed.drain(..).for_each(|slot| engine.tracker.remove(slot));
+    tracking.closed.drain(..).for_each(|slot| worker.tracker.remove(slot));
     for search in searches {
         let mut open =
             connections.slab.iter().filter(|(_, connection)| connection.half_closed_since.is_none());
@@ -33,7 +33,7 @@ pub(crate) fn prepare_tracking(connections: &mut Connections, engine: &mut Engin
             search.found.get_or_init(|| Arc::clone(tracking.recipients.entry(slot).or_insert_with(new)));
         }
         if search.unanswered.fetch_sub(1, Ordering::AcqRel) == 1 {
-            engine.wake_for_messages([search.asker]);
+            worker.wake_for_messages([search.asker]);
         }
     }
     let ended =
@@ -49,39 +49,39 @@ pub(crate) fn prepare_tracking(connections: &mut Connections, engine: &mut Engin
 /// The recipient does not exist, or the worker has too many prefixes.
 pub(crate) fn begin_tracking(
     connections: &mut Connections,
-    engine: &mut Engine,
+    worker: &mut WorkerContext,
     slot: usize,
     tracking: Box<Tracking>,
     search: Option<&Search>,
 ) -> Result<(), TrackingError> {
     let recipient = search.map(|search| search.found.get().cloned().ok_or(TrackingError::NoRecipient));
     let session = &mut connections.slab[slot].session;
-    engine.tracker.add(ConnectionId { slot, session: session.id }, &tracking, recipient.transpose()?)?;
+    worker.tracker.add(ConnectionId { slot, session: session.id }, &tracking, recipient.transpose()?)?;
     // The reads of the same transaction have run already, and were not recorded.
     if session.stage() == Stage::Replying {
-        engine.tracker.invalidate_client(slot);
+        worker.tracker.invalidate_client(slot);
     }
     session.set_tracking(Some(tracking));
-    connections.service.tracking.coverage.tell(engine);
+    connections.service.tracking.coverage.tell(worker);
     Ok(())
 }
 
 /// Handles the changes of this node and of others, and reports the former to other nodes.
-pub(crate) fn follow_changes(connections: &mut Connections, engine: &mut Engine, layout: &mut Layout) {
-    let (tracking, changes) = (&mut connections.service.tracking, engine.collect_changes());
-    let mut follows = engine.tracker.has_clients();
-    if let Some((is_followed, epoch)) = layout.exchange_changes(engine, &changes) {
+pub(crate) fn follow_changes(connections: &mut Connections, worker: &mut WorkerContext, layout: &mut Layout) {
+    let (tracking, changes) = (&mut connections.service.tracking, worker.collect_changes());
+    let mut follows = worker.tracker.has_clients();
+    if let Some((is_followed, epoch)) = layout.exchange_changes(worker, &changes) {
         follows |= is_followed;
-        tracking.coverage.check(engine, epoch);
+        tracking.coverage.check(worker, epoch);
     }
-    tracking.coverage.tell(engine);
-    set_follows(connections, engine, follows);
-    engine.count_tracked();
+    tracking.coverage.tell(worker);
+    set_follows(connections, worker, follows);
+    worker.count_tracked();
 }
 
-pub(super) fn set_follows(connections: &mut Connections, engine: &Engine, follows: bool) {
+pub(super) fn set_follows(connections: &mut Connections, worker: &WorkerContext, follows: bool) {
     if mem::replace(&mut connections.service.tracking.follows, follows) != follows {
-        engine.shared.tracking.set_follows(&engine.shared.store, connections.index, follows);
-        engine.wake_for_messages(0..engine.shared.mailboxes.len() as u16);
+        worker.shared.tracking.set_follows(&worker.shared.store, connections.index, follows);
+        worker.wake_for_messages(0..worker.shared.mailboxes.len() as u16);
     }
 }

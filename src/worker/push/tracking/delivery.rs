@@ -13,7 +13,7 @@ use crate::push::channels::delivery::release_messages;
 use crate::state::features::Connections;
 use annulus_command::config::tracking::{UNREAD_BYTES_HIGH, WORKER_HELD_BYTES_MAX};
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_reactor::connection::ConnectionId;
 use annulus_reactor::net::output::Output;
@@ -24,22 +24,22 @@ use annulus_shared::session::Session;
 const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 /// Writes the invalidations of all connections that are between two replies.
-pub(crate) fn send_invalidations(connections: &mut Connections, engine: &mut Engine) {
+pub(crate) fn send_invalidations(connections: &mut Connections, worker: &mut WorkerContext) {
     let mut held_bytes = 0;
-    for slot in mem::take(&mut engine.tracker.due) {
+    for slot in mem::take(&mut worker.tracker.due) {
         let Some(connection) = connections.slab.get(slot) else { continue };
         let id = connection.id(slot);
         // A command that blocks must not hold up invalidations.
-        let writes = engine.tracker.client(id).is_some_and(|client| client.writes);
+        let writes = worker.tracker.client(id).is_some_and(|client| client.writes);
         if takes_invalidations(connections, slot, writes) {
-            release_invalidations(connections, engine, slot);
+            release_invalidations(connections, worker, slot);
             connections.service.channels.deliveries.written.insert(slot);
         } else {
-            held_bytes += engine.tracker.client(id).map_or(0, |client| client.held.bytes());
-            engine.tracker.due.insert(slot);
+            held_bytes += worker.tracker.client(id).map_or(0, |client| client.held.bytes());
+            worker.tracker.due.insert(slot);
         }
     }
-    let notified = mem::take(&mut engine.shared.tracking.notices(connections.index).recipients);
+    let notified = mem::take(&mut worker.shared.tracking.notices(connections.index).recipients);
     for slot in mem::take(&mut connections.service.tracking.due_recipients).into_iter().chain(notified) {
         let Some(recipient) = connections.service.tracking.recipients.get(&slot).cloned() else { continue };
         if takes_invalidations(connections, slot, false) {
@@ -56,7 +56,7 @@ pub(crate) fn send_invalidations(connections: &mut Connections, engine: &mut Eng
         held_bytes += held.bytes();
         connections.service.tracking.due_recipients.insert(slot);
     }
-    engine.tracker.held_bytes = held_bytes;
+    worker.tracker.held_bytes = held_bytes;
 }
 
 /// Whether invalidations may be written to a connection now. If it waits for replicas, it begins no further request
@@ -79,21 +79,21 @@ fn takes_invalidations(connections: &mut Connections, slot: usize, overtakes: bo
 /// Adds a client's invalidations to the replies that have just arrived, if these are its last ones. Sent together,
 /// they take effect before the client acts on the reply to its own write.
 #[inline]
-pub(crate) fn append_invalidations(connections: &mut Connections, engine: &mut Engine, slot: usize) {
-    if engine.tracker.due.contains(&slot) && takes_invalidations(connections, slot, false) {
-        release_invalidations(connections, engine, slot);
+pub(crate) fn append_invalidations(connections: &mut Connections, worker: &mut WorkerContext, slot: usize) {
+    if worker.tracker.due.contains(&slot) && takes_invalidations(connections, slot, false) {
+        release_invalidations(connections, worker, slot);
     }
 }
 
-fn release_invalidations(connections: &mut Connections, engine: &mut Engine, slot: usize) {
+fn release_invalidations(connections: &mut Connections, worker: &mut WorkerContext, slot: usize) {
     let mut output = connections.take_output(slot);
-    release(engine, slot, &mut connections.slab[slot].session, &mut output);
+    release(worker, slot, &mut connections.slab[slot].session, &mut output);
     connections.slab[slot].output = Some(output);
 }
 
 /// Writes the invalidations of a client whose output ends with a complete reply, or passes them to its recipient.
-pub(crate) fn release(engine: &mut Engine, slot: usize, session: &mut Session, output: &mut Output) {
-    let Some(client) = engine
+pub(crate) fn release(worker: &mut WorkerContext, slot: usize, session: &mut Session, output: &mut Output) {
+    let Some(client) = worker
         .tracker
         .client(ConnectionId { slot, session: session.id })
         .filter(|client| !client.held.is_empty())
@@ -102,7 +102,7 @@ pub(crate) fn release(engine: &mut Engine, slot: usize, session: &mut Session, o
     };
     let (held, out) = (mem::take(&mut client.held), output.bytes());
     let Some(recipient) = client.recipient.clone() else {
-        engine.await_commit_of_changes();
+        worker.await_commit_of_changes();
         return encode(&held, session, false, out);
     };
     if recipient.is_gone.load(Ordering::Relaxed) {
@@ -121,8 +121,8 @@ pub(crate) fn release(engine: &mut Engine, slot: usize, session: &mut Session, o
     waiting.append(&held);
     drop(waiting);
     if was_empty {
-        engine.shared.tracking.notices(recipient.worker.into()).recipients.push(recipient.slot);
-        engine.wake_for_messages([recipient.worker]);
+        worker.shared.tracking.notices(recipient.worker.into()).recipients.push(recipient.slot);
+        worker.wake_for_messages([recipient.worker]);
     }
 }
 

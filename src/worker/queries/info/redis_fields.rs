@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use super::Facts;
 use annulus_command::counted::{is_write, operation_name};
 use annulus_core::config::Durability;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::memory::machine_bytes;
 use annulus_protocol::metrics::Totals;
 use annulus_shared::clients::pause::Paused;
@@ -20,7 +20,7 @@ const NATIVE_WRITES: [&str; 5] =
     ["native:put", "native:remove", "native:increment", "native:append", "native:expire"];
 
 /// Adds what this worker knows to the figures that are sampled: the number of writes, and the peak of memory.
-pub(crate) fn sample(Engine { recorder, shared, .. }: &mut Engine) {
+pub(crate) fn sample(WorkerContext { recorder, shared, .. }: &mut WorkerContext) {
     let writes = |number| is_write(number) || NATIVE_WRITES.contains(&operation_name(usize::from(number)));
     shared.saving.writes_since_snapshot.fetch_add(recorder.take_new_writes(writes), Ordering::Relaxed);
     shared.run.note_used(shared.store.used_bytes());

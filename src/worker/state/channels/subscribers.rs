@@ -13,7 +13,7 @@ use annulus_command::channels::audience::Audience;
 use annulus_command::channels::{ChannelError, subscription_bytes};
 use annulus_command::users::User;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::config::channels::CONNECTION_BYTES_MAX;
 use annulus_protocol::message::peer::Subscription;
@@ -90,15 +90,15 @@ impl Subscribers {
     /// They would exceed a limit.
     pub(crate) fn resume(
         &mut self,
-        engine: &Engine,
+        worker: &WorkerContext,
         slot: usize,
         names: [Vec<Vec<u8>>; Subscription::ALL.len()],
     ) -> Result<(), ChannelError> {
         for (kind, names) in Subscription::ALL.into_iter().zip(names).filter(|(_, names)| !names.is_empty()) {
             let names: Vec<Bytes> = names.into_iter().map(Bytes::from).collect();
             let unsent = &mut Confirmations { version: RespVersion::Two, bytes: &mut Vec::new() };
-            self.subscribe(engine, slot, kind, &names, unsent)?;
-            engine.publishing.set_due(true);
+            self.subscribe(worker, slot, kind, &names, unsent)?;
+            worker.publishing.set_due(true);
         }
         Ok(())
     }
@@ -119,13 +119,13 @@ impl Subscribers {
     /// They would exceed a limit, and none was added.
     pub(crate) fn subscribe(
         &mut self,
-        engine: &Engine,
+        worker: &WorkerContext,
         slot: usize,
         kind: Subscription,
         names: &[Bytes],
         confirmations: &mut Confirmations<'_>,
     ) -> Result<(), ChannelError> {
-        let (channels, present) = (&engine.shared.channels, self.by_slot.get(&slot));
+        let (channels, present) = (&worker.shared.channels, self.by_slot.get(&slot));
         let is_new =
             |name: &&Bytes| present.is_none_or(|present| !present.names[kind as usize].contains(*name));
         let new: BTreeSet<&Bytes> = names.iter().filter(is_new).collect();
@@ -148,20 +148,20 @@ impl Subscribers {
             }
             confirmations.add("subscribe", kind, Some(name), subscriber.counts());
         }
-        channels.set_own(engine.publishing.worker, &self.untold[earlier..], Load::default());
+        channels.set_own(worker.publishing.worker, &self.untold[earlier..], Load::default());
         Ok(())
     }
 
     /// Ends subscriptions of a connection; without names, all of the kind.
     pub(crate) fn unsubscribe(
         &mut self,
-        engine: &Engine,
+        worker: &WorkerContext,
         slot: usize,
         kind: Subscription,
         mut names: Vec<Bytes>,
         mut confirmations: Option<&mut Confirmations<'_>>,
     ) {
-        let (channels, present) = (&engine.shared.channels, self.by_slot.remove(&slot));
+        let (channels, present) = (&worker.shared.channels, self.by_slot.remove(&slot));
         let (was_subscriber, mut subscriber) = (present.is_some(), present.unwrap_or_default());
         if names.is_empty() {
             names.extend(subscriber.names[kind as usize].iter().cloned());
@@ -182,7 +182,7 @@ impl Subscribers {
         if let Some(confirmations) = confirmations.filter(|_| names.is_empty()) {
             confirmations.add("unsubscribe", kind, None, subscriber.counts());
         }
-        channels.set_own(engine.publishing.worker, &self.untold[earlier..], freed);
+        channels.set_own(worker.publishing.worker, &self.untold[earlier..], freed);
         subscriber.bytes -= freed.bytes;
         if subscriber.bytes > 0 {
             self.by_slot.insert(slot, subscriber);
@@ -192,11 +192,11 @@ impl Subscribers {
     }
 
     /// Ends all subscriptions of a connection.
-    pub(crate) fn remove(&mut self, engine: &Engine, slot: usize) {
+    pub(crate) fn remove(&mut self, worker: &WorkerContext, slot: usize) {
         for kind in Subscription::ALL {
             if self.counts(slot)[kind as usize] > 0 {
-                self.unsubscribe(engine, slot, kind, Vec::new(), None);
-                engine.publishing.set_due(true);
+                self.unsubscribe(worker, slot, kind, Vec::new(), None);
+                worker.publishing.set_due(true);
             }
         }
     }
@@ -207,9 +207,9 @@ impl Subscribers {
     }
 
     /// Passes the latest changes to the streams for other nodes.
-    pub(crate) fn tell(&mut self, engine: &mut Engine) {
+    pub(crate) fn tell(&mut self, worker: &mut WorkerContext) {
         for (kind, name, subscribers) in self.untold.drain(..) {
-            engine.publishing.streams.values_mut().for_each(|stream| stream.tell(kind, &name, subscribers));
+            worker.publishing.streams.values_mut().for_each(|stream| stream.tell(kind, &name, subscribers));
         }
         self.untold.shrink_to(UNTOLD_KEPT);
     }

@@ -9,7 +9,7 @@ use std::mem;
 use annulus_cluster::link::StreamMark;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 
 /// What the other nodes know of this worker's prefixes.
 #[derive(Default)]
@@ -23,25 +23,25 @@ pub(crate) struct Coverage {
 
 impl Coverage {
     /// Passes the latest changes of the prefixes to the streams that have the earlier ones.
-    pub(crate) fn tell(&self, engine: &mut Engine) {
-        for (prefix, follows) in mem::take(&mut engine.tracker.untold) {
-            let streams = engine.publishing.streams.iter_mut();
+    pub(crate) fn tell(&self, worker: &mut WorkerContext) {
+        for (prefix, follows) in mem::take(&mut worker.tracker.untold) {
+            let streams = worker.publishing.streams.iter_mut();
             let told = streams.filter(|(node, stream)| self.told.get(node) == Some(&stream.number()));
             told.for_each(|(_, stream)| stream.follow(&prefix, follows));
         }
     }
 
     /// Records that a client was answered before the nodes have confirmed these marks.
-    pub(crate) fn doubt(&mut self, engine: &Engine, marks: &[(NodeNumber, StreamMark)]) {
+    pub(crate) fn doubt(&mut self, worker: &WorkerContext, marks: &[(NodeNumber, StreamMark)]) {
         for (node, mark) in marks {
-            let stream = engine.publishing.streams.get(node).filter(|stream| stream.awaits(*mark));
+            let stream = worker.publishing.streams.get(node).filter(|stream| stream.awaits(*mark));
             self.unconfirmed.extend(stream.map(|stream| (*node, stream.mark())));
         }
     }
 
     /// Tells new streams all prefixes, and invalidates everything if a change may have gone unreported.
-    pub(crate) fn check(&mut self, engine: &mut Engine, epoch: Epoch) {
-        let Engine { tracker, publishing, .. } = engine;
+    pub(crate) fn check(&mut self, worker: &mut WorkerContext, epoch: Epoch) {
+        let WorkerContext { tracker, publishing, .. } = worker;
         let (streams, before) = (&mut publishing.streams, self.told.len());
         self.told.retain(|node, number| streams.get(node).is_some_and(|stream| stream.number() == *number));
         let has_lost = self.told.len() < before;

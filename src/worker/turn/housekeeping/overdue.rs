@@ -9,16 +9,16 @@ use crate::state::features::{Connections, Features, TaskContext};
 use annulus_core::config::turn::SWEEP_SLOTS;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::WallTime;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::threads::lock;
 use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::scheduler::commit::CommitState;
 use annulus_reactor::task::{Cancellation, Poll, Task};
 use annulus_shared::Shared;
-use annulus_shared::aside::{Aside, Lane};
+use annulus_shared::offload::{Aside, Lane};
 use annulus_store::config::store::FREED_AT_ONCE_MAX;
 use annulus_store::expiry::expired_fields::{DueHash, Expiring};
-use annulus_store::{Patience, Sweeper};
+use annulus_store::{LockMode, Sweeper};
 
 /// What a worker could not do.
 pub(super) struct OverdueWork {
@@ -61,7 +61,7 @@ impl Task<Features> for OverdueTask {
         Poll::Done
     }
 
-    fn cancel(&mut self, _: &Engine) -> Cancellation {
+    fn cancel(&mut self, _: &WorkerContext) -> Cancellation {
         if self.commit.cancel() {
             Cancellation::Disarmed
         } else {
@@ -76,15 +76,15 @@ impl Task<Features> for OverdueTask {
 
 impl OverdueWork {
     /// Gives it to a helper, unless there is nothing to do.
-    pub(super) fn begin(self, engine: &Engine, connections: &mut Connections) -> Option<OverdueJob> {
+    pub(super) fn begin(self, worker: &WorkerContext, connections: &mut Connections) -> Option<OverdueJob> {
         seeded_bug!(SkippedShardStarves => return None);
         if self.keys.is_none() && self.fields.is_none() && !self.has_excess {
             return None;
         }
         let (commit, result) = (Arc::<CommitState>::default(), OverdueJob::default());
-        let (state, now) = (Arc::clone(&commit), engine.clock.wall());
-        let job = engine.shared.run_in_lane(Lane::Brief, move |shared| self.run(shared, &state, now));
-        connections.spawn_background(engine, OverdueTask { job, commit, result: result.clone() });
+        let (state, now) = (Arc::clone(&commit), worker.clock.wall());
+        let job = worker.shared.run_in_lane(Lane::Brief, move |shared| self.run(shared, &state, now));
+        connections.spawn_background(worker, OverdueTask { job, commit, result: result.clone() });
         Some(result)
     }
 
@@ -99,7 +99,7 @@ impl OverdueWork {
         }
         if self.has_excess {
             for _ in 0..FREED_AT_ONCE_MAX {
-                if commit.run(|| store.evict_excess(Patience::Sleeps), |_| false) != Some(Ok(true)) {
+                if commit.run(|| store.evict_excess(LockMode::Sleeps), |_| false) != Some(Ok(true)) {
                     break;
                 }
             }

@@ -1,6 +1,6 @@
 //! The state in which a worker runs requests: the store, its clock and its counters.
 //!
-//! Invariant: an engine belongs to one thread.
+//! Invariant: a worker context belongs to one thread.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -46,11 +46,11 @@ use annulus_shared::statistics::slow_log::SlowLog;
 use annulus_shared::waiters::notices::{Destination, Notices};
 use annulus_store::access::accessor::{Accessor, Precedence};
 use annulus_store::key_locks::WouldBlock;
-use annulus_store::{Patience, Shareable};
+use annulus_store::{LockMode, Shareable};
 use annulus_value::budget::Budget;
 
 /// The state of one worker.
-pub struct Engine {
+pub struct WorkerContext {
     pub shared: Arc<Shared>,
     /// The present limits: some of them depend on the cluster's `value-max`.
     pub limits: Limits,
@@ -86,7 +86,7 @@ pub struct Engine {
     /// Whether the store has all keys, as on a standalone node and in a mirror.
     pub has_all_keys: bool,
     /// What it does about a shard that is taken. Only a worker that may change all keys does not sleep.
-    pub patience: Patience,
+    pub lock_mode: LockMode,
     /// The key locks that stop the running request.
     pub precedence: Precedence,
     /// Whether it belongs to a helper, which does any amount of work at once.
@@ -95,12 +95,12 @@ pub struct Engine {
     pub named_level: Option<Level>,
 }
 
-impl Engine {
+impl WorkerContext {
     pub fn new(shared: Arc<Shared>, clock: HybridClock, time: Clock) -> Self {
         Self {
             limits: shared.limits.clone(),
             has_all_keys: shared.has_all_keys(),
-            patience: if shared.has_all_keys() { Patience::Spins } else { Patience::Sleeps },
+            lock_mode: if shared.has_all_keys() { LockMode::Spins } else { LockMode::Sleeps },
             precedence: Precedence::Normal,
             is_helper: false,
             named_level: None,
@@ -192,7 +192,7 @@ impl Engine {
     /// The running request's way to a step that counts nothing and wakes nobody.
     #[inline(always)]
     pub fn keys_without_rules(&self) -> Accessor<'_> {
-        self.shared.store.accessor(self.patience, self.precedence)
+        self.shared.store.accessor(self.lock_mode, self.precedence)
     }
 
     /// Checks that this node can serve durable requests.
@@ -332,7 +332,7 @@ impl Engine {
     }
 }
 
-impl LoopContext for Engine {
+impl LoopContext for WorkerContext {
     #[inline]
     fn now(&self) -> Timestamp {
         self.now

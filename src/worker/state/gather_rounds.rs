@@ -1,10 +1,10 @@
-//! The censuses of one worker that run or are due, their results, and the tasks that wait for them.
+//! The scatter-gathers of one worker that run or are due, their results, and the tasks that wait for them.
 
 use std::sync::{Arc, OnceLock, Weak};
 
 use annulus_reactor::scheduler::WaitList;
-use annulus_shared::clients::census::{Census, Collected, Wanted};
 use annulus_shared::clients::moves::Survey;
+use annulus_shared::clients::scatter_gather::{Collected, ScatterGather, Wanted};
 use bytes::Bytes;
 
 /// The merged data of all workers.
@@ -26,17 +26,17 @@ impl Merged {
     }
 }
 
-/// The result of one census, and the tasks that wait for it.
+/// The result of one scatter-gather, and the tasks that wait for it.
 #[derive(Default)]
 pub(crate) struct Round {
     pub(crate) merged: Arc<OnceLock<Merged>>,
     pub(crate) tasks: WaitList,
 }
 
-/// The censuses of one worker.
+/// The scatter-gathers of one worker.
 #[derive(Default)]
-pub(crate) struct Censuses {
-    pub(crate) running: Option<(Arc<Census>, Survey, Round)>,
+pub(crate) struct GatherRounds {
+    pub(crate) running: Option<(Arc<ScatterGather>, Survey, Round)>,
     /// What the next one collects, and for whom.
     pub(crate) next: Option<(Wanted, Round)>,
     /// The tasks for which the next one has no room.
@@ -45,7 +45,7 @@ pub(crate) struct Censuses {
     pub(crate) last: Weak<OnceLock<Merged>>,
 }
 
-impl Censuses {
+impl GatherRounds {
     /// Whether one can begin.
     #[inline]
     pub(crate) fn is_due(&self) -> bool {

@@ -17,19 +17,19 @@ use annulus_core::config::huge_pages;
 use annulus_core::config::turn::{SWEEP_SLOTS, SWEEP_YIELD_MIN};
 use annulus_core::types::{Timestamp, WallTime};
 use annulus_store::defragmentation::{Defragmentation, PassPlanner};
-use annulus_store::{Patience, Sweeper, collapse_next_span};
+use annulus_store::{LockMode, Sweeper, collapse_next_span};
 
-pub(crate) struct Keeper {
+pub(crate) struct Maintenance {
     thread: JoinHandle<()>,
     /// The thread ends when this is dropped.
     stop: Sender<()>,
 }
 
-impl Keeper {
+impl Maintenance {
     pub(crate) fn start(state: Arc<State>, snapshots: Option<Snapshots>) -> io::Result<Self> {
         let ((stop, stopped), begun) = (channel(), Instant::now());
         let mut sweeper = Sweeper::new(0, 1);
-        sweeper.set_patience(Patience::Sleeps);
+        sweeper.set_lock_mode(LockMode::Sleeps);
         let rounds = Rounds {
             time: (state.store.time(), begun),
             state,
@@ -87,7 +87,7 @@ impl Rounds {
         while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             self.advance_time();
             let store = &self.state.store;
-            let frees = store.attend_readers() | step(|| store.evict_excess(Patience::Sleeps) == Ok(true));
+            let frees = store.attend_readers() | step(|| store.evict_excess(LockMode::Sleeps) == Ok(true));
             let is_busy = frees | self.sweep() | self.defragment() | self.save();
             let pause_max = if self.collapse() { huge_pages::PAUSE } else { SYNC_INTERVAL };
             let until_sync = SYNC_INTERVAL.saturating_sub(self.synced_at.elapsed());

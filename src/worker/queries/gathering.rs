@@ -1,8 +1,8 @@
 //! Collects the data of all workers for the [queries](super::task) of one of them.
 //!
-//! Invariant: a query gets data that every worker has collected after its request. A worker runs one census at a time;
-//! further queries share the next one, which begins when those of the last have their answers. A worker with a full
-//! mailbox is skipped. If the message that all data is present is lost, the next housekeeping notices it.
+//! Invariant: a query gets data that every worker has collected after its request. A worker runs one scatter-gather at
+//! a time; further queries share the next one, which begins when those of the last have their answers. A worker with a
+//! full mailbox is skipped. If the message that all data is present is lost, the next housekeeping notices it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,69 +13,71 @@ use crate::clients::moving::take_arrivals;
 use crate::clients::users::adopt_users;
 use crate::config::work;
 use crate::queries::info;
-use crate::state::census_rounds::Merged;
 use crate::state::features::{Connection, Connections, Features, Running};
+use crate::state::gather_rounds::Merged;
 use crate::state::layout::Layout;
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::message::trace::WaitReason;
-use annulus_shared::clients::census::{Census, Collected, Wanted};
+use annulus_shared::clients::scatter_gather::{Collected, ScatterGather, Wanted};
 use annulus_shared::messages::ToWorker;
 
 /// The state of a worker from which data is collected.
 pub(crate) struct Collector<'w> {
-    pub(crate) engine: &'w mut Engine,
+    pub(crate) worker: &'w mut WorkerContext,
     pub(crate) connections: &'w mut Connections,
     pub(crate) layout: &'w mut Layout,
 }
 
 impl Collector<'_> {
-    /// Begins the census that is due, and wakes the tasks of one that is complete.
+    /// Begins the scatter-gather that is due, and wakes the tasks of one that is complete.
     #[cold]
     pub(crate) fn advance(&mut self) {
-        let shared = &self.engine.shared;
-        let Connections { service: Features { censuses, .. }, tasks, index, .. } = &mut *self.connections;
-        if censuses.is_due()
-            && let Some((wanted, round)) = censuses.next.take()
+        let shared = &self.worker.shared;
+        let Connections { service: Features { gather_rounds, .. }, tasks, index, .. } =
+            &mut *self.connections;
+        if gather_rounds.is_due()
+            && let Some((wanted, round)) = gather_rounds.next.take()
         {
             let survey = shared.clients.moves.begin_survey();
-            censuses.running = Some((Census::begin(Some(*index), wanted, &shared.mailboxes), survey, round));
-            tasks.wake_all(&mut censuses.crowded);
+            gather_rounds.running =
+                Some((ScatterGather::begin(Some(*index), wanted, &shared.mailboxes), survey, round));
+            tasks.wake_all(&mut gather_rounds.crowded);
         }
-        if let Some((census, _survey, mut round)) =
-            censuses.running.take_if(|(census, ..)| census.is_complete())
+        if let Some((gather, _survey, mut round)) =
+            gather_rounds.running.take_if(|(gather, ..)| gather.is_complete())
         {
-            let own = self.look_up(&census.wanted);
-            round.merged.get_or_init(|| Merged::of(census.merged(own)));
-            self.connections.service.censuses.last = Arc::downgrade(&round.merged);
+            let own = self.look_up(&gather.wanted);
+            round.merged.get_or_init(|| Merged::of(gather.merged(own)));
+            self.connections.service.gather_rounds.last = Arc::downgrade(&round.merged);
             self.connections.tasks.wake_all(&mut round.tasks);
         }
     }
 
-    /// Adds this worker's data to another worker's census.
-    pub(crate) fn contribute(&mut self, census: &Census) {
-        let known = self.look_up(&census.wanted);
-        if census.add(known)
-            && let Some(pending) = census.requester
+    /// Adds this worker's data to another worker's scatter-gather.
+    pub(crate) fn contribute(&mut self, gather: &ScatterGather) {
+        let known = self.look_up(&gather.wanted);
+        if gather.add(known)
+            && let Some(pending) = gather.requester
         {
             // If the mailbox is full nothing is lost: the other worker checks periodically.
-            let _ = self.engine.shared.mailboxes[pending].send(ToWorker::Collected);
+            let _ = self.worker.shared.mailboxes[pending].send(ToWorker::Collected);
         }
     }
 
     /// Collects this worker's data, and closes the requested connections.
     fn look_up(&mut self, wanted: &Wanted) -> Collected {
-        take_arrivals(self.connections, self.engine);
-        adopt_users(self.connections, self.engine);
-        info::sample(self.engine);
+        take_arrivals(self.connections, self.worker);
+        adopt_users(self.connections, self.worker);
+        info::sample(self.worker);
         if wanted.forgets_statistics {
-            self.engine.forget_statistics();
+            self.worker.forget_statistics();
             self.layout.forget_counts();
         }
-        let first_slow_entry = self.engine.shared.run.first_slow_entry.load(Ordering::Relaxed);
-        let recorder = &mut self.engine.recorder;
+        let first_slow_entry = self.worker.shared.run.first_slow_entry.load(Ordering::Relaxed);
+        let recorder = &mut self.worker.recorder;
         recorder.totals.buffered_bytes = self.connections.buffered_bytes() as u64;
-        recorder.totals.requests_per_second = recorder.requests_per_second(self.engine.now);
-        recorder.totals.bytes_per_second = recorder.bytes_per_second(self.engine.now);
+        recorder.totals.requests_per_second = recorder.requests_per_second(self.worker.now);
+        recorder.totals.bytes_per_second = recorder.bytes_per_second(self.worker.now);
         let is_unfinished =
             |it: &Running| it.is_request() && it.uses_store() && it.reason() != WaitReason::Blocked;
         let unfinished = self.connections.tasks.iter().filter(|(_, running)| is_unfinished(running));
@@ -84,12 +86,12 @@ impl Collector<'_> {
         Collected {
             counters: wanted.counters.as_ref().map(|histograms| recorder.copy(histograms)),
             slow: if wanted.slow_log {
-                self.engine.slow_log.entries_from(first_slow_entry)
+                self.worker.slow_log.entries_from(first_slow_entry)
             } else {
                 Vec::new()
             },
             key_samples: if wanted.key_samples {
-                self.engine.key_samples.hashes().to_vec()
+                self.worker.key_samples.hashes().to_vec()
             } else {
                 Vec::new()
             },
@@ -97,12 +99,12 @@ impl Collector<'_> {
             lists: wanted
                 .lists
                 .iter()
-                .map(|filter| list_clients(self.connections, self.engine, filter))
+                .map(|filter| list_clients(self.connections, self.worker, filter))
                 .collect(),
             killed: wanted
                 .kills
                 .iter()
-                .map(|filter| kill_clients(self.connections, self.engine, filter, |_| true))
+                .map(|filter| kill_clients(self.connections, self.worker, filter, |_| true))
                 .collect(),
             unblocked: wanted.unblocks.iter().map(|(id, how)| unblock(self.connections, *id, *how)).collect(),
             commits: self.connections.cancelled_commits().cloned().collect(),
@@ -123,7 +125,7 @@ impl Collector<'_> {
         found
             .into_iter()
             .take(count)
-            .map(|(bytes, connection)| (bytes, list_line(connection, self.engine)))
+            .map(|(bytes, connection)| (bytes, list_line(connection, self.worker)))
             .collect()
     }
 }

@@ -9,7 +9,7 @@ use crate::config::store::{LOCK_TRIES, LOCK_TRIES_PER_TURN, PAUSES_PER_LOCK_TRY}
 
 /// What a thread does if another one holds a shard that it needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Patience {
+pub enum LockMode {
     /// It gives up at once. This is for background work.
     Skips,
     /// It tries the lock for some microseconds, and then gives up.
@@ -27,7 +27,7 @@ thread_local! {
     static SPINS_LEFT: Cell<u64> = const { Cell::new(u64::MAX) };
 }
 
-impl Patience {
+impl LockMode {
     /// Lets this thread [spin](Self::Spins) for about a millisecond in total, after which it skips taken shards until
     /// the next call. An event loop calls this at the beginning of each turn.
     #[inline]
@@ -35,7 +35,7 @@ impl Patience {
         SPINS_LEFT.set(LOCK_TRIES_PER_TURN);
     }
 
-    /// Calls `try_lock` as often as this patience allows without sleeping, and at least once.
+    /// Calls `try_lock` as often as this lock mode allows without sleeping, and at least once.
     pub(crate) fn spin<G>(self, try_lock: impl Fn() -> Option<G>) -> Option<G> {
         for _ in 1..LOCK_TRIES {
             if let Some(guard) = try_lock() {
@@ -56,9 +56,9 @@ impl Patience {
 mod tests {
     use super::*;
 
-    fn tries(patience: Patience) -> u64 {
+    fn tries(lock_mode: LockMode) -> u64 {
         let tries = Cell::new(0);
-        patience.spin(|| {
+        lock_mode.spin(|| {
             tries.set(tries.get() + 1);
             None::<()>
         });
@@ -67,12 +67,12 @@ mod tests {
 
     #[test]
     fn background_work_tries_once_and_a_turn_spins_for_a_bounded_time() {
-        Patience::renew();
-        assert_eq!(tries(Patience::Skips), 1);
-        assert_eq!(tries(Patience::Spins), u64::from(LOCK_TRIES));
-        Patience::renew();
-        let spins: u64 = (0..1000).map(|_| tries(Patience::Spins) - 1).sum();
+        LockMode::renew();
+        assert_eq!(tries(LockMode::Skips), 1);
+        assert_eq!(tries(LockMode::Spins), u64::from(LOCK_TRIES));
+        LockMode::renew();
+        let spins: u64 = (0..1000).map(|_| tries(LockMode::Spins) - 1).sum();
         assert_eq!(spins, LOCK_TRIES_PER_TURN);
-        assert_eq!(Patience::Spins.spin(|| Some(())), Some(()), "a free lock is still taken");
+        assert_eq!(LockMode::Spins.spin(|| Some(())), Some(()), "a free lock is still taken");
     }
 }

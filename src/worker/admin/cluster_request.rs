@@ -1,6 +1,6 @@
 //! A command about a mirror that needs other members, or the topology log, in several steps.
 //!
-//! Invariant: this only holds data. The command chooses the steps, and `errands` takes them.
+//! Invariant: this only holds data. The command chooses the steps, and `cluster_request_task` takes them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use annulus_value::glob::Pattern;
 
 /// The command. Its reply is `OK` after the last step, unless a step has one.
 #[derive(Default, Debug)]
-pub(crate) struct Errand {
-    pub(crate) steps: VecDeque<ErrandStep>,
+pub(crate) struct ClusterRequest {
+    pub(crate) steps: VecDeque<RequestStep>,
     /// The patterns of a CONFIG GET.
     pub(crate) patterns: Vec<Pattern>,
     /// Whether that asks the primary for a follower's own client, and not the member of a client that was passed on.
@@ -27,7 +27,7 @@ pub(crate) struct Errand {
 
 /// A step, which begins when the one before it has succeeded.
 #[derive(Debug)]
-pub(crate) enum ErrandStep {
+pub(crate) enum RequestStep {
     /// Ask these members, of which this node may be one.
     Ask(Vec<NodeNumber>, MemberQuestion),
     /// Put settings into the topology log.
@@ -36,10 +36,10 @@ pub(crate) enum ErrandStep {
     Wait(Duration),
 }
 
-impl Errand {
-    /// An errand of one question.
+impl ClusterRequest {
+    /// A cluster request of one question.
     pub(crate) fn asking(members: Vec<NodeNumber>, question: MemberQuestion) -> Self {
-        Self { steps: [ErrandStep::Ask(members, question)].into(), ..Self::default() }
+        Self { steps: [RequestStep::Ask(members, question)].into(), ..Self::default() }
     }
 }
 

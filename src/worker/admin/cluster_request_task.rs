@@ -1,15 +1,15 @@
-//! The task of an errand: CONFIG and ACL LOG, as far as they need other members.
+//! The task of a cluster request: CONFIG and ACL LOG, as far as they need other members.
 //!
-//! Invariant: each step has a deadline, and an errand ends with its first step that fails. One that changes settings
-//! goes on if its client leaves, and gets an audit line with its outcome.
+//! Invariant: each step has a deadline, and a cluster request ends with its first step that fails. One that changes
+//! settings goes on if its client leaves, and gets an audit line with its outcome.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::admin::acl::describe_refusals;
 use crate::admin::changes::Outcome;
+use crate::admin::cluster_request::{ClusterRequest, RequestStep};
 use crate::admin::config::{write_of_follower, write_of_member};
-use crate::admin::errand::{Errand, ErrandStep};
 use crate::admin::member::answer_member;
 use crate::clients::task_context::{reply_plainly, requester_of};
 use crate::local::context::Context;
@@ -18,29 +18,29 @@ use crate::state::features::{Features, TaskContext};
 use annulus_command::admin_error::AdminError;
 use annulus_command::{CommandError, Dialect, write_resp};
 use annulus_core::types::{NodeNumber, Timestamp};
-use annulus_execute::engine::Engine;
+use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::message::control::ControlMessage;
 use annulus_protocol::message::member::{MemberAnswer, MemberQuestion};
 use annulus_protocol::message::topology::TopologyChange;
 use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::task::{Cancellation, Poll, Task};
-use annulus_shared::clients::census::{ClusterSearch, Sought};
+use annulus_shared::clients::scatter_gather::{ClusterSearch, Sought};
 use annulus_shared::cluster::events::audit::AuditedChange;
 use annulus_shared::config::metrics::COLLECTION_TIMEOUT;
 use annulus_shared::messages::ToControl;
 use annulus_shared::users::registry::Actor;
 
 impl Context<'_> {
-    pub(crate) fn run_errand(&mut self, errand: Errand) {
-        let actor = actor(self.session, self.engine.peer);
+    pub(crate) fn run_cluster_request(&mut self, request: ClusterRequest) {
+        let actor = actor(self.session, self.worker.peer);
         let is_provisional = self.session.login.is_provisional;
-        self.spawn(ErrandTask { errand, actor, is_provisional, step: Step::New });
+        self.spawn(ClusterRequestTask { request, actor, is_provisional, step: Step::New });
     }
 }
 
-struct ErrandTask {
-    errand: Errand,
+struct ClusterRequestTask {
+    request: ClusterRequest,
     actor: Actor,
     /// What its session was when the request was checked.
     is_provisional: bool,
@@ -64,11 +64,11 @@ struct Asking {
     until: Timestamp,
 }
 
-impl Task<Features> for ErrandTask {
+impl Task<Features> for ClusterRequestTask {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         match std::mem::replace(&mut self.step, Step::Shares) {
             Step::New => self.take_step(context),
-            Step::Asks(asking) if context.engine.now >= asking.until => self.conclude(context, asking),
+            Step::Asks(asking) if context.worker.now >= asking.until => self.conclude(context, asking),
             Step::Asks(asking) => self.await_answers(context, asking),
             Step::WaitsUntil(at) => self.wait_until(context, at),
             Step::Shares => match context.take_message::<Outcome>() {
@@ -79,7 +79,7 @@ impl Task<Features> for ErrandTask {
         }
     }
 
-    fn cancel(&mut self, _: &Engine) -> Cancellation {
+    fn cancel(&mut self, _: &WorkerContext) -> Cancellation {
         if matches!(self.step, Step::New) { Cancellation::Dropped } else { Cancellation::Continues }
     }
 
@@ -92,21 +92,21 @@ impl Task<Features> for ErrandTask {
     }
 }
 
-impl ErrandTask {
+impl ClusterRequestTask {
     fn take_step(&mut self, context: &mut TaskContext<'_>) -> Poll {
-        match self.errand.steps.pop_front() {
+        match self.request.steps.pop_front() {
             None => self.end(context, Ok(())),
-            Some(ErrandStep::Ask(members, question)) => {
-                self.ask(context, members, question, context.engine.now.after(COLLECTION_TIMEOUT))
+            Some(RequestStep::Ask(members, question)) => {
+                self.ask(context, members, question, context.worker.now.after(COLLECTION_TIMEOUT))
             }
-            Some(ErrandStep::Wait(time)) => self.wait_until(context, context.engine.now.after(time)),
-            Some(ErrandStep::Share(settings)) => {
+            Some(RequestStep::Wait(time)) => self.wait_until(context, context.worker.now.after(time)),
+            Some(RequestStep::Share(settings)) => {
                 self.audited(true).iter().for_each(AuditedChange::requested);
                 let request = ToControl::Ask(
                     TopologyChange::Share(settings),
                     requester_of(context, self.is_provisional),
                 );
-                if context.engine.shared.cluster.as_ref().is_none_or(|it| it.control.send(request).is_err()) {
+                if context.worker.shared.cluster.as_ref().is_none_or(|it| it.control.send(request).is_err()) {
                     return self.end(context, Err(CommandError::ControlOverloaded));
                 }
                 self.step = Step::Shares;
@@ -116,7 +116,7 @@ impl ErrandTask {
     }
 
     fn wait_until(&mut self, context: &mut TaskContext<'_>, at: Timestamp) -> Poll {
-        if context.engine.now >= at {
+        if context.worker.now >= at {
             return self.take_step(context);
         }
         self.step = Step::WaitsUntil(at);
@@ -130,7 +130,7 @@ impl ErrandTask {
         question: MemberQuestion,
         until: Timestamp,
     ) -> Poll {
-        let Engine { shared, now, .. } = &*context.engine;
+        let WorkerContext { shared, now, .. } = &*context.worker;
         let cluster = shared.cluster.as_ref().expect("only a mirror has errands");
         let is_asked = members.extract_if(.., |node| *node == cluster.own.node).count() > 0;
         let own_answer = is_asked.then(|| answer_member(shared, *now, &question));
@@ -161,10 +161,10 @@ impl ErrandTask {
         let behind: Vec<NodeNumber> = behind.map(|(node, _)| *node).collect();
         let mut answers = own_answer.into_iter().chain(found.into_values());
         match (question, silent) {
-            (MemberQuestion::Has(mut settings), _) if !behind.is_empty() && context.engine.now < until => {
+            (MemberQuestion::Has(mut settings), _) if !behind.is_empty() && context.worker.now < until => {
                 // Later changes may have overwritten the values. This node has them, and a member that has the same
                 // ones is not behind.
-                let snapshot = context.engine.shared.cluster.as_ref().map(|cluster| cluster.snapshot());
+                let snapshot = context.worker.shared.cluster.as_ref().map(|cluster| cluster.snapshot());
                 if let Some(mirror) = snapshot.as_ref().and_then(|it| it.topology.mirror.as_ref()) {
                     for (setting, number) in &mut settings {
                         *number = mirror.settings.get(setting).copied().unwrap_or(*number);
@@ -184,9 +184,9 @@ impl ErrandTask {
                     write_resp(&describe_refusals(&entries), session.resp, output.bytes());
                 })
             }
-            (_, Some(_)) if self.errand.asks_primary => self.reply_with_settings(context, &[]),
+            (_, Some(_)) if self.request.asks_primary => self.reply_with_settings(context, &[]),
             (_, Some(node)) => {
-                let snapshot = context.engine.shared.cluster.as_ref().map(|cluster| cluster.snapshot());
+                let snapshot = context.worker.shared.cluster.as_ref().map(|cluster| cluster.snapshot());
                 let name = snapshot.and_then(|it| Some(it.topology.nodes.get(node)?.name.to_string()));
                 self.end(context, Err(AdminError::SilentMember(name.unwrap_or_default()).into()))
             }
@@ -200,14 +200,14 @@ impl ErrandTask {
 
     /// Ends a CONFIG GET, given the settings of the member that was asked.
     fn reply_with_settings(&self, context: &mut TaskContext<'_>, theirs: &[(String, String)]) -> Poll {
-        let write = if self.errand.asks_primary { write_of_follower } else { write_of_member };
-        context.reply(|engine, session, output| {
-            write(&engine.shared, theirs, &self.errand.patterns, session.resp, output.bytes());
+        let write = if self.request.asks_primary { write_of_follower } else { write_of_member };
+        context.reply(|worker, session, output| {
+            write(&worker.shared, theirs, &self.request.patterns, session.resp, output.bytes());
         })
     }
 
     fn audited(&self, has_values: bool) -> Option<AuditedChange> {
-        let (words, names) = self.errand.audited.as_ref()?;
+        let (words, names) = self.request.audited.as_ref()?;
         let what = if has_values { words } else { names }.clone();
         Some(AuditedChange {
             category: "config",
@@ -221,7 +221,7 @@ impl ErrandTask {
         if let Some(change) = self.audited(outcome.is_ok()) {
             change.ended(outcome.as_ref().copied());
         }
-        match (&outcome, self.errand.number) {
+        match (&outcome, self.request.number) {
             (Ok(()), Some(number)) => context.reply(|_, _, output| reply::integer(output.bytes(), number)),
             _ => reply_plainly(context, Dialect::Resp(RespVersion::Two), &outcome.map(|()| None)),
         }

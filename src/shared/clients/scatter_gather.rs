@@ -76,7 +76,7 @@ impl Collected {
 }
 
 /// A round of collecting data from the other workers.
-pub struct Census {
+pub struct ScatterGather {
     /// The worker that is told when all parts are present; `None` for a thread that looks itself.
     pub requester: Option<usize>,
     pub wanted: Wanted,
@@ -84,8 +84,8 @@ pub struct Census {
     missing: AtomicUsize,
 }
 
-impl Census {
-    /// Returns a census that waits for `others` workers.
+impl ScatterGather {
+    /// Returns a scatter-gather that waits for `others` workers.
     pub(crate) fn new(requester: Option<usize>, wanted: Wanted, others: usize) -> Self {
         Self { requester, wanted, parts: ArrayQueue::new(others.max(1)), missing: AtomicUsize::new(others) }
     }
@@ -93,13 +93,13 @@ impl Census {
     /// Requests data from all workers but the requester. One with a full mailbox is left out.
     pub fn begin(requester: Option<usize>, wanted: Wanted, workers: &[Mailbox<ToWorker>]) -> Arc<Self> {
         let others = workers.iter().enumerate().filter(|(index, _)| Some(*index) != requester);
-        let census = Arc::new(Self::new(requester, wanted, others.clone().count()));
+        let gather = Arc::new(Self::new(requester, wanted, others.clone().count()));
         for (_, mailbox) in others {
-            if mailbox.send(ToWorker::Collect(Arc::clone(&census))).is_err() {
-                census.leave_out();
+            if mailbox.send(ToWorker::Collect(Arc::clone(&gather))).is_err() {
+                gather.leave_out();
             }
         }
-        census
+        gather
     }
 
     /// Adds a worker's part; returns `true` if it was the last one.
@@ -135,20 +135,20 @@ impl Census {
 
 /// Collects data of all workers for another thread; `None` if one of them does not answer in time.
 pub async fn collect(workers: &[Mailbox<ToWorker>], wanted: Wanted) -> Option<Collected> {
-    let census = Arc::new(Census::new(None, wanted, workers.len()));
+    let gather = Arc::new(ScatterGather::new(None, wanted, workers.len()));
     let complete = async {
         for worker in workers {
             // A full mailbox is one of a busy worker, which is about to empty it.
-            while worker.send(ToWorker::Collect(Arc::clone(&census))).is_err() {
+            while worker.send(ToWorker::Collect(Arc::clone(&gather))).is_err() {
                 tokio::time::sleep(COLLECTION_PAUSE).await;
             }
         }
-        while !census.is_complete() {
+        while !gather.is_complete() {
             tokio::time::sleep(COLLECTION_PAUSE).await;
         }
     };
     tokio::time::timeout(COLLECTION_TIMEOUT, complete).await.ok()?;
-    census.merged_parts()
+    gather.merged_parts()
 }
 
 /// What other nodes are asked for.
@@ -277,8 +277,8 @@ mod tests {
             runtime.spawn(async move {
                 loop {
                     for worker in &others[..turning] {
-                        if let Some(ToWorker::Collect(census)) = worker.receive() {
-                            census.add(Collected::default());
+                        if let Some(ToWorker::Collect(gather)) = worker.receive() {
+                            gather.add(Collected::default());
                         }
                     }
                     tokio::time::sleep(COLLECTION_PAUSE).await;
