@@ -192,7 +192,7 @@ impl Reader {
                 return Err(io::Error::other("its groups do not continue each other"));
             }
             for group in block.groups.iter().filter(|group| group.position > common) {
-                self.push(group.position, encode_logged(&group));
+                self.push(group.position, encode_logged(group));
             }
         }
         Ok(())

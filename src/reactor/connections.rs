@@ -48,10 +48,7 @@ pub struct Connections<S: Service> {
     pub(super) congested: Vec<usize>,
     /// Connections that have come from another worker, and that the poll does not watch yet.
     pub(super) unwatched: Vec<ConnectionId>,
-    #[expect(
-        clippy::vec_box,
-        reason = "a connection holds one as a pointer, so that an idle one stays small"
-    )]
+    /// A connection holds one as a pointer, so that an idle one stays small.
     pub spare_outputs: Vec<Box<Output>>,
     /// Bytes charged for all of them, and for the tasks that have no connection.
     pub(super) buffered_bytes: usize,

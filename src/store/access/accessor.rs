@@ -428,7 +428,7 @@ pub(crate) fn follow<'v, T>(
         match decision.0 {
             Mutation::Remove => rules.on_collection_end(key, None),
             Mutation::Store { value_type, .. } if value_type != held => {
-                rules.on_collection_end(key, Some(value_type))
+                rules.on_collection_end(key, Some(value_type));
             }
             Mutation::Store { .. } | Mutation::Keep => {}
         }

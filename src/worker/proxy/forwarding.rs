@@ -258,7 +258,7 @@ pub(crate) fn end_passages(connections: &mut Connections, now: Timestamp, kept: 
     for (slot, connection) in &mut connections.slab {
         match connection.attachment.passage.as_deref_mut() {
             Some(Passage::Opening(opening)) if Some(opening.primary) != kept => {
-                connection.attachment.passage = None
+                connection.attachment.passage = None;
             }
             Some(Passage::Open(upstream))
                 if Some(upstream.primary) != kept && upstream.silent_since.is_none() =>

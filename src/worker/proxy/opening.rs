@@ -201,10 +201,10 @@ pub(super) fn open_passage(
             connections.service.passing.attend_by(opening.deadline);
         }
         Some(_) => {
-            fail_opening(connections, worker.now, slot, &LinkError::Kernel(ErrorKind::TimedOut.into()))
+            fail_opening(connections, worker.now, slot, &LinkError::Kernel(ErrorKind::TimedOut.into()));
         }
         None if worker.now < connections.service.passing.retry_at => {
-            connections.service.passing.attend_by(connections.service.passing.retry_at)
+            connections.service.passing.attend_by(connections.service.passing.retry_at);
         }
         None => match Opening::begin(worker.now, cluster, primary, registry, Token(PASSAGES + slot)) {
             Ok(opening) => {

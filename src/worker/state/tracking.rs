@@ -55,7 +55,7 @@ impl WorkerTracking {
             _survey: worker.shared.clients.moves.begin_survey(),
         });
         (0..workers).for_each(|worker_index| {
-            worker.shared.tracking.notices(worker_index).searches.push(Arc::clone(&search))
+            worker.shared.tracking.notices(worker_index).searches.push(Arc::clone(&search));
         });
         worker.wake_for_messages(0..workers as u16);
         worker.publishing.set_due(true);
