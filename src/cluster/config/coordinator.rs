@@ -1,6 +1,6 @@
 //! Settings and limits of coordinators.
 //!
-//! Invariant: as in [`config`](super), a value of these types is valid.
+//! Invariant: a value of these types is valid.
 
 use std::time::Duration;
 

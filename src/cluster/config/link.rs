@@ -1,7 +1,7 @@
 //! Limits and times of links between nodes.
 //!
 //! Invariant: constants that depend on each other are defined from each other. The buffers of all links are limited by
-//! a setting of the node, `peer_buffered_bytes_max` in [`Limits`](super::Limits).
+//! a setting of the node, `peer_buffered_bytes_max` in `Limits`.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! The fixed limits of scripts and functions. Those of their time, memory and replies are
-//! [settings](mod@super::settings).
+//! settings.
 
 /// Maximum length of the source of a script, and of a chunk that a script loads.
 pub const SOURCE_BYTES_MAX: usize = 1 << 20;

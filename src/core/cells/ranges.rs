@@ -2,7 +2,7 @@
 
 use crate::types::{Stamp, Token, WallTime};
 
-/// What the sender of a [`Fetch`] holds of some neighbouring tokens, which begin after those of the span before.
+/// What the sender of a `Fetch` holds of some neighbouring tokens, which begin after those of the span before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HeldSpan {
     /// The last of the tokens.

@@ -120,7 +120,7 @@ pub fn text(bytes: &[u8], field: Field) -> Result<&str, Malformed> {
 ///
 /// # Panics
 ///
-/// If the length reaches 4 GiB, which no [`FrameLimits`](super::FrameLimits) allow.
+/// If the length reaches 4 GiB, which no `FrameLimits` allow.
 #[inline]
 pub fn wire_length(bytes: usize) -> u32 {
     u32::try_from(bytes).expect("limits are below 4 GiB")

@@ -1,5 +1,5 @@
 //! The fixed limits of scripts and functions. Those of their time, memory and replies are
-//! [settings](mod@super::settings).
+//! settings.
 
 use std::time::Duration;
 

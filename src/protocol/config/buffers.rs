@@ -1,5 +1,5 @@
 //! Limits of the buffers of clients' connections. Their total is limited by a setting of the node, `buffered_bytes_max`
-//! in [`Limits`](super::Limits).
+//! in `Limits`.
 
 /// Room is reserved for at most this many times the bytes that have arrived. Reserved room uses no memory until it
 /// is filled.

@@ -1,5 +1,5 @@
 //! Limits of the buffers of clients' connections. Their total is limited by a setting of the node, `buffered_bytes_max`
-//! in [`Limits`](super::Limits).
+//! in `Limits`.
 
 /// An input buffer that has grown larger is not reused.
 pub const INPUT_KEPT_BYTES_MAX: usize = 64 << 10;

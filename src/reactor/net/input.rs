@@ -69,7 +69,7 @@ impl Input {
         self.touched = self.touched.max(self.bytes.len());
     }
 
-    /// Whether a long argument has begun to arrive, whose rest should be [read in place](Self::read_long).
+    /// Whether a long argument has begun to arrive, whose rest should be read in place.
     #[inline]
     pub fn awaits_long(&self) -> bool {
         let (end, arrived) = (self.used.saturating_add(self.needed), self.bytes.len());
