@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::commands::{Commands, Sent};
 use super::restore::Existing;
 use annulus_client::{ClusterClient, CommandReply, Error};
-use annulus_command::functions::{FunctionError, LibraryHeader, open_libraries};
+use annulus_command::functions::{FunctionError, LibraryHeader};
+use annulus_command::rdb::libraries::open_libraries;
 use annulus_core::space::Space;
 use annulus_protocol::message::Refusal;
 

@@ -18,8 +18,9 @@ use annulus_command::config::work::STEPS_PER_PAYLOAD_BYTE;
 use annulus_command::error::{capitals, name_pattern};
 use annulus_command::functions::{
     Catalog, FUNCTION, FunctionCommand, FunctionError, Library, LibraryHeader, catalog_key, function_key,
-    open_libraries, quote, seal_libraries, source_key,
+    quote, source_key,
 };
+use annulus_command::rdb::libraries::{open_libraries, seal_libraries};
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_value::demand::Purpose;

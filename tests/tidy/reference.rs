@@ -11,7 +11,7 @@ pub(crate) const LOG: &str = "docs/reference/log.md";
 /// The page about options, and the files that declare them.
 pub(crate) const CONFIG: &str = "docs/reference/config.md";
 pub(crate) const OPTIONS: [&str; 3] =
-    ["src/cli/options.rs", "src/protocol/config/settings.rs", "src/protocol/message/settings.rs"];
+    ["src/cli/options.rs", "src/protocol/message/settings/of_node.rs", "src/protocol/message/settings.rs"];
 
 /// Log lines that the page `text` quotes and no file of `sources` has.
 pub(crate) fn unknown_log_lines(text: &str, sources: &[String]) -> Vec<Violation> {

@@ -18,7 +18,6 @@ mod subcommands;
 use crate::config::script::FUNCTION_NAME_BYTES_MAX;
 use annulus_core::space::Space;
 
-pub use super::rdb::libraries::{open_libraries, seal_libraries};
 pub use catalog::{Catalog, Function, FunctionFlags, Library, checked_name};
 pub use error::FunctionError;
 pub use error::quote;

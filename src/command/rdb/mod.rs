@@ -12,7 +12,7 @@ mod encode;
 mod file;
 mod format;
 mod input;
-pub(crate) mod libraries;
+pub mod libraries;
 mod listpack;
 mod packed;
 mod stream;

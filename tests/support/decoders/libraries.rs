@@ -1,6 +1,7 @@
 //! What must hold of any bytes that are taken for a payload of FUNCTION RESTORE, or for the source of a library.
 
-use annulus::command::functions::{LibraryHeader, open_libraries, seal_libraries};
+use annulus::command::functions::LibraryHeader;
+use annulus::command::rdb::libraries::{open_libraries, seal_libraries};
 
 /// CRC-64 of RDB files. Without the right one, an input would be refused before any of it is read.
 fn checksum(bytes: &[u8]) -> u64 {
