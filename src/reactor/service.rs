@@ -1,7 +1,7 @@
 //! What the connections of an event loop need to know of the program that serves them.
 //!
 //! Invariant: the calls of a [`Service`] come in the middle of work on one connection or task. They may change what
-//! the service keeps, but close no connection.
+//! the service keeps, but remove no connection.
 
 use std::net::SocketAddr;
 use std::ops::Range;
