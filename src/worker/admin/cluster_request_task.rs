@@ -221,6 +221,9 @@ impl ClusterRequestTask {
         if let Some(change) = self.audited(outcome.is_ok()) {
             change.ended(outcome.as_ref().copied());
         }
+        if let Err(error) = &outcome {
+            context.worker.recorder.error_reply(error.kind(), None, error.code_of_refusal());
+        }
         match (&outcome, self.request.number) {
             (Ok(()), Some(number)) => context.reply(|_, _, output| reply::integer(output.bytes(), number)),
             _ => reply_plainly(context, Dialect::Resp(RespVersion::Two), &outcome.map(|()| None)),
