@@ -30,6 +30,11 @@ impl Rules for NodeRules<'_> {
     }
 
     #[inline(always)]
+    fn may_wake(&self, hash: KeyHash) -> bool {
+        self.shared.waiters.may_wait_for(hash)
+    }
+
+    #[inline(always)]
     fn on_collection_end(&mut self, key: (KeyHash, &[u8]), next: Option<ValueType>) {
         self.shared.waiters.note_end(&self.shared.store, key, next, self.notices);
         self.publishing.set_due(self.publishing.is_due() || !self.notices.is_empty());

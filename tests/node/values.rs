@@ -329,6 +329,16 @@ fn a_batch_of_scans_is_bounded_by_its_frame() {
 }
 
 #[test]
+fn an_mget_whose_reply_is_too_long_counts_no_miss() {
+    let node = node(|_| {});
+    let mut client = Client::connect(node.address());
+    client.call(&["SET", "key", &"v".repeat(1 << 20)]);
+    let words: Vec<&str> = ["MGET"].into_iter().chain(["key"; 3000]).collect();
+    assert!(client.call(&words).error().starts_with("ERR"));
+    assert_eq!(client.info("keyspace_misses"), 0);
+}
+
+#[test]
 fn versions_rise_whoever_writes() {
     let node = node(|_| {});
     let mut clients: Vec<_> = (0..4).map(|_| NativeClient::connect(node.address()).unwrap()).collect();

@@ -51,6 +51,12 @@ pub trait Rules {
     #[inline(always)]
     fn on_lookups(&mut self, _hits: u64, _misses: u64) {}
 
+    /// Whether a write of a key with this hash may wake a blocked client.
+    #[inline(always)]
+    fn may_wake(&self, _hash: KeyHash) -> bool {
+        false
+    }
+
     /// A collection is about to be removed, or replaced by a value of this type. Its shard is locked.
     #[inline(always)]
     fn on_collection_end(&mut self, _key: (KeyHash, &[u8]), _next: Option<ValueType>) {}
@@ -133,7 +139,7 @@ impl<'s, R: Rules> Accessor<'s, R> {
     }
 
     /// Passes the cells that these keys have at one moment to the reader. It makes so many `tries` without locks.
-    /// Returns how many of the keys exist.
+    /// Returns how many of the keys exist. If the reader gives up, nothing is counted.
     #[inline]
     pub fn read_all<'k>(
         mut self,
@@ -144,7 +150,8 @@ impl<'s, R: Rules> Accessor<'s, R> {
         read_stamps: &mut ReadStamps,
         reader: &mut impl Reader,
     ) -> Result<u64, WouldBlock> {
-        let hits = self.without_rules().read_at_once(hashes, keys, need, tries, read_stamps, reader)?;
+        let read = self.without_rules().read_at_once(hashes, keys, need, tries, read_stamps, reader)?;
+        let Some(hits) = read else { return Ok(0) };
         self.rules.on_lookups(hits, hashes.len() as u64 - hits);
         Ok(hits)
     }
@@ -163,13 +170,45 @@ impl<'s, R: Rules> Accessor<'s, R> {
         clock: &mut HybridClock,
         decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, T),
     ) -> Result<Result<Updated<T>, OutOfMemory>, WouldBlock> {
-        let entry = self.without_rules().entry(key, Access::Exclusive)?;
+        let entry = self.without_rules().entry(
+            key,
+            #[inline(always)]
+            || self.check_write(key),
+        )?;
         clock.catch_up(self.store.time());
         let decide = |cell: Option<LiveCell<'_>>| follow(&mut self.rules, key, cell, decide(cell));
         match self.store.update_entry(entry, key.1, clock, decide) {
             Ok(updated) => Ok(Ok(updated)),
             Err(unstored) => Ok(Err(self.store.end_unstored(key.0, unstored, self.lock_mode)?)),
         }
+    }
+
+    /// Locks the shards of keys that a command writes.
+    #[inline]
+    pub(crate) fn lock<'k>(
+        &self,
+        keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
+    ) -> Result<LockedShards<'s>, WouldBlock> {
+        let hashes = keys.clone().map(|(hash, _)| hash);
+        let shards = self.store.try_lock_shards(hashes, Access::Exclusive, self.lock_mode)?;
+        seeded_bug!(WritePassesKeyLock => return Ok(shards));
+        if self.without_rules().may_block() {
+            for key in keys {
+                self.check_write(key)?;
+            }
+        }
+        Ok(shards)
+    }
+
+    /// Checks a write of a key whose shard the caller holds.
+    #[inline(always)]
+    pub(crate) fn check_write(&self, (hash, key): (KeyHash, &[u8])) -> Result<(), WouldBlock> {
+        let keys = self.without_rules();
+        if !keys.may_block() {
+            return Ok(());
+        }
+        check_table(self.store, self.precedence, hash, key, Access::Exclusive)?;
+        if self.rules.may_wake(hash) { keys.check_wake_up() } else { Ok(()) }
     }
 
     /// Counts the lookups of a command that has made them under locks of its own, in its final try.
@@ -188,7 +227,7 @@ impl<'s, R: Rules> Accessor<'s, R> {
         keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
         clock: &mut HybridClock,
     ) -> Result<Result<u64, OutOfMemory>, WouldBlock> {
-        let mut shards = self.without_rules().lock(keys.clone())?;
+        let mut shards = self.lock(keys.clone())?;
         clock.catch_up(self.store.time());
         let mut count = 0;
         for (hash, key) in keys {
@@ -295,6 +334,7 @@ impl<'s> Accessor<'s> {
         })?
     }
 
+    /// Returns the number of existing keys, unless the reader has given up.
     #[inline]
     fn read_at_once<'k>(
         self,
@@ -304,7 +344,7 @@ impl<'s> Accessor<'s> {
         tries: u32,
         read_stamps: &mut ReadStamps,
         reader: &mut impl Reader,
-    ) -> Result<u64, WouldBlock> {
+    ) -> Result<Option<u64>, WouldBlock> {
         for _ in 0..tries {
             read_stamps.clear();
             let mut lasts_until = WallTime(u64::MAX);
@@ -325,7 +365,7 @@ impl<'s> Accessor<'s> {
             let are_steady = are_live && (hashes.len() == 1 || read_stamps.are_unchanged(self.store, both));
             seeded_bug!(KeysReadOnce => let are_steady = are_live);
             if are_steady {
-                return Ok(hits);
+                return Ok(Some(hits));
             }
             reader.restart();
             if !are_live {
@@ -336,12 +376,12 @@ impl<'s> Accessor<'s> {
         self.check_all(hashes.iter().copied().zip(keys.clone()), Access::Shared)?;
         shards.set_now(reader.now());
         let mut hits = 0;
-        self.visit(hashes, keys, |(hash, key)| {
+        let is_complete = self.visit(hashes, keys, |(hash, key)| {
             let cell = shards.cell(hash, key);
             hits += u64::from(cell.is_some());
             reader.read(cell)
         });
-        Ok(hits)
+        Ok(is_complete.then_some(hits))
     }
 
     /// Visits keys until `visit` returns `false`, and fetches the memory of a few of them together.
@@ -362,31 +402,18 @@ impl<'s> Accessor<'s> {
         })
     }
 
-    /// The slot of a key under the exclusive lock of its shard, for a command that reads or writes the key.
+    /// The slot of a key under the exclusive lock of its shard, if `check` lets the command have it.
     #[inline(always)]
     pub(crate) fn entry(
         self,
         (hash, key): (KeyHash, &[u8]),
-        access: Access,
+        check: impl FnOnce() -> Result<(), WouldBlock>,
     ) -> Result<Entry<'s>, WouldBlock> {
         let table = &self.store.table;
         let shard = table.writing(table.shard_of(hash.token()), self.lock_mode)?;
         seeded_bug!(WritePassesKeyLock => return Ok(Entry::find(table, shard, hash, key)));
-        self.check((hash, key), access)?;
+        check()?;
         Ok(Entry::find(table, shard, hash, key))
-    }
-
-    /// Locks the shards of keys that a command writes.
-    #[inline]
-    pub(crate) fn lock<'k>(
-        self,
-        keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
-    ) -> Result<LockedShards<'s>, WouldBlock> {
-        let hashes = keys.clone().map(|(hash, _)| hash);
-        let shards = self.store.try_lock_shards(hashes, Access::Exclusive, self.lock_mode)?;
-        seeded_bug!(WritePassesKeyLock => return Ok(shards));
-        self.check_all(keys, Access::Exclusive)?;
-        Ok(shards)
     }
 
     /// Locks all shards for a command that lists the keys of one moment.

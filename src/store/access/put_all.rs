@@ -26,7 +26,7 @@ impl<R: Rules> Accessor<'_, R> {
         let store = self.store;
         let mut entitlement = Entitlement { share: Portion::Nothing, has_made_room: false };
         let (mut shards, mut prepaid) = loop {
-            let shards = self.without_rules().lock(pairs.clone().map(|(hash, key, _)| (hash, key)))?;
+            let shards = self.lock(pairs.clone().map(|(hash, key, _)| (hash, key)))?;
             // What a key gives up does not count, because it may be listed several times.
             let growth = |(hash, key, value): (KeyHash, &[u8], &[u8])| {
                 let before = shards.locked.cell(hash, key).map_or(0, |cell| cell.charged_bytes());

@@ -20,7 +20,7 @@ impl Accessor<'_> {
         clock: &mut HybridClock,
     ) -> Result<Result<Version, Absence>, WouldBlock> {
         let store = self.store;
-        let entry = self.entry((hash, key), Access::Shared)?;
+        let entry = self.entry((hash, key), || self.check((hash, key), Access::Shared))?;
         let now = clock.catch_up(store.time());
         if let Some(cell) = entry.cell().filter(|cell| is_live(cell, now)) {
             return Ok(Ok(cell.version()));

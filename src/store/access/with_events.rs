@@ -44,7 +44,7 @@ impl<R: Rules> Accessor<'_, R> {
         }
         let store = self.store;
         let mut locked = store.table.lock_all(std::iter::once(hash), Access::Exclusive, self.lock_mode)?;
-        self.without_rules().check((hash, key), Access::Exclusive)?;
+        self.check_write((hash, key))?;
         store.remove_expired(&mut locked, hash, key, clock.catch_up(store.time()));
         let decide = |cell: Option<LiveCell<'_>>| follow(&mut self.rules, (hash, key), cell, decide(cell));
         match store.update_entry(locked.entry(hash, key), key, clock, decide) {

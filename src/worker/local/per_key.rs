@@ -67,6 +67,9 @@ struct Act {
     dialect: Dialect,
     /// Number of existing keys, if they are counted.
     count: i64,
+    /// Whether it takes several steps. It then leaves its wake-ups to the next renewal, because a later step would
+    /// wait for the woken client, who learns of that only when the command has ended.
+    is_stepwise: bool,
 }
 
 impl Act {
@@ -103,7 +106,10 @@ impl Act {
                 bytes += values.clone().take(numbers.len()).map(<[u8]>::len).sum::<usize>();
                 let pairs = keys.zip(values).map(|((hash, key), value)| (hash, key, value));
                 let Keys { accessor, clock, shareable, .. } = worker.keys();
-                let stored = accessor.put_all(pairs, shareable, clock);
+                let stored = match self.is_stepwise {
+                    true => accessor.without_rules().put_all(pairs, shareable, clock),
+                    false => accessor.put_all(pairs, shareable, clock),
+                };
                 stored.map_err(Stop::from).and_then(|stored| Ok(stored?))
             }
         };
@@ -145,7 +151,11 @@ impl Act {
         keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
     ) -> Result<(), Stop> {
         let Keys { accessor, clock, .. } = worker.keys();
-        self.count += accessor.remove_all(keys, clock)?? as i64;
+        let removed = match self.is_stepwise {
+            true => accessor.without_rules().remove_all(keys, clock),
+            false => accessor.remove_all(keys, clock),
+        };
+        self.count += removed?? as i64;
         Ok(())
     }
 
@@ -170,7 +180,7 @@ pub(super) fn run(
     let is_long =
         stored_bytes > STORED_ON_WORKER_BYTES_MAX || worker.shared.store.evicts_much_for(stored_bytes);
     worker.leave_if(keys > KEYS_ON_WORKER_MAX || is_long)?;
-    let mut act = Act { each, dialect: *dialect, count: 0 };
+    let mut act = Act { each, dialect: *dialect, count: 0, is_stepwise: keys > work::KEYS_AT_ONCE_MAX };
     if each == PerKey::Get {
         reply::array_head(out.bytes(), keys);
     }
