@@ -35,6 +35,7 @@ pub fn put<'v>(
 ///
 /// # Errors
 /// [`Rejection::NotAnInteger`], [`Rejection::Overflow`].
+#[inline(always)]
 pub fn increment(current: Option<Current<'_>>, delta: i64) -> Result<(Mutation<'static>, i64), Rejection> {
     let before = match current {
         None => 0,
