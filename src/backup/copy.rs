@@ -9,8 +9,8 @@ use super::description::BackupDescription;
 use super::layers::Unmet;
 use super::source::{AllKeys, Counter};
 use annulus_client::ClusterClient;
+use annulus_durability::{CellFileWriter, DiskFile};
 use annulus_protocol::config::durability::PAGE_BYTES;
-use annulus_store::durability::{CellFileWriter, DiskFile};
 use annulus_store::{Generation, Records};
 
 /// The size of a backup.

@@ -10,9 +10,9 @@ use std::io;
 use serde::{Deserialize, Serialize};
 
 use super::libraries::SavedLibrary;
+use annulus_durability::{CellFileError, CellFileReader, CellFileWriter, DiskFile};
 use annulus_protocol::message::topology::UserRules;
 use annulus_store::Generation;
-use annulus_store::durability::{CellFileError, CellFileReader, CellFileWriter, DiskFile};
 
 /// The rules of each user as ACL LIST shows them, with the hashes of its passwords.
 pub type SavedUsers = BTreeMap<String, UserRules>;

@@ -12,7 +12,7 @@ use super::libraries::SavedLibrary;
 use super::rdb::{RdbError, RdbReader};
 use super::saved_key::SavedKey;
 use annulus_core::space::Space;
-use annulus_store::durability::{CellFileError, CellFileReader, DiskFile, NO_SEGMENT};
+use annulus_durability::{CellFileError, CellFileReader, DiskFile, NO_SEGMENT};
 
 /// An entry of a file.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -12,8 +12,8 @@ use xxhash_rust::xxh3::Xxh3;
 use super::saved_key::{LONG_BYTES, SavedKey};
 use annulus_core::encoding::record::Record;
 use annulus_core::types::Version;
+use annulus_durability::{CellFileError, CellFileReader, DiskFile};
 use annulus_protocol::message::peer::{Cell, Content};
-use annulus_store::durability::{CellFileError, CellFileReader, DiskFile};
 
 /// What stands for a key in memory.
 type KeyId = [u8; 16];

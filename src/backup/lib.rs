@@ -1,7 +1,7 @@
 //! Backups: copies all keys of a running cluster to a file, and writes the keys of a file to a running cluster.
 //!
 //! Invariants: a backup is the state of one moment while it was made, unless its description has no moment. After the
-//! description it has [pages](annulus_store::durability) of values only. Keys are restored by new writes, so a backup
+//! description it has [pages](annulus_durability) of values only. Keys are restored by new writes, so a backup
 //! cannot change what a cluster knows about versions and removals.
 //!
 //! ```text

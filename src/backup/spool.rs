@@ -13,9 +13,9 @@ use super::draft::FileDraft;
 use super::layers::id_of;
 use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
+use annulus_durability::DiskFile;
 use annulus_protocol::config::durability::PAGE_BYTES;
 use annulus_store::Records;
-use annulus_store::durability::DiskFile;
 
 pub struct Spool {
     file: File,

@@ -31,9 +31,9 @@ use annulus_backup::{
 };
 use annulus_client::{ClusterClient, Error, Operations};
 use annulus_core::types::Level;
+use annulus_durability::DiskFile;
 use annulus_protocol::message::Refusal;
 use annulus_protocol::message::address::Address;
-use annulus_store::durability::DiskFile;
 pub(crate) use destination::Destination;
 pub(crate) use progress::Progress;
 pub(crate) use source::{KeySource, Selection, TypeCounts, each_cell, is_data_dir};

@@ -18,6 +18,7 @@ use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setfla
 
 use annulus_cluster::topology::PersistentStateError;
 use annulus_core::config::durability::RESERVE_BYTES_LEAST;
+use annulus_durability::layout::METADATA as COPIES;
 use annulus_machine::files::{
     DIRECTORY_MODE, VALUES, before_write, create_directory, is_permanent, open_if_there, open_private,
     sync_data, sync_path,
@@ -25,7 +26,6 @@ use annulus_machine::files::{
 use annulus_machine::reserve::{RESERVE, Reserve};
 use annulus_protocol::codec::metadata::{MetadataError, decode_metadata, encode_metadata};
 use annulus_protocol::message::consensus::Metadata;
-use annulus_store::durability::layout::METADATA as COPIES;
 
 /// The name of a copy until it is complete.
 const UNFINISHED: &str = "metadata.new";
@@ -314,9 +314,9 @@ fn overwrite(file: &mut File, bytes: &[u8]) -> io::Result<()> {
 mod tests {
     use super::*;
     use annulus_core::types::{ClusterId, NodeNumber, WallTime};
+    use annulus_durability::layout::FILE_MODE;
     use annulus_protocol::message::consensus::{PersistentState, Snapshot, VoterSet};
     use annulus_protocol::message::topology::Topology;
-    use annulus_store::durability::layout::FILE_MODE;
 
     fn metadata(clock_bound: u64) -> Metadata {
         let topology = Topology::new(ClusterId(7), 8, annulus_protocol::node::settings(3, None));

@@ -3,9 +3,9 @@
 use std::io;
 
 use crate::files::Directory;
+use annulus_durability::layout::ACKNOWLEDGED;
+use annulus_durability::{CommitLog, DiskFile, Note, is_full};
 use annulus_machine::files::{NodeFile, open_private};
-use annulus_store::durability::layout::ACKNOWLEDGED;
-use annulus_store::durability::{CommitLog, DiskFile, Note, is_full};
 
 /// The file of a running node.
 pub(super) struct Acknowledged {

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 
 use crate::files::Directory;
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_durability::layout::{ACKNOWLEDGED, MARK, PREVIOUS, names_in};
+use annulus_durability::{Disk, backlog_in};
 use annulus_machine::files::{VALUES, create_directory, sync_path};
-use annulus_store::durability::layout::{ACKNOWLEDGED, MARK, PREVIOUS, names_in};
-use annulus_store::durability::{Disk, backlog_in};
 
 /// The directories in that of a node for files that are damaged, and for intact ones that it does not use any more.
 pub(super) const DAMAGED: &str = "damaged";

@@ -9,8 +9,8 @@ use std::os::unix::fs::MetadataExt;
 
 use crate::files::Directory;
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_durability::{Disk, backlog_in, backlog_name, keep_as_spare, segment_in};
 use annulus_shared::Shared;
-use annulus_store::durability::{Disk, backlog_in, backlog_name, keep_as_spare, segment_in};
 
 /// How many bytes of such segments a node keeps. With 0, its backlog does not continue into the log at all.
 pub(super) fn kept_bytes_max(shared: &Shared) -> u64 {

@@ -13,10 +13,10 @@ use crate::loading::loader;
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::WallTime;
-use annulus_shared::Shared;
-use annulus_store::durability::{
+use annulus_durability::{
     CommitLog, LoadError, Loaded, SnapshotSizes, SnapshotStep, SnapshotWriter, salvage,
 };
+use annulus_shared::Shared;
 
 /// What lets a node go on.
 #[derive(Clone, Copy, Debug)]

@@ -12,8 +12,8 @@ use crate::files::Directory;
 use crate::history::{HISTORY, Keeping, completed_at, files_in};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::WallTime;
+use annulus_durability::{Disk, precedes};
 use annulus_machine::files::{VALUES, create_directory, sync_path};
-use annulus_store::durability::{Disk, precedes};
 
 /// The name of the directory, beside that of the values.
 const EARLIER: &str = "earlier";

@@ -12,13 +12,13 @@ use annulus_cluster::kept_values::{KeptValues, Owners};
 use annulus_core::config::Durability;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::ProcessId;
-use annulus_machine::files::{NodeFile, boot_id, create_directory, open_private, sync_path};
-use annulus_machine::reserve::{Reserve, free_bytes};
-use annulus_store::durability::layout::{
+use annulus_durability::layout::{
     ACKNOWLEDGED, FORMAT, LOCK, MARK, PAUSED, UNFINISHED_MARK, VOID, check_formats, identity_of, names_in,
     read_mark,
 };
-use annulus_store::durability::{Disk, DiskFile, LogEnd, Note, backlog_in, is_full};
+use annulus_durability::{Disk, DiskFile, LogEnd, Note, backlog_in, is_full};
+use annulus_machine::files::{NodeFile, boot_id, create_directory, open_private, sync_path};
+use annulus_machine::reserve::{Reserve, free_bytes};
 
 /// The last word of the mark if the values are what could be read of damaged files.
 const SALVAGED: &str = "salvaged";

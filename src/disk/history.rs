@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use crate::files::Directory;
 use annulus_core::types::WallTime;
+use annulus_durability::{Disk, Manifest, precedes, snapshot_in};
 use annulus_machine::files::create_directory;
 use annulus_protocol::message::settings::of_node::NodeSettings;
-use annulus_store::durability::{Disk, Manifest, precedes, snapshot_in};
 
 /// The name of the directory, beside that of the values.
 pub(super) const HISTORY: &str = "history";

@@ -16,12 +16,12 @@ use annulus_core::config::StoreConfig;
 use annulus_core::encoding::record::Record;
 use annulus_core::space::Space;
 use annulus_core::types::{Stamp, WallTime};
-use annulus_machine::files::VALUES;
-use annulus_store::durability::layout::check_formats;
-use annulus_store::durability::{
+use annulus_durability::layout::check_formats;
+use annulus_durability::{
     Disk, DiskFile, KeptLog, LoadError, Loaded, LogCut, LogEnd, LoggedFlush, Manifest, Note, Replay,
     has_ended, load, load_log, newest_snapshot, precedes, read_part, salvage, snapshot_in, stamp_of,
 };
+use annulus_machine::files::VALUES;
 use annulus_store::{ExpiredValues, KeyFilter, Loader, Store, Wanted};
 
 /// A directory of values in which all changes are left out.

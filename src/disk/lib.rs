@@ -42,13 +42,13 @@ use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::Durability;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::WallTime;
+use annulus_durability::layout::{check_formats, names_in};
+use annulus_durability::{CommitLog, Disk, LoadError, Manifest, newest_snapshot};
 use annulus_machine::clock::Clock;
 use annulus_machine::files::{VALUES, is_permanent};
 use annulus_shared::Shared;
 use annulus_shared::mirror::handover::LeftFiles;
 use annulus_shared::saving::Doubt;
-use annulus_store::durability::layout::{check_formats, names_in};
-use annulus_store::durability::{CommitLog, Disk, LoadError, Manifest, newest_snapshot};
 
 use acknowledged::Acknowledged;
 pub use damage::Remedies;

@@ -19,13 +19,13 @@ use annulus_core::encoding::logged_groups::LoggedGroups;
 use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::WallTime;
-use annulus_machine::threads::cores;
-use annulus_protocol::message::topology::Topology;
-use annulus_shared::Shared;
-use annulus_store::durability::{
+use annulus_durability::{
     Disk, LoadError, Loaded, Part, Replay, bytes_on_disk, check_patched, load, load_log, newest_snapshot,
     read_part,
 };
+use annulus_machine::threads::cores;
+use annulus_protocol::message::topology::Topology;
+use annulus_shared::Shared;
 use annulus_store::{ExpiredValues, Loader, Store};
 
 /// Groups that are handed over together.

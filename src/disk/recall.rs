@@ -14,13 +14,13 @@ use crate::inspect::ReadOnly;
 use annulus_cluster::config::mirror::{RECALL_PAUSE, RECALLED_BYTES_MAX};
 use annulus_cluster::mirror::GroupRun;
 use annulus_core::encoding::logged_groups::LoggedGroups;
+use annulus_durability::{Disk, LogReader, segment_in};
 use annulus_machine::clock::pause;
 use annulus_machine::threads;
 use annulus_protocol::codec::mirror::{KeptGroups, StreamedParts, encode_logged};
 use annulus_protocol::message::topology::GroupPosition;
 use annulus_shared::Shared;
 use annulus_shared::mirror::MirrorHandle;
-use annulus_store::durability::{Disk, LogReader, segment_in};
 
 /// What is looked for.
 pub struct Search {

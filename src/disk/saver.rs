@@ -18,6 +18,7 @@ use crate::synced_log::SyncedLog;
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::Durability;
 use annulus_core::config::durability::RESERVE_BYTES_LEAST;
+use annulus_durability::is_full;
 use annulus_machine::clock::{Clock, pause};
 use annulus_machine::threads;
 use annulus_shared::Shared;
@@ -26,7 +27,6 @@ use annulus_shared::mirror::MirrorHandle;
 use annulus_store::Records;
 use annulus_store::config::durability::CROWDED_BYTES;
 use annulus_store::config::store::DOMAINS;
-use annulus_store::durability::is_full;
 
 /// The state of the thread.
 pub(super) struct Saver {

@@ -8,8 +8,8 @@ use crate::files::Directory;
 use crate::snapshots::Snapshots;
 use annulus_core::config::durability::LOG_BYTES_MIN;
 use annulus_core::types::Timestamp;
+use annulus_durability::{CommitLog, LoadError, is_full, scrub};
 use annulus_machine::threads::{self, JoinHandle};
-use annulus_store::durability::{CommitLog, LoadError, is_full, scrub};
 
 /// The check that is running, and when the last one ended.
 pub(super) struct Scrubs {

@@ -10,9 +10,9 @@ use std::path::Path;
 use crate::ValuesError;
 use crate::files::Directory;
 use crate::inspect::ReadOnly;
+use annulus_durability::layout::{ACKNOWLEDGED, LOCK};
+use annulus_durability::{LogEnding, LogTail, Note, segment_name};
 use annulus_machine::files::VALUES;
-use annulus_store::durability::layout::{ACKNOWLEDGED, LOCK};
-use annulus_store::durability::{LogEnding, LogTail, Note, segment_name};
 
 /// Why a log lacks its last writes, or may.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

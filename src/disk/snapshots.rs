@@ -21,14 +21,14 @@ use annulus_core::config::durability::{
     SNAPSHOT_RETRY_PAUSE,
 };
 use annulus_core::types::Timestamp;
+use annulus_durability::{
+    CommitLog, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full, remove_spares,
+};
 use annulus_machine::clock::{Clock, pause};
 use annulus_machine::threads::{self, JoinHandle};
 use annulus_protocol::message::trace::EventKind;
 use annulus_shared::Shared;
 use annulus_shared::config::durability::SPACE_INTERVAL;
-use annulus_store::durability::{
-    CommitLog, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full, remove_spares,
-};
 
 /// A snapshot that is being written.
 pub(super) struct Writing {

@@ -8,8 +8,8 @@ use std::io;
 use crate::config::durability::CELL_BYTES_ON_DISK_MORE;
 use crate::files::Directory;
 use annulus_core::config::durability::{FREE_BYTES_MIN, RESERVE_BYTES, SNAPSHOT_LEAVES_BYTES};
+use annulus_durability::config::PART_BYTES;
 use annulus_store::Store;
-use annulus_store::config::durability::PART_BYTES;
 
 /// What was found at one time, in bytes.
 #[derive(Clone, Copy, Default, Debug)]

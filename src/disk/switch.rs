@@ -28,13 +28,13 @@ use annulus_core::config::durability::{
     FULL_SNAPSHOT_RETRY_PAUSE, RESERVE_BYTES_LEAST, SNAPSHOT_RETRY_PAUSE,
 };
 use annulus_core::types::Timestamp;
+use annulus_durability::{CommitLog, Loaded, Manifest, is_full};
 use annulus_machine::clock::Clock;
 use annulus_machine::files::VALUES;
 use annulus_machine::threads;
 use annulus_shared::Shared;
 use annulus_shared::mirror::handover::{Handover, LeftFiles};
 use annulus_store::Records;
-use annulus_store::durability::{CommitLog, Loaded, Manifest, is_full};
 
 /// Saves changes whenever the settings ask for it, until the node stops. `opened` are the files that were loaded.
 ///

@@ -7,12 +7,12 @@ use std::sync::atomic::Ordering;
 use crate::files::Directory;
 use annulus_core::config::durability::SYNC_INTERVAL;
 use annulus_core::types::Timestamp;
+use annulus_durability::{CommitLog, DiskFile};
 use annulus_machine::clock::Clock;
 use annulus_machine::threads::{self, JoinHandle};
 use annulus_protocol::message::trace::EventKind;
 use annulus_shared::Shared;
 use annulus_shared::config::trace::SLOW_SYNC;
-use annulus_store::durability::{CommitLog, DiskFile};
 
 /// A sync that writers do not wait for.
 struct Syncing {

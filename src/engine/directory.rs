@@ -12,10 +12,10 @@ use std::sync::Arc;
 use crate::error::EngineError;
 use annulus_core::config::StoreConfig;
 use annulus_core::types::WallTime;
-use annulus_store::durability::layout::{
+use annulus_durability::layout::{
     DIRECTORY_MODE, LOCK, MARK, METADATA, PAUSED, VALUES, VOID, check_formats, names_in, open_private,
 };
-use annulus_store::durability::{Disk, LoadError, Loaded, LogEnd, Note, load, newest_snapshot};
+use annulus_durability::{Disk, LoadError, Loaded, LogEnd, Note, load, newest_snapshot};
 use annulus_store::{ExpiredValues, Loader, Store};
 
 /// The directory; clones share it.

@@ -12,9 +12,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use crate::directory::Directory;
 use crate::error::EngineError;
 use annulus_core::config::Durability;
+use annulus_durability::layout::{ACKNOWLEDGED, open_private};
+use annulus_durability::{CommitLog, DiskFile, Loaded, Note, is_full};
 use annulus_store::config::store::DOMAINS;
-use annulus_store::durability::layout::{ACKNOWLEDGED, open_private};
-use annulus_store::durability::{CommitLog, DiskFile, Loaded, Note, is_full};
 use annulus_store::{Records, Store};
 
 pub(crate) struct Log {

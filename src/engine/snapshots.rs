@@ -12,8 +12,8 @@ use annulus_core::config::durability::{
     FREE_BYTES_MIN, FULL_SNAPSHOT_RETRY_PAUSE, LOG_BYTES_MIN, LOG_PER_OUTDATED, RESERVE_BYTES_LEAST,
     SNAPSHOT_LEAVES_BYTES,
 };
+use annulus_durability::{Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, remove_spares};
 use annulus_store::Store;
-use annulus_store::durability::{Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, remove_spares};
 
 pub(crate) struct Snapshots {
     directory: Directory,
@@ -36,7 +36,7 @@ impl Snapshots {
 
     /// Refuses new values if the disk has little space, and takes them again otherwise.
     pub(crate) fn attend_space(&mut self, store: &Store) {
-        if let Ok(free) = annulus_store::durability::layout::free_bytes(&self.directory.values) {
+        if let Ok(free) = annulus_durability::layout::free_bytes(&self.directory.values) {
             self.free_bytes = free.unwrap_or(u64::MAX);
         }
         store.set_disk_full(self.free_bytes < FREE_BYTES_MIN);

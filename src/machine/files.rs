@@ -6,10 +6,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use super::simulate;
-use annulus_store::durability::DiskFile;
-pub use annulus_store::durability::layout::{
-    DIRECTORY_MODE, VALUES, check_format, open_if_there, open_private,
-};
+use annulus_durability::DiskFile;
+pub use annulus_durability::layout::{DIRECTORY_MODE, VALUES, check_format, open_if_there, open_private};
 
 /// Creates a directory to which only the node's user has access, and those above it that are missing. When this
 /// returns, their names are on disk.

@@ -10,7 +10,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::files::open_private;
 use annulus_core::config::durability::RESERVE_STEP_BYTES;
-use annulus_store::durability::{is_full, layout};
+use annulus_durability::{is_full, layout};
 
 /// The name of the file in the directory of a node.
 pub const RESERVE: &str = "reserve";

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use crate::users::file::UserFileError;
 use annulus_control::BeginError;
 use annulus_disk::ValuesError;
+use annulus_durability::LoadError;
 use annulus_machine::files;
-use annulus_store::durability::LoadError;
 
 /// A hint for the errors of [`StartError`].
 fn in_use(error: &io::Error) -> &'static str {

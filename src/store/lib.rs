@@ -28,7 +28,7 @@
 //! | `access` | the ways of a command to its keys |
 //! | `expiry` | the removal of expired cells and fields |
 //! | `replica` | the store as a replica of a ring |
-//! | `load`, `durability` | filling a store, and its files |
+//! | `load` | filling a store from records |
 
 pub mod access;
 mod allocation;
@@ -36,7 +36,6 @@ mod cache;
 mod cell;
 pub mod config;
 pub mod defragmentation;
-pub mod durability;
 pub mod expiry;
 pub mod key_locks;
 mod load;

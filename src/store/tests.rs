@@ -11,7 +11,7 @@ mod fairness;
 mod key_locks;
 mod limit;
 mod locked_shards;
-pub(crate) mod long_values;
+mod long_values;
 mod model;
 mod readers;
 mod replica;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use crate::clock::wall_time;
 use crate::output::CliError;
 use annulus_backup::{BACKUP_PREFIX, directory_of};
-use annulus_store::durability::DiskFile;
+use annulus_durability::DiskFile;
 
 /// Where a backup is written.
 pub(crate) enum Destination {

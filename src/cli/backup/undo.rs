@@ -14,8 +14,8 @@ use crate::times::{TypedTime, in_utc};
 use annulus_core::encoding::record::Record;
 use annulus_core::types::WallTime;
 use annulus_disk::shortfall::Shortfall;
+use annulus_durability::{Loaded, LogCut, LoggedFlush, stamp_of};
 use annulus_server::{PastState, PastValues, ValuesError};
-use annulus_store::durability::{Loaded, LogCut, LoggedFlush, stamp_of};
 use annulus_store::{KeyFilter, Store};
 
 /// The nodes of a ring carry out one flush within so many milliseconds of each other.

@@ -16,8 +16,8 @@ use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{Stamp, ValueType, WallTime};
 use annulus_disk::shortfall::Shortfall;
+use annulus_durability::{LoggedFlush, stamp_of};
 use annulus_protocol::message::peer::Content;
-use annulus_store::durability::{LoggedFlush, stamp_of};
 
 /// So many of the latest flushes or changes are listed.
 const LISTED_MAX: usize = 100;

@@ -20,7 +20,7 @@ use crate::target::{GivenAddress, Target, TlsTarget};
 use annulus_backup::{FileDraft, FileEntry, SavedKey, directory_of};
 use annulus_command::rdb::{RdbFile, RdbFormat};
 use annulus_core::space::Space;
-use annulus_store::durability::DiskFile;
+use annulus_durability::DiskFile;
 
 /// So many bytes are written at once.
 const BUFFER_BYTES_HIGH: usize = 1 << 20;

@@ -301,7 +301,7 @@ fn check_access(directory: &Path, must_write: bool) -> Option<Found> {
             format!("this user cannot write to {}: {}", existing.display(), io::Error::from(reason));
         return Some(Found { option: OPTION, is_error: must_write, message: about(&message) });
     }
-    let free = annulus_store::durability::layout::free_bytes(existing).ok()??;
+    let free = annulus_durability::layout::free_bytes(existing).ok()??;
     (free < FREE_BYTES_MIN).then(|| {
         warning(OPTION, about(&format!("only {} are free: make room", ByteSize(free).display().iec())))
     })

@@ -122,7 +122,7 @@ impl CellPage {
     }
 
     /// The first generation of files that can hold its records.
-    pub(crate) const fn generation(&self) -> Generation {
+    pub const fn generation(&self) -> Generation {
         self.generation
     }
 

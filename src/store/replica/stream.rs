@@ -103,7 +103,7 @@ impl Store {
 
     /// A page of about `bytes_max` bytes with the cells of `span` as [`Self::stream`] visits them. Also returns the
     /// token to continue from, and the number of cells.
-    pub(crate) fn record_page(&self, span: TokenSpan, bytes_max: usize) -> (CellPage, Option<Token>, u64) {
+    pub fn record_page(&self, span: TokenSpan, bytes_max: usize) -> (CellPage, Option<Token>, u64) {
         let (wants, mut page, mut cells) = (|token| token <= span.last, self.empty_page(), 0);
         let last = self.in_order((span.first, LAST), PAGE_CELLS_MAX, wants, |_, cell| {
             page.push_cell(cell);

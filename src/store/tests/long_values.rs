@@ -18,7 +18,7 @@ fn write(store: &Store, key: &[u8], value: NewValue<'_>, expires_at: Option<Wall
 }
 
 /// A store with one long value, and the record of that.
-pub(crate) fn store_with_long_value() -> (Store, Records) {
+fn store_with_long_value() -> (Store, Records) {
     let (store, mut value, mut records) = (store(4, None), vec![0; LONG_BYTES], Records::default());
     fastrand::Rng::with_seed(1).fill(&mut value);
     write(&store, KEY, NewValue::Bytes(&value), None);
@@ -29,7 +29,7 @@ pub(crate) fn store_with_long_value() -> (Store, Records) {
 }
 
 /// Changes that value in several ways, each of which may copy two segments for each reader.
-pub(crate) fn change_a_little(store: &Store, readers: usize) {
+fn change_a_little(store: &Store, readers: usize) {
     let spliced = |offset| NewValue::Spliced { offset, part: b"changed" };
     let changes = [
         (spliced(40 * VALUE_SEGMENT_BYTES - 3), None),

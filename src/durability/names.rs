@@ -27,26 +27,26 @@ pub fn backlog_in(name: &str) -> Option<u64> {
 }
 
 /// What the names of spares begin with: segments that a snapshot has replaced, and that are to be overwritten.
-pub(super) const SPARE: &str = "spare-";
+pub(crate) const SPARE: &str = "spare-";
 
 /// The name of the manifest of a snapshot, which has everything that is in the segments before `number`.
-pub(super) fn snapshot_name(number: u64) -> String {
+pub(crate) fn snapshot_name(number: u64) -> String {
     format!("snapshot-{number:08}")
 }
 
 /// What the names of parts begin with.
-pub(super) const PART: &str = "part-";
+pub(crate) const PART: &str = "part-";
 
 /// The name of a part that a snapshot has written.
-pub(super) fn part_name(snapshot: u64, index: u64) -> String {
+pub(crate) fn part_name(snapshot: u64, index: u64) -> String {
     format!("{PART}{snapshot:08}-{index:04}")
 }
 
 /// The name of a manifest until it is complete.
-pub(super) const UNFINISHED: &str = "unfinished";
+pub(crate) const UNFINISHED: &str = "unfinished";
 
 /// The number in a file's name.
-pub(super) fn number_in(name: &str, prefix: &str) -> Option<u64> {
+pub(crate) fn number_in(name: &str, prefix: &str) -> Option<u64> {
     let number = name.strip_prefix(prefix)?.parse().ok()?;
     (format!("{prefix}{number:08}") == name).then_some(number)
 }

@@ -13,11 +13,11 @@ use std::io;
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::Generation;
-use crate::durability::disk::{DiskFile, is_full, is_unreadable};
+use crate::disk::{DiskFile, is_full, is_unreadable};
+use annulus_store::Generation;
 
 /// The unit in which disks write.
-pub(super) const SECTOR_BYTES: u64 = 512;
+pub(crate) const SECTOR_BYTES: u64 = 512;
 
 /// The unit in which file systems write. To change a part of one that is not cached, they read it first.
 const PAGE_BYTES: u64 = 4096;
@@ -28,7 +28,7 @@ const ZEROS: [u8; SECTOR_BYTES as usize] = [0; SECTOR_BYTES as usize];
 
 /// The format of a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Format {
+pub(crate) enum Format {
     /// Groups or pages of records.
     Records,
     /// A list of other files.
@@ -66,7 +66,7 @@ impl Format {
     ];
 
     /// The same kind of file, which can also hold records of this generation.
-    pub(super) const fn extended(self, generation: Generation) -> Self {
+    pub(crate) const fn extended(self, generation: Generation) -> Self {
         match (self, generation) {
             (Self::Records, Generation::Databases) => Self::ExtendedRecords,
             (Self::Backup, Generation::Databases) => Self::ExtendedBackup,
@@ -107,7 +107,7 @@ impl Format {
 
 /// The kind of a block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum BlockKind {
+pub(crate) enum BlockKind {
     /// The first one; its number is that of the first group of a segment.
     Begin = 1,
     /// Records: a group of the commit log, or a page of a snapshot.
@@ -118,12 +118,12 @@ pub(super) enum BlockKind {
 
 /// The description of a block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct BlockHead {
-    pub(super) kind: BlockKind,
+pub(crate) struct BlockHead {
+    pub(crate) kind: BlockKind,
     /// The number of the group or page.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// In a log, the last group that was on disk when the block was written.
-    pub(super) saved: u64,
+    pub(crate) saved: u64,
 }
 
 impl BlockHead {
@@ -171,12 +171,12 @@ pub const fn bytes_on_disk(content: u64) -> u64 {
 
 /// A file of blocks.
 #[derive(Debug)]
-pub(super) struct BlockFile<F> {
+pub(crate) struct BlockFile<F> {
     file: F,
-    pub(super) format: Format,
-    pub(super) id: u64,
+    pub(crate) format: Format,
+    pub(crate) id: u64,
     /// Where the next block is read or written.
-    pub(super) offset: u64,
+    pub(crate) offset: u64,
     /// Up to here, zeros or the old blocks of a spare may follow the blocks.
     zeros_until: u64,
     /// Up to here, the file has the old blocks of a spare, which are not cached.
@@ -185,12 +185,12 @@ pub(super) struct BlockFile<F> {
 
 impl<F: DiskFile> BlockFile<F> {
     /// Begins an empty file with this random id.
-    pub(super) fn begin(file: F, format: Format, id: u64, number: u64) -> io::Result<Self> {
+    pub(crate) fn begin(file: F, format: Format, id: u64, number: u64) -> io::Result<Self> {
         Self::begin_over(file, 0, format, id, number)
     }
 
     /// The same for a file of `length` bytes, which are to be overwritten.
-    pub(super) fn begin_over(file: F, length: u64, format: Format, id: u64, number: u64) -> io::Result<Self> {
+    pub(crate) fn begin_over(file: F, length: u64, format: Format, id: u64, number: u64) -> io::Result<Self> {
         let mut file = Self { file, format, id: 0, offset: 0, zeros_until: length, old_until: length };
         let head = BlockHead { kind: BlockKind::Begin, number, saved: number.saturating_sub(1) };
         file.write(head, &[format.magic(), &id.to_le_bytes()])?;
@@ -200,7 +200,7 @@ impl<F: DiskFile> BlockFile<F> {
 
     /// Writes the first block again, with a format for this generation. That is safe only while the file is not on
     /// disk, and so does not count yet.
-    pub(super) fn extend_format(&mut self, number: u64, generation: Generation) -> io::Result<()> {
+    pub(crate) fn extend_format(&mut self, number: u64, generation: Generation) -> io::Result<()> {
         let format = self.format.extended(generation);
         if self.format != format {
             // This fails for a pipe, which would take the block for the next one.
@@ -211,7 +211,7 @@ impl<F: DiskFile> BlockFile<F> {
     }
 
     /// Opens a file; returns it with the number that it began with. `None` if its first block is invalid.
-    pub(super) fn open(file: F) -> io::Result<Option<(Self, u64)>> {
+    pub(crate) fn open(file: F) -> io::Result<Option<(Self, u64)>> {
         let mut file = Self { file, format: Format::Records, id: 0, offset: 0, zeros_until: 0, old_until: 0 };
         let Some((BlockHead { kind: BlockKind::Begin, number, .. }, content)) = file.read()? else {
             return Ok(None);
@@ -229,7 +229,7 @@ impl<F: DiskFile> BlockFile<F> {
     }
 
     /// Refuses a file that has another format than its place requires.
-    pub(super) fn require(&self, format: Format) -> io::Result<()> {
+    pub(crate) fn require(&self, format: Format) -> io::Result<()> {
         if self.format.extended(Generation::ExpiringFields) == format.extended(Generation::ExpiringFields) {
             return Ok(());
         }
@@ -239,7 +239,7 @@ impl<F: DiskFile> BlockFile<F> {
     }
 
     /// Opens a file whose first block may be invalid. Unless its id is known, the one in that block is tried.
-    pub(super) fn open_damaged(file: F, id: Option<u64>) -> Self {
+    pub(crate) fn open_damaged(file: F, id: Option<u64>) -> Self {
         let (format, mut found) = (Format::Records, [0; 8]);
         // With a wrong id no block is valid.
         let _ = file.read((HEAD_BYTES + format.magic().len()) as u64, &mut found);
@@ -254,12 +254,12 @@ impl<F: DiskFile> BlockFile<F> {
     }
 
     /// Another handle of the file, to sync it.
-    pub(super) fn share(&self) -> io::Result<F> {
+    pub(crate) fn share(&self) -> io::Result<F> {
         self.file.share()
     }
 
     /// Appends a block.
-    pub(super) fn write(&mut self, head: BlockHead, parts: &[&[u8]]) -> io::Result<()> {
+    pub(crate) fn write(&mut self, head: BlockHead, parts: &[&[u8]]) -> io::Result<()> {
         let length = parts.iter().map(|part| part.len() as u64).sum();
         let mut bytes = head.encode(length);
         let checksum = checksum(self.id, self.offset, &bytes, parts);
@@ -277,7 +277,7 @@ impl<F: DiskFile> BlockFile<F> {
 
     /// Appends a block of `length` bytes, which `next_piece` gives. If there are several pieces, the head is written
     /// last, because it has the checksum. That is safe only while the file does not count yet.
-    pub(super) fn write_in_pieces(
+    pub(crate) fn write_in_pieces(
         &mut self,
         head: BlockHead,
         length: u64,
@@ -317,7 +317,7 @@ impl<F: DiskFile> BlockFile<F> {
     }
 
     /// Appends so many zeros, unless the last ones have not been overwritten yet.
-    pub(super) fn preallocate(&mut self, bytes: u64) -> io::Result<()> {
+    pub(crate) fn preallocate(&mut self, bytes: u64) -> io::Result<()> {
         if self.offset < self.zeros_until {
             return Ok(());
         }
@@ -326,7 +326,7 @@ impl<F: DiskFile> BlockFile<F> {
     }
 
     /// Cuts off the zeros or the old blocks behind the last block.
-    pub(super) fn trim(&mut self) -> io::Result<()> {
+    pub(crate) fn trim(&mut self) -> io::Result<()> {
         self.old_until = 0;
         if std::mem::take(&mut self.zeros_until) > self.offset {
             self.file.truncate(self.offset)?;
@@ -335,7 +335,7 @@ impl<F: DiskFile> BlockFile<F> {
     }
 
     /// Reads the next block, and moves behind it. `None` if there is no valid one.
-    pub(super) fn read(&mut self) -> io::Result<Option<(BlockHead, Vec<u8>)>> {
+    pub(crate) fn read(&mut self) -> io::Result<Option<(BlockHead, Vec<u8>)>> {
         let block = self.read_at(self.offset)?;
         if let Some((_, content)) = &block {
             self.offset += bytes_on_disk(content.len() as u64);
@@ -344,7 +344,7 @@ impl<F: DiskFile> BlockFile<F> {
     }
 
     /// The same, but skips what is invalid or unreadable. `None` at the end of the file.
-    pub(super) fn read_next_valid(&mut self) -> io::Result<Option<(BlockHead, Vec<u8>)>> {
+    pub(crate) fn read_next_valid(&mut self) -> io::Result<Option<(BlockHead, Vec<u8>)>> {
         while self.offset < self.file.length()? {
             match self.read() {
                 Ok(None) => {}
@@ -374,12 +374,12 @@ impl<F: DiskFile> BlockFile<F> {
     }
 
     /// Whether nothing follows the last block that was read.
-    pub(super) fn is_at_end(&self) -> io::Result<bool> {
+    pub(crate) fn is_at_end(&self) -> io::Result<bool> {
         Ok(self.file.length()? == self.offset)
     }
 
     /// Whether the file ends within a sector, or within the next block, which has this number.
-    pub(super) fn ends_within(&self, number: u64) -> io::Result<bool> {
+    pub(crate) fn ends_within(&self, number: u64) -> io::Result<bool> {
         let (length, mut head) = (self.file.length()?, [0; HEAD_BYTES]);
         if !length.is_multiple_of(SECTOR_BYTES) || length <= self.offset {
             return Ok(length != self.offset);
@@ -390,7 +390,7 @@ impl<F: DiskFile> BlockFile<F> {
     }
 
     /// Whether a later block says that this group was on disk.
-    pub(super) fn knows_saved(&self, group: u64) -> io::Result<bool> {
+    pub(crate) fn knows_saved(&self, group: u64) -> io::Result<bool> {
         let length = self.file.length()?;
         let offsets = (self.offset..length - length % SECTOR_BYTES).step_by(SECTOR_BYTES as usize);
         // A spare has up to a whole segment of old values, which may look like heads. Only a block whose number fits
@@ -408,7 +408,7 @@ impl<F: DiskFile> BlockFile<F> {
 
     /// Cuts off what follows the last block that was read, and writes the rest again: a failed sync may have left it in
     /// the cache of the operating system only. Writing the same bytes cannot damage them.
-    pub(super) fn restore(&mut self) -> io::Result<()> {
+    pub(crate) fn restore(&mut self) -> io::Result<()> {
         // Without its code the error is not taken for an unreadable sector, for which the files would be given up.
         let unsaved =
             |error: io::Error| io::Error::new(error.kind(), format!("cannot save it again: {error}"));
@@ -429,7 +429,7 @@ impl<F: DiskFile> BlockFile<F> {
     }
 
     /// Waits until all blocks are on disk.
-    pub(super) fn sync(&mut self) -> io::Result<()> {
+    pub(crate) fn sync(&mut self) -> io::Result<()> {
         self.file.sync()
     }
 }

@@ -3,7 +3,7 @@
 //! Invariants: files consist of checksummed blocks, and each group of changes is one block, so a group is there as a
 //! whole or not at all. A snapshot with the number N and the segments of the log from N on contain everything that was
 //! saved. What was saved and cannot be read is an error; what was cut off while it was being written is dropped. This
-//! module has no threads and no clocks, and uses files through [`Disk`], so that tests can let a disk fail.
+//! crate has no threads and no clocks, and uses files through [`Disk`], so that tests can let a disk fail.
 //!
 //! ```text
 //! journal ─► CommitLog ─► log-00000007, log-00000008, …          ┐
@@ -13,6 +13,7 @@
 mod block;
 mod cell_file;
 mod commit_log;
+pub mod config;
 mod disk;
 pub mod layout;
 mod load;

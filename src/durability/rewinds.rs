@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
-use crate::durability::past::stamp_of;
+use crate::past::stamp_of;
 use annulus_core::encoding::logged_groups::LoggedGroups;
 use annulus_core::encoding::record::Record;
 use annulus_core::types::{Stamp, WallTime};
@@ -14,25 +14,25 @@ use annulus_core::types::{Stamp, WallTime};
 /// So many groups are remembered. The gap of a rewind that undoes more begins with the log.
 const RECENT_GROUPS_MAX: usize = 1 << 20;
 
-pub(super) struct Rewind {
+pub(crate) struct Rewind {
     /// The block that has replaced the cells.
-    pub(super) block: u64,
+    pub(crate) block: u64,
     /// The number of the first group that was undone.
     first: u64,
-    pub(super) gap: RangeInclusive<WallTime>,
+    pub(crate) gap: RangeInclusive<WallTime>,
 }
 
 #[derive(Default)]
-pub(super) struct Rewinds {
-    pub(super) found: Vec<Rewind>,
+pub(crate) struct Rewinds {
+    pub(crate) found: Vec<Rewind>,
     /// The latest time of a change or of a group.
-    pub(super) latest: WallTime,
+    pub(crate) latest: WallTime,
     /// The number of each recent group, with the time of its first change.
     recent: VecDeque<(u64, Option<WallTime>)>,
 }
 
 /// The parts of a block between which the store has had a state of the primary.
-pub(super) fn steps(block: &[u8]) -> Vec<&[u8]> {
+pub(crate) fn steps(block: &[u8]) -> Vec<&[u8]> {
     let logged = LoggedGroups::of(block);
     if logged.groups.is_empty() || logged.has_other_changes || logged.rewind().is_some() {
         return vec![block];
@@ -42,7 +42,7 @@ pub(super) fn steps(block: &[u8]) -> Vec<&[u8]> {
 
 impl Rewinds {
     /// Takes the next block of the log; returns whether a mirror has written it.
-    pub(super) fn add(&mut self, number: u64, block: &[u8]) -> bool {
+    pub(crate) fn add(&mut self, number: u64, block: &[u8]) -> bool {
         let logged = LoggedGroups::of(block);
         let rewind = logged
             .rewind()
@@ -58,7 +58,7 @@ impl Rewinds {
     }
 
     /// Frees what only further blocks would need.
-    pub(super) fn finish(self) -> Self {
+    pub(crate) fn finish(self) -> Self {
         Self { recent: VecDeque::new(), ..self }
     }
 
@@ -84,7 +84,7 @@ impl Rewinds {
     }
 
     /// The records of a step in this block that belong to the mirror's history.
-    pub(super) fn lasting<'r>(&self, block: u64, step: &'r [u8]) -> Vec<&'r [u8]> {
+    pub(crate) fn lasting<'r>(&self, block: u64, step: &'r [u8]) -> Vec<&'r [u8]> {
         if self.found.is_empty() {
             return vec![step];
         }

@@ -6,13 +6,13 @@
 
 use std::io;
 
-use crate::Loader;
-use crate::durability::block::{BlockFile, BlockKind, Format, SECTOR_BYTES};
-use crate::durability::cell_file::{CellFileError, NO_SEGMENT};
-use crate::durability::disk::{Disk, DiskFile, is_unreadable};
-use crate::durability::manifest::{Manifest, Part, remove_replaced};
-use crate::durability::names::{PART, number_in, segment_name, snapshot_name};
+use crate::block::{BlockFile, BlockKind, Format, SECTOR_BYTES};
+use crate::cell_file::{CellFileError, NO_SEGMENT};
+use crate::disk::{Disk, DiskFile, is_unreadable};
+use crate::manifest::{Manifest, Part, remove_replaced};
+use crate::names::{PART, number_in, segment_name, snapshot_name};
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_store::Loader;
 
 /// Where the commit log continues.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -88,7 +88,7 @@ impl LoadError {
     }
 
     /// The error in the file with this name.
-    pub(super) fn of(name: &str, error: impl Into<CellFileError>) -> Self {
+    pub(crate) fn of(name: &str, error: impl Into<CellFileError>) -> Self {
         let name = name.to_owned();
         match error.into() {
             CellFileError::Io(error) if error.kind() == io::ErrorKind::NotFound => Self::Missing(name),

@@ -17,14 +17,14 @@
 use std::collections::VecDeque;
 use std::io;
 
-use crate::Store;
-use crate::config::durability::{PART_BYTES, SNAPSHOT_PAGE_BYTES_MIN, SNAPSHOT_PAGE_BYTES_PER_CELL};
-use crate::durability::cell_file::CellFileWriter;
-use crate::durability::disk::Disk;
-use crate::durability::load::newest_snapshot;
-use crate::durability::manifest::{Manifest, Part, RING, remove_replaced};
-use crate::durability::names::{UNFINISHED, part_name, snapshot_name};
+use crate::cell_file::CellFileWriter;
+use crate::config::{PART_BYTES, SNAPSHOT_PAGE_BYTES_MIN, SNAPSHOT_PAGE_BYTES_PER_CELL};
+use crate::disk::Disk;
+use crate::load::newest_snapshot;
+use crate::manifest::{Manifest, Part, RING, remove_replaced};
+use crate::names::{UNFINISHED, part_name, snapshot_name};
 use annulus_core::types::{Token, TokenSpan};
+use annulus_store::Store;
 
 /// Approximate lengths in bytes.
 #[derive(Clone, Copy, Debug)]

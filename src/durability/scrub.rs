@@ -2,11 +2,11 @@
 //!
 //! Invariant: nothing is changed. Only complete files are read, and no snapshot may replace them meanwhile.
 
-use crate::durability::block::BlockFile;
-use crate::durability::cell_file::CellFileError::Damaged;
-use crate::durability::disk::Disk;
-use crate::durability::load::{LoadError, newest_snapshot, read_part};
-use crate::durability::names::segment_name;
+use crate::block::BlockFile;
+use crate::cell_file::CellFileError::Damaged;
+use crate::disk::Disk;
+use crate::load::{LoadError, newest_snapshot, read_part};
+use crate::names::segment_name;
 
 /// Checks every block that a restart would read before the segment `open`. `rest` is called after each one; if it
 /// returns `false`, the check ends.

@@ -5,11 +5,11 @@
 
 use std::io;
 
-use crate::Loader;
-use crate::durability::block::{BlockFile, BlockKind};
-use crate::durability::disk::{Disk, DiskFile};
-use crate::durability::load::{LoadError, Loaded, newest_snapshot};
-use crate::durability::names::{PART, number_in, segment_name};
+use crate::block::{BlockFile, BlockKind};
+use crate::disk::{Disk, DiskFile};
+use crate::load::{LoadError, Loaded, newest_snapshot};
+use crate::names::{PART, number_in, segment_name};
+use annulus_store::Loader;
 
 /// Loads every valid block of the snapshot and of the log.
 ///

@@ -8,17 +8,17 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, RangeInclusive};
 
-use crate::durability::block::{BlockFile, BlockKind, Format};
-use crate::durability::cell_file::CellFileError;
-use crate::durability::disk::Disk;
-use crate::durability::load::{LoadError, check_patched, read_part};
-use crate::durability::manifest::{Manifest, Part};
-use crate::durability::names::{PART, number_in, segment_name, snapshot_name};
-use crate::durability::rewinds::{Rewinds, steps};
-use crate::{KeyFilter, Loader, Store};
+use crate::block::{BlockFile, BlockKind, Format};
+use crate::cell_file::CellFileError;
+use crate::disk::Disk;
+use crate::load::{LoadError, check_patched, read_part};
+use crate::manifest::{Manifest, Part};
+use crate::names::{PART, number_in, segment_name, snapshot_name};
+use crate::rewinds::{Rewinds, steps};
 use annulus_core::encoding::record::Record;
 use annulus_core::space::Spaces;
 use annulus_core::types::{Stamp, WallTime};
+use annulus_store::{KeyFilter, Loader, Store};
 
 /// The records of groups that follow each other have stamps that are at most this far out of order, in milliseconds.
 const DISORDER_MS: u64 = 1000;

@@ -4,9 +4,9 @@
 
 use std::io;
 
-use crate::durability::block::{BlockFile, BlockKind};
-use crate::durability::disk::{Disk, LogEnd};
-use crate::durability::names::{segment_in, segment_name};
+use crate::block::{BlockFile, BlockKind};
+use crate::disk::{Disk, LogEnd};
+use crate::names::{segment_in, segment_name};
 
 /// What follows the last group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

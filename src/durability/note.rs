@@ -18,9 +18,9 @@ use std::path::Path;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::durability::commit_log::CommitLog;
-use crate::durability::disk::{Disk, DiskFile, LogEnd};
-use crate::durability::layout::{ACKNOWLEDGED, identity_of, open_if_there};
+use crate::commit_log::CommitLog;
+use crate::disk::{Disk, DiskFile, LogEnd};
+use crate::layout::{ACKNOWLEDGED, identity_of, open_if_there};
 
 /// The content of the file.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

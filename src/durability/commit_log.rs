@@ -7,13 +7,13 @@
 
 use std::io;
 
-use crate::Records;
-use crate::config::durability::{PREALLOCATED_BYTES_MAX, SEGMENT_BYTES, SHORT_SYNC_BYTES};
-use crate::durability::block::{BlockFile, BlockHead, BlockKind, Format};
-use crate::durability::disk::{Disk, DiskFile, LogEnd, is_full};
-use crate::durability::load::Loaded;
-use crate::durability::names::segment_name;
-use crate::durability::spares::{self, remove_spares};
+use crate::block::{BlockFile, BlockHead, BlockKind, Format};
+use crate::config::{PREALLOCATED_BYTES_MAX, SEGMENT_BYTES, SHORT_SYNC_BYTES};
+use crate::disk::{Disk, DiskFile, LogEnd, is_full};
+use crate::load::Loaded;
+use crate::names::segment_name;
+use crate::spares::{self, remove_spares};
+use annulus_store::Records;
 
 /// The commit log of a node.
 #[derive(Debug)]

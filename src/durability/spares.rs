@@ -8,8 +8,8 @@
 
 use std::io;
 
-use crate::durability::disk::{Disk, DiskFile};
-use crate::durability::names::SPARE;
+use crate::disk::{Disk, DiskFile};
+use crate::names::SPARE;
 
 /// Makes a spare of a segment that is not needed any more.
 ///
@@ -21,7 +21,7 @@ pub fn keep_as_spare<D: Disk>(disk: &D, name: &str, segment: u64) -> io::Result<
 }
 
 /// The names of the spares, the oldest first.
-pub(super) fn names<D: Disk>(disk: &D) -> io::Result<Vec<String>> {
+pub(crate) fn names<D: Disk>(disk: &D) -> io::Result<Vec<String>> {
     let mut names = disk.names()?;
     names.retain(|name| name.starts_with(SPARE));
     names.sort();
@@ -29,7 +29,7 @@ pub(super) fn names<D: Disk>(disk: &D) -> io::Result<Vec<String>> {
 }
 
 /// Whether an error means that another thread has taken or removed a spare meanwhile.
-pub(super) fn is_gone(error: &io::Error) -> bool {
+pub(crate) fn is_gone(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound
 }
 

@@ -6,10 +6,10 @@
 
 use std::io;
 
-use crate::config::durability::SNAPSHOT_PIECE_BYTES;
-use crate::durability::block::{BlockFile, BlockHead, BlockKind, Format};
-use crate::durability::disk::DiskFile;
-use crate::{CellPage, Generation, Records};
+use crate::block::{BlockFile, BlockHead, BlockKind, Format};
+use crate::config::SNAPSHOT_PIECE_BYTES;
+use crate::disk::DiskFile;
+use annulus_store::{CellPage, Generation, Records};
 
 /// The number of a file that no log follows: it is complete alone, like a backup.
 pub const NO_SEGMENT: u64 = 0;
@@ -58,7 +58,7 @@ impl<F: DiskFile> CellFileWriter<F> {
     }
 
     /// Writes a page of a snapshot, of which only a piece is in memory at a time. The file must not be a pipe.
-    pub(super) fn write_page(&mut self, mut page: CellPage) -> io::Result<()> {
+    pub(crate) fn write_page(&mut self, mut page: CellPage) -> io::Result<()> {
         if page.is_empty() {
             return Ok(());
         }
@@ -165,8 +165,52 @@ mod tests {
     use std::cell::RefCell;
 
     use super::*;
-    use crate::tests::long_values::{change_a_little, store_with_long_value};
-    use annulus_core::types::{Token, TokenSpan};
+    use annulus_core::config::StoreConfig;
+    use annulus_core::encoding::record::Record;
+    use annulus_core::hybrid_clock::HybridClock;
+    use annulus_core::types::{Token, TokenSpan, ValueType, WallTime, WriterId};
+    use annulus_store::Store;
+    use annulus_store::config::capture::VALUE_SEGMENT_BYTES;
+    use annulus_value::mutation::{Mutation, NewValue};
+
+    const KEY: &[u8] = b"long";
+    const LONG_BYTES: usize = 50 * VALUE_SEGMENT_BYTES + 123;
+
+    /// Returns the number of copied bytes.
+    fn write(store: &Store, value: NewValue<'_>, expires_at: Option<WallTime>) -> usize {
+        let mutation = Mutation::Store { value, value_type: ValueType::String, expires_at };
+        let mut clock = HybridClock::new(WriterId::new(WriterId::STANDALONE, 0).unwrap());
+        store.update(store.hash(KEY), KEY, &mut clock, |_| (mutation, ())).unwrap().copied_bytes
+    }
+
+    /// A store with one long value, and the record of that.
+    fn store_with_long_value() -> (Store, Records) {
+        let (store, mut value, mut records) =
+            (Store::new(&StoreConfig::default()), vec![0; LONG_BYTES], Records::default());
+        fastrand::Rng::with_seed(1).fill(&mut value);
+        write(&store, NewValue::Bytes(&value), None);
+        store.inspect(store.hash(KEY), KEY, |cell| {
+            records.push(&Record::Stored { key: KEY, cell: cell.unwrap() });
+        });
+        (store, records)
+    }
+
+    /// Changes that value in several ways, each of which may copy two segments.
+    fn change_a_little(store: &Store) {
+        let spliced = |offset| NewValue::Spliced { offset, part: b"changed" };
+        let changes = [
+            (spliced(40 * VALUE_SEGMENT_BYTES - 3), None),
+            (NewValue::Unchanged, Some(WallTime(u64::MAX / 2))),
+            (NewValue::Appended(b"appended"), None),
+            (spliced(LONG_BYTES - 2), None),
+            (spliced(2 * LONG_BYTES), None),
+            (spliced(0), None),
+        ];
+        for (value, expires_at) in changes {
+            let copied_bytes = write(store, value, expires_at);
+            assert!(copied_bytes < 2 * VALUE_SEGMENT_BYTES + 100, "{copied_bytes}");
+        }
+    }
 
     /// A file in memory, and what happens during each write of a piece.
     #[derive(Clone, Copy)]
@@ -215,7 +259,7 @@ mod tests {
         file.write(&records).and_then(|()| file.end()).unwrap();
         let pieces = RefCell::new(0);
         let change = || {
-            change_a_little(&store, 1);
+            change_a_little(&store);
             *pieces.borrow_mut() += 1;
         };
         let mut file = CellFileWriter::begin(MemoryFile(&in_pieces, &change), 7, 1).unwrap();

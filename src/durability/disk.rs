@@ -114,6 +114,6 @@ pub fn is_full(error: &io::Error) -> bool {
 
 /// Whether an operation has failed because the disk cannot read a sector, or the file system has found it damaged.
 #[must_use]
-pub(super) fn is_unreadable(error: &io::Error) -> bool {
+pub(crate) fn is_unreadable(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EIO)
 }

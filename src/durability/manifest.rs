@@ -11,16 +11,16 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use crate::Store;
-use crate::durability::block::{BlockFile, BlockHead, BlockKind, Format};
-use crate::durability::cell_file::{CellFileError, CellFileReader};
-use crate::durability::disk::{Disk, DiskFile};
-use crate::durability::names::{PART, UNFINISHED, number_in, part_name, snapshot_name};
-use crate::durability::spares::{keep_as_spare, remove_spares};
+use crate::block::{BlockFile, BlockHead, BlockKind, Format};
+use crate::cell_file::{CellFileError, CellFileReader};
+use crate::disk::{Disk, DiskFile};
+use crate::names::{PART, UNFINISHED, number_in, part_name, snapshot_name};
+use crate::spares::{keep_as_spare, remove_spares};
 use annulus_core::types::{Stamp, Token, TokenSpan};
+use annulus_store::Store;
 
 /// The whole ring.
-pub(super) const RING: TokenSpan = TokenSpan { first: Token(0), last: Token(u64::MAX) };
+pub(crate) const RING: TokenSpan = TokenSpan { first: Token(0), last: Token(u64::MAX) };
 
 /// A file with the cells of a span of the ring.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -86,7 +86,7 @@ impl Manifest {
     }
 
     /// Whether each token is in exactly one part, and the parts are in order.
-    pub(super) fn covers_the_ring(&self) -> bool {
+    pub(crate) fn covers_the_ring(&self) -> bool {
         let mut next = Some(RING.first.0);
         let follows = |Part { span, .. }: &Part| {
             std::mem::replace(&mut next, span.last.0.checked_add(1)) == Some(span.first.0)
@@ -166,7 +166,7 @@ impl Manifest {
 
 /// Removes everything that a complete snapshot has replaced, and what incomplete ones have left. If it `keeps_spares`,
 /// the segments become spares, in the place of the earlier ones.
-pub(super) fn remove_replaced<D: Disk>(disk: &D, snapshot: &Manifest, keeps_spares: bool) -> io::Result<()> {
+pub(crate) fn remove_replaced<D: Disk>(disk: &D, snapshot: &Manifest, keeps_spares: bool) -> io::Result<()> {
     remove_spares(disk)?;
     let listed: BTreeSet<String> = snapshot.parts.iter().map(Part::name).collect();
     for name in disk.names()? {

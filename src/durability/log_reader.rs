@@ -4,9 +4,9 @@
 
 use std::io::{self, ErrorKind};
 
-use crate::durability::block::{BlockFile, BlockKind, Format};
-use crate::durability::disk::Disk;
-use crate::durability::names::{backlog_name, segment_name};
+use crate::block::{BlockFile, BlockKind, Format};
+use crate::disk::Disk;
+use crate::names::{backlog_name, segment_name};
 
 /// A place in the log.
 pub struct LogReader<'d, D: Disk> {
