@@ -19,6 +19,7 @@ use annulus_cluster::membership::connectivity::Apart;
 use annulus_cluster::topology::{ChangeStatus, RaftEffect, RejectReason, TopologyLog};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp, WallTime};
+use annulus_durability::config::SPACE_INTERVAL;
 use annulus_durability::is_full;
 use annulus_machine::clock::{Clock, pause};
 use annulus_protocol::message::consensus::{Metadata, PersistentState};
@@ -27,7 +28,6 @@ use annulus_reactor::net::limited_log::LimitedLog;
 use annulus_shared::Shared;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::cluster::events::ClusterEvent;
-use annulus_shared::config::durability::SPACE_INTERVAL;
 
 /// When changes of the topology log are written.
 #[derive(Clone, Copy, PartialEq, Eq)]

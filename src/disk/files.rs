@@ -13,10 +13,10 @@ use annulus_core::config::Durability;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::ProcessId;
 use annulus_durability::layout::{
-    ACKNOWLEDGED, FORMAT, LOCK, MARK, PAUSED, UNFINISHED_MARK, VOID, check_formats, identity_of, names_in,
-    read_mark,
+    ACKNOWLEDGED, FORMAT, LOCK, MARK, PAUSED, UNFINISHED_MARK, VOID, check_formats, file_bytes, identity_of,
+    names_in, read_mark,
 };
-use annulus_durability::{Disk, DiskFile, LogEnd, Note, backlog_in, is_full};
+use annulus_durability::{Disk, DiskFile, LogDirectory, LogEnd, Note, is_full};
 use annulus_machine::files::{NodeFile, boot_id, create_directory, open_private, sync_path};
 use annulus_machine::reserve::{Reserve, free_bytes};
 
@@ -129,18 +129,6 @@ impl Directory {
     /// The reserve of the node.
     pub(super) const fn reserve(&self) -> &Reserve {
         &self.reserve
-    }
-
-    /// Space that is free for this process, in bytes.
-    pub(super) fn free_bytes(&self) -> io::Result<u64> {
-        free_bytes(&self.path)
-    }
-
-    /// The length of all files together, without the backlog. A snapshot may remove some meanwhile.
-    pub(super) fn bytes(&self) -> io::Result<u64> {
-        let names = self.names()?.into_iter().filter(|name| backlog_in(name).is_none());
-        let files = names.filter_map(|name| fs::metadata(self.path.join(name)).ok());
-        Ok(files.map(|file| file.len()).sum())
     }
 
     /// Opens a file that is not changed.
@@ -290,6 +278,34 @@ impl Disk for Directory {
         } else {
             note.synced()
         }
+    }
+}
+
+impl LogDirectory for Directory {
+    fn open_note(&self) -> io::Result<(NodeFile, u64)> {
+        let file = open_private(&self.path.join(ACKNOWLEDGED), true)?;
+        self.sync()?;
+        Ok((NodeFile(file), Note::seed_of(&self.lock)?))
+    }
+
+    fn available_bytes(&self) -> io::Result<u64> {
+        Ok(free_bytes(&self.path)?.saturating_add(self.reserve.bytes()))
+    }
+
+    fn file_bytes(&self) -> io::Result<u64> {
+        file_bytes(&self.path)
+    }
+
+    /// The backlog goes first, and then the kept log.
+    fn give_up_oldest(&self) -> bool {
+        if self.give_up_oldest_backlog() {
+            return true;
+        }
+        let is_removed = self.give_up_earliest() || self.give_up_oldest_history();
+        if is_removed {
+            tracing::warn!("space on the disk is short: the oldest part of the kept log was removed");
+        }
+        is_removed
     }
 }
 

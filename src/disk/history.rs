@@ -64,6 +64,13 @@ pub(super) fn files_in(path: &Path) -> io::Result<BTreeMap<String, Metadata>> {
 }
 
 impl Directory {
+    /// Removes the oldest part of the history; returns whether there was one.
+    pub(super) fn give_up_oldest_history(&self) -> bool {
+        let oldest = self.history().map(|history| history.oldest()).unwrap_or_default();
+        remove(&oldest);
+        oldest.first().is_some_and(|path| !path.exists())
+    }
+
     fn history_path(&self) -> PathBuf {
         self.path().with_file_name(HISTORY)
     }

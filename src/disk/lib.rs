@@ -11,7 +11,6 @@
 
 #![expect(missing_docs, reason = "no user sees this crate, and its fields and accessors name themselves")]
 
-mod acknowledged;
 mod aside;
 mod backlog;
 pub mod config;
@@ -29,7 +28,6 @@ mod saver;
 mod scrubs;
 pub mod shortfall;
 mod snapshots;
-mod space;
 mod switch;
 mod synced_log;
 
@@ -43,14 +41,13 @@ use annulus_core::config::Durability;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::WallTime;
 use annulus_durability::layout::{check_formats, names_in};
-use annulus_durability::{CommitLog, Disk, LoadError, Manifest, newest_snapshot};
+use annulus_durability::{Disk, LoadError, LogDirectory, LogWriter, Manifest, newest_snapshot};
 use annulus_machine::clock::Clock;
 use annulus_machine::files::{VALUES, is_permanent};
 use annulus_shared::Shared;
 use annulus_shared::mirror::handover::LeftFiles;
 use annulus_shared::saving::Doubt;
 
-use acknowledged::Acknowledged;
 pub use damage::Remedies;
 pub use files::Directory;
 pub use inspect::{PastState, PastValues, adopt_values, read_values};
@@ -105,8 +102,7 @@ pub enum ValuesError {
 /// The files of a store that was loaded.
 pub struct Opened {
     disk: Directory,
-    log: CommitLog<Directory>,
-    acknowledged: Acknowledged,
+    log: LogWriter<Directory>,
     snapshot: Manifest,
     /// What a node of a cluster has of the values that it acknowledged.
     pub kept: KeptValues,
@@ -185,7 +181,7 @@ pub fn open(
     } else {
         shortfall::warn_of_copy(directory, &disk);
     }
-    let progress = progress(clock, disk.bytes().map_err(failed)?, percent);
+    let progress = progress(clock, disk.file_bytes().map_err(failed)?, percent);
     let backlog_bytes = backlog::loaded_bytes_max(shared);
     let now = clock.wall();
     let (loaded, backlog) =
@@ -216,10 +212,8 @@ pub fn open(
     // From now on it depends on the setting of this process what a loss of power costs. What is missing stays missing,
     // however this process ends.
     disk.mark(kept.loaded_by(process), durability).map_err(failed)?;
-    let begin = || CommitLog::begin(disk.clone(), &loaded, fastrand::u64(..));
+    let begin = || LogWriter::begin(&disk, &loaded, process.is_some(), fastrand::u64(..));
     let log = disk.reserve().spend(0, begin).map_err(failed)?;
-    let begin = || Acknowledged::begin(&disk, &log, process.is_some());
-    let acknowledged = disk.reserve().spend(0, begin).map_err(failed)?;
     match &shared.mirror {
         Some(mirror) => mirror.handover.continue_loaded(loaded.group, backlog, store.journal()),
         None => store.journal().begin(loaded.group),
@@ -228,7 +222,7 @@ pub fn open(
         store.journal().set_syncs_later();
     }
     settle_loaded(&disk, shared, now);
-    Ok(Some(Opened { disk, log, acknowledged, snapshot: loaded.snapshot, kept, group: loaded.group }))
+    Ok(Some(Opened { disk, log, snapshot: loaded.snapshot, kept, group: loaded.group }))
 }
 
 /// Makes the changes of loaded values that the journal must get.

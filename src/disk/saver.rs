@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::Opened;
-use crate::acknowledged::Acknowledged;
 use crate::config::durability::{GATHERING_PAUSE, IDLE};
 use crate::files::Directory;
 use crate::gathering::Gathering;
@@ -18,11 +17,11 @@ use crate::synced_log::SyncedLog;
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::Durability;
 use annulus_core::config::durability::RESERVE_BYTES_LEAST;
-use annulus_durability::is_full;
+use annulus_durability::config::SPACE_INTERVAL;
+use annulus_durability::{WrittenGroup, is_full};
 use annulus_machine::clock::{Clock, pause};
 use annulus_machine::threads;
 use annulus_shared::Shared;
-use annulus_shared::config::durability::SPACE_INTERVAL;
 use annulus_shared::mirror::MirrorHandle;
 use annulus_store::Records;
 use annulus_store::config::durability::CROWDED_BYTES;
@@ -34,11 +33,8 @@ pub(super) struct Saver {
     clock: Clock,
     disk: Directory,
     log: SyncedLog,
-    acknowledged: Acknowledged,
     /// The setting that writers can rely on: `None` until the first snapshot, if saving began while the node ran.
     durability: Durability,
-    /// The group that is being written.
-    records: [Records; DOMAINS],
     gathering: Gathering,
     snapshots: Snapshots,
     scrubs: Scrubs,
@@ -46,12 +42,10 @@ pub(super) struct Saver {
 
 impl Saver {
     pub(super) fn new(shared: Arc<Shared>, clock: Clock, opened: Opened) -> Self {
-        let Opened { disk, log, acknowledged, snapshot: manifest, .. } = opened;
+        let Opened { disk, log, snapshot: manifest, .. } = opened;
         Self {
             durability: shared.saving.durability(),
             log: SyncedLog::new(log, Arc::clone(&shared), clock),
-            acknowledged,
-            records: std::array::from_fn(|_| Records::default()),
             gathering: Gathering::default(),
             snapshots: Snapshots::new(Arc::clone(&shared), clock, disk.clone(), manifest),
             scrubs: Scrubs { running: None, ended_at: clock.now() },
@@ -92,8 +86,7 @@ impl Saver {
         self.snapshots.cancel();
         self.scrubs.running.take().into_iter().for_each(|thread| _ = thread.join());
         self.log.sync()?;
-        self.acknowledged.end(&self.log.file)?;
-        self.log.file.end().map(|()| (!is_wanted).then_some(self.disk))
+        self.log.writer.end().map(|()| (!is_wanted).then_some(self.disk))
     }
 
     /// Whether nothing is to be saved any more. If so, no durable request is accepted from now on, although the setting
@@ -115,22 +108,20 @@ impl Saver {
 
     /// Does what is due beside the commit log.
     fn attend(&mut self) -> io::Result<()> {
-        self.shared.saving.synced_group.store(self.log.file.synced(), Ordering::Relaxed);
-        self.snapshots.attend_space(&self.log.file)?;
+        self.shared.saving.synced_group.store(self.log.writer.log().synced(), Ordering::Relaxed);
+        self.snapshots.attend_space(self.log.writer.log())?;
         self.attend_mark()?;
         let is_saving = self.durability != Durability::None;
-        self.scrubs.attend(&mut self.snapshots, &mut self.log.file, is_saving)?;
-        self.snapshots.attend(&mut self.log.file, is_saving, self.scrubs.running.is_some())?;
+        self.scrubs.attend(&mut self.snapshots, self.log.writer.log_mut(), is_saving)?;
+        self.snapshots.attend(self.log.writer.log_mut(), is_saving, self.scrubs.running.is_some())?;
         self.attend_first_snapshot()
     }
 
     /// Saves what has changed; returns whether there was anything.
     fn save(&mut self) -> io::Result<bool> {
         let (mut group, mut bytes, mut is_relied_on) = (None, 0, false);
-        while let Some(next) = self.take() {
-            bytes += self.records.iter().map(Records::bytes).sum::<usize>() as u64;
-            self.write(next)?;
-            self.records.iter_mut().for_each(Records::clear);
+        while let Some(WrittenGroup { number: next, bytes: group_bytes }) = self.write_next()? {
+            bytes += group_bytes;
             is_relied_on |= self.shared.store.journal().is_relied_on(next);
             group = Some(next);
             // The groups that a mirror has made meanwhile share one sync.
@@ -143,9 +134,9 @@ impl Saver {
         if self.durability == Durability::Always || is_relied_on {
             self.log.sync()?;
         } else {
-            self.log.sync_beside()?;
+            self.log.sync_in_background()?;
         }
-        self.acknowledged.note(&self.log.file)?;
+        self.log.writer.write_note()?;
         if group.is_some() {
             self.answer(group);
             if self.durability == Durability::Always && self.gathering.pauses_after(bytes, self.clock.now()) {
@@ -153,16 +144,6 @@ impl Saver {
             }
         }
         Ok(group.is_some())
-    }
-
-    /// Takes the next group.
-    fn take(&mut self) -> Option<u64> {
-        let Some(mirror) = &self.shared.mirror else {
-            return self.shared.store.journal().take(&mut self.records);
-        };
-        let (group, records) = mirror.handover.take()?;
-        self.records[0] = records;
-        Some(group)
     }
 
     /// Tells whoever waits that the groups up to `saved` are saved. In a mirror, replies wait for a majority.
@@ -221,7 +202,7 @@ impl Saver {
     fn attend_first_snapshot(&mut self) -> io::Result<()> {
         let wanted = self.shared.saving.wanted();
         if self.durability != Durability::None
-            || self.snapshots.manifest.parts.is_empty()
+            || self.snapshots.policy.manifest().parts.is_empty()
             || wanted == Durability::None
         {
             return Ok(());
@@ -238,14 +219,15 @@ impl Saver {
         Ok(())
     }
 
-    /// Writes a group, as soon as there is space for it.
-    fn write(&mut self, group: u64) -> io::Result<()> {
+    /// Writes the next group, if there is one, as soon as there is space for it.
+    fn write_next(&mut self) -> io::Result<Option<WrittenGroup>> {
         let mut is_blocked = false;
         loop {
             // FLUSHALL needs a little space before it frees any, also after removals have used up the rest.
             let is_flushed = || self.shared.store.counts(annulus_core::space::Spaces::DATABASES).cells == 0;
             let kept_bytes = if is_blocked && is_flushed() { 0 } else { RESERVE_BYTES_LEAST };
-            match self.disk.reserve().spend(kept_bytes, || self.log.file.write(group, &self.records)) {
+            let write = || self.log.writer.write_next(|records| take_group(&self.shared, records));
+            match self.disk.reserve().spend(kept_bytes, write) {
                 Err(error) if is_full(&error) && !self.shared.saving.ends() => {
                     is_blocked = true;
                     self.snapshots.note_no_space();
@@ -271,4 +253,12 @@ impl Saver {
         }
         Ok(())
     }
+}
+
+/// Takes the next group from the journal, or in a mirror from the thread that has made or received it.
+fn take_group(shared: &Shared, records: &mut [Records; DOMAINS]) -> Option<u64> {
+    let Some(mirror) = &shared.mirror else { return shared.store.journal().take(records) };
+    let (group, handed_over) = mirror.handover.take()?;
+    records[0] = handed_over;
+    Some(group)
 }

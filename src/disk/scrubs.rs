@@ -35,15 +35,14 @@ impl Scrubs {
                 snapshots.disk.path().display()
             );
             saving.scrubs_failed.fetch_add(1, Ordering::Relaxed);
-            snapshots.is_damaged = true;
-            snapshots.manifest.outdate();
+            snapshots.policy.on_damage();
         }
         let is_due = now >= self.ended_at.after(snapshots.shared.settings.scrub_interval());
         if !is_due
             || !is_saving
-            || snapshots.is_damaged
+            || snapshots.policy.is_damaged()
             || self.running.is_some()
-            || snapshots.writing.is_some()
+            || snapshots.policy.is_writing()
         {
             return Ok(());
         }
@@ -54,7 +53,7 @@ impl Scrubs {
         };
         let (disk, mut pace) = (snapshots.disk.clone(), snapshots.pace());
         // Beyond this, a snapshot may be waiting for the end of the check.
-        let log_bytes_max = LOG_BYTES_MIN.max(snapshots.manifest.bytes());
+        let log_bytes_max = LOG_BYTES_MIN.max(snapshots.policy.manifest().bytes());
         let shared = Arc::clone(&snapshots.shared);
         let check = move || {
             disk.forget_cached();

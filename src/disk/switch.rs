@@ -15,7 +15,6 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::acknowledged::Acknowledged;
 use crate::aside::OUTDATED;
 use crate::config::durability::IDLE;
 use crate::files::Directory;
@@ -28,7 +27,7 @@ use annulus_core::config::durability::{
     FULL_SNAPSHOT_RETRY_PAUSE, RESERVE_BYTES_LEAST, SNAPSHOT_RETRY_PAUSE,
 };
 use annulus_core::types::Timestamp;
-use annulus_durability::{CommitLog, Loaded, Manifest, is_full};
+use annulus_durability::{Loaded, LogWriter, Manifest, is_full};
 use annulus_machine::clock::Clock;
 use annulus_machine::files::VALUES;
 use annulus_machine::threads;
@@ -229,12 +228,9 @@ fn begin(shared: &Shared, path: &Path, has_loaded: bool) -> io::Result<Option<Op
     let Some(group) = handover.map_or(Some(journal.saved()), |it| it.begin_taking(journal)) else {
         return Ok(None);
     };
-    let begin_log = || {
-        let log = CommitLog::begin(disk.clone(), &Loaded { group, ..Loaded::default() }, fastrand::u64(..))?;
-        Acknowledged::begin(&disk, &log, shared.cluster.is_some()).map(|acknowledged| (log, acknowledged))
-    };
-    let (log, acknowledged) =
-        begin_log().inspect_err(|_| handover.iter().for_each(|it| it.stop_taking(journal)))?;
+    let loaded = Loaded { group, ..Loaded::default() };
+    let log = LogWriter::begin(&disk, &loaded, shared.cluster.is_some(), fastrand::u64(..))
+        .inspect_err(|_| handover.iter().for_each(|it| it.stop_taking(journal)))?;
     journal.set_partial(true);
     journal.set_syncs_later();
     if handover.is_none() {
@@ -242,14 +238,7 @@ fn begin(shared: &Shared, path: &Path, has_loaded: bool) -> io::Result<Option<Op
     }
     shared.saving.mark_again();
     tracing::info!("writing all values to {}: they are durable when that is done", path.display());
-    Ok(Some(Opened {
-        disk,
-        log,
-        acknowledged,
-        snapshot: Manifest::default(),
-        kept: KeptValues::Nothing,
-        group,
-    }))
+    Ok(Some(Opened { disk, log, snapshot: Manifest::default(), kept: KeptValues::Nothing, group }))
 }
 
 #[cfg(test)]

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::files::Directory;
-use annulus_core::config::durability::SYNC_INTERVAL;
 use annulus_core::types::Timestamp;
-use annulus_durability::{CommitLog, DiskFile};
+use annulus_durability::LogWriter;
 use annulus_machine::clock::Clock;
 use annulus_machine::threads::{self, JoinHandle};
 use annulus_protocol::message::trace::EventKind;
@@ -16,17 +15,14 @@ use annulus_shared::config::trace::SLOW_SYNC;
 
 /// A sync that writers do not wait for.
 struct Syncing {
-    thread: JoinHandle<io::Result<()>>,
-    /// The last group that it covers.
-    group: u64,
+    thread: JoinHandle<io::Result<u64>>,
     begun: Timestamp,
 }
 
 pub(super) struct SyncedLog {
-    pub(super) file: CommitLog<Directory>,
+    pub(super) writer: LogWriter<Directory>,
     shared: Arc<Shared>,
     clock: Clock,
-    synced_at: Timestamp,
     syncing: Option<Syncing>,
 }
 
@@ -37,46 +33,41 @@ fn trace_if_slow(shared: &Shared, begun: Timestamp, ended: Timestamp) {
 }
 
 impl SyncedLog {
-    pub(super) fn new(file: CommitLog<Directory>, shared: Arc<Shared>, clock: Clock) -> Self {
-        Self { file, shared, clock, synced_at: Timestamp::default(), syncing: None }
+    pub(super) fn new(writer: LogWriter<Directory>, shared: Arc<Shared>, clock: Clock) -> Self {
+        Self { writer, shared, clock, syncing: None }
     }
 
     pub(super) fn sync(&mut self) -> io::Result<()> {
-        // The system reports an error once, and the other thread may have received it.
         if let Some(syncing) = self.syncing.take() {
             self.end_sync(syncing)?;
         }
-        if self.file.is_dirty() {
-            let begun = self.clock.now();
-            self.file.sync()?;
-            self.synced_at = self.clock.now();
-            trace_if_slow(&self.shared, begun, self.synced_at);
-            let took = self.synced_at.nanos_since(begun);
-            self.shared.saving.sync_ns.store(took, Ordering::Relaxed);
+        let begun = self.clock.now();
+        if self.writer.sync(begun)? {
+            let ended = self.clock.now();
+            trace_if_slow(&self.shared, begun, ended);
+            self.shared.saving.sync_ns.store(ended.nanos_since(begun), Ordering::Relaxed);
         }
         Ok(())
     }
 
     /// Syncs now and then in a thread of its own, so that no answer waits for it.
-    pub(super) fn sync_beside(&mut self) -> io::Result<()> {
-        let now = self.clock.now();
+    pub(super) fn sync_in_background(&mut self) -> io::Result<()> {
+        let begun = self.clock.now();
         if let Some(syncing) = self.syncing.take_if(|syncing| syncing.thread.is_finished()) {
             self.end_sync(syncing)?;
         }
-        if self.syncing.is_none() && self.file.is_dirty() && now >= self.synced_at.after(SYNC_INTERVAL) {
-            let (mut file, group) = self.file.begin_sync()?;
-            let (shared, clock) = (Arc::clone(&self.shared), self.clock);
-            let sync = move || file.sync().inspect(|()| trace_if_slow(&shared, now, clock.now()));
-            let thread = threads::spawn("sync", sync)?;
-            self.syncing = Some(Syncing { thread, group, begun: now });
-            self.synced_at = now;
+        if let Some(sync) = self.writer.begin_background_sync(begun)? {
+            let shared = Arc::clone(&self.shared);
+            let clock = self.clock;
+            let run = move || sync.run().inspect(|_| trace_if_slow(&shared, begun, clock.now()));
+            self.syncing = Some(Syncing { thread: threads::spawn("sync", run)?, begun });
         }
         Ok(())
     }
 
-    fn end_sync(&mut self, Syncing { thread, group, begun }: Syncing) -> io::Result<()> {
-        thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread has panicked")))?;
-        self.file.note_synced(group);
+    fn end_sync(&mut self, Syncing { thread, begun }: Syncing) -> io::Result<()> {
+        let synced = thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread has panicked")));
+        self.writer.end_background_sync(synced)?;
         self.shared.saving.sync_ns.store(self.clock.now().nanos_since(begun), Ordering::Relaxed);
         Ok(())
     }

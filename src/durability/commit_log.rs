@@ -15,7 +15,18 @@ use crate::names::segment_name;
 use crate::spares::{self, remove_spares};
 use annulus_store::Records;
 
-/// The commit log of a node.
+/// How far a log has come.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct LogState {
+    /// The present segment.
+    pub segment: u64,
+    /// The last group that is on disk.
+    pub synced: u64,
+    /// The length of the log since the last snapshot.
+    pub bytes: u64,
+}
+
+/// The segments of a commit log.
 #[derive(Debug)]
 pub struct CommitLog<D: Disk> {
     disk: D,
@@ -191,6 +202,12 @@ impl<D: Disk> CommitLog<D> {
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes + self.file.offset
+    }
+
+    /// How far it has come.
+    #[must_use]
+    pub const fn state(&self) -> LogState {
+        LogState { segment: self.segment, synced: self.synced, bytes: self.bytes() }
     }
 
     /// Records that a snapshot has replaced `bytes` bytes of the log.

@@ -1,5 +1,7 @@
 //! Constants of the commit log and of snapshots.
 
+use std::time::Duration;
+
 use annulus_core::config::durability::{RESERVE_BYTES, SNAPSHOT_LEAVES_BYTES};
 
 /// Size of a segment of the commit log; its last group may exceed it.
@@ -22,5 +24,20 @@ pub const SHORT_SYNC_BYTES: u64 = 32 << 10;
 
 /// … as many as the segment has bytes, up to this number.
 pub const PREALLOCATED_BYTES_MAX: u64 = 1 << 20;
+
+/// Spares are removed if no segment of the commit log has begun for this long.
+pub const SPARES_UNUSED_MAX: Duration = Duration::from_secs(600);
+
+/// By how much a cell may be longer in a file than in memory.
+pub const CELL_BYTES_ON_DISK_MORE: u64 = 16;
+
+/// How often the free space is measured, and how long a group that did not fit waits before it is tried again.
+pub const SPACE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The free space is also measured whenever the commit log has grown by this much.
+pub const SPACE_INTERVAL_BYTES: u64 = 8 << 20;
+
+/// While the disk has ample space, the log may be this many times as long as the outdated parts of the last snapshot.
+pub const LOG_PER_OUTDATED: u64 = 2;
 
 const _: () = assert!(PART_BYTES + PART_BYTES / 4 + SNAPSHOT_LEAVES_BYTES < RESERVE_BYTES);

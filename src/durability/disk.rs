@@ -56,6 +56,33 @@ pub trait Disk {
     }
 }
 
+/// The directory of a running log, whose writer also needs to know the space that is left.
+pub trait LogDirectory: Disk + Clone {
+    /// Opens or creates the file of the [`Note`](crate::Note), and returns it with the seed of its checksum. When this
+    /// returns, its name is on disk.
+    ///
+    /// # Errors
+    /// An I/O error.
+    fn open_note(&self) -> io::Result<(Self::File, u64)>;
+
+    /// The bytes that the log and the snapshots can still take.
+    ///
+    /// # Errors
+    /// An I/O error.
+    fn available_bytes(&self) -> io::Result<u64>;
+
+    /// The length of the snapshots and the log together.
+    ///
+    /// # Errors
+    /// An I/O error.
+    fn file_bytes(&self) -> io::Result<u64>;
+
+    /// Removes the oldest of the files that are kept only while there is space. Returns whether there was one.
+    fn give_up_oldest(&self) -> bool {
+        false
+    }
+}
+
 /// An open file.
 pub trait DiskFile: Sized {
     /// Its length in bytes.

@@ -120,6 +120,13 @@ pub fn free_bytes(path: &Path) -> io::Result<Option<u64>> {
     Ok(system.f_bavail.checked_mul(system.f_frsize).filter(|_| has_size))
 }
 
+/// The length of the snapshots and the log in a directory. A snapshot may remove some files meanwhile.
+pub fn file_bytes(path: &Path) -> io::Result<u64> {
+    let names = names_in(path)?.into_iter().filter(|name| crate::names::backlog_in(name).is_none());
+    let files = names.filter_map(|name| fs::metadata(path.join(name)).ok());
+    Ok(files.map(|file| file.len()).sum())
+}
+
 /// The identity of the directory with this lock file, which a copy does not share.
 pub fn identity_of(lock: &File) -> io::Result<String> {
     let lock = lock.metadata()?;

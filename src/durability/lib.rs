@@ -6,9 +6,11 @@
 //! crate has no threads and no clocks, and uses files through [`Disk`], so that tests can let a disk fail.
 //!
 //! ```text
-//! journal ─► CommitLog ─► log-00000007, log-00000008, …          ┐
-//! store ───► SnapshotWriter ─► part-…, snapshot-00000007         ┴─► load ─► store
+//! journal ─► LogWriter ─► CommitLog ─► log-00000007, log-00000008, …          ┐
+//! store ───► SnapshotPolicy ─► SnapshotWriter ─► part-…, snapshot-00000007    ┴─► load ─► store
 //! ```
+//!
+//! A node drives the writer and the policy from the threads of `disk`, and an engine from its callers and its one thread.
 
 mod block;
 mod cell_file;
@@ -22,18 +24,21 @@ mod manifest;
 mod names;
 mod note;
 mod past;
+mod policy;
 mod rewinds;
 mod salvage;
 mod scrub;
 mod snapshot;
+mod space;
 mod spares;
 mod system_file;
 mod tail;
+mod writer;
 
 pub use block::bytes_on_disk;
 pub use cell_file::{CellFileError, CellFileReader, CellFileWriter, NO_SEGMENT};
-pub use commit_log::CommitLog;
-pub use disk::{Disk, DiskFile, LogEnd, is_full};
+pub use commit_log::{CommitLog, LogState};
+pub use disk::{Disk, DiskFile, LogDirectory, LogEnd, is_full};
 pub use load::{
     LoadError, Loaded, Replay, check_patched, has_ended, load, load_log, newest_snapshot, read_part,
 };
@@ -42,8 +47,11 @@ pub use manifest::{Manifest, Part};
 pub use names::{backlog_in, backlog_name, segment_in, segment_name};
 pub use note::Note;
 pub use past::{KeptLog, LogCut, LoggedFlush, precedes, snapshot_in, stamp_of};
+pub use policy::SnapshotPolicy;
 pub use salvage::salvage;
 pub use scrub::scrub;
 pub use snapshot::{SnapshotSizes, SnapshotStep, SnapshotWriter};
+pub use space::Space;
 pub use spares::{keep_as_spare, remove_spares};
 pub use tail::{LogEnding, LogTail};
+pub use writer::{BackgroundSync, LogWriter, WrittenGroup};

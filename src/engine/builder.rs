@@ -71,8 +71,7 @@ impl EngineBuilder {
                     Log::begin(&directory, &loaded, durability).map_err(|error| directory.failure(error))?;
                 store.journal().begin(loaded.group);
                 store.remove_loaded_expired(now);
-                let mut snapshots = Snapshots::new(directory, loaded.snapshot);
-                snapshots.attend_space(&store);
+                let snapshots = Snapshots::new(directory, loaded.snapshot, &store, &log);
                 (State { store, log: Some(log) }, Some(snapshots))
             }
         };

@@ -13,9 +13,10 @@ use crate::error::EngineError;
 use annulus_core::config::StoreConfig;
 use annulus_core::types::WallTime;
 use annulus_durability::layout::{
-    DIRECTORY_MODE, LOCK, MARK, METADATA, PAUSED, VALUES, VOID, check_formats, names_in, open_private,
+    ACKNOWLEDGED, DIRECTORY_MODE, LOCK, MARK, METADATA, PAUSED, VALUES, VOID, check_formats, file_bytes,
+    free_bytes, names_in, open_private,
 };
-use annulus_durability::{Disk, LoadError, Loaded, LogEnd, Note, load, newest_snapshot};
+use annulus_durability::{Disk, LoadError, Loaded, LogDirectory, LogEnd, Note, load, newest_snapshot};
 use annulus_store::{ExpiredValues, Loader, Store};
 
 /// The directory; clones share it.
@@ -24,8 +25,8 @@ pub(crate) struct Directory {
     /// The path as the user has given it.
     given: PathBuf,
     /// The absolute path of the values, because the process may change its working directory.
-    pub(crate) values: PathBuf,
-    pub(crate) lock: Arc<File>,
+    values: PathBuf,
+    lock: Arc<File>,
 }
 
 impl Directory {
@@ -78,7 +79,7 @@ impl Directory {
         Ok((store, loaded))
     }
 
-    pub(crate) fn sync(&self) -> io::Result<()> {
+    fn sync(&self) -> io::Result<()> {
         File::open(&self.values)?.sync_all()
     }
 }
@@ -118,5 +119,21 @@ impl Disk for Directory {
 
     fn noted_end(&self) -> LogEnd {
         Note::read(&self.values, Some(&self.lock)).unwrap_or_default().synced()
+    }
+}
+
+impl LogDirectory for Directory {
+    fn open_note(&self) -> io::Result<(File, u64)> {
+        let file = open_private(&self.values.join(ACKNOWLEDGED), true)?;
+        self.sync()?;
+        Ok((file, Note::seed_of(&self.lock)?))
+    }
+
+    fn available_bytes(&self) -> io::Result<u64> {
+        Ok(free_bytes(&self.values)?.unwrap_or(u64::MAX))
+    }
+
+    fn file_bytes(&self) -> io::Result<u64> {
+        file_bytes(&self.values)
     }
 }

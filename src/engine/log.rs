@@ -1,115 +1,91 @@
-//! The commit log of an engine, which its callers write themselves.
+//! Drives the [writer of the log](LogWriter) in an engine, whose callers write their changes themselves.
 //!
-//! Invariant: one thread at a time has the files. It saves what all threads have changed so far, so those that wait
+//! Invariant: one thread at a time has the writer. It saves what all threads have changed so far, so those that wait
 //! meanwhile share the next write and the next sync. After any error but a full disk, the content of the files is
-//! unknown, and nothing more is written to them.
+//! unknown, and nothing more is written to the files.
 
-use std::fs::File;
 use std::io;
-use std::mem;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use crate::directory::Directory;
 use crate::error::EngineError;
 use annulus_core::config::Durability;
-use annulus_durability::layout::{ACKNOWLEDGED, open_private};
-use annulus_durability::{CommitLog, DiskFile, Loaded, Note, is_full};
-use annulus_store::config::store::DOMAINS;
-use annulus_store::{Records, Store};
+use annulus_core::types::Timestamp;
+use annulus_durability::{BackgroundSync, Loaded, LogState, LogWriter, is_full};
+use annulus_store::Store;
+
+type Writer = LogWriter<Directory>;
 
 pub(crate) struct Log {
     turn: Mutex<Turn>,
     turn_ended: Condvar,
+    /// Locked during a background sync, for whose result any other sync must wait.
+    syncing: Mutex<()>,
     durability: Durability,
+    begun: Instant,
 }
 
 struct Turn {
-    /// They are missing while a thread has them, and after a failure.
-    files: Option<Box<Files>>,
+    /// It is missing while a thread has it, and after a failure.
+    writer: Option<Box<Writer>>,
     failure: Option<Arc<io::Error>>,
-    /// The number of threads that wait for the files. To wake nobody would cost a system call too.
+    /// The number of threads that wait for the writer. To wake nobody would cost a system call too.
     waiting: usize,
 }
 
-struct Files {
-    log: CommitLog<Directory>,
-    /// The group that was taken from the journal and has found no space.
-    unwritten: Option<u64>,
-    records: [Records; DOMAINS],
-    note: NoteFile,
-}
-
-struct NoteFile {
-    file: File,
-    seed: u64,
-    noted: Note,
-}
-
-impl NoteFile {
-    fn write(&mut self, log: &CommitLog<Directory>) -> io::Result<()> {
-        let note = Note::of(log, false);
-        if mem::replace(&mut self.noted, note) == note {
-            return Ok(());
-        }
-        match self.file.write(0, &[note.encode(self.seed).as_flattened()]) {
-            // Only a file system that copies on write needs space for this. The earlier note is still true.
-            Err(error) if is_full(&error) => Ok(()),
-            written => written,
-        }
-    }
-}
-
-impl Files {
-    /// Writes all changes so far, and syncs them if asked to.
-    fn save(&mut self, store: &Store, syncs: bool) -> io::Result<()> {
-        self.write_unwritten()?;
-        self.unwritten = store.journal().take(&mut self.records);
-        self.write_unwritten()?;
-        if syncs && self.log.is_dirty() {
-            self.log.sync()?;
-            self.note.write(&self.log)?;
-        }
-        store.journal().set_saved(self.log.written().group);
-        Ok(())
-    }
-
-    fn write_unwritten(&mut self) -> io::Result<()> {
-        if let Some(group) = self.unwritten {
-            self.log.write(group, &self.records)?;
-            self.records.iter_mut().for_each(Records::clear);
-            self.unwritten = None;
-        }
-        Ok(())
-    }
+/// The segment with which a snapshot begins.
+pub(crate) struct NewSegment {
+    pub(crate) log: LogState,
+    /// Whether the log would gain by overwriting the segments before it.
+    pub(crate) wants_spares: bool,
 }
 
 impl Log {
     /// Continues the log behind what was loaded.
     pub(crate) fn begin(directory: &Directory, loaded: &Loaded, durability: Durability) -> io::Result<Self> {
-        let log = CommitLog::begin(directory.clone(), loaded, fastrand::u64(..))?;
-        let file = open_private(&directory.values.join(ACKNOWLEDGED), true)?;
-        let mut note = NoteFile { file, seed: Note::seed_of(&directory.lock)?, noted: Note::default() };
-        note.write(&log)?;
-        note.file.sync()?;
-        directory.sync()?;
-        let files = Box::new(Files { log, unwritten: None, records: Default::default(), note });
-        let turn = Mutex::new(Turn { files: Some(files), failure: None, waiting: 0 });
-        Ok(Self { turn, turn_ended: Condvar::new(), durability })
+        let writer = Box::new(LogWriter::begin(directory, loaded, false, fastrand::u64(..))?);
+        let turn = Mutex::new(Turn { writer: Some(writer), failure: None, waiting: 0 });
+        Ok(Self {
+            turn,
+            turn_ended: Condvar::new(),
+            syncing: Mutex::new(()),
+            durability,
+            begun: Instant::now(),
+        })
+    }
+
+    /// The time of the writer and of the policy of snapshots.
+    pub(crate) fn now(&self) -> Timestamp {
+        Timestamp::default().after(self.begun.elapsed())
+    }
+
+    /// Writes all changes so far, and syncs them if asked to.
+    fn write(&self, writer: &mut Writer, store: &Store, syncs: bool) -> io::Result<()> {
+        if writer.has_unwritten() {
+            writer.write_next(|_| None)?;
+        }
+        writer.write_next(|records| store.journal().take(records))?;
+        if syncs && writer.sync(self.now())? {
+            writer.write_note()?;
+        }
+        store.journal().set_saved(writer.log().written().group);
+        Ok(())
     }
 
     fn turn(&self) -> MutexGuard<'_, Turn> {
         self.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for the files, and takes them, unless the caller's work `is_done` before.
-    fn take(&self, is_done: impl Fn() -> bool) -> Result<Option<Box<Files>>, EngineError> {
+    /// Waits for the writer, and takes it, unless the caller's work `is_done` before.
+    fn take(&self, is_done: impl Fn() -> bool) -> Result<Option<Box<Writer>>, EngineError> {
         let mut turn = self.turn();
         while !is_done() {
             if let Some(failure) = &turn.failure {
                 return Err(EngineError::Unsaved(Arc::clone(failure)));
             }
-            if turn.files.is_some() {
-                return Ok(turn.files.take());
+            if turn.writer.is_some() {
+                return Ok(turn.writer.take());
             }
             turn.waiting += 1;
             turn = self.turn_ended.wait(turn).unwrap_or_else(PoisonError::into_inner);
@@ -118,17 +94,18 @@ impl Log {
         Ok(None)
     }
 
-    /// Gives the files back after work with this result.
+    /// Gives the writer back after work with this result.
     fn give_back<T>(
         &self,
         store: &Store,
-        files: Box<Files>,
+        writer: Box<Writer>,
         result: io::Result<T>,
     ) -> Result<T, EngineError> {
-        let (result, mut turn) = (result.map_err(Arc::new), self.turn());
+        let result = result.map_err(Arc::new);
+        let mut turn = self.turn();
         match &result {
             Err(error) if !is_full(error) => turn.failure = Some(Arc::clone(error)),
-            _ => turn.files = Some(files),
+            _ => turn.writer = Some(writer),
         }
         if result.is_err() {
             // The journal must not grow while nothing is taken from it.
@@ -145,11 +122,11 @@ impl Log {
     fn with<T>(
         &self,
         store: &Store,
-        work: impl FnOnce(&mut Files) -> io::Result<T>,
+        work: impl FnOnce(&mut Writer) -> io::Result<T>,
     ) -> Result<T, EngineError> {
-        let mut files = self.take(|| false)?.expect("it is never done before");
-        let result = work(&mut files);
-        self.give_back(store, files, result)
+        let mut writer = self.take(|| false)?.expect("it is never done before");
+        let result = work(&mut writer);
+        self.give_back(store, writer, result)
     }
 
     /// The error after which nothing is saved any more, if there was one.
@@ -160,49 +137,56 @@ impl Log {
     /// Returns when this group is saved.
     #[inline(never)]
     pub(crate) fn save(&self, store: &Store, group: u64) -> Result<(), EngineError> {
-        let Some(mut files) = self.take(|| store.journal().saved() >= group)? else { return Ok(()) };
-        let result = files.save(store, self.durability == Durability::Always);
-        self.give_back(store, files, result)
+        let Some(mut writer) = self.take(|| store.journal().saved() >= group)? else { return Ok(()) };
+        let result = self.write(&mut writer, store, self.durability == Durability::Always);
+        self.give_back(store, writer, result)
     }
 
     /// Returns when all changes so far are on disk.
     pub(crate) fn sync(&self, store: &Store) -> Result<(), EngineError> {
-        self.with(store, |files| files.save(store, true))
+        let _syncing = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+        self.with(store, |writer| self.write(writer, store, true))
     }
 
-    /// Does the same while writers go on. Returns the last group on disk, and the length of the log.
-    pub(crate) fn sync_beside(&self, store: &Store) -> Result<(u64, u64), EngineError> {
-        let begun = self.with(store, |files| {
-            files.save(store, self.durability == Durability::Always)?;
-            files.log.is_dirty().then(|| files.log.begin_sync()).transpose()
+    /// Syncs while writers go on, if that is due. Returns how far the log has come, and when the next sync is due.
+    pub(crate) fn sync_in_background(&self, store: &Store) -> Result<(LogState, Timestamp), EngineError> {
+        let _syncing = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+        let sync = self.with(store, |writer| {
+            // Under `Always` this leaves nothing for a background sync, so no caller's sync ever meets one.
+            self.write(writer, store, self.durability == Durability::Always)?;
+            writer.begin_background_sync(self.now())
         })?;
-        let synced = begun.map(|(mut file, group)| file.sync().map(|()| group)).transpose();
-        self.with(store, |Files { log, note, .. }| {
-            // A disk that was full may have lost what it was to sync, so this is never to be repeated.
-            let group = synced.map_err(|error| io::Error::other(format!("a sync has failed: {error}")))?;
-            log.note_synced(group.unwrap_or(0));
-            note.write(log).map(|()| (log.synced(), log.bytes()))
+        let synced = sync.map(BackgroundSync::run);
+        self.with(store, |writer| {
+            if let Some(synced) = synced {
+                writer.end_background_sync(synced)?;
+            }
+            writer.write_note()?;
+            Ok((writer.log().state(), writer.sync_at()))
         })
     }
 
-    /// Begins the segment with which a snapshot begins. Returns its number, and the length of the log before it.
-    pub(crate) fn begin_segment(&self, store: &Store) -> Result<(u64, u64), EngineError> {
-        self.with(store, |Files { log, .. }| Ok((log.begin_segment()?, log.bytes())))
+    /// Begins the segment with which a snapshot begins.
+    pub(crate) fn begin_segment(&self, store: &Store) -> Result<NewSegment, EngineError> {
+        self.with(store, |writer| {
+            let log = writer.log_mut();
+            log.begin_segment()?;
+            Ok(NewSegment { log: log.state(), wants_spares: log.take_wants_spares() })
+        })
     }
 
-    /// Records that a snapshot has replaced so many bytes.
-    pub(crate) fn note_replaced(&self, store: &Store, bytes: u64) -> Result<(), EngineError> {
-        self.with(store, |files| {
-            files.log.note_replaced(bytes);
-            Ok(())
+    /// Records that a snapshot has replaced so many bytes, and returns how far the log has come.
+    pub(crate) fn on_replaced(&self, store: &Store, bytes: u64) -> Result<LogState, EngineError> {
+        self.with(store, |writer| {
+            writer.log_mut().note_replaced(bytes);
+            Ok(writer.log().state())
         })
     }
 
     /// Ends the log, which no other thread uses any more.
     pub(crate) fn end(&self, store: &Store) -> Result<(), EngineError> {
         self.sync(store)?;
-        let Files { log, note, .. } = *self.take(|| false)?.expect("it is never done before");
-        let mut last = NoteFile { seed: Note::SEED_OF_LAST, noted: Note::default(), ..note };
-        last.write(&log).and_then(|()| log.end()).map_err(|error| EngineError::Unsaved(Arc::new(error)))
+        let writer = self.take(|| false)?.expect("it is never done before");
+        writer.end().map_err(|error| EngineError::Unsaved(Arc::new(error)))
     }
 }

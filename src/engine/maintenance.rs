@@ -38,7 +38,6 @@ impl Maintenance {
             defragmentation: Defragmentation::default(),
             planner: PassPlanner::default(),
             begun,
-            synced_at: begun,
             measured_at: begun,
             collapsing: has_huge_pages().then_some(Collapsing { next_span: None, used_bytes: 0 }),
         };
@@ -63,7 +62,6 @@ struct Rounds {
     /// The engine's time when the clock last led it, and that moment.
     time: (WallTime, Instant),
     begun: Instant,
-    synced_at: Instant,
     measured_at: Instant,
     collapsing: Option<Collapsing>,
 }
@@ -90,7 +88,10 @@ impl Rounds {
             let frees = store.attend_readers() | step(|| store.evict_excess(LockMode::Sleeps) == Ok(true));
             let is_busy = frees | self.sweep() | self.defragment() | self.save();
             let pause_max = if self.collapse() { huge_pages::PAUSE } else { SYNC_INTERVAL };
-            let until_sync = SYNC_INTERVAL.saturating_sub(self.synced_at.elapsed());
+            let until_sync = match (&self.snapshots, &self.state.log) {
+                (Some(snapshots), Some(log)) => snapshots.until_poll(log),
+                _ => SYNC_INTERVAL,
+            };
             pause = if is_busy { Duration::ZERO } else { until_sync.min(pause_max) };
         }
     }
@@ -146,16 +147,12 @@ impl Rounds {
 
     /// Returns whether a snapshot should go on at once.
     fn save(&mut self) -> bool {
-        let is_due = self.synced_at.elapsed() >= SYNC_INTERVAL;
-        if is_due {
-            self.synced_at = Instant::now();
-        }
-        let (store, Some(log), Some(snapshots)) = (&self.state.store, &self.state.log, &mut self.snapshots)
-        else {
+        let store = &self.state.store;
+        let (Some(log), Some(snapshots)) = (&self.state.log, &mut self.snapshots) else {
             return false;
         };
         // The log keeps an error for the callers. After a full disk, the next round tries again.
-        if is_due && snapshots.attend(store, log).is_err() || log.check().is_err() {
+        if snapshots.poll(store, log).is_err() || log.check().is_err() {
             return false;
         }
         step(|| snapshots.advance(store, log).unwrap_or(false))

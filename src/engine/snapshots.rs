@@ -1,99 +1,107 @@
-//! Replaces the older part of an engine's log by a snapshot, and watches the space on the disk.
+//! Drives the [policy of snapshots](SnapshotPolicy) in an engine, in short steps of its one thread, between the syncs.
 //!
-//! Invariant: a snapshot that fails leaves the log complete, and is tried again later. Values are refused while there
-//! is still space for removals, and for the snapshot that frees their space.
+//! Invariant: an error of a snapshot, or of measuring the space, is no error of the engine: the log is still complete.
 
-use std::time::Instant;
+use std::io;
+use std::time::Duration;
 
 use crate::directory::Directory;
 use crate::error::EngineError;
 use crate::log::Log;
-use annulus_core::config::durability::{
-    FREE_BYTES_MIN, FULL_SNAPSHOT_RETRY_PAUSE, LOG_BYTES_MIN, LOG_PER_OUTDATED, RESERVE_BYTES_LEAST,
-    SNAPSHOT_LEAVES_BYTES,
-};
-use annulus_durability::{Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, remove_spares};
+use annulus_core::config::durability::SYNC_INTERVAL;
+use annulus_core::types::Timestamp;
+use annulus_durability::{LogDirectory, LogState, Manifest, SnapshotPolicy, SnapshotStep, SnapshotWriter};
 use annulus_store::Store;
 
 pub(crate) struct Snapshots {
     directory: Directory,
-    last: Manifest,
+    policy: SnapshotPolicy<Directory>,
     /// The snapshot that is being written, and the length of the log that it replaces.
     writing: Option<(SnapshotWriter<Directory>, u64)>,
-    /// The last group on disk, and the length of the log.
-    synced: u64,
-    log_bytes: u64,
-    free_bytes: u64,
-    /// When a snapshot may begin, after one that has failed or was written for lack of space.
-    next_at: Instant,
+    /// How far the log had come at the last poll, and when the next poll is due.
+    log: LogState,
+    poll_at: Timestamp,
 }
 
 impl Snapshots {
-    pub(crate) fn new(directory: Directory, last: Manifest) -> Self {
-        let next_at = Instant::now();
-        Self { directory, last, writing: None, synced: 0, log_bytes: 0, free_bytes: u64::MAX, next_at }
+    pub(crate) fn new(directory: Directory, last: Manifest, store: &Store, log: &Log) -> Self {
+        let policy = SnapshotPolicy::new(directory.clone(), last, log.now());
+        let mut snapshots =
+            Self { directory, policy, writing: None, log: LogState::default(), poll_at: log.now() };
+        // If this fails, the log keeps the error for the callers.
+        let _ = snapshots.poll(store, log);
+        snapshots
+    }
+
+    /// The time until the next [`poll`](Self::poll) is due.
+    pub(crate) fn until_poll(&self, log: &Log) -> Duration {
+        Duration::from_nanos(self.poll_at.nanos_since(log.now()))
+    }
+
+    /// Syncs the log, measures the space, and begins a snapshot, each if it is due.
+    pub(crate) fn poll(&mut self, store: &Store, log: &Log) -> Result<(), EngineError> {
+        let now = log.now();
+        if now < self.poll_at {
+            return Ok(());
+        }
+        self.poll_at = now.after(SYNC_INTERVAL);
+        let (state, sync_at) = log.sync_in_background(store).inspect_err(|_| {
+            if log.check().is_ok() {
+                self.policy.on_full_disk();
+            }
+        })?;
+        self.log = state;
+        if sync_at > now {
+            self.poll_at = sync_at;
+        }
+        self.measure_space(store, now);
+        if self.policy.may_begin(now)
+            && self.policy.is_due(self.log, now)
+            && self.policy.space().fits_snapshot()
+        {
+            let segment = log.begin_segment(store)?;
+            let mut writer = self.policy.begin(store, segment.log.segment, fastrand::u64(..), now);
+            if segment.wants_spares && self.policy.keeps_spares(segment.log.bytes) {
+                writer.keep_spares();
+            }
+            self.writing = Some((writer, segment.log.bytes));
+        }
+        Ok(())
     }
 
     /// Refuses new values if the disk has little space, and takes them again otherwise.
-    pub(crate) fn attend_space(&mut self, store: &Store) {
-        if let Ok(free) = annulus_durability::layout::free_bytes(&self.directory.values) {
-            self.free_bytes = free.unwrap_or(u64::MAX);
+    fn measure_space(&mut self, store: &Store, now: Timestamp) {
+        if self.policy.is_space_stale(self.log, now) {
+            let is_measured = self.policy.measure_space(store, self.log, now).is_ok();
+            store.set_disk_full(is_measured && self.policy.space().is_full());
         }
-        store.set_disk_full(self.free_bytes < FREE_BYTES_MIN);
-    }
-
-    /// Syncs the log, and begins a snapshot if one is due.
-    pub(crate) fn attend(&mut self, store: &Store, log: &Log) -> Result<(), EngineError> {
-        (self.synced, self.log_bytes) = log.sync_beside(store)?;
-        self.attend_space(store);
-        if self.writing.is_some() || Instant::now() < self.next_at {
-            return Ok(());
-        }
-        let is_tight = self.free_bytes < store.used_bytes() + 2 * FREE_BYTES_MIN;
-        let least = if is_tight { self.free_bytes.saturating_sub(FREE_BYTES_MIN) / 2 } else { u64::MAX };
-        // The removal of a long value makes a short log, and outdates much.
-        let is_short = is_tight && self.free_bytes < FREE_BYTES_MIN && self.last.note_changes(store) > 0;
-        let is_long = self.log_bytes > least.clamp(RESERVE_BYTES_LEAST, LOG_BYTES_MIN)
-            && (is_tight || self.log_bytes > self.last.note_changes(store) * LOG_PER_OUTDATED);
-        if is_short || is_long {
-            let (segment, replaced_bytes) = log.begin_segment(store)?;
-            let (disk, sizes) = (self.directory.clone(), SnapshotSizes::of(store));
-            let mut writer =
-                SnapshotWriter::begin(disk, store, &mut self.last, segment, sizes, fastrand::u64(..));
-            if is_tight {
-                // Those that a node has left. What cannot be removed only takes space.
-                let _ = remove_spares(&self.directory);
-                writer.free_space_early();
-            }
-            self.writing = Some((writer, replaced_bytes));
-        }
-        Ok(())
     }
 
     /// Writes a page of the snapshot; returns whether the next one can follow at once.
     pub(crate) fn advance(&mut self, store: &Store, log: &Log) -> Result<bool, EngineError> {
         let Some((writer, replaced_bytes)) = &mut self.writing else { return Ok(false) };
-        let has_failed = match writer.advance(store, self.synced) {
+        let left_bytes = self.policy.space().left_by_snapshot();
+        let ended = match writer.advance(store, self.log.synced) {
             Ok(SnapshotStep::Waits) => return Ok(false),
+            Ok(SnapshotStep::Wrote)
+                if self.directory.available_bytes().is_ok_and(|free| free < left_bytes) =>
+            {
+                Err(io::ErrorKind::StorageFull.into())
+            }
+            Ok(SnapshotStep::Wrote) => return Ok(true),
             Ok(SnapshotStep::Complete(manifest)) => {
-                log.note_replaced(store, *replaced_bytes)?;
-                self.last = manifest;
-                false
+                self.log = log.on_replaced(store, *replaced_bytes)?;
+                Ok(manifest)
             }
-            Ok(SnapshotStep::Wrote) => {
-                self.attend_space(store);
-                if self.free_bytes >= SNAPSHOT_LEAVES_BYTES {
-                    return Ok(true);
-                }
-                true
-            }
-            Err(_) => true,
+            Err(error) => Err(error),
         };
         self.writing = None;
-        self.attend_space(store);
-        if has_failed || self.free_bytes < FREE_BYTES_MIN {
-            self.next_at = Instant::now() + FULL_SNAPSHOT_RETRY_PAUSE;
+        let now = log.now();
+        match ended {
+            Ok(manifest) => self.policy.on_complete(store, manifest, now),
+            Err(error) => _ = self.policy.on_failure(&error, now),
         }
+        self.measure_space(store, now);
         Ok(false)
     }
 }

@@ -12,6 +12,7 @@ mod formats;
 mod golden;
 mod patches;
 mod spares;
+mod writer;
 
 use std::array;
 use std::collections::BTreeMap;

@@ -9,9 +9,6 @@ pub const SYNC_INTERVAL: Duration = Duration::from_millis(100);
 /// snapshot that are outdated.
 pub const LOG_BYTES_MIN: u64 = 256 << 20;
 
-/// While the disk has ample space, the log may be this many times as long as those parts.
-pub const LOG_PER_OUTDATED: u64 = 2;
-
 /// While less space than this is free on the disk, no value of a client is stored.
 pub const FREE_BYTES_MIN: u64 = 128 << 20;
 

@@ -20,20 +20,11 @@ pub const GATHERING_WINDOW: Duration = Duration::from_millis(100);
 /// … and is measured without pauses again after so many of them.
 pub const GATHERING_WINDOWS: u32 = 20;
 
-/// Spares are removed if no segment of the commit log has begun for this long.
-pub const SPARES_UNUSED_MAX: Duration = Duration::from_secs(600);
-
 /// A snapshot rests only while it has written this many times what the commit log has grown by since its beginning.
 pub const SNAPSHOT_LEAD: u64 = 2;
 
-/// By how much a cell may be longer in a file than in memory.
-pub const CELL_BYTES_ON_DISK_MORE: u64 = 16;
-
 /// How often a node looks for old files that it need not keep any more.
 pub const HISTORY_INTERVAL: Duration = Duration::from_secs(2);
-
-/// The free space is also looked up whenever the commit log has grown by this much.
-pub const SPACE_INTERVAL_BYTES: u64 = 8 << 20;
 
 /// How often a starting node logs how much it has loaded.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);

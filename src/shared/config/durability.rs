@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-/// How often the free space is looked up, and how long a group that did not fit waits before it is tried again.
-pub const SPACE_INTERVAL: Duration = Duration::from_secs(1);
-
 /// A saved version counts as that of a wrong clock if it is further ahead than this, and beyond the clock bound.
 pub const VERSION_AHEAD_MIN: Duration = Duration::from_secs(1);
 

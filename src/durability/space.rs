@@ -1,25 +1,24 @@
 //! The space on the disk, and what follows from it: when values are refused, and when a snapshot begins early.
 //!
 //! Invariant: values of clients leave enough space for a snapshot that replaces one part after another. Only a snapshot
-//! frees the space of removed keys, so otherwise a disk that the node has filled could never be emptied.
+//! frees the space of removed keys, so otherwise a disk that the store has filled could never be emptied.
 
 use std::io;
 
-use crate::config::durability::CELL_BYTES_ON_DISK_MORE;
-use crate::files::Directory;
+use crate::config::{CELL_BYTES_ON_DISK_MORE, PART_BYTES};
+use crate::disk::LogDirectory;
 use annulus_core::config::durability::{FREE_BYTES_MIN, RESERVE_BYTES, SNAPSHOT_LEAVES_BYTES};
-use annulus_durability::config::PART_BYTES;
 use annulus_store::Store;
 
 /// What was found at one time, in bytes.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Space {
-    /// The free space, including the node's reserve.
-    pub(super) free: u64,
+pub struct Space {
+    /// The free space, including a node's reserve.
+    pub free: u64,
     /// Whether a second snapshot fits with room to spare, beside the log that grows while it is written.
-    pub(super) is_ample: bool,
-    /// Whether a second snapshot may not fit beside the first. Otherwise the remaining fields are not looked up.
-    pub(super) is_tight: bool,
+    pub(crate) is_ample: bool,
+    /// Whether a second snapshot may not fit beside the first. Otherwise the remaining fields are not measured.
+    pub is_tight: bool,
     /// An upper estimate of the length of a snapshot of the store.
     live: u64,
     /// The length of the parts of snapshots, and of the commit log.
@@ -28,8 +27,8 @@ pub(super) struct Space {
 }
 
 impl Space {
-    pub(super) fn look_up(disk: &Directory, store: &Store, log: u64) -> io::Result<Self> {
-        let free = disk.free_bytes()?.saturating_add(disk.reserve().bytes());
+    pub(crate) fn measure(disk: &impl LogDirectory, store: &Store, log: u64) -> io::Result<Self> {
+        let free = disk.available_bytes()?;
         let used = store.used_bytes() + store.dead_bytes();
         if free > used + 2 * FREE_BYTES_MIN {
             return Ok(Self { free, is_ample: free > 2 * (used + FREE_BYTES_MIN), ..Self::default() });
@@ -40,7 +39,7 @@ impl Space {
             is_ample: false,
             is_tight: true,
             live,
-            parts: disk.bytes()?.saturating_sub(log),
+            parts: disk.file_bytes()?.saturating_sub(log),
             log,
         })
     }
@@ -51,30 +50,32 @@ impl Space {
     }
 
     /// What a snapshot needs beside the present files: that, and one part beside the one that it replaces.
-    pub(super) fn needed(self) -> u64 {
+    pub fn needed(self) -> u64 {
         self.growth() + self.live.min(self.parts).min(PART_BYTES + PART_BYTES / 4)
     }
 
     /// What a snapshot leaves for the commit log. One of an empty store may take the last bytes.
-    pub(super) fn left_by_snapshot(self) -> u64 {
+    pub fn left_by_snapshot(self) -> u64 {
         if self.is_tight { self.live.min(SNAPSHOT_LEAVES_BYTES) } else { SNAPSHOT_LEAVES_BYTES }
     }
 
     /// Values of clients are refused while less than this is free.
-    pub(super) fn free_min(self) -> u64 {
+    pub fn free_min(self) -> u64 {
         FREE_BYTES_MIN.max(self.needed() + RESERVE_BYTES)
     }
 
-    pub(super) fn is_full(self) -> bool {
+    /// Whether values of clients are refused.
+    pub fn is_full(self) -> bool {
         self.free < self.free_min()
     }
 
-    pub(super) fn fits_snapshot(self) -> bool {
+    /// Whether a snapshot fits. One that does not would only take the space that removals need.
+    pub fn fits_snapshot(self) -> bool {
         self.free >= self.needed() + self.left_by_snapshot()
     }
 
     /// Whether the commit log must be replaced soon, or values would be refused for its sake.
-    pub(super) fn is_log_too_long(self) -> bool {
+    pub(crate) fn is_log_too_long(self) -> bool {
         self.growth() > RESERVE_BYTES && self.free < 2 * self.growth() + FREE_BYTES_MIN
     }
 }

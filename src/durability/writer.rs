@@ -1,0 +1,214 @@
+//! The writer of the commit log, which a node and an engine share: it takes groups, writes and syncs them, and notes how
+//! far the log reaches.
+//!
+//! Invariant: a group that has found no space is written before the next one is taken. The system reports a failed
+//! sync only once, so no sync may report success while another one, which may have received the error, has not ended.
+//!
+//! The caller provides the threads and the time, and decides what an error means for its users.
+
+use std::io;
+
+use crate::commit_log::CommitLog;
+use crate::disk::{DiskFile, LogDirectory, is_full};
+use crate::load::Loaded;
+use crate::note::Note;
+use annulus_core::config::durability::SYNC_INTERVAL;
+use annulus_core::types::Timestamp;
+use annulus_store::Records;
+use annulus_store::config::store::DOMAINS;
+
+/// The writer of one directory's log.
+pub struct LogWriter<D: LogDirectory> {
+    log: CommitLog<D>,
+    note: NoteFile<D::File>,
+    /// The group that was taken and not written yet, and its records.
+    unwritten: Option<u64>,
+    records: [Records; DOMAINS],
+    /// When the next background sync is due.
+    sync_at: Timestamp,
+    is_syncing_in_background: bool,
+}
+
+/// A group that was written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct WrittenGroup {
+    /// Its number.
+    pub number: u64,
+    /// The length of its records.
+    pub bytes: u64,
+}
+
+/// A sync that any thread can run while further groups are written.
+#[must_use]
+pub struct BackgroundSync<F> {
+    file: F,
+    group: u64,
+}
+
+impl<F: DiskFile> BackgroundSync<F> {
+    /// Syncs, and returns the result for [`LogWriter::end_background_sync`]: the last group that is now on disk.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn run(mut self) -> io::Result<u64> {
+        self.file.sync().map(|()| self.group)
+    }
+}
+
+struct NoteFile<F> {
+    file: F,
+    seed: u64,
+    /// Whether groups are noted before they are synced.
+    notes_unsynced: bool,
+    written: Note,
+}
+
+impl<D: LogDirectory> LogWriter<D> {
+    /// Continues the log behind what was loaded, and returns when its new end is noted on disk. `seed` determines the ids
+    /// of files.
+    ///
+    /// With `notes_unsynced`, groups are noted before they are synced. That costs a write for each group, and only a
+    /// node of a cluster needs it, because the other nodes rely on its having all groups after a kill.
+    ///
+    /// # Errors
+    /// An I/O error. If the disk [is full](is_full), the call can be repeated.
+    pub fn begin(disk: &D, loaded: &Loaded, notes_unsynced: bool, seed: u64) -> io::Result<Self> {
+        let log = CommitLog::begin(disk.clone(), loaded, seed)?;
+        let (file, seed) = disk.open_note()?;
+        let mut note = NoteFile { file, seed, notes_unsynced, written: Note::default() };
+        note.write(Note::of(&log, notes_unsynced))?;
+        note.file.sync()?;
+        Ok(Self {
+            log,
+            note,
+            unwritten: None,
+            records: Default::default(),
+            sync_at: Timestamp::default(),
+            is_syncing_in_background: false,
+        })
+    }
+
+    /// The segments.
+    #[must_use]
+    pub const fn log(&self) -> &CommitLog<D> {
+        &self.log
+    }
+
+    /// The segments, to begin the next one or to record that a snapshot has replaced some.
+    pub const fn log_mut(&mut self) -> &mut CommitLog<D> {
+        &mut self.log
+    }
+
+    /// Writes the next group, if there is one. That is the group that has found no space before, or otherwise the one
+    /// that `take` puts into the empty records, and whose number it returns.
+    ///
+    /// # Errors
+    /// An I/O error. If the disk [is full](is_full), the call can be repeated.
+    pub fn write_next(
+        &mut self,
+        take: impl FnOnce(&mut [Records; DOMAINS]) -> Option<u64>,
+    ) -> io::Result<Option<WrittenGroup>> {
+        self.unwritten = self.unwritten.or_else(|| take(&mut self.records));
+        let Some(number) = self.unwritten else { return Ok(None) };
+        self.log.write(number, &self.records)?;
+        let bytes = self.records.iter().map(Records::bytes).sum::<usize>() as u64;
+        self.records.iter_mut().for_each(Records::clear);
+        self.unwritten = None;
+        Ok(Some(WrittenGroup { number, bytes }))
+    }
+
+    /// Whether a group has found no space, and waits for the next [`write_next`](Self::write_next).
+    #[must_use]
+    pub const fn has_unwritten(&self) -> bool {
+        self.unwritten.is_some()
+    }
+
+    /// Waits until all written groups are on disk. Returns whether that needed a sync.
+    ///
+    /// # Errors
+    /// An I/O error. The content of the disk is then unknown, and the writer must not be used any more.
+    ///
+    /// # Panics
+    /// If a background sync has not ended.
+    pub fn sync(&mut self, now: Timestamp) -> io::Result<bool> {
+        assert!(!self.is_syncing_in_background, "the background sync may have received this sync's error");
+        if !self.log.is_dirty() {
+            return Ok(false);
+        }
+        self.sync_at = now.after(SYNC_INTERVAL);
+        self.log.sync().map(|()| true)
+    }
+
+    /// When the next background sync is due, if a group is written by then.
+    #[must_use]
+    pub const fn sync_at(&self) -> Timestamp {
+        self.sync_at
+    }
+
+    /// Returns a sync for which no write has to wait, if one is due and none is running.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn begin_background_sync(&mut self, now: Timestamp) -> io::Result<Option<BackgroundSync<D::File>>> {
+        if self.is_syncing_in_background || !self.log.is_dirty() || now < self.sync_at {
+            return Ok(None);
+        }
+        let (file, group) = self.log.begin_sync()?;
+        self.sync_at = now.after(SYNC_INTERVAL);
+        self.is_syncing_in_background = true;
+        Ok(Some(BackgroundSync { file, group }))
+    }
+
+    /// Takes the result of [`BackgroundSync::run`].
+    ///
+    /// # Errors
+    /// The sync has failed. The content of the disk is then unknown, and the writer must not be used any more.
+    ///
+    /// # Panics
+    /// If no background sync has begun.
+    pub fn end_background_sync(&mut self, synced: io::Result<u64>) -> io::Result<()> {
+        assert!(self.is_syncing_in_background, "a background sync ends once");
+        // The error must not look like a full disk: a repeated sync would report success without the data.
+        let group = synced.map_err(|error| io::Error::other(format!("a sync has failed: {error}")))?;
+        self.is_syncing_in_background = false;
+        self.log.note_synced(group);
+        Ok(())
+    }
+
+    /// Notes the end of the log. Its groups may be acknowledged afterwards.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn write_note(&mut self) -> io::Result<()> {
+        match self.note.write(Note::of(&self.log, self.note.notes_unsynced)) {
+            // Only a file system that copies on write needs space for this. The earlier note is still true.
+            Err(error) if is_full(&error) => Ok(()),
+            written => written,
+        }
+    }
+
+    /// Ends the log, with a note that is valid in copies of the directory too.
+    ///
+    /// # Errors
+    /// An I/O error.
+    ///
+    /// # Panics
+    /// If a written group was not synced.
+    pub fn end(mut self) -> io::Result<()> {
+        assert!(!self.log.is_dirty() && !self.is_syncing_in_background, "the log is synced before it ends");
+        self.note.seed = Note::SEED_OF_LAST;
+        self.note.written = Note::default();
+        self.write_note()?;
+        self.log.end()
+    }
+}
+
+impl<F: DiskFile> NoteFile<F> {
+    fn write(&mut self, note: Note) -> io::Result<()> {
+        if note != self.written {
+            self.file.write(0, &[note.encode(self.seed).as_flattened()])?;
+            self.written = note;
+        }
+        Ok(())
+    }
+}
