@@ -122,8 +122,8 @@ fn main() {
     for number in 0..count {
         put(&store, &mut clock, number);
         let slow = times.lap() > CPU_NS_MAX;
-        let grew = store.used_bytes() - used_bytes > 2 * VALUE.len() as u64;
-        used_bytes = store.used_bytes();
+        let grew = store.memory().used_bytes() - used_bytes > 2 * VALUE.len() as u64;
+        used_bytes = store.memory().used_bytes();
         growths += u64::from(grew);
         slow_growths += u64::from(grew && slow);
         slow_others += u64::from(!grew && slow);

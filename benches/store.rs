@@ -195,7 +195,7 @@ fn contended(criterion: &mut Criterion) {
     for ((name, count, eviction), threads) in cases.into_iter().flat_map(|case| [(case, 1), (case, 2)]) {
         group.bench_function(format!("{name}, {threads} threads"), |bencher| {
             let store = &*store;
-            store.set_eviction(eviction);
+            store.cache().set_eviction(eviction);
             let shard = |key: &[u8; 16]| store.shard_of(store.hash(key));
             let keys: Vec<_> =
                 (0..*STORED).map(key).filter(|it| shard(it) == shard(&key(0))).take(count).collect();

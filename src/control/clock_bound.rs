@@ -75,7 +75,10 @@ impl ClockBound {
         let Shared { saving, store, .. } = &*core.shared;
         let kept = saving.kept();
         let (KeptValues::Most(owners) | KeptValues::All(owners)) = kept else { return };
-        if !store.has_loaded_above(Stamp::last_of(self.fence.max(core.wall).after(VERSION_AHEAD_MIN))) {
+        if !store
+            .loading()
+            .has_versions_above(Stamp::last_of(self.fence.max(core.wall).after(VERSION_AHEAD_MIN)))
+        {
             return;
         }
         tracing::warn!(

@@ -99,14 +99,14 @@ impl Collecting {
     /// take all of it within seconds. Those that values will leave are no reason by themselves: only a lack of room
     /// that dropping dead cells can mend counts.
     fn own_needs(&mut self, store: &Store, now: Timestamp) -> Needs {
-        let Some(bytes_max) = store.dead_bytes_max() else { return Needs::default() };
-        let dead = store.dead_bytes();
-        let left = bytes_max.saturating_sub(dead + store.reserved_dead_bytes());
+        let Some(bytes_max) = store.memory().dead_bytes_max() else { return Needs::default() };
+        let dead = store.memory().dead_bytes();
+        let left = bytes_max.saturating_sub(dead + store.memory().reserved_dead_bytes());
         if now >= self.left.0.after(GROWTH_WINDOW) {
             self.growth_bytes = self.left.1.saturating_sub(left);
             self.left = (now, left);
         }
-        let is_crowded = store.is_crowded();
+        let is_crowded = store.cache().is_crowded();
         let fills_soon = is_crowded && self.growth_bytes.saturating_mul(FULL_WITHIN_SECONDS) > left;
         Needs {
             is_crowded,

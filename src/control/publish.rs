@@ -182,11 +182,11 @@ fn adopt_settings(shared: &Shared, settings: &SharedSettings) {
             }
             None => {
                 let name = MEMORY_POLICIES[number as usize];
-                if shared.kept_settings.eviction_name(shared.store.evictor().policy()) == name {
+                if shared.kept_settings.eviction_name(shared.store.cache().evictor().policy()) == name {
                     continue;
                 }
                 shared.kept_settings.set(setting.name(), name.into());
-                shared.store.set_eviction(Eviction::named(name).expect("it is the name of a policy"));
+                shared.store.cache().set_eviction(Eviction::named(name).expect("it is the name of a policy"));
                 name.into()
             }
         };

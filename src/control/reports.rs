@@ -128,7 +128,7 @@ impl Reports {
                 && is_saved()
         };
         let Some(Whole { latest, receiving, complete, .. }) = self.whole.take_if(due) else { return };
-        core.shared.store.raise_fence(Stamp::last_of(latest));
+        core.shared.store.replica().raise_fence(Stamp::last_of(latest));
         let (node, topology) = (core.metadata.number, core.log.topology());
         if let Some(present) = topology.nodes.get(&node) {
             let incarnation = present.incarnation;

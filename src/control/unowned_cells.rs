@@ -39,7 +39,7 @@ impl UnownedCells {
         }
         let owns = |token| ring.preference_list(token).contains(&own);
         let first = self.dropping.filter(|(of, _)| of == epoch).map_or(0, |(_, first)| first);
-        let next = core.shared.store.drop_unowned(first, TIDIED_SHARDS, owns);
+        let next = core.shared.store.replica().drop_unowned(first, TIDIED_SHARDS, owns);
         self.dropping = next.map(|next| (*epoch, next));
         if next.is_none() {
             self.dropped = *epoch;

@@ -57,7 +57,7 @@ pub(super) fn go_on(
     }
     let aside = disk.keep_aside(DAMAGED)?;
     let (path, found, aside) = (disk.path().display(), error.finding(), aside.display());
-    shared.store.drop_unowned(0, usize::MAX / 2, |_| false);
+    shared.store.replica().drop_unowned(0, usize::MAX / 2, |_| false);
     let kept = disk.kept_values(true)?;
     if remedies.has_replicas {
         tracing::error!(

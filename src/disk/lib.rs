@@ -191,7 +191,7 @@ pub fn open(
                 damage::go_on(error, &disk, shared, remedies, now).map(|it| (it, Default::default()))
             })
             .map_err(|source| ValuesError::Load { path: path.clone(), source })?;
-    seeded_bug!(ExpiredDroppedAtLoad => store.sweep(&mut annulus_store::Sweeper::new(0, 1), clock.wall(), usize::MAX));
+    seeded_bug!(ExpiredDroppedAtLoad => store.expiry().sweep(&mut annulus_store::Sweeper::new(0, 1), clock.wall(), usize::MAX));
     if !is_new {
         let seconds = clock.now().nanos_since(begun) as f64 / 1e9;
         tracing::info!("loaded {} keys from {} in {seconds:.1} s", store.live_len(), path.display());
@@ -234,7 +234,7 @@ fn settle_loaded(disk: &Directory, shared: &Shared, now: WallTime) {
         tracing::warn!("{}: {resolved}", disk.path().display());
     }
     if shared.cluster.is_none() {
-        store.remove_loaded_expired(now);
+        store.loading().remove_expired(now);
     }
 }
 

@@ -85,7 +85,7 @@ impl<P: FnMut(usize)> LoadSender<'_, P> {
         self.unapplied.push_back(self.bytes);
         (self.progress)(mem::take(&mut self.bytes));
         // One group may be as long as the longest values, so a number of batches would be no bound.
-        let share = self.store.used_bytes() as usize / LOAD_AHEAD_SHARE;
+        let share = self.store.memory().used_bytes() as usize / LOAD_AHEAD_SHARE;
         while self.unapplied.iter().sum::<usize>() > share.clamp(LOAD_AHEAD_BYTES_MIN, LOAD_AHEAD_BYTES_MAX) {
             self.applied.iter().for_each(|reports| _ = reports.recv());
             self.unapplied.pop_front();

@@ -33,7 +33,7 @@ impl std::fmt::Display for Resolved {
 pub fn resolve_locks(store: &Store) -> Option<Resolved> {
     // Most stores have never been those of a member, and need no walk.
     let mut has_any = store.counts(Space::RECORDS).cells > 0;
-    store.for_each_unresolved(|_, _| has_any = true);
+    store.replica().for_each_unresolved(|_, _| has_any = true);
     if !has_any {
         return None;
     }
@@ -56,17 +56,17 @@ pub fn resolve_locks(store: &Store) -> Option<Resolved> {
             expires_at,
             value_type,
         });
-        store.replace_loaded(&key, content);
+        store.loading().replace(&key, content);
         *if is_committed { &mut resolved.committed } else { &mut resolved.unlocked } += 1;
     }
-    stored.iter().for_each(|(key, _)| store.replace_loaded(key, None));
+    stored.iter().for_each(|(key, _)| store.loading().replace(key, None));
     Some(resolved).filter(|resolved| *resolved != Resolved::default())
 }
 
 fn walk(store: &Store, mut visit: impl FnMut(&[u8], Cell<'_>)) {
     let mut from = Some(Token(0));
     while let Some(token) = from {
-        from = store.stream(
+        from = store.bulk().stream(
             token,
             |_| true,
             |key, cell| {

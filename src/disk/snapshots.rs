@@ -109,7 +109,7 @@ impl Snapshots {
         let Shared { saving, store, .. } = &*self.shared;
         let is_full = self.policy.space().is_full();
         saving.free_bytes.store(self.policy.space().free, Ordering::Relaxed);
-        if store.set_disk_full(is_full) != is_full {
+        if store.memory().set_disk_full(is_full) != is_full {
             let path = self.disk.path().display();
             if is_full {
                 tracing::error!(

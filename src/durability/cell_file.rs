@@ -189,7 +189,7 @@ mod tests {
             (Store::new(&StoreConfig::default()), vec![0; LONG_BYTES], Records::default());
         fastrand::Rng::with_seed(1).fill(&mut value);
         write(&store, NewValue::Bytes(&value), None);
-        store.inspect(store.hash(KEY), KEY, |cell| {
+        store.replica().inspect(store.hash(KEY), KEY, |cell| {
             records.push(&Record::Stored { key: KEY, cell: cell.unwrap() });
         });
         (store, records)
@@ -263,9 +263,10 @@ mod tests {
             *pieces.borrow_mut() += 1;
         };
         let mut file = CellFileWriter::begin(MemoryFile(&in_pieces, &change), 7, 1).unwrap();
-        let (page, ..) = store.record_page(TokenSpan { first: Token(0), last: Token(u64::MAX) }, usize::MAX);
+        let (page, ..) =
+            store.bulk().record_page(TokenSpan { first: Token(0), last: Token(u64::MAX) }, usize::MAX);
         file.write_page(page).and_then(|()| file.end()).unwrap();
         assert!(whole == in_pieces);
-        assert_eq!((pieces.take(), store.background_bytes()), (3, 0));
+        assert_eq!((pieces.take(), store.captures().background_bytes()), (3, 0));
     }
 }

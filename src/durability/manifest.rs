@@ -101,7 +101,7 @@ impl Manifest {
         if self.hash_seed != Some(store.seed()) {
             self.outdate();
         }
-        store.take_changed(|changed| {
+        store.bulk().take_changed(|changed| {
             let first = self.parts.partition_point(|part| part.span.last < changed.first);
             let parts = self.parts[first..].iter_mut().take_while(|part| part.span.first <= changed.last);
             parts.for_each(|part| part.is_outdated = true);

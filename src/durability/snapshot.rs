@@ -165,7 +165,7 @@ impl<D: Disk> SnapshotWriter<D> {
         let old = self.replaced.iter().flat_map(|replaced| &replaced.parts).find(|old| old.span.last >= from);
         let old_end = old.map(|old| old.span.last);
         let last = old_end.map_or(end, |old_end| old_end.min(end));
-        let (page, next, cells) = store.record_page(TokenSpan { first: from, last }, self.sizes.page);
+        let (page, next, cells) = store.bulk().record_page(TokenSpan { first: from, last }, self.sizes.page);
         part.cells += cells;
         self.last_group = store.journal().last();
         let page_bytes = page.bytes() as u64;
@@ -197,13 +197,13 @@ impl<D: Disk> SnapshotWriter<D> {
         let rest = parts.iter().filter(|old| Some(old.span.first) >= self.next);
         let parts = self.manifest.parts.iter().chain(rest).cloned().collect();
         let mixed =
-            Manifest { segment: *segment, hash_seed: *hash_seed, floor: store.removed_until(), parts };
+            Manifest { segment: *segment, hash_seed: *hash_seed, floor: store.bulk().removed_until(), parts };
         (self.listed_bytes, self.lists_next) = (self.written_bytes, false);
         self.publish(&mixed)
     }
 
     fn complete(&mut self, store: &Store) -> io::Result<Manifest> {
-        let manifest = Manifest { floor: store.removed_until(), ..self.manifest.clone() };
+        let manifest = Manifest { floor: store.bulk().removed_until(), ..self.manifest.clone() };
         self.publish(&manifest).map(|()| manifest)
     }
 

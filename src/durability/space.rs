@@ -29,11 +29,12 @@ pub struct Space {
 impl Space {
     pub(crate) fn measure(disk: &impl LogDirectory, store: &Store, log: u64) -> io::Result<Self> {
         let free = disk.available_bytes()?;
-        let used = store.used_bytes() + store.dead_bytes();
+        let used = store.memory().used_bytes() + store.memory().dead_bytes();
         if free > used + 2 * FREE_BYTES_MIN {
             return Ok(Self { free, is_ample: free > 2 * (used + FREE_BYTES_MIN), ..Self::default() });
         }
-        let live = used.saturating_sub(store.table_bytes()) + store.len() as u64 * CELL_BYTES_ON_DISK_MORE;
+        let live =
+            used.saturating_sub(store.memory().table_bytes()) + store.len() as u64 * CELL_BYTES_ON_DISK_MORE;
         Ok(Self {
             free,
             is_ample: false,

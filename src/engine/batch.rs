@@ -95,8 +95,8 @@ impl State {
             let written = shards.write_all(writes.clone(), entitlement, &mut clock, &mut Vec::new());
             drop(shards);
             match written {
-                Err((OutOfMemory::Values, bytes)) if self.store.evictor().evicts() => {
-                    self.store.make_room(bytes)?;
+                Err((OutOfMemory::Values, bytes)) if self.store.cache().evictor().evicts() => {
+                    self.store.cache().make_room(bytes)?;
                 }
                 written => return written.map_err(|(full, _)| full),
             }

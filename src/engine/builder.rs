@@ -70,7 +70,7 @@ impl EngineBuilder {
                 let log =
                     Log::begin(&directory, &loaded, durability).map_err(|error| directory.failure(error))?;
                 store.journal().begin(loaded.group);
-                store.remove_loaded_expired(now);
+                store.loading().remove_expired(now);
                 let snapshots = Snapshots::new(directory, loaded.snapshot, &store, &log);
                 (State { store, log: Some(log) }, Some(snapshots))
             }

@@ -74,7 +74,7 @@ impl Engine {
     /// The bytes of keys, values and tables, which the [memory limit](EngineBuilder::memory_limit) counts.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
-        self.state.store.used_bytes()
+        self.state.store.memory().used_bytes()
     }
 
     /// Waits until all writes so far survive a loss of power. Without a directory it does nothing.

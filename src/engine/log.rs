@@ -109,7 +109,7 @@ impl Log {
         }
         if result.is_err() {
             // The journal must not grow while nothing is taken from it.
-            store.set_disk_full(true);
+            store.memory().set_disk_full(true);
         }
         let is_awaited = turn.waiting > 0;
         drop(turn);

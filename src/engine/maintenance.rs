@@ -85,7 +85,8 @@ impl Rounds {
         while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             self.advance_time();
             let store = &self.state.store;
-            let frees = store.attend_readers() | step(|| store.evict_excess(LockMode::Sleeps) == Ok(true));
+            let frees = store.memory().free_retired()
+                | step(|| store.cache().evict_excess(LockMode::Sleeps) == Ok(true));
             let is_busy = frees | self.sweep() | self.defragment() | self.save();
             let pause_max = if self.collapse() { huge_pages::PAUSE } else { SYNC_INTERVAL };
             let until_sync = match (&self.snapshots, &self.state.log) {
@@ -98,7 +99,7 @@ impl Rounds {
 
     /// Collapses a span, and returns whether the pass goes on. One begins when the store's size has changed much.
     fn collapse(&mut self) -> bool {
-        let (Some(pass), used_bytes) = (&mut self.collapsing, self.state.store.used_bytes()) else {
+        let (Some(pass), used_bytes) = (&mut self.collapsing, self.state.store.memory().used_bytes()) else {
             return false;
         };
         let has_changed = used_bytes.abs_diff(pass.used_bytes) > pass.used_bytes / huge_pages::TOLD_SHARE;
@@ -124,8 +125,10 @@ impl Rounds {
     fn sweep(&mut self) -> bool {
         let (store, mut is_fruitful) = (&self.state.store, false);
         step(|| {
-            let swept =
-                store.had_expiring().then(|| store.sweep(&mut self.sweeper, store.time(), SWEEP_SLOTS));
+            let swept = store
+                .expiry()
+                .had_expiring()
+                .then(|| store.expiry().sweep(&mut self.sweeper, store.time(), SWEEP_SLOTS));
             is_fruitful |= swept.is_some_and(|swept| swept * SWEEP_YIELD_MIN > SWEEP_SLOTS as u64);
             swept.is_some() && !self.sweeper.has_come_round()
         }) && is_fruitful

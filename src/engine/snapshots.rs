@@ -73,7 +73,7 @@ impl Snapshots {
     fn measure_space(&mut self, store: &Store, now: Timestamp) {
         if self.policy.is_space_stale(self.log, now) {
             let is_measured = self.policy.measure_space(store, self.log, now).is_ok();
-            store.set_disk_full(is_measured && self.policy.space().is_full());
+            store.memory().set_disk_full(is_measured && self.policy.space().is_full());
         }
     }
 

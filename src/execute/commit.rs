@@ -109,7 +109,7 @@ impl Source for Locked<'_, '_> {
                 self.blocked.get_or_insert(cause);
             }
             if self.blocked.is_none() {
-                self.shared.store.note_read(hash, key);
+                self.shared.store.read_sets().on_read(hash, key);
             }
             return self.shards.cell(hash, key, self.now).map(|cell| cell.current().into());
         }
@@ -153,7 +153,7 @@ impl Source for Locked<'_, '_> {
         self.shards.scanner()?;
         self.blocked = self.blocked.or(self.keys.check_keyspace().err());
         if self.blocked.is_none() {
-            self.shared.store.note_scan(None);
+            self.shared.store.read_sets().on_scan(None);
         }
         Some(self)
     }
@@ -298,11 +298,18 @@ fn run_passes(worker: &mut WorkerContext, mut pass: Pass<'_>, outcome: &mut Outc
             Some(Again::AllShards) => pass.locks_all = true,
             Some(Again::Exclusively) => pass.access = Access::Exclusive,
             Some(Again::InOrder) => pass.is_in_order = true,
-            Some(Again::Room(bytes)) if !worker.is_helper && worker.shared.store.evicts_much_for(bytes) => {
+            Some(Again::Room(bytes))
+                if !worker.is_helper && worker.shared.store.cache().evicts_much_for(bytes) =>
+            {
                 return Err(Stop::LARGE);
             }
             Some(Again::Room(bytes)) => {
-                worker.shared.store.try_make_room(bytes, worker.lock_mode).map_err(WouldBlock::from)??;
+                worker
+                    .shared
+                    .store
+                    .cache()
+                    .try_make_room(bytes, worker.lock_mode)
+                    .map_err(WouldBlock::from)??;
                 pass.has_made_room = true;
             }
         }
@@ -394,7 +401,7 @@ impl<'a> Pass<'a> {
         }
         self.note_watches(store);
         if self.access == Access::Exclusive {
-            if store.announcements().are_on() {
+            if store.listeners().announcements().are_on() {
                 shards.remove_expired(absent_keys(writes), now);
                 publishing.set_due(true);
             }
@@ -478,7 +485,7 @@ impl<'a> Pass<'a> {
     #[inline]
     fn note_watches(&self, store: &Store) {
         if let Some(watches) = self.watches {
-            watches.keys().for_each(|key| store.note_watched(key, self.mode.claim()));
+            watches.keys().for_each(|key| store.read_sets().on_watched(key, self.mode.claim()));
         }
     }
 }
@@ -508,7 +515,7 @@ fn take_place_in_order<'s>(
 #[cold]
 fn again_with_room(store: &Store, lack: (OutOfMemory, usize)) -> Result<Option<Again>, CommandError> {
     match lack {
-        (OutOfMemory::Values, bytes) if store.evictor().evicts() => Ok(Some(Again::Room(bytes))),
+        (OutOfMemory::Values, bytes) if store.cache().evictor().evicts() => Ok(Some(Again::Room(bytes))),
         (full, _) => Err(full.into()),
     }
 }

@@ -150,10 +150,10 @@ impl Environment for Node<'_> {
             memory_bytes_max: settings.program_bytes_max(),
             reply_bytes_max: settings.output_bytes_max().min(WRITTEN_BYTES_BOUND),
             hash_seed: store.seed(),
-            compaction: Compaction::at_fullness(store.eighths_in_use()),
+            compaction: Compaction::at_fullness(store.memory().eighths_in_use()),
             steps_max: self.steps_max,
             protocol: self.shared.programs.protocol.get(),
-            announced: store.announcements().classes(),
+            announced: store.listeners().announcements().classes(),
         }
     }
 
@@ -271,19 +271,19 @@ impl Proposing for Node<'_> {
     }
 
     fn dropped(&self, key: &[u8]) -> Stamp {
-        self.shared.store.last_stamp(key)
+        self.shared.store.replica().last_stamp(key)
     }
 
     fn reserve_in_use(&self) -> (i64, i64) {
-        self.shared.store.reserve_in_use()
+        self.shared.store.memory().reserve_in_use()
     }
 
     fn announces(&self) -> bool {
-        self.shared.store.announcements().are_on()
+        self.shared.store.listeners().announcements().are_on()
     }
 
     fn has_disk_space(&self) -> bool {
-        self.shared.store.takes_writes()
+        self.shared.store.replica().takes_writes()
     }
 
     fn changed_at(&self, key: &[u8]) -> ProgramTime {

@@ -126,11 +126,11 @@ impl Publishing {
             let (channel, message, sharded) = match effect {
                 Effect::Command | Effect::Calls(_) => return true,
                 Effect::Expired(fields) => {
-                    shared.store.count_expired_fields(*fields);
+                    shared.store.expiry().count_expired_fields(*fields);
                     return false;
                 }
                 Effect::Announce { key, event } => {
-                    shared.store.announcements().add(key, *event);
+                    shared.store.listeners().announcements().add(key, *event);
                     return false;
                 }
                 Effect::Publish { channel, message, sharded } => (channel, message, sharded),
@@ -204,7 +204,7 @@ impl WorkerContext {
         let route = Route { workers, ..Route::default() };
         let is_congested = self.any_backlog(&route, Backlog::is_congested);
         // Any client's write may add keyspace notifications, so all of them wait.
-        if is_congested && self.shared.store.announcements().are_on() {
+        if is_congested && self.shared.store.listeners().announcements().are_on() {
             self.publishing.reached.extend(&route.workers);
         }
         is_congested.then_some(ChannelQuery::Room(route))

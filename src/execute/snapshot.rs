@@ -36,7 +36,7 @@ pub struct Claiming {
 
 impl Drop for Claiming {
     fn drop(&mut self) {
-        self.shared.store.end_claim(&self.claim);
+        self.shared.store.read_sets().end(&self.claim);
     }
 }
 
@@ -89,7 +89,7 @@ impl Snapshot<'_> {
 
     /// Makes the claim exclusive, and returns a time that no earlier reader of its keys has passed.
     fn fix_time(&mut self) -> WallTime {
-        self.shared.store.exclude_readers(self.claim);
+        self.shared.store.read_sets().exclude_readers(self.claim);
         *self.timing.fixed_at.insert(self.shared.advance_time(self.clock))
     }
 }
@@ -103,11 +103,12 @@ impl Source for Snapshot<'_> {
                 self.held_bytes += CLAIMED_KEY_BYTES;
                 self.timing.fixed_at.take_if(|_| !self.claim.has_scanned(key));
             }
-            let read = self.shared.store.get_claimed(self.claim, (hash, key), self.now, |cell| {
-                let (Current { version, expires_at, value_type, .. }, value) =
-                    (cell?.current(), cell?.share_whole());
-                Some(ClaimedCell { hash, key: key.into(), version, expires_at, value, value_type })
-            })?;
+            let read =
+                self.shared.store.read_sets().get_covered(self.claim, (hash, key), self.now, |cell| {
+                    let (Current { version, expires_at, value_type, .. }, value) =
+                        (cell?.current(), cell?.share_whole());
+                    Some(ClaimedCell { hash, key: key.into(), version, expires_at, value, value_type })
+                })?;
             let next_field = Outlook::of(read.value_type, &read.value, self.now).next;
             self.timing.lasts_until =
                 read.expires_at.into_iter().chain(next_field).fold(self.timing.lasts_until, WallTime::min);
@@ -155,7 +156,7 @@ impl Source for Snapshot<'_> {
 impl Keyspace for Snapshot<'_> {
     fn count(&mut self, space: Space) -> usize {
         let store = &self.shared.store;
-        store.note_scan(Some(self.claim));
+        store.read_sets().on_scan(Some(self.claim));
         store.counts(space).cells
     }
 
@@ -176,7 +177,7 @@ impl Keyspace for Snapshot<'_> {
             *lasts_until = sooner.unwrap_or(*lasts_until);
             visit(cell.key(), cell.value_type())
         });
-        store.note_scan(Some(self.claim));
+        store.read_sets().on_scan(Some(self.claim));
         Visited { next: page.next, keys: page.visited, passed_over: page.passed_over }
     }
 }
@@ -203,8 +204,8 @@ impl Evaluated {
         clock: Clock,
     ) -> (Self, Outcome) {
         let (store, is_repeated) = (&shared.store, earlier.is_some());
-        let claiming =
-            earlier.unwrap_or_else(|| Claiming { shared: Arc::clone(shared), claim: store.begin_claim() });
+        let claiming = earlier
+            .unwrap_or_else(|| Claiming { shared: Arc::clone(shared), claim: store.read_sets().begin() });
         let claim = &*claiming.claim;
         claim.renew();
         program.for_each_declared(&mut Vec::new(), |key| _ = claim.add(store.hash(key)));

@@ -244,7 +244,7 @@ impl WorkerContext {
     /// Passes the latest changes of this node's store to all workers that follow them. Invalidates these keys for the
     /// clients of this worker, and returns the changes.
     pub fn collect_changes(&mut self) -> Changes {
-        let mark = self.shared.store.changes_mark();
+        let mark = self.shared.store.listeners().changes_sequence();
         if mem::replace(&mut self.tracker.mark, mark) == mark {
             return Changes::default();
         }

@@ -324,8 +324,8 @@ impl WorkerContext {
         self.recorder = Recorder::new(OPERATIONS);
         // A move could no longer tell whether keys were evicted.
         self.shared.end_write_count();
-        self.shared.store.evictor().forget();
-        self.shared.store.expired_fields().store(0, Ordering::Relaxed);
+        self.shared.store.cache().evictor().forget();
+        self.shared.store.expiry().expired_fields().store(0, Ordering::Relaxed);
         self.shared.channels.forget_counts();
         self.shared.monitors.forget_counts();
         self.shared.users.forget_counts();

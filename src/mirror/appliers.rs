@@ -112,7 +112,8 @@ impl Appliers {
         let progress = Mutex::new(((0..parts).map(|_| Applied::default()).collect(), 0));
         let batch = Arc::new(Batch { shared: Arc::clone(shared), progress, caller: threads::current() });
         let (mut shares, mut records) = (vec![Vec::new(); parts], 0);
-        let mut divided = groups.map_while(|it| Some((it, shared.store.divide_group(it, parts)?))).peekable();
+        let mut divided =
+            groups.map_while(|it| Some((it, shared.store.loading().divide_group(it, parts)?))).peekable();
         while let Some((group, offsets)) = divided.next() {
             records += offsets.iter().map(Vec::len).sum::<usize>();
             shares.iter_mut().zip(offsets).for_each(|(share, own)| share.push((group.clone(), own)));

@@ -229,8 +229,10 @@ impl FollowerStream {
     /// Queues the next piece of the page that begins with this token.
     fn queue_piece(&mut self, host: &Host, history: &MemberGroups, first: Token) {
         // Waiting for a shard that a long script holds would stop all commits.
-        let (mut page, after) =
-            self.page.take().unwrap_or_else(|| host.shared.store.record_shards(first, COPY_PAGE_BYTES));
+        let (mut page, after) = self
+            .page
+            .take()
+            .unwrap_or_else(|| host.shared.store.bulk().record_shards(first, COPY_PAGE_BYTES));
         self.is_hindered = after == Some(first);
         if self.is_hindered {
             return;
@@ -326,7 +328,7 @@ fn cells_of(host: &Host, keys: &[u8]) -> Option<Vec<Bytes>> {
     for record in Record::all(keys) {
         let Record::Dropped { key, .. } = record? else { return None };
         let before = cells.bytes();
-        host.shared.store.record_key(key, &mut cells);
+        host.shared.store.bulk().record_key(key, &mut cells);
         longest = longest.max(cells.bytes() - before);
         if cells.bytes() - longest > CELLS_BYTES_MAX {
             return None;

@@ -335,8 +335,8 @@ impl Leading {
         if is_due && self.is_open() {
             self.has_promised = true;
             host.mirror().is_durable.store(self.tally.is_durable(host.saves()), Ordering::Relaxed);
-            host.shared.store.set_memory_ceiling(self.tally.memory_bytes_max());
-            seeded_bug!(LimitsOfFollowersIgnored => host.shared.store.set_memory_ceiling(None));
+            host.shared.store.memory().set_ceiling(self.tally.memory_bytes_max());
+            seeded_bug!(LimitsOfFollowersIgnored => host.shared.store.memory().set_ceiling(None));
         }
     }
 
@@ -408,7 +408,9 @@ impl Leading {
         }
         (self.digest_at, self.next_shard) = (now.after(DIGEST_INTERVAL), self.next_shard + 1);
         let cut = || _ = history.cut(host, self.term);
-        let Some((span, digest)) = host.shared.store.digest_shard(self.next_shard, cut) else { return };
+        let Some((span, digest)) = host.shared.store.bulk().digest_shard(self.next_shard, cut) else {
+            return;
+        };
         host.wake_saver();
         self.each_feed(|feed| {
             feed.send(history)?;

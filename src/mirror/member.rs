@@ -278,7 +278,7 @@ impl Member {
             self.history.cut(host, term);
             host.wake_saver();
             host.mirror().handover.set_primary(false, host.journal());
-            host.shared.store.set_memory_ceiling(None);
+            host.shared.store.memory().set_ceiling(None);
             host.journal().set_followers_full(false);
             host.mirror().set_members_in_step(0, 0);
             server_state::step_down(host);

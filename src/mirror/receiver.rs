@@ -143,7 +143,7 @@ impl Receiver {
             beat: self.beat,
             saves: host.saves(),
             is_full: store.journal().is_full(),
-            memory_bytes_max: store.memory_bytes_max(),
+            memory_bytes_max: store.memory().bytes_max(),
         }
     }
 
@@ -200,7 +200,7 @@ impl Receiver {
             }
             (ToFollower::Digest { span: (first, last), digest }, Phase::Follows) => {
                 let span = TokenSpan { first: RingToken(first), last: RingToken(last) };
-                if host.shared.store.digest_span(span) != digest {
+                if host.shared.store.bulk().digest_span(span) != digest {
                     return Err(Trouble::Differs("the digests of some keys differ"));
                 }
             }
@@ -208,6 +208,7 @@ impl Receiver {
             (ToFollower::Uses { span: (first, last) }, _) => {
                 host.shared
                     .store
+                    .cache()
                     .adopt_uses(TokenSpan { first: RingToken(first), last: RingToken(last) }, records);
             }
             (ToFollower::Scripts { replaces }, _) => {
@@ -309,7 +310,7 @@ impl Receiver {
         let (position, time) = head_of(records, history.position(), term)?;
         host.shared.store.advance_time(time);
         if history.stage() == Some(Replacement::Torn) {
-            host.shared.store.assume_removals_before(time);
+            host.shared.store.loading().assume_removals_before(time);
         }
         history.mark_group(host, position, time);
         let missing_from = if let Phase::Copies(token) = self.phase { Some(token) } else { None };

@@ -23,12 +23,14 @@ impl ShowingUses {
     pub(super) fn attend(&mut self, host: &Host, feeds: &mut [FollowerStream], now: Timestamp) {
         if now < self.due_at
             || feeds.is_empty()
-            || !host.shared.store.evictor().evicts()
+            || !host.shared.store.cache().evictor().evicts()
             || host.cluster.snapshot().topology.protocol < ProtocolVersions::V25
         {
             return;
         }
-        let Some(shown) = host.shared.store.shown_uses(&mut self.next_shard, SHOWN_CELLS) else { return };
+        let Some(shown) = host.shared.store.cache().shown_uses(&mut self.next_shard, SHOWN_CELLS) else {
+            return;
+        };
         self.due_at = now.after(SHOWN_CELL_PAUSE.saturating_mul(shown.steps.try_into().unwrap_or(u32::MAX)));
         for feed in
             feeds.iter_mut().filter(|feed| feed.is_steady() && feed.end.queued_bytes() < QUEUED_BYTES_MAX)

@@ -192,7 +192,7 @@ impl RingWorker {
     /// Adopts a new view of the cluster.
     pub fn adopt(&mut self, now: Timestamp, cluster_view: &PublishedView, store: &Store) {
         if let Some(fence) = cluster_view.fence.filter(|_| cluster_view.role == ReplicaRole::Active) {
-            store.raise_fence(Stamp::last_of(fence));
+            store.replica().raise_fence(Stamp::last_of(fence));
         }
         let (own, operations) = (self.cluster.own.node, &mut self.operations);
         if let Some(incarnation) = cluster_view.incarnation {

@@ -283,7 +283,7 @@ impl RunningNode {
             return self.mirror.clone().map_or(Layout::Standalone, Layout::Mirror);
         };
         let (limits, seed) = (&self.shared.limits, fastrand::u64(..));
-        self.shared.store.expect_promises();
+        self.shared.store.replica().expect_promises();
         // Proposed changes count toward the limit of link buffers, and may use only a part of it.
         let proposed_bytes_max = limits.peer_buffered_bytes_max / (2 * config.workers.get());
         let coordinator = CoordinatorConfig { proposed_bytes_max, ..settings.coordinator.clone() };

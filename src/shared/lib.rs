@@ -276,7 +276,7 @@ impl Shared {
     pub fn backlog_sizes(&self) -> BacklogSizes {
         let (kept_bytes, behind_bytes) =
             (self.settings.backlog_bytes() as u64, self.settings.backlog_bytes_max() as u64);
-        BacklogSizes { kept_bytes, behind_bytes }.within(self.store.memory_bytes_max())
+        BacklogSizes { kept_bytes, behind_bytes }.within(self.store.memory().bytes_max())
     }
 
     /// Replaces the users, and tells the workers. A starting member's users may lag behind those of its cluster.
@@ -296,7 +296,7 @@ impl Shared {
 
     /// Sets which keyspace notifications are published. While any are, no command takes a shortcut.
     pub fn set_notifications(&self, classes: EventClasses) {
-        self.store.set_announced(classes);
+        self.store.listeners().set_announced(classes);
     }
 
     /// Begins or extends a pause of clients, and tells the workers.
@@ -348,13 +348,15 @@ impl Shared {
             [&it.held_bytes, &it.freed_bytes].map(|it| it.load(Ordering::Relaxed))
         };
         let [held, freed] = self.mirror.as_ref().map_or([0, 0], of_mirror);
-        let held = held + self.store.background_bytes();
-        let freed = freed + self.store.measure_freed_background_bytes();
+        let held = held + self.store.captures().background_bytes();
+        let freed = freed + self.store.captures().measure_freed_background_bytes();
         let bytes = grown_bytes.saturating_sub((links + self.clients.buffers.total()) as u64 + held);
-        let freed = freed.min(bytes.saturating_sub(self.store.used_bytes() + self.store.dead_bytes()));
-        let unused_bytes = self.store.note_resident_bytes(bytes - freed, !self.has_all_keys()) + freed;
-        self.store.adapt_background_bound(bytes - freed);
+        let freed = freed
+            .min(bytes.saturating_sub(self.store.memory().used_bytes() + self.store.memory().dead_bytes()));
+        let unused_bytes =
+            self.store.memory().record_resident_bytes(bytes - freed, !self.has_all_keys()) + freed;
+        self.store.captures().adapt_background_bound(bytes - freed);
         self.freeing.unused_bytes.store(unused_bytes, Ordering::Relaxed);
-        Some((unused_bytes, self.store.memory_bytes_max().is_some_and(|max| grown_bytes >= max / 2)))
+        Some((unused_bytes, self.store.memory().bytes_max().is_some_and(|max| grown_bytes >= max / 2)))
     }
 }

@@ -12,26 +12,29 @@
 //! overlap: [`Store::prefetch_slot`] for each key, then [`Store::prefetch_cells`], then the operations in
 //! order.
 //!
-//! Each folder uses only those that stand before it here:
+//! [`Store`] itself has what a command needs. Each other subject has a small interface of its own, which a method of
+//! the store returns. Each folder uses only those that stand before it here:
 //!
-//! | folder | subject |
-//! |---|---|
-//! | `lock_free` | what lets a thread read a shard without its lock |
-//! | `shard_lock` | how a thread waits for that lock |
-//! | `allocation` | slabs, mappings, and the allocator of a node |
-//! | `cell` | one key with its value, in one allocation |
-//! | `memory` | the accounts and the limits of memory, and the counts of cells |
-//! | `observe` | whoever must learn of changes: the journal, captures, claims, watches and notifications |
-//! | `key_locks` | the keys that are kept for a woken client or a large command |
-//! | `table` | the shards, and the changes of their slots |
-//! | `cache` | eviction |
-//! | `access` | the ways of a command to its keys |
-//! | `expiry` | the removal of expired cells and fields |
-//! | `replica` | the store as a replica of a ring |
-//! | `load` | filling a store from records |
+//! | folder | subject | interface |
+//! |---|---|---|
+//! | `lock_free` | what lets a thread read a shard without its lock | |
+//! | `shard_lock` | how a thread waits for that lock | [`LockMode`] |
+//! | `allocation` | slabs, mappings, and the allocator of a node | |
+//! | `cell` | one key with its value, in one allocation | [`LiveCell`] |
+//! | `memory` | the accounts and the limits of memory, and the counts of cells | [`Store::memory`] |
+//! | `observe` | whoever must learn of changes: the journal, captures, read sets and watches | [`Store::journal`] |
+//! | `key_locks` | the keys that are kept for a woken client or a large command | [`Store::key_locks`] |
+//! | `table` | the shards, and the changes of their slots | [`Store::listeners`] |
+//! | `cache` | eviction | [`Store::cache`] |
+//! | `access` | the ways to keys | [`Store::accessor`], [`Store::read_sets`], [`Store::captures`] |
+//! | `expiry` | the removal of expired cells and fields | [`Store::expiry`] |
+//! | `replica` | the store as a replica of a ring | [`Store::replica`] |
+//! | `bulk` | reading many cells for snapshots, copies and comparisons | [`Store::bulk`] |
+//! | `load` | filling a store from records | [`Loader`], [`Store::loading`] |
 
 pub mod access;
 mod allocation;
+mod bulk;
 mod cache;
 mod cell;
 pub mod config;
@@ -54,20 +57,27 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 
+pub use crate::access::large_reads::ReadSetAccess;
 pub use crate::access::locked_shards::{Entitlement, LockedShards};
+pub use crate::access::point_in_time::CaptureAccess;
 pub use crate::access::scan::{Around, ScannedPage, Scanner};
 #[cfg(feature = "allocator")]
 pub use crate::allocation::allocator::Allocator;
 #[cfg(feature = "allocator")]
 pub use crate::allocation::mappings::{MAPPINGS, Mappings};
 pub use crate::allocation::slabs::{SlabUsage, collapse_next_span};
+pub use crate::bulk::pages::BulkReader;
 pub use crate::cache::evict::{Evictor, Pressure, Victim};
+pub use crate::cache::pressure::Cache;
 pub use crate::cell::segments::UnreadValue;
 pub use crate::cell::sharing::{Shareable, is_long};
 pub use crate::expiry::cursor::Sweeper;
+pub use crate::expiry::sweep::Expiry;
 pub use crate::expiry::sweep::Garbage;
+pub use crate::load::Loading;
 pub use crate::lock_free::grace::Pinned;
 pub use crate::memory::space_counts::CellCounts;
+pub use crate::memory::usage::StoreMemory;
 pub use crate::observe::absences::Absence;
 pub use crate::observe::capture::{Capture, CaptureKind, Overrun};
 pub use crate::observe::cell_page::CellPage;
@@ -76,6 +86,8 @@ pub use crate::observe::claims::{Claim, ClaimId};
 #[cfg(all(feature = "simulation", debug_assertions))]
 pub use crate::observe::journal::swap_thread_state;
 pub use crate::observe::journal::{Journal, Records};
+pub use crate::replica::Replica;
+pub use crate::table::on_change::Listeners;
 pub use annulus_core::encoding::record::Generation;
 pub use cell::SharedCell;
 pub use cell::copying::Need;
@@ -86,16 +98,14 @@ pub use table::{Access, LockMode, ShardTaken};
 
 use crate::cache::evict::Unstored;
 use crate::cell::unresolved::Unresolved;
-use crate::config::retired::FREED_BATCHES_MAX;
-use crate::observe::flags::Observers;
 use crate::replica::floors::Floors;
 use crate::replica::promises::Promises;
 use crate::table::entry::{Entry, Freed};
 use crate::table::writer::Exclusive;
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::Source;
+use annulus_core::config::StoreConfig;
 use annulus_core::config::coordinator::PROMISES_MAX;
-use annulus_core::config::{Eviction, StoreConfig};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::patch::PATCHED_BYTES_ABOVE;
 use annulus_core::space::Spaces;
@@ -230,7 +240,7 @@ impl Store {
             unresolved: Unresolved::default(),
             time_ms: CachePadded::default(),
         };
-        store.set_eviction(config.eviction);
+        store.cache().set_eviction(config.eviction);
         store.table.outlets.retired.follow_limit(config.memory_bytes_max);
         store
     }
@@ -241,16 +251,67 @@ impl Store {
         Self { promises: Promises::new(promises_max), ..self }
     }
 
-    /// Allocates the table of promises. Otherwise the first promise does, which holds up its worker for tens of
-    /// milliseconds.
-    pub fn expect_promises(&self) {
-        self.promises.allocate();
+    /// The memory of this store: its limits, what is in use, and the reserve.
+    #[inline(always)]
+    #[must_use]
+    pub const fn memory(&self) -> StoreMemory<'_> {
+        StoreMemory { store: self }
     }
 
-    /// Refuses all ballots and versions up to `fence` from now on, for all keys. This node may have promised such
-    /// ballots before it restarted, and has forgotten them.
-    pub fn raise_fence(&self, fence: Stamp) {
-        self.promises.raise_fence(fence);
+    /// This store as a cache, which evicts keys at its memory limit.
+    #[inline(always)]
+    #[must_use]
+    pub const fn cache(&self) -> Cache<'_> {
+        Cache { store: self }
+    }
+
+    /// The removal of the expired keys and fields of this store.
+    #[inline(always)]
+    #[must_use]
+    pub const fn expiry(&self) -> Expiry<'_> {
+        Expiry { store: self }
+    }
+
+    /// This store as a replica of a ring.
+    #[inline(always)]
+    #[must_use]
+    pub const fn replica(&self) -> Replica<'_> {
+        Replica { store: self }
+    }
+
+    /// The read sets of the large commands that run on this store.
+    #[inline(always)]
+    #[must_use]
+    pub const fn read_sets(&self) -> ReadSetAccess<'_> {
+        ReadSetAccess { store: self }
+    }
+
+    /// The captures of this store, which read it as it was at one moment.
+    #[inline(always)]
+    #[must_use]
+    pub const fn captures(&self) -> CaptureAccess<'_> {
+        CaptureAccess { store: self }
+    }
+
+    /// The feed of changed keys of this store, and its keyspace notifications.
+    #[inline(always)]
+    #[must_use]
+    pub const fn listeners(&self) -> Listeners<'_> {
+        Listeners { store: self }
+    }
+
+    /// Reads many cells of this store, for snapshots, copies and comparisons.
+    #[inline(always)]
+    #[must_use]
+    pub const fn bulk(&self) -> BulkReader<'_> {
+        BulkReader { store: self }
+    }
+
+    /// The changes of this store that belong to loading it, from its files or from a primary.
+    #[inline(always)]
+    #[must_use]
+    pub const fn loading(&self) -> Loading<'_> {
+        Loading { store: self }
     }
 
     /// The latest time that any thread has used. Whoever reads it under the lock of a key finds the key expired if an
@@ -304,12 +365,6 @@ impl Store {
         self.table.prefetch_cells::<5>(hashes);
     }
 
-    /// Prefetches the promises for this hash.
-    #[inline]
-    pub fn prefetch_promise(&self, hash: KeyHash) {
-        self.promises.prefetch(hash);
-    }
-
     #[inline(always)]
     fn update_entry<'v, R, G: Exclusive>(
         &self,
@@ -344,99 +399,9 @@ impl Store {
         &self.table.journal
     }
 
-    /// What removes keys to make room for others.
-    #[must_use]
-    pub fn evictor(&self) -> &Evictor {
-        &self.evictor
-    }
-
-    /// Sets which keys may be removed to make room.
-    pub fn set_eviction(&self, policy: Eviction) {
-        self.evictor.set_policy(policy);
-        self.memory.leave_to_domains(0);
-        self.table.journal.observers.set(Observers::USES, policy != Eviction::Never);
-    }
-
-    /// The memory limit in bytes; `None`: no limit.
-    #[must_use]
-    pub fn memory_bytes_max(&self) -> Option<u64> {
-        self.memory.bytes_max()
-    }
-
-    /// Sets the memory limit. Memory in use beyond it stays, and nothing is added.
-    pub fn set_memory_bytes_max(&self, bytes_max: Option<u64>) {
-        self.memory.set_bytes_max(bytes_max);
-        self.table.outlets.retired.follow_limit(bytes_max);
-    }
-
-    /// Keeps also to the lowest limit of the other members of a mirror.
-    pub fn set_memory_ceiling(&self, bytes_max: Option<u64>) {
-        self.memory.set_max_of_others(bytes_max);
-    }
-
-    /// The limit of dead cells in bytes; `None`: no limit.
-    #[must_use]
-    pub fn dead_bytes_max(&self) -> Option<u64> {
-        self.memory.dead_bytes_max()
-    }
-
-    /// Sets the limit of dead cells; `None`: it follows the memory limit.
-    pub fn set_dead_bytes_max(&self, bytes_max: Option<u64>) {
-        self.memory.set_dead_bytes_max(bytes_max);
-    }
-
-    /// Records the resident bytes of cells, tables and unused memory of the allocator; returns how many bytes the
-    /// allocator holds unused. If they are too many, the limit of values is lowered for the time being.
-    pub fn note_resident_bytes(&self, bytes: u64, is_replica: bool) -> u64 {
-        let bytes = bytes.saturating_sub(self.retired_bytes());
-        self.memory.note_resident_bytes(bytes, is_replica && self.evictor.policy() != Eviction::Never)
-    }
-
     /// Takes the next step of a pass that empties sparse slabs. It never waits for a shard.
     pub fn defragment(&self, pass: &mut Defragmenter) -> Defragmented {
         self.table.defragment(pass)
-    }
-
-    /// Bytes of values and tables.
-    #[must_use]
-    pub fn used_bytes(&self) -> u64 {
-        self.memory.used_bytes()
-    }
-
-    /// Bytes of the cells and tables that were replaced or removed, and that readers without locks may still have.
-    #[must_use]
-    pub fn retired_bytes(&self) -> u64 {
-        self.table.outlets.retired.bytes() as u64
-    }
-
-    /// Takes a short step of the periodic work for readers without locks: frees some of the memory that they can no
-    /// longer have, and lets them go on after a listener was switched on. Returns whether more may be free.
-    pub fn attend_readers(&self) -> bool {
-        self.pass_shards();
-        let mut batches = 0;
-        while batches < FREED_BATCHES_MAX {
-            let freed @ 1.. = self.table.outlets.retired.free_some() else { return false };
-            batches += freed;
-        }
-        true
-    }
-
-    /// Bytes of dead cells.
-    #[must_use]
-    pub fn dead_bytes(&self) -> u64 {
-        self.memory.dead_bytes()
-    }
-
-    /// Bytes reserved for the dead cells that current values will leave when they expire.
-    #[must_use]
-    pub fn reserved_dead_bytes(&self) -> u64 {
-        u64::try_from(self.memory.reserved_bytes()).unwrap_or(0)
-    }
-
-    /// Bytes of the tables, which [`used_bytes`](Self::used_bytes) includes.
-    #[must_use]
-    pub fn table_bytes(&self) -> u64 {
-        self.table.bytes() as u64
     }
 
     /// Number of cells, including expired ones that were not swept yet.
@@ -492,7 +457,7 @@ impl Store {
     #[inline]
     fn charge(&self, key: &[u8], exchange: &Exchange) -> Result<(), Unstored> {
         let charged = self.memory.exchange(exchange, Source::Client);
-        charged.or_else(|error| self.charge_evicting(key, exchange, error))
+        charged.or_else(|error| self.cache().charge_evicting(key, exchange, error))
     }
 
     fn remove<G: Exclusive>(&self, entry: Entry<'_, G>, stamp: Stamp) {
@@ -515,7 +480,7 @@ impl Store {
         // A new expiry time is no new data.
         let keeps_value = || matches!(value, NewValue::Unchanged);
         self.journal().check_space().or_else(|full| match keeps_value() {
-            true => self.charge_reserve(0, Portion::Whole, full),
+            true => self.memory().charge_reserve(0, Portion::Whole, full),
             false => Err(full),
         })?;
         let mut digits = itoa::Buffer::new();
@@ -553,7 +518,7 @@ impl Store {
         let growth = entry.growth_bytes();
         let exchange = Exchange::new(entry.cell(), bytes, false, growth);
         if keeps_value() {
-            self.charge_kept_value(&exchange)?;
+            self.memory().charge_kept_value(&exchange)?;
         } else {
             self.charge(key, &exchange)?;
         }

@@ -83,8 +83,8 @@ impl<'s> Loader<'s> {
     /// Begins to load an empty store.
     #[must_use]
     pub fn new(store: &'s Store, reserves: bool) -> Self {
-        let memory_bytes_max = store.memory_bytes_max();
-        store.set_memory_bytes_max(None);
+        let memory_bytes_max = store.memory().bytes_max();
+        store.memory().set_bytes_max(None);
         Self { reserves, ..Self::for_purpose(store, Purpose::Starting { memory_bytes_max }) }
     }
 
@@ -97,7 +97,7 @@ impl<'s> Loader<'s> {
     /// Begins to load some keys into an empty store that no node will use.
     #[must_use]
     pub fn selecting(store: &'s Store, filter: KeyFilter<'s>) -> Self {
-        store.set_memory_bytes_max(None);
+        store.memory().set_bytes_max(None);
         Self::for_purpose(store, Purpose::Selecting(filter))
     }
 
@@ -176,7 +176,7 @@ impl<'s> Loader<'s> {
     fn limit_afterwards(&self) -> Option<u64> {
         match self.purpose {
             Purpose::Starting { memory_bytes_max } => memory_bytes_max,
-            _ => self.store.memory_bytes_max(),
+            _ => self.store.memory().bytes_max(),
         }
     }
 
@@ -199,7 +199,7 @@ impl<'s> Loader<'s> {
     /// Ends the snapshot, when all loaders have applied their pages. Cells up to `floor` were removed before it.
     pub fn end_snapshot(&mut self, floor: Stamp) {
         self.latest = self.latest.max(floor);
-        self.store.take_changed(drop);
+        self.store.bulk().take_changed(drop);
     }
 
     /// Applies the records of a group; `None` if one is malformed.
@@ -375,7 +375,7 @@ impl<'s> Loader<'s> {
     /// Ends loading. New versions will be above all that were loaded or removed.
     pub fn finish(mut self) {
         self.free_expired();
-        self.store.set_memory_bytes_max(self.limit_afterwards());
+        self.store.memory().set_bytes_max(self.limit_afterwards());
         self.store.table.note_latest(self.latest);
     }
 
@@ -458,7 +458,7 @@ fn exchange_for(entry: &Entry<'_>, new: &Cell, reserves: bool) -> (Exchange, i64
 impl Store {
     /// Whether a key has no cell, or one below this version.
     fn lacks_version(&self, key: &[u8], version: Version) -> bool {
-        self.inspect(self.hash(key), key, |cell| cell.is_none_or(|cell| cell.version < version))
+        self.replica().inspect(self.hash(key), key, |cell| cell.is_none_or(|cell| cell.version < version))
     }
 
     /// Charges a change. Only a follower's store has a limit meanwhile, and that has no dead cells.
@@ -467,4 +467,10 @@ impl Store {
             self.memory.charge_anyway(exchange.values_bytes());
         }
     }
+}
+
+/// The changes of a store that belong to loading it, from its files or from a primary.
+#[derive(Clone, Copy)]
+pub struct Loading<'s> {
+    pub(crate) store: &'s Store,
 }

@@ -5,15 +5,17 @@
 //! the memory of its dead cell is reserved at once. Cells that other replicas hold already (repairs and streamed cells)
 //! may exceed one limit while the sum of both accounts is within the sum of the limits, so that a full replica can
 //! catch up. A cell that dies may always do so, because it frees memory. Sizes are rounded up to size classes. The
-//! buffers of connections have their own limits. Writes that drain the store have a [reserve](super::reserve).
+//! buffers of connections have their own limits. Writes that drain the store have a [reserve].
 //!
 //! Threads charge memory in lumps, so that they rarely write the same cache line. Near the limit, unused parts of the
 //! lumps are returned first. A write is refused too early only if other threads take memory at the same moment. No
 //! lump lies above the limit, where any write could take it. In a full cache each thread keeps what it has evicted.
 
+mod reserve;
 pub(crate) mod retired;
 pub(crate) mod space_counts;
 pub(crate) mod timed_hashes;
+pub(crate) mod usage;
 
 use std::sync::atomic::{AtomicI64, Ordering};
 

@@ -8,7 +8,6 @@ pub(crate) mod compare;
 pub(crate) mod floors;
 pub mod for_request;
 pub(crate) mod promises;
-pub(crate) mod stream;
 pub(crate) mod transactions;
 
 use bytes::Bytes;
@@ -18,7 +17,7 @@ use crate::cell::sharing::{Shareable, is_long};
 use crate::cell::unresolved::{is_locked, is_unresolved};
 use crate::cell::{Cell, DeadCellKind};
 use crate::config::coordinator::BUSY_KEY_TIME;
-use crate::memory::{Allowance, Exchange, OutOfMemory};
+use crate::memory::{Allowance, Exchange, OutOfMemory, hollow_bytes};
 use crate::replica::promises::Bounds;
 use crate::table::entry::Entry;
 use crate::table::writer::Exclusive;
@@ -31,7 +30,7 @@ use annulus_core::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
 use annulus_core::config::coordinator::PROMISE_HOLDS_OFF_MS;
 use annulus_core::patch::{Difference, Patch};
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::types::{KeyHash, ValueType, Version, WallTime};
+use annulus_core::types::{KeyHash, Stamp, Token, ValueType, Version, WallTime};
 
 /// A cell to be stored, and the bytes that its value may be a part of.
 type Given<'a> = (PeerCell<'a>, Shareable<'a>);
@@ -47,11 +46,11 @@ pub(crate) enum Over {
 
 impl Cells for Store {
     fn inspect<R>(&self, key: &[u8], read: impl FnOnce(Option<PeerCell<'_>>) -> R) -> R {
-        Store::inspect(self, self.hash(key), key, read)
+        self.replica().inspect(self.hash(key), key, read)
     }
 
     fn merge(&self, key: &[u8], cell: PeerCell<'_>, from: Source, now: WallTime) -> Result<Merged, Full> {
-        Store::merge(self, self.hash(key), key, cell, from, now).map_err(Full::from)
+        self.replica().merge(self.hash(key), key, cell, from, now).map_err(Full::from)
     }
 
     fn prepare<R>(
@@ -60,7 +59,8 @@ impl Cells for Store {
         ballot: Version,
         read: impl FnOnce(Result<(Option<PeerCell<'_>>, Room), Superseded>) -> R,
     ) -> R {
-        self.promise(key, ballot, |found| read(found.map(|(cell, room)| (cell.map(describe), room))))
+        self.replica()
+            .promise(key, ballot, |found| read(found.map(|(cell, room)| (cell.map(describe), room))))
     }
 
     fn accept(
@@ -70,7 +70,7 @@ impl Cells for Store {
         next: Option<Version>,
         now: WallTime,
     ) -> Result<Accepted, Full> {
-        self.accept_shared(key, Over::Promise, (cell, Shareable(None)), next, now)
+        self.replica().accept_shared(key, Over::Promise, (cell, Shareable(None)), next, now)
     }
 
     fn accept_over(
@@ -81,7 +81,7 @@ impl Cells for Store {
         next: Option<Version>,
         now: WallTime,
     ) -> Result<Accepted, Full> {
-        self.accept_shared(key, Over::Base(base), (cell, Shareable(None)), next, now)
+        self.replica().accept_shared(key, Over::Base(base), (cell, Shareable(None)), next, now)
     }
 
     fn offer<R>(
@@ -98,11 +98,11 @@ impl Cells for Store {
             seeded_bug!(OfferPassesPromise => let is_unused = false);
             is_unused || promised.stamp.wall().after(BUSY_KEY_TIME) > ballot.stamp.wall()
         };
-        let is_free =
-            !bounds.promised.is_some_and(is_recent) && self.refuses_ballot(cell, &bounds, ballot).is_none();
+        let is_free = !bounds.promised.is_some_and(is_recent)
+            && self.replica().refuses_ballot(cell, &bounds, ballot).is_none();
         let room = is_free.then(|| {
             self.promises.promise(hash, ballot);
-            self.room(cell, entry.growth_bytes(), key.len())
+            self.replica().room(cell, entry.growth_bytes(), key.len())
         });
         read(cell.map(describe), room)
     }
@@ -117,7 +117,7 @@ impl Cells for Store {
         let hash = self.hash(key);
         let entry = self.table.entry(hash, key);
         // A replica that holds the base holds nothing above it. So its promise would count, and need not come first.
-        let settled = self.accepted(&entry, hash, cell.version, next);
+        let settled = self.replica().accepted(&entry, hash, cell.version, next);
         let allowance = if settled.is_none() { Allowance::Promised } else { Allowance::Client };
         let settled = settled.filter(|it| *it != Accepted::NotPromised);
         seeded_bug!(PatchPassesPromise => let settled = settled.filter(|it| !matches!(it, Accepted::Superseded(_))));
@@ -133,14 +133,14 @@ impl Cells for Store {
             }
         };
         // Near a limit the next ballot is not promised, so that the next change asks for memory first.
-        let next = next.filter(|_| self.has_ample_room());
+        let next = next.filter(|_| self.replica().has_ample_room());
         let promise = || self.promises.promise(hash, next.unwrap_or(cell.version));
-        self.put_patch(entry, key, cell, patch, allowance, promise)?;
+        self.replica().put_patch(entry, key, cell, patch, allowance, promise)?;
         Ok(Accepted::Stored { promises_next: next.is_some() })
     }
 
     fn catch_up(&self, key: &[u8], base: Option<Version>, cell: PeerCell<'_>) -> Result<Accepted, Full> {
-        self.catch_up_shared(key, base, (cell, Shareable(None)))
+        self.replica().catch_up_shared(key, base, (cell, Shareable(None)))
     }
 
     fn can_sync(&self) -> bool {
@@ -152,54 +152,78 @@ impl Cells for Store {
     }
 }
 
-impl Store {
+/// A store as a replica of a ring.
+#[derive(Clone, Copy)]
+pub struct Replica<'s> {
+    pub(crate) store: &'s Store,
+}
+
+impl<'s> Replica<'s> {
+    /// Allocates the table of promises. Otherwise the first promise does, which holds up its worker for tens of
+    /// milliseconds.
+    pub fn expect_promises(self) {
+        self.store.promises.allocate();
+    }
+
+    /// Refuses all ballots and versions up to `fence` from now on, for all keys. This node may have promised such
+    /// ballots before it restarted, and has forgotten them.
+    pub fn raise_fence(self, fence: Stamp) {
+        self.store.promises.raise_fence(fence);
+    }
+
+    /// Prefetches the promises for this hash.
+    #[inline]
+    pub fn prefetch_promise(self, hash: KeyHash) {
+        self.store.promises.prefetch(hash);
+    }
+
     /// Does what [`Cells::prepare`] says.
     #[inline]
     pub(crate) fn promise<R>(
-        &self,
+        self,
         key: &[u8],
         ballot: Version,
         read: impl FnOnce(Result<(Option<&Cell>, Room), Superseded>) -> R,
     ) -> R {
-        let hash = self.hash(key);
-        let entry = self.table.entry(hash, key);
-        if let Some(by) = self.refuses_ballot(entry.cell(), &self.promises.bounds(hash), ballot) {
+        let hash = self.store.hash(key);
+        let entry = self.store.table.entry(hash, key);
+        if let Some(by) = self.refuses_ballot(entry.cell(), &self.store.promises.bounds(hash), ballot) {
             return read(Err(by));
         }
-        self.promises.promise(hash, ballot);
+        self.store.promises.promise(hash, ballot);
         let room = self.room(entry.cell(), entry.growth_bytes(), key.len());
         read(Ok((entry.cell(), room)))
     }
 
     /// The largest cell that may replace `present`, if the table grows by `growth` and the key has this length.
-    fn room(&self, present: Option<&Cell>, growth: i64, key_bytes: usize) -> Room {
-        if self.takes_writes() { self.memory.room(present, growth, key_bytes) } else { Room::Bytes(0) }
+    fn room(self, present: Option<&Cell>, growth: i64, key_bytes: usize) -> Room {
+        if self.takes_writes() { self.store.memory.room(present, growth, key_bytes) } else { Room::Bytes(0) }
     }
 
     /// Why a ballot cannot be promised, if it cannot.
     #[inline]
-    fn refuses_ballot(&self, present: Option<&Cell>, bounds: &Bounds, ballot: Version) -> Option<Superseded> {
+    fn refuses_ballot(self, present: Option<&Cell>, bounds: &Bounds, ballot: Version) -> Option<Superseded> {
         let present = present.map(Cell::version).filter(|present| *present >= ballot);
         superseded(present, bounds, ballot).or_else(|| self.fence_above(ballot))
     }
 
     /// Does what [`Cells::accept`] or [`Cells::accept_over`] says.
     pub(crate) fn accept_shared(
-        &self,
+        self,
         key: &[u8],
         over: Over,
         (cell, shareable): Given<'_>,
         next: Option<Version>,
         now: WallTime,
     ) -> Result<Accepted, Full> {
-        let hash = self.hash(key);
-        let entry = self.table.entry(hash, key);
+        let hash = self.store.hash(key);
+        let entry = self.store.table.entry(hash, key);
         match (self.accepted(&entry, hash, cell.version, next), over) {
             (None | Some(Accepted::NotPromised), Over::Base(base)) => {
                 let is_newer = entry.cell().map(rank) > base;
                 seeded_bug!(AcceptedOverNewerCell => let is_newer = false);
                 if is_newer {
-                    self.promises.promise(hash, cell.version);
+                    self.store.promises.promise(hash, cell.version);
                     return Ok(holds(entry.cell()));
                 }
             }
@@ -209,8 +233,8 @@ impl Store {
         // Near a limit the next ballot is not promised, so that the next change asks for memory first.
         let next = next.filter(|_| self.has_ample_room());
         let promise = || {
-            self.promises.promise(hash, next.unwrap_or(cell.version));
-            seeded_bug!(AcceptedPromiseForgotten => self.promises.promise(hash, next.unwrap_or_default()));
+            self.store.promises.promise(hash, next.unwrap_or(cell.version));
+            seeded_bug!(AcceptedPromiseForgotten => self.store.promises.promise(hash, next.unwrap_or_default()));
         };
         // A removal is always accepted, like a repair: the replicas that it was decided from hold the key.
         let is_value = matches!(cell.content, Content::Value { .. });
@@ -225,17 +249,17 @@ impl Store {
 
     /// Does what [`Cells::catch_up`] says.
     pub(crate) fn catch_up_shared(
-        &self,
+        self,
         key: &[u8],
         base: Option<Version>,
         (cell, shareable): Given<'_>,
     ) -> Result<Accepted, Full> {
-        let hash = self.hash(key);
-        let entry = self.table.entry(hash, key);
+        let hash = self.store.hash(key);
+        let entry = self.store.table.entry(hash, key);
         let is_new = entry.cell().is_none_or(|present| rank(present) < cell.rank())
             && self.too_old(hash, &cell, Source::Repair).is_none();
         seeded_bug!(PromiseBindsCatchUp => let is_new =
-            is_new && self.promises.bounds(hash).above(cell.version).is_none());
+            is_new && self.store.promises.bounds(hash).above(cell.version).is_none());
         if !is_new {
             return Ok(holds(entry.cell()));
         }
@@ -254,8 +278,8 @@ impl Store {
 
     /// The value of a key, also if it has expired, if it has this version. Only a short value is copied.
     #[must_use]
-    pub fn value_of_version(&self, hash: KeyHash, key: &[u8], version: Version) -> Option<Bytes> {
-        self.table.read(hash, key, |cell| {
+    pub fn value_of_version(self, hash: KeyHash, key: &[u8], version: Version) -> Option<Bytes> {
+        self.store.table.read(hash, key, |cell| {
             let cell = cell.filter(|cell| cell.version() == version && !cell.is_dead())?;
             Some(LiveCell(cell.lend()).share_whole())
         })
@@ -263,14 +287,14 @@ impl Store {
 
     /// The result of accepting `version`, if it is known without storing the cell.
     fn accepted<G: Exclusive>(
-        &self,
+        self,
         entry: &Entry<'_, G>,
         hash: KeyHash,
         version: Version,
         next: Option<Version>,
     ) -> Option<Accepted> {
         let present = entry.cell().map(Cell::version);
-        let bounds = self.promises.bounds(hash);
+        let bounds = self.store.promises.bounds(hash);
         if present == Some(version) {
             // The next ballot is above the version. It was promised together with it, which proves that the version was
             // accepted here.
@@ -294,28 +318,28 @@ impl Store {
 
     /// Passes the key's cell to `read`, also if it has expired, under the shard's shared lock.
     #[inline]
-    pub fn inspect<R>(&self, hash: KeyHash, key: &[u8], read: impl FnOnce(Option<PeerCell<'_>>) -> R) -> R {
-        self.table.prefetch_slot(hash, true);
-        self.table.read(hash, key, |cell| read(cell.map(describe)))
+    pub fn inspect<R>(self, hash: KeyHash, key: &[u8], read: impl FnOnce(Option<PeerCell<'_>>) -> R) -> R {
+        self.store.table.prefetch_slot(hash, true);
+        self.store.table.read(hash, key, |cell| read(cell.map(describe)))
     }
 
     /// The same, and a cache counts it as a use.
     #[inline]
     pub fn inspect_as_use<R>(
-        &self,
+        self,
         hash: KeyHash,
         key: &[u8],
         read: impl FnOnce(Option<PeerCell<'_>>) -> R,
     ) -> R {
-        slept(self.table.read_counted((hash, key), LockMode::Sleeps, |cell| read(cell.map(describe))))
+        slept(self.store.table.read_counted((hash, key), LockMode::Sleeps, |cell| read(cell.map(describe))))
     }
 
     /// Returns the summary of the key's cell, and appends its string to `value`. A cache counts this as a use. `None`
     /// if the string is long, or the cell is not saved yet.
     #[inline]
-    pub fn read_short(&self, hash: KeyHash, key: &[u8], value: &mut Vec<u8>) -> Option<Option<Summary>> {
-        self.journal().take_awaited();
-        let found = slept(self.table.read_counted((hash, key), LockMode::Sleeps, |cell| {
+    pub fn read_short(self, hash: KeyHash, key: &[u8], value: &mut Vec<u8>) -> Option<Option<Summary>> {
+        self.store.journal().take_awaited();
+        let found = slept(self.store.table.read_counted((hash, key), LockMode::Sleeps, |cell| {
             let Some(cell) = cell.map(describe) else { return Some(None) };
             let summary = cell.summary();
             let string = if summary.kind.is_collection() { &[] } else { cell.value() };
@@ -324,7 +348,7 @@ impl Store {
                 Some(summary)
             })
         }));
-        found.filter(|_| self.journal().take_awaited().is_none())
+        found.filter(|_| self.store.journal().take_awaited().is_none())
     }
 
     /// Stores `cell` if it ranks above the present one and no promise or fence forbids it.
@@ -333,7 +357,7 @@ impl Store {
     /// [`OutOfMemory`] if that needs memory beyond the limit; then nothing was changed.
     #[inline]
     pub fn merge(
-        &self,
+        self,
         hash: KeyHash,
         key: &[u8],
         cell: PeerCell<'_>,
@@ -345,7 +369,7 @@ impl Store {
 
     #[inline]
     pub(crate) fn merge_shared(
-        &self,
+        self,
         hash: KeyHash,
         key: &[u8],
         (cell, shareable): Given<'_>,
@@ -354,8 +378,8 @@ impl Store {
     ) -> Result<Merged, OutOfMemory> {
         let (is_reader, from) =
             if from == Source::WriteBack { (true, Source::Repair) } else { (false, from) };
-        let entry = self.table.entry(hash, key);
-        let bounds = self.promises.bounds(hash);
+        let entry = self.store.table.entry(hash, key);
+        let bounds = self.store.promises.bounds(hash);
         let present = entry.cell().map(rank).unwrap_or_default();
         let above = bounds.above(cell.version);
         if present >= cell.rank() && entry.cell().is_some() {
@@ -397,16 +421,16 @@ impl Store {
         }
         let stored = self.put(entry, key, (cell, shareable), from.into(), now, || ());
         if stored == Err(OutOfMemory::Values) && from == Source::Client {
-            self.note_refused(key.len(), cell.value().len());
+            self.store.cache().on_refused(key.len(), cell.value().len());
         }
         Ok(Merged::Stored { existed: stored? })
     }
 
     /// The fence of anti-entropy rounds, if it forbids this version to clients and proposers.
     #[inline]
-    fn fence_above(&self, version: Version) -> Option<Superseded> {
+    fn fence_above(self, version: Version) -> Option<Superseded> {
         seeded_bug!(RoundFenceIgnored => return None);
-        let fence = self.floors.fence();
+        let fence = self.store.floors.fence();
         let by = Version::last_of(fence);
         (version.stamp <= fence).then_some(Superseded { by, what: Supersession::Fence })
     }
@@ -415,11 +439,11 @@ impl Store {
     /// collection floor, because the replicas compare their cells before they raise it. But an expiry mark is new even
     /// if its version is not, and those that compare may have passed it.
     #[inline]
-    fn too_old(&self, hash: KeyHash, cell: &PeerCell<'_>, from: Source) -> Option<Superseded> {
+    fn too_old(self, hash: KeyHash, cell: &PeerCell<'_>, from: Source) -> Option<Superseded> {
         if from == Source::Client || matches!(cell.content, Content::Expired) {
             return self.fence_above(cell.version);
         }
-        let floor = self.floors.stamp_of(hash.token());
+        let floor = self.store.floors.stamp_of(hash.token());
         let by = Version::last_of(floor);
         (cell.version.stamp <= floor).then_some(Superseded { by, what: Supersession::Fence })
     }
@@ -430,7 +454,7 @@ impl Store {
     /// # Errors
     /// [`OutOfMemory`] if that needs memory beyond the limit; then nothing was changed.
     pub fn merge_streamed(
-        &self,
+        self,
         hash: KeyHash,
         key: &[u8],
         cell: PeerCell<'_>,
@@ -441,14 +465,14 @@ impl Store {
 
     /// Does the same with a cell of a page, which is shared if the cell is most of it.
     pub fn merge_of_page(
-        &self,
+        self,
         hash: KeyHash,
         key: &[u8],
         (cell, page): Given<'_>,
         now: WallTime,
     ) -> Result<(), OutOfMemory> {
         seeded_bug!(PromisesBindStreams => return self.merge(hash, key, cell, Source::Repair, now).map(drop));
-        let entry = self.table.entry(hash, key);
+        let entry = self.store.table.entry(hash, key);
         if entry.cell().is_none_or(|present| rank(present) < cell.rank()) {
             self.put(entry, key, (cell, page), Allowance::Repair, now, || ())?;
         }
@@ -457,8 +481,8 @@ impl Store {
 
     /// Stores a `cell` that a majority holds if it ranks above the present one, whatever was promised; returns whether
     /// it has. A copy that arrives after its key was removed and collected is below the floor.
-    pub(crate) fn merge_chosen(&self, hash: KeyHash, key: &[u8], cell: PeerCell<'_>) -> bool {
-        let entry = self.table.entry(hash, key);
+    pub(crate) fn merge_chosen(self, hash: KeyHash, key: &[u8], cell: PeerCell<'_>) -> bool {
+        let entry = self.store.table.entry(hash, key);
         entry.cell().is_none_or(|present| rank(present) < cell.rank())
             && self.too_old(hash, &cell, Source::Repair).is_none()
             && self
@@ -470,7 +494,7 @@ impl Store {
     /// cell `keeps_value`: a proposer has left the value as it is, so the cell may take the reserve.
     #[inline]
     fn admit<G: Exclusive>(
-        &self,
+        self,
         entry: &Entry<'_, G>,
         key: &[u8],
         kind: Kind,
@@ -483,14 +507,14 @@ impl Store {
         seeded_bug!(TransactionsWithoutReserve => let uses_reserve = false);
         let mut allowance = Some(if uses_reserve { Allowance::Transaction } else { from });
         if is_unresolved {
-            self.unresolved.note_stored(key);
+            self.store.unresolved.note_stored(key);
         }
         if allowance.is_some_and(Allowance::is_new_data) && kind != Kind::Tombstone && !self.has_ample_room()
         {
             if entry.cell().is_some_and(|present| !present.is_dead() && keeps_value(present)) {
                 allowance = None;
             } else {
-                self.journal().check_space()?;
+                self.store.journal().check_space()?;
             }
         }
         entry.note_written();
@@ -499,17 +523,17 @@ impl Store {
 
     /// Charges a change as [`admit`](Self::admit) has said.
     #[inline]
-    fn charge_admitted(&self, exchange: &Exchange, allowance: Option<Allowance>) -> Result<(), OutOfMemory> {
+    fn charge_admitted(self, exchange: &Exchange, allowance: Option<Allowance>) -> Result<(), OutOfMemory> {
         match allowance {
-            Some(allowance) => self.memory.exchange(exchange, allowance),
-            None => self.charge_kept_value(exchange),
+            Some(allowance) => self.store.memory.exchange(exchange, allowance),
+            None => self.store.memory().charge_kept_value(exchange),
         }
     }
 
     /// Applies a patch to the present value, which it fits, for the version and expiry time of `cell`. If there is
     /// enough space, calls `sure` under the same lock.
     fn put_patch<G: Exclusive>(
-        &self,
+        self,
         entry: Entry<'_, G>,
         key: &[u8],
         cell: PeerCell<'_>,
@@ -525,14 +549,14 @@ impl Store {
         let exchange = Exchange::new(entry.cell(), bytes, false, 0);
         self.charge_admitted(&exchange.reserving(entry.cell(), key.len(), expires_at.is_some()), allowance)?;
         sure();
-        Self::patch(entry, version, expires_at, Difference::Patch(patch));
+        Store::patch(entry, version, expires_at, Difference::Patch(patch));
         Ok(())
     }
 
     /// Replaces the present cell by `cell`. If there is enough space, calls `sure` under the same lock. Returns
     /// whether a live value was replaced.
     fn put<G: Exclusive>(
-        &self,
+        self,
         mut entry: Entry<'_, G>,
         key: &[u8],
         (cell, shareable): Given<'_>,
@@ -574,8 +598,30 @@ impl Store {
             None if is_long(value) => Cell::holding(cell.version, expires_at, key, shareable.share(value)),
             None => Cell::new(cell.version, expires_at, key, &[], value),
         };
-        self.put_cell(entry, cell.of_type(value_type), growth);
+        self.store.put_cell(entry, cell.of_type(value_type), growth);
         Ok(existed)
+    }
+
+    /// Drops the cells whose tokens this node does not own, from `shards` shards beginning with `first`. Returns the
+    /// next shard; `None` at the end.
+    pub fn drop_unowned(self, first: usize, shards: usize, own: impl Fn(Token) -> bool) -> Option<usize> {
+        let end = self.store.table.shards().min(first + shards);
+        for shard in first..end {
+            let mut foreign: Vec<Box<[u8]>> = Vec::new();
+            self.store.table.for_each(shard, |cells| {
+                foreign.extend(cells.filter(|(token, _)| !own(*token)).map(|(_, cell)| cell.key().into()));
+            });
+            for key in foreign {
+                let entry = self.store.table.entry(self.store.hash(&key), &key);
+                let Some(cell) = entry.cell() else { continue };
+                let (stamp, expires) = (cell.version().stamp, cell.expires());
+                self.store.remove(entry, stamp);
+                if expires {
+                    self.store.memory.release_reserved(hollow_bytes(key.len()));
+                }
+            }
+        }
+        (end < self.store.table.shards()).then_some(end)
     }
 }
 

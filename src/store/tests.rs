@@ -44,7 +44,7 @@ pub(crate) fn store(shards: usize, memory_bytes_max: Option<u64>) -> Store {
 
 /// Frees what writers have retired. The epochs belong to the process, so readers of other tests may delay that.
 fn free_retired(store: &Store) {
-    while store.attend_readers() || store.retired_bytes() > 0 {
+    while store.memory().free_retired() || store.memory().retired_bytes() > 0 {
         std::thread::yield_now();
     }
 }

@@ -80,7 +80,7 @@ fn restarted(disk: &SimulatedDisk, expired: ExpiredValues) -> Result<Store, Load
 
 /// The value of a key, if it has a cell that is not dead.
 fn value_of(store: &Store, key: &str) -> Option<Vec<u8>> {
-    store.inspect(store.hash(key.as_bytes()), key.as_bytes(), |cell| match cell?.content {
+    store.replica().inspect(store.hash(key.as_bytes()), key.as_bytes(), |cell| match cell?.content {
         Content::Value { value, .. } => Some(value.to_vec()),
         _ => None,
     })
@@ -96,7 +96,7 @@ struct Measured<'s> {
 impl Replay for Measured<'_> {
     fn replay(&mut self, group: Vec<u8>) -> Option<()> {
         self.loaders.iter_mut().try_for_each(|loader| loader.apply(&group))?;
-        self.peak_bytes = self.peak_bytes.max(self.store.used_bytes());
+        self.peak_bytes = self.peak_bytes.max(self.store.memory().used_bytes());
         Some(())
     }
 }
@@ -169,7 +169,7 @@ fn an_older_value_does_not_return_in_the_place_of_an_expired_one() {
     assert!(content_of(&restarted(&disk, STANDALONE).unwrap()).is_empty());
     let store = restarted(&disk, RING).unwrap();
     let hollow = Cell { version: version(2), content: Content::Hollow { expires_at: WallTime(3) } };
-    store.inspect(store.hash(b"key"), b"key", |cell| assert_eq!(cell, Some(hollow)));
+    store.replica().inspect(store.hash(b"key"), b"key", |cell| assert_eq!(cell, Some(hollow)));
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn the_removal_of_a_patched_value_that_has_expired_meanwhile_is_recorded() {
     let store =
         restarted(&log_of([patched].into_iter().chain(much_passing(0, 4, 1000))), STANDALONE).unwrap();
     store.journal().begin(0);
-    store.remove_loaded_expired(NOW);
+    store.loading().remove_expired(NOW);
     assert!(store.is_empty());
     let last = vec![appended("key", 1, &long, 2, Some(5))];
     assert!(loaded(&log_of([last, recorded(&store)])).0.is_empty());
@@ -221,8 +221,8 @@ fn a_replica_does_not_load_the_many_dead_cells_that_it_had_collected() {
     let floor = CollectionFloor { stamp: version(1).stamp, expired: WallTime(0) };
     store.raise_floor(TokenSpan { first: Token(0), last: Token(u64::MAX) }, floor);
     let mut sweeper = Sweeper::new(0, 1);
-    while store.collect(&mut sweeper, 1) > 0 {}
+    while store.replica().collect(&mut sweeper, 1) > 0 {}
     assert!(store.is_empty());
     let store = restarted(&log_of([tombstones(), recorded(&store)]), RING).unwrap();
-    assert!(store.dead_bytes() < 2 << 20, "{}", store.dead_bytes());
+    assert!(store.memory().dead_bytes() < 2 << 20, "{}", store.memory().dead_bytes());
 }

@@ -135,5 +135,7 @@ fn collections_and_patches_have_these_bytes() {
     stored.put("log-00000001", &bytes(&TYPED_SEGMENT));
     let (store, content) =
         (loaded(&stored).0, Content::Value { value: b"befoehand", expires_at, value_type: ValueType::List });
-    store.inspect(store.hash(b"list"), b"list", |cell| assert_eq!(cell, Some(Cell { version, content })));
+    store
+        .replica()
+        .inspect(store.hash(b"list"), b"list", |cell| assert_eq!(cell, Some(Cell { version, content })));
 }

@@ -90,7 +90,7 @@ fn small_store(hash_seed: u64) -> Store {
 fn content_of(store: &Store) -> Content {
     let (mut content, mut from) = (Content::new(), Some(Token(0)));
     while let Some(token) = from {
-        from = store.stream(
+        from = store.bulk().stream(
             token,
             |_| true,
             |key, cell| {
@@ -192,7 +192,7 @@ impl Process {
     /// Whether a key that is absent would get a version that is not above its last one.
     fn repeats_a_version(&self) -> bool {
         let mut removed = self.state.stamps.iter().filter(|(key, _)| !self.state.content.contains_key(*key));
-        removed.any(|(_, stamp)| *stamp > self.store.removed_until())
+        removed.any(|(_, stamp)| *stamp > self.store.bulk().removed_until())
     }
 
     /// Writes what has changed as a group, and syncs it.
@@ -228,7 +228,7 @@ impl Process {
         };
         let mut is_late = self.mistake == Mistake::LateSegment;
         if self.mistake == Mistake::ChangesForgotten {
-            self.store.take_changed(drop);
+            self.store.bulk().take_changed(drop);
         }
         let (segment, seed) = (segment + u64::from(is_late), random.u64(..));
         let mut snapshot =

@@ -142,7 +142,7 @@ fn a_value_that_expires_between_its_last_patch_and_a_snapshot_is_no_damage() {
     let mut saving = Saving::new(Some(WallTime(99)));
     let segment = saving.log.begin_segment().unwrap();
     saving.put(NewValue::Appended(b"more"), Some(WallTime(99)));
-    assert_eq!(saving.store.sweep(&mut Sweeper::new(0, 1), WallTime(100), usize::MAX), 1);
+    assert_eq!(saving.store.expiry().sweep(&mut Sweeper::new(0, 1), WallTime(100), usize::MAX), 1);
     saving.save();
     write_snapshot(&saving.disk, &saving.store, Manifest::default(), segment);
     assert!(loaded(&saving.disk).0.is_empty());

@@ -153,7 +153,7 @@ pub(crate) fn each_cell<E>(
             failed = failed.take().or_else(|| visit(key, cell).err());
             failed.is_none()
         };
-        from = store.stream(token, |_| true, visit);
+        from = store.bulk().stream(token, |_| true, visit);
     }
     failed.map_or(Ok(()), Err)
 }

@@ -20,9 +20,9 @@ impl Publishing {
     /// Queues the messages of the events that wait in the store. The caller holds the order of the node's messages.
     #[inline]
     pub(crate) fn post_announced(&mut self, shared: &Shared, clock: Clock) {
-        if shared.store.announcements().are_waiting() {
+        if shared.store.listeners().announcements().are_waiting() {
             let mut events = std::mem::take(&mut self.events);
-            shared.store.announcements().take(&mut events);
+            shared.store.listeners().announcements().take(&mut events);
             events.drain(|key, event, _| self.post_event(shared, clock, (key, None), event));
             self.events = events;
         }
@@ -36,7 +36,7 @@ impl Publishing {
         (key, version): (&[u8], Option<Version>),
         event: KeyEvent,
     ) {
-        let (classes, (space, name)) = (shared.store.announcements().classes(), Space::of(key));
+        let (classes, (space, name)) = (shared.store.listeners().announcements().classes(), Space::of(key));
         if !space.is_database() || !classes.include(event) {
             return;
         }

@@ -79,7 +79,7 @@ impl Dispatcher<'_, '_> {
         arguments: &Arguments<'_>,
         given: Given,
     ) -> Result<Dispatch, CommandError> {
-        if self.worker.shared.store.announcements().classes().include(KeyEvent::Keymiss)
+        if self.worker.shared.store.listeners().announcements().classes().include(KeyEvent::Keymiss)
             && self.is_program_of_reads(&command)
         {
             return Ok(self.begin_in_series(arguments, given));

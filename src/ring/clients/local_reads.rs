@@ -60,7 +60,7 @@ impl CommandSeries {
             let rank = if let Some(before) = same {
                 before.rank
             } else {
-                let cell = store.inspect(hash, key, |cell| cell.as_ref().map(Cell::summary));
+                let cell = store.replica().inspect(hash, key, |cell| cell.as_ref().map(Cell::summary));
                 if cell.is_some_and(|cell| !coordinator.can_confirm(cell, with)) {
                     break;
                 }
@@ -118,12 +118,12 @@ fn evaluate(command: &mut SeriesCommand, operations: &mut Operations, store: &St
     // It may have waited long, behind a write with a later time.
     setting.now = setting.now.max(wall);
     let (key, hash) = command.read_key()?;
-    if operations.cache.is_on() && store.shows_read_of_majority(hash, key) {
+    if operations.cache.is_on() && store.cache().shows_read_of_majority(hash, key) {
         let (context, read) = (RequestContext::at(Level::Quorum), KeyOperation::Read(Read::Exists));
         operations.begin_or_postpone(store, Waiting::Nobody, key, hash, context, &read);
     }
     let (evaluator, mut node) = operations.outbox.evaluation.parts();
-    store.inspect_as_use(hash, key, |cell| {
+    store.replica().inspect_as_use(hash, key, |cell| {
         let rank: Option<Rank> = cell.as_ref().map(Cell::rank);
         seeded_bug!(ChangedCellEvaluated => let rank = command.rank);
         if rank != command.rank || cell.is_some_and(|cell| !cell.content.kind().needs_no_round(wall)) {

@@ -248,7 +248,7 @@ impl Offered {
         if now >= self.until {
             *self = Self { bytes: 0, until: now.after(EVALUATED_SCRIPT_LIFETIME) };
         }
-        let share = store.memory_bytes_max().map_or(u64::MAX, |bytes| bytes / EVALUATED_SCRIPT_SHARE);
+        let share = store.memory().bytes_max().map_or(u64::MAX, |bytes| bytes / EVALUATED_SCRIPT_SHARE);
         let admits = self.bytes + bytes as u64 <= share.min(EVALUATED_SCRIPT_BYTES_MAX)
             && store.counts(Space::SCRIPTS).cells < LOADED_SCRIPTS_MAX;
         self.bytes += if admits { bytes as u64 } else { 0 };
@@ -348,8 +348,8 @@ impl Programs {
             timeout,
             flushed,
             hash_seed,
-            evicted_bytes_max: store.evicted_bytes_max(),
-            reserve_bytes: store.reserve_bytes(),
+            evicted_bytes_max: store.cache().evicted_bytes_max(),
+            reserve_bytes: store.memory().reserve_bytes(),
             last_number,
             evaluator,
             environment,

@@ -133,7 +133,9 @@ impl Dispatcher<'_, '_> {
         };
         let started = parsed.and_then(|command| match command {
             Command::MultiKey { .. } => Ok(self.begin_in_series(arguments, given)),
-            Command::Read { key, read: Read::Frequency } if self.worker.shared.store.evictor().evicts() => {
+            Command::Read { key, read: Read::Frequency }
+                if self.worker.shared.store.cache().evictor().evicts() =>
+            {
                 let read = Read::KnownFrequency(
                     self.worker
                         .frequency(given.hash, key)
@@ -229,10 +231,10 @@ impl Dispatcher<'_, '_> {
     fn read_here(&mut self, given: Given, key: &[u8], read: Read) -> bool {
         let Self { worker, client, .. } = self;
         let Given { operation, dialect, hash, .. } = given;
-        let (mark, unlocked) = (client.out.mark(), worker.shared.store.unlocked(hash, key));
+        let (mark, unlocked) = (client.out.mark(), worker.shared.store.replica().unlocked(hash, key));
         let Some(unlocked) = unlocked else { return false };
         let was_read = read_one(worker, operation, hash, key, read, dialect, client.out).is_ok();
-        if !was_read || !worker.shared.store.is_still(unlocked) {
+        if !was_read || !worker.shared.store.replica().is_still(unlocked) {
             client.out.rewind(mark);
             return false;
         }
@@ -241,7 +243,10 @@ impl Dispatcher<'_, '_> {
             client.out.rewind(mark);
         }
         let store = &worker.shared.store;
-        if self.operations.coordinator.draw_repair_for_next_read(|random| store.shows_read(hash, key, random))
+        if self
+            .operations
+            .coordinator
+            .draw_repair_for_next_read(|random| store.cache().shows_read(hash, key, random))
         {
             let (context, read) = (given.context, KeyOperation::Read(read));
             self.operations.begin(Waiting::Nobody, key, hash, context, &read);

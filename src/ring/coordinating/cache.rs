@@ -93,7 +93,7 @@ fn padding_bytes(store: &Store, key: &[u8], hash: KeyHash, operation: &KeyOperat
         Some((_, Update::SetBit { offset, .. })) => offset / 8,
         _ => return 0,
     };
-    let present_bytes = store.inspect(hash, key, |cell| cell.map_or(0, |cell| cell.value().len()));
+    let present_bytes = store.replica().inspect(hash, key, |cell| cell.map_or(0, |cell| cell.value().len()));
     (offset.min(VALUE_BYTES_MAX_BOUND as u64) as usize).saturating_sub(present_bytes)
 }
 
@@ -240,7 +240,7 @@ impl Cache {
         under_way: usize,
         outbox: &mut Outbox,
     ) {
-        let evicts = match store.evictor().policy() {
+        let evicts = match store.cache().evictor().policy() {
             Eviction::Never => false,
             Eviction::Volatile => role == ReplicaRole::Active,
             Eviction::All => matches!(role, ReplicaRole::Active | ReplicaRole::Recovering),
@@ -258,7 +258,7 @@ impl Cache {
             self.evicted_bytes -= bytes;
             match removed {
                 Some(true) => {
-                    store.evictor().note_evicted();
+                    store.cache().evictor().note_evicted();
                     evicted_bytes += bytes;
                 }
                 Some(false) => {}
@@ -272,13 +272,13 @@ impl Cache {
         if outbox.turn.now >= self.wanted.1 {
             self.wanted.0 = 0;
         }
-        if let Some(bytes) = store.evictor().take_refused_bytes() {
+        if let Some(bytes) = store.cache().evictor().take_refused_bytes() {
             self.want(bytes, outbox.turn.now);
         }
         let wanted_bytes =
             self.wanted.0 + self.postponed.front().map_or(0, |first| self.room_for(first.bytes()));
         self.pressure = (evicts && outbox.turn.now >= self.exhausted_until)
-            .then(|| store.pressure(wanted_bytes, nodes <= replicas));
+            .then(|| store.cache().pressure(wanted_bytes, nodes <= replicas));
         (self.writers, self.sampled_shards) = (writers, 0);
         if let Some(Pressure { waits_above_bytes: [wanted, most], .. }) = self.pressure {
             let followed = evicted_bytes * workers / 4 * 3;
@@ -299,8 +299,10 @@ impl Cache {
         let is_within_turn = count < EVICTIONS_PER_TURN_MAX && self.sampled_shards < SHARDS_PER_TURN_MAX;
         if let Some(pressure) = pressure.filter(|_| self.evictions.len() < EVICTIONS_MAX && is_within_turn) {
             let is_evicted = |hash: KeyHash| self.evictions.contains_key(&hash.0);
-            match store.victim(pressure.needs_expiring, is_evicted, &mut self.sampled_shards) {
-                Some(victim) => return Some(self.evict(now, victim, store.announcements().are_on())),
+            match store.cache().victim(pressure.needs_expiring, is_evicted, &mut self.sampled_shards) {
+                Some(victim) => {
+                    return Some(self.evict(now, victim, store.listeners().announcements().are_on()));
+                }
                 None if self.evictions.is_empty() => {
                     (self.pressure, self.exhausted_until) = (None, now.after(PAUSE));
                 }

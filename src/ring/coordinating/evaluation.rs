@@ -144,6 +144,6 @@ impl LocalCells for OwnCells<'_> {
     }
 
     fn is_locked(&self, hash: KeyHash, key: &[u8]) -> bool {
-        self.0.unlocked(hash, key).is_none()
+        self.0.replica().unlocked(hash, key).is_none()
     }
 }

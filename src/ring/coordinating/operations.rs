@@ -217,7 +217,7 @@ impl Operations {
     /// Starts the writes that clients have requested in this turn.
     #[inline]
     pub(crate) fn begin_combined(&mut self, store: &Store) {
-        self.combined.has_room = store.has_ample_room();
+        self.combined.has_room = store.replica().has_ample_room();
         if self.combined.len() == 0 {
             return;
         }
@@ -246,8 +246,8 @@ impl Operations {
     ) {
         if self.cache.is_on() && matches!(key_operation, KeyOperation::Read(_)) {
             self.coordinator.draw_repair_for_next_read(|random| match context.level {
-                Level::One => store.shows_read(hash, key, random),
-                Level::Quorum | Level::Linearizable => store.shows_read_of_majority(hash, key),
+                Level::One => store.cache().shows_read(hash, key, random),
+                Level::Quorum | Level::Linearizable => store.cache().shows_read_of_majority(hash, key),
                 Level::All => false,
             });
         }
@@ -329,7 +329,7 @@ impl Operations {
         sequence: u64,
         mut part: Part<'_>,
     ) {
-        if shared.store.announcements().are_on() {
+        if shared.store.listeners().announcements().are_on() {
             self.give_to_proposer(&owner, &mut part);
         }
         pending_replies.note_begun(sequence, part.bytes());

@@ -324,15 +324,18 @@ impl Effects for Outbox {
     }
 
     fn announce_events(&mut self, key: &[u8], version: Option<Version>, events: &[KeyEvent]) {
-        let classes =
-            self.evaluation.store().map(|store| store.announcements().classes()).unwrap_or_default();
+        let classes = self
+            .evaluation
+            .store()
+            .map(|store| store.listeners().announcements().classes())
+            .unwrap_or_default();
         let published = events.iter().filter(|event| classes.include(**event));
         published.for_each(|event| self.events.push(key, *event, version));
     }
 
     fn want_room(&mut self, key_bytes: usize, value_bytes: usize) {
         if let Some(store) = self.evaluation.store() {
-            store.note_refused(key_bytes, value_bytes);
+            store.cache().on_refused(key_bytes, value_bytes);
         }
     }
 
@@ -341,16 +344,16 @@ impl Effects for Outbox {
     }
 
     fn local_value(&mut self, hash: KeyHash, key: &[u8], version: Version) -> Option<Bytes> {
-        self.evaluation.store()?.value_of_version(hash, key, version)
+        self.evaluation.store()?.replica().value_of_version(hash, key, version)
     }
 
     fn local_bytes(&self, hash: KeyHash, key: &[u8]) -> usize {
-        let bytes_of = |store: &Store| store.inspect(hash, key, |cell| Some(cell?.value().len()));
+        let bytes_of = |store: &Store| store.replica().inspect(hash, key, |cell| Some(cell?.value().len()));
         self.evaluation.store().and_then(bytes_of).unwrap_or(0)
     }
 
     fn is_promised(&self, hash: KeyHash, key: &[u8]) -> bool {
-        self.evaluation.store().is_some_and(|store| store.is_promised(hash, key))
+        self.evaluation.store().is_some_and(|store| store.replica().is_promised(hash, key))
     }
 
     fn stores(&self, change: &[u8]) -> bool {
@@ -373,7 +376,7 @@ impl Effects for Outbox {
     ) -> Option<Option<Summary>> {
         let store = self.evaluation.store().filter(|_| self.is_local_active)?;
         let timed = self.evaluation.clock().filter(|_| self.local_read_ns == 0).map(|it| (it, it.now()));
-        let found = store.read_short(hash, key, value);
+        let found = store.replica().read_short(hash, key, value);
         if let Some((clock, begun)) = timed {
             self.local_read_ns = clock.now().nanos_since(begun).max(1);
         }
@@ -392,7 +395,8 @@ impl Effects for Outbox {
         } else if transaction::decide::lock_of(input).is_some() {
             CellAction::Wait { locks: false }
         } else {
-            evaluated.announces = self.evaluation.store().is_some_and(|store| store.announcements().are_on());
+            evaluated.announces =
+                self.evaluation.store().is_some_and(|store| store.listeners().announcements().are_on());
             let action = decide(input, self.value_bytes_max, |value| self.turn.share(value), evaluated);
             evaluated.uses_reserve = evaluated.uses_reserve && has_reserve(self.evaluation.store());
             action
@@ -404,7 +408,7 @@ impl Effects for Outbox {
     }
 
     fn has_disk_space(&self) -> bool {
-        self.evaluation.store().is_none_or(Store::takes_writes)
+        self.evaluation.store().is_none_or(|store| store.replica().takes_writes())
     }
 
     fn evaluate_aside(&mut self, operation: OperationId, input: &ChangeInput<'_>) {
@@ -417,7 +421,7 @@ impl Effects for Outbox {
 /// Whether a new expiry time may take the reserve of the replicas. The last eighth is left alone, so that the change is
 /// refused here, and not by only some of the replicas.
 fn has_reserve(store: Option<&Store>) -> bool {
-    store.map(Store::reserve_in_use).is_some_and(|(spent, bytes)| spent < bytes - bytes / 8)
+    store.map(|store| store.memory().reserve_in_use()).is_some_and(|(spent, bytes)| spent < bytes - bytes / 8)
 }
 
 /// Whether the reply to a change says that it has removed its key.

@@ -37,7 +37,7 @@ impl<'a> Lookahead<'a> {
             self.hashes[self.count] = store.hash(request.key);
             store.prefetch_slot(self.hashes[self.count]);
             if !matches!(request.task, ReplicaTask::Read | ReplicaTask::ReadVersion) {
-                store.prefetch_promise(self.hashes[self.count]);
+                store.replica().prefetch_promise(self.hashes[self.count]);
             }
         }
         self.messages[self.count] = Some(message);

@@ -121,7 +121,7 @@ fn page_for(
     let quiet = cluster.background.read(Background::is_quiet);
     let bytes_max = if quiet { QUIET_PAGE_BYTES } else { PAGE_BYTES };
     let (first, mut last) = (*noted, None);
-    let next = store.stream_missing(fetch.from, held, wants, |key, cell| {
+    let next = store.bulk().stream_missing(fetch.from, held, wants, |key, cell| {
         let token = (cell.value().len() >= BUSY_VALUE_BYTES_MIN).then(|| store.hash(key).token());
         let first = first.filter(|first| Some(first.token) == token);
         if last.is_none() && first.is_none() {
@@ -141,7 +141,7 @@ fn page_for(
 fn locks_of(space: Space, holds: impl Fn(Token) -> bool, store: &Store) -> Vec<(Vec<u8>, Summary)> {
     let (mut locks, mut bytes) = (Vec::new(), 0);
     seeded_bug!(CountPassesLocks => return locks);
-    store.for_each_unresolved(|key, cell| {
+    store.replica().for_each_unresolved(|key, cell| {
         if Space::of(key).0 == space && bytes < PAGE_BYTES && holds(store.hash(key).token()) {
             bytes += key.len() + size_of::<Summary>();
             locks.push((key.to_vec(), cell.summary()));

@@ -143,7 +143,7 @@ impl Rounds {
                 machine.handle(own, &message, store);
             }
         }
-        let is_crowded = store.is_crowded()
+        let is_crowded = store.cache().is_crowded()
             || context
                 .shared
                 .cluster

@@ -44,10 +44,11 @@ impl ProposedRemovals {
     /// Forgets those that have ended or are overdue. Returns whether one is left that will probably end soon.
     pub fn settle(&mut self, store: &Store, now: Timestamp) -> bool {
         self.0.retain(|hash, Proposed { key, version, begun, fields }| {
-            let is_unchanged =
-                store.inspect(KeyHash(*hash), key, |cell| cell.is_some_and(|cell| cell.version == *version));
+            let is_unchanged = store
+                .replica()
+                .inspect(KeyHash(*hash), key, |cell| cell.is_some_and(|cell| cell.version == *version));
             if !is_unchanged {
-                store.count_expired_fields(*fields);
+                store.expiry().count_expired_fields(*fields);
             }
             is_unchanged && now < begun.after(REPEATED_AFTER)
         });
@@ -71,7 +72,7 @@ impl ProposedRemovals {
                 && operations.coordinator.proposer_of(hash) == Some(operations.view.own)
         };
         let by = WallTime(wall.0.saturating_sub(if expiring == Expiring::Keys { KEY_DELAY_MS } else { 0 }));
-        let due = store.find_expired(expiring, sweeper, by, SWEEP_SLOTS, is_wanted);
+        let due = store.expiry().find_expired(expiring, sweeper, by, SWEEP_SLOTS, is_wanted);
         for DueHash { hash, key, version, fields } in &due.found {
             let change = match expiring {
                 Expiring::Fields => Step::encode_own(&Program::removing_expired_fields(key, *wall)),

@@ -130,7 +130,7 @@ impl Recovering {
         for (key, cell) in page.cells.iter() {
             let merged = match &mut lowering {
                 Some(doubted) => doubted.merge(store, from, key, cell, wall),
-                None => store.merge_of_page(store.hash(key), key, (cell, long), wall),
+                None => store.replica().merge_of_page(store.hash(key), key, (cell, long), wall),
             };
             if merged.is_err() {
                 let line = "this node cannot recover: its memory limit is reached, raise --memory-max";
@@ -195,7 +195,7 @@ impl Recoveries {
         }
         let recovering = self.present.get_or_insert_with(|| {
             // It may lack cells below the floors that it has.
-            store.forget_floors();
+            store.replica().forget_floors();
             cluster.has_leftovers.store(true, Ordering::SeqCst);
             cluster.events.note_recovery(0, 0.0, 0);
             Recovering {
@@ -297,7 +297,7 @@ impl Recoveries {
             let is_used = |token| recovering.doubted.as_ref().is_none_or(|doubted| doubted.keeps(token));
             let owns = |token| view.ring.preference_list(token).contains(&view.own);
             let keeps = |token| keeps_values && owns(token) && is_used(token);
-            recovering.leftovers = store.drop_unowned(first, LEFTOVER_SHARDS, keeps);
+            recovering.leftovers = store.replica().drop_unowned(first, LEFTOVER_SHARDS, keeps);
             if recovering.leftovers.is_some() {
                 return;
             }
@@ -313,9 +313,10 @@ impl Recoveries {
                 return;
             }
             // A version that is doubted may be above that of a later write.
-            let busy = if is_doubted { Some(Version::default()) } else { store.version_at(fetch.from) };
+            let busy =
+                if is_doubted { Some(Version::default()) } else { store.bulk().version_at(fetch.from) };
             let busy = busy.filter(|_| view.protocol >= ProtocolVersions::V20);
-            let held = store.held_spans(fetch.from, |token| view.sends(node, view.own, token));
+            let held = store.bulk().held_spans(fetch.from, |token| view.sends(node, view.own, token));
             cluster.events.add(ClusterEvent::ByteMoved, size_of_val(held.as_slice()));
             encode_fetch_beside(&fetch, held, busy, outbox.messages.staged[usize::from(node.0)].urgent());
         });

@@ -28,7 +28,7 @@ pub(crate) fn resolve_overdue(
     }
     let mut overdue: BTreeMap<AttemptId, Vec<Vec<u8>>> = BTreeMap::new();
     let (mut locks, mut records) = (0, 0);
-    shared.store.for_each_unresolved(|key, cell| {
+    shared.store.replica().for_each_unresolved(|key, cell| {
         let Content::Value { value, expires_at, .. } = cell.content else { return };
         let lock = Lock::of(value, expires_at);
         let Some(attempt) = lock.map(|lock| lock.attempt).or_else(|| attempt_of_record(key)) else { return };

@@ -216,7 +216,7 @@ fn state(
     let counters = stats_counters(shared, now, &merged);
     let counters = counters.into_iter().map(|(name, value)| (name.to_owned(), value.into()));
     state["counters"] = counters.collect::<Map<_, _>>().into();
-    state["counters"]["memory_dead_reserved_bytes"] = shared.store.reserved_dead_bytes().into();
+    state["counters"]["memory_dead_reserved_bytes"] = shared.store.memory().reserved_dead_bytes().into();
     for (name, value) in shared.programs.gauges() {
         state["counters"][name] = value.into();
     }

@@ -57,7 +57,7 @@ fn encode(shared: &Shared, now: Timestamp, merged: &Recorder, health: &Health) -
         }
     }
     samples.add("keys_expiring", shared.store.expiring_len() as u64);
-    samples.add("memory_dead_reserved_bytes", shared.store.reserved_dead_bytes());
+    samples.add("memory_dead_reserved_bytes", shared.store.memory().reserved_dead_bytes());
     for (name, value) in shared.saving.named() {
         match name {
             "commit_log_sync_ns" => {
@@ -224,7 +224,7 @@ fn add_mirror(samples: &mut Samples, mirror: &MirrorDescription) {
 fn encode_as_redis(shared: &Shared, now: Timestamp, merged: &Recorder) -> String {
     let (store, totals) = (&shared.store, &merged.totals);
     let mut samples = Samples::default();
-    let memory_max_bytes = store.memory_bytes_max().unwrap_or(0);
+    let memory_max_bytes = store.memory().bytes_max().unwrap_or(0);
     let connections_max = shared.settings.connections_max() as u64;
     for (name, value) in [
         ("up", 1),
@@ -235,7 +235,7 @@ fn encode_as_redis(shared: &Shared, now: Timestamp, merged: &Recorder) -> String
         ("config_maxmemory", memory_max_bytes),
         ("connections_received", totals.connections_accepted),
         ("rejected_connections", totals.connections_refused),
-        ("memory_used_bytes", store.used_bytes()),
+        ("memory_used_bytes", store.memory().used_bytes()),
         ("memory_max_bytes", memory_max_bytes),
         ("memory_used_rss_bytes", memory::resident_bytes().unwrap_or(0)),
         ("commands_processed", merged.requests()),
@@ -244,7 +244,7 @@ fn encode_as_redis(shared: &Shared, now: Timestamp, merged: &Recorder) -> String
         ("net_input_bytes", totals.bytes_read),
         ("net_output_bytes", totals.bytes_written),
         ("expired_keys", totals.expired),
-        ("evicted_keys", store.evictor().evicted()),
+        ("evicted_keys", store.cache().evictor().evicted()),
         ("connected_slaves", 0),
         ("cluster_enabled", shared.ring().is_some().into()),
     ] {

@@ -241,7 +241,7 @@ pub async fn search(
 
 /// What this node stores of a key, and the type of its value.
 pub fn copy_of(store: &Store, key: &[u8]) -> Option<(KeyCopy, Option<ValueType>)> {
-    store.inspect(store.hash(key), key, |cell| {
+    store.replica().inspect(store.hash(key), key, |cell| {
         cell.map(|Cell { version, content }| {
             let (state, expires_at) = match content {
                 Content::Value { value, expires_at, .. } => {

@@ -117,13 +117,13 @@ impl SharedTracking {
     pub fn set_follows(&self, store: &Store, worker: usize, follows: bool) {
         let mut inboxes = lock(&self.inboxes);
         inboxes[worker] = follows.then(Changes::default);
-        store.set_followed(inboxes.iter().any(Option::is_some));
+        store.listeners().set_followed(inboxes.iter().any(Option::is_some));
     }
 
     /// Moves the latest changes into the inboxes. Returns those of this worker, and the workers that must be woken.
     pub fn collect(&self, store: &Store, worker: usize) -> (Changes, Vec<u16>) {
         let (mut inboxes, mut idle) = (lock(&self.inboxes), Vec::new());
-        store.take_changes(|changes| {
+        store.listeners().take_changes(|changes| {
             for (follower, inbox) in (0..).zip(inboxes.iter_mut()) {
                 let Some(inbox) = inbox else { continue };
                 idle.extend(inbox.is_empty().then_some(follower));

@@ -94,15 +94,18 @@ pub fn own_report(shared: &Shared, now: Timestamp) -> NodeReport {
         free_bytes: saving.known_free_bytes(),
         full: store.journal().is_full(),
     });
-    let dead_bytes = store.dead_bytes() + store.reserved_dead_bytes();
+    let dead_bytes = store.memory().dead_bytes() + store.memory().reserved_dead_bytes();
     let mut report = NodeReport {
         state: "active".into(),
         release: env!("CARGO_PKG_VERSION").into(),
         keys: store.live_len() as u64,
         keys_expiring: store.expiring_len() as u64,
-        memory_bytes: Usage { used: store.used_bytes(), max: store.memory_bytes_max().unwrap_or(0) },
-        memory_policy: store.evictor().policy().name().into(),
-        dead_bytes: Usage { used: dead_bytes, max: store.dead_bytes_max().unwrap_or(0) },
+        memory_bytes: Usage {
+            used: store.memory().used_bytes(),
+            max: store.memory().bytes_max().unwrap_or(0),
+        },
+        memory_policy: store.cache().evictor().policy().name().into(),
+        dead_bytes: Usage { used: dead_bytes, max: store.memory().dead_bytes_max().unwrap_or(0) },
         connections: Usage {
             used: shared.clients.own_count() as u64,
             max: settings.connections_max() as u64,

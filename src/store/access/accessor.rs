@@ -179,7 +179,7 @@ impl<'s, R: Rules> Accessor<'s, R> {
         let decide = |cell: Option<LiveCell<'_>>| follow(&mut self.rules, key, cell, decide(cell));
         match self.store.update_entry(entry, key.1, clock, decide) {
             Ok(updated) => Ok(Ok(updated)),
-            Err(unstored) => Ok(Err(self.store.end_unstored(key.0, unstored, self.lock_mode)?)),
+            Err(unstored) => Ok(Err(self.store.cache().end_unstored(key.0, unstored, self.lock_mode)?)),
         }
     }
 
@@ -303,7 +303,12 @@ impl<'s> Accessor<'s> {
         }
         seeded_bug!(ScanSeesOwedKey => return Ok(()));
         self.store.key_locks().idle_since().ok_or(WouldBlock::AnyWoken)?;
-        match self.store.claim_against_scans().filter(|_| self.precedence == Precedence::Normal) {
+        match self
+            .store
+            .read_sets()
+            .conflicting_with_scans()
+            .filter(|_| self.precedence == Precedence::Normal)
+        {
             Some(claim) => Err(WouldBlock::Claim(claim)),
             None => Ok(()),
         }
@@ -479,7 +484,7 @@ fn check_table(
         Precedence::Ahead => Ok(()),
         Precedence::Normal if writes && locks.is_owned(hash) => Err(WouldBlock::Owned(hash)),
         Precedence::Normal => {
-            store.claim_against(hash, key, writes).map(WouldBlock::Claim).map_or(Ok(()), Err)
+            store.read_sets().conflicting(hash, key, writes).map(WouldBlock::Claim).map_or(Ok(()), Err)
         }
     }
 }

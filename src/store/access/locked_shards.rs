@@ -26,7 +26,7 @@ pub struct LockedShards<'s> {
 pub struct Entitlement {
     /// Their share of the reserve.
     pub share: Portion,
-    /// Whether [`Store::make_room`] has evicted keys for them. They are then stored even if others have taken
+    /// Whether [`Cache::make_room`](crate::Cache::make_room) has evicted keys for them. They are then stored even if others have taken
     /// that room.
     pub has_made_room: bool,
 }
@@ -233,7 +233,7 @@ impl LockedShards<'_> {
     }
 
     /// Charges the growth of writes that store something. A cache makes room in the shards that are free. If that
-    /// fails, its caller must unlock these and [make room](Store::try_make_room), which has the last word.
+    /// fails, its caller must unlock these and [make room](crate::Cache::try_make_room), which has the last word.
     #[inline]
     pub fn charge(&self, bytes: i64, entitlement: Entitlement) -> Result<(), OutOfMemory> {
         let charged = self.store.journal().check_space().and_then(|()| self.store.memory.charge(bytes));
@@ -253,14 +253,16 @@ impl LockedShards<'_> {
             return Ok(());
         }
         // The caller unlocks its shards before it has many keys evicted.
-        if error == OutOfMemory::Values && self.store.evicts_much_for(bytes as usize) {
+        if error == OutOfMemory::Values && self.store.cache().evicts_much_for(bytes as usize) {
             return Err(error);
         }
         // The shard of an evicted key is unlocked at once, so its record must not wait for those of the writes.
         table.journal.end_together();
         let charged = evictor.make_room(table, memory, &Exchange::of_values(bytes), error);
         table.journal.begin_together();
-        charged.or_else(|unstored| self.store.charge_reserve(bytes, entitlement.share, unstored.limit()))
+        charged.or_else(|unstored| {
+            self.store.memory().charge_reserve(bytes, entitlement.share, unstored.limit())
+        })
     }
 
     /// Has the changes take effect before the shards are unlocked, so that messages can follow them and wait for their

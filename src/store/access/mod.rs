@@ -11,7 +11,6 @@ pub(crate) mod patching;
 pub(crate) mod point_in_time;
 pub(crate) mod put_all;
 pub mod read_shards;
-pub(crate) mod reserve;
 pub(crate) mod scan;
 pub mod unlocked;
 pub(crate) mod watch;

@@ -45,7 +45,7 @@ impl Store {
         let bytes = cell_bytes(key.len(), patch.new_bytes(), expires_at.is_some());
         let exchange = Exchange::new(entry.cell(), bytes, false, 0);
         if matches!(value, NewValue::Unchanged) {
-            self.charge_kept_value(&exchange)?;
+            self.memory().charge_kept_value(&exchange)?;
         } else {
             self.charge(key, &exchange)?;
         }

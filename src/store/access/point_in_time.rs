@@ -115,47 +115,53 @@ impl Table {
     }
 }
 
-impl Store {
+/// The captures of a store, which read it as it was at one moment.
+#[derive(Clone, Copy)]
+pub struct CaptureAccess<'s> {
+    pub(crate) store: &'s Store,
+}
+
+impl<'s> CaptureAccess<'s> {
     /// Adds a capture that has not begun a pass; `None` if there are too many.
     #[must_use]
-    pub fn capture(&self, kind: CaptureKind) -> Option<Arc<Capture>> {
-        self.end_dropped_captures();
+    pub fn add(self, kind: CaptureKind) -> Option<Arc<Capture>> {
+        self.end_dropped();
         let share = |bytes_max| (bytes_max as usize / HELD_SHARE).max(HELD_BYTES_LEAST);
         let capture = Arc::new(Capture {
             kind,
-            shards: (0..self.table.shards()).map(|_| Mutex::default()).collect(),
-            next_shard: self.table.shards().into(),
+            shards: (0..self.store.table.shards()).map(|_| Mutex::default()).collect(),
+            next_shard: self.store.table.shards().into(),
             flushed: AtomicU32::new(0),
             saved: Mutex::default(),
             unsent: Mutex::default(),
-            account: self.table.captures.of_others.sibling(),
-            held_bytes_max: self.memory_bytes_max().map_or(usize::MAX, share),
+            account: self.store.table.captures.of_others.sibling(),
+            held_bytes_max: self.store.memory().bytes_max().map_or(usize::MAX, share),
             is_overrun: AtomicBool::new(false),
         });
-        let mut all = write(&self.table.captures.all);
+        let mut all = write(&self.store.table.captures.all);
         (all.len() < CAPTURES_MAX).then(|| {
             all.push(Arc::clone(&capture));
-            self.journal().observers.set(Observers::CAPTURES, true);
+            self.store.journal().observers.set(Observers::CAPTURES, true);
             capture
         })
     }
 
     /// Ends the captures that their readers have dropped, and those that are overrun.
-    pub fn end_dropped_captures(&self) {
+    pub fn end_dropped(self) {
         let has_ended =
             |it: &Arc<Capture>| Arc::strong_count(it) == 1 || it.is_overrun.load(Ordering::SeqCst);
         let has_any_ended = || {
-            let all = read(&self.table.captures.all);
+            let all = read(&self.store.table.captures.all);
             // A value may have been freed outside a write, as those of a flush are.
-            self.table.captures.keep_to_bound(&all);
+            self.store.table.captures.keep_to_bound(&all);
             all.iter().any(has_ended)
         };
-        if !self.table.has(Observers::CAPTURES) || !has_any_ended() {
+        if !self.store.table.has(Observers::CAPTURES) || !has_any_ended() {
             return;
         }
-        let mut all = write(&self.table.captures.all);
+        let mut all = write(&self.store.table.captures.all);
         let ended: Vec<_> = all.extract_if(.., |it| has_ended(it)).collect();
-        self.journal().observers.set(Observers::CAPTURES, !all.is_empty());
+        self.store.journal().observers.set(Observers::CAPTURES, !all.is_empty());
         drop(all);
         for capture in ended {
             for state in &capture.shards {
@@ -170,32 +176,33 @@ impl Store {
     /// Bytes that captures, snapshots and copies hold beside the store: names, pages, old segments of long values, and
     /// long values that the store has replaced or removed.
     #[must_use]
-    pub fn background_bytes(&self) -> u64 {
-        self.table.captures.of_others.total_bytes() as u64
+    pub fn background_bytes(self) -> u64 {
+        self.store.table.captures.of_others.total_bytes() as u64
     }
 
     /// How many more they held lately, which the allocator may not have returned yet. Call it once for each measurement
     /// of the resident memory.
     #[must_use]
-    pub fn measure_freed_background_bytes(&self) -> u64 {
-        self.table.captures.of_others.measure_freed_bytes() as u64
+    pub fn measure_freed_background_bytes(self) -> u64 {
+        self.store.table.captures.of_others.measure_freed_bytes() as u64
     }
 
     /// Lowers their bound by what the store's `resident_bytes` exceed the memory limit.
-    pub fn adapt_background_bound(&self, resident_bytes: u64) {
-        let excess_bytes = self.memory_bytes_max().map_or(0, |max| resident_bytes.saturating_sub(max));
-        self.table.captures.excess_bytes.store(excess_bytes as usize, Ordering::Relaxed);
+    pub fn adapt_background_bound(self, resident_bytes: u64) {
+        let excess_bytes =
+            self.store.memory().bytes_max().map_or(0, |max| resident_bytes.saturating_sub(max));
+        self.store.table.captures.excess_bytes.store(excess_bytes as usize, Ordering::Relaxed);
     }
 
     /// An empty page of a snapshot or a copy.
-    pub(crate) fn empty_page(&self) -> CellPage {
-        CellPage::new(&self.table.captures.of_others)
+    pub(crate) fn empty_page(self) -> CellPage {
+        CellPage::new(&self.store.table.captures.of_others)
     }
 
     /// Begins a pass, after the last one has ended. `at_moment` runs while no key can change.
     ///
     /// A pass that is not the first begins with a record for the databases that were flushed, if there are any.
-    pub fn begin_pass<R>(&self, capture: &Capture, is_first: bool, at_moment: impl FnOnce() -> R) -> R {
+    pub fn begin_pass<R>(self, capture: &Capture, is_first: bool, at_moment: impl FnOnce() -> R) -> R {
         slept(self.try_begin_pass(capture, is_first, LockMode::Sleeps, at_moment))
     }
 
@@ -204,13 +211,13 @@ impl Store {
     /// # Errors
     /// [`ShardTaken`].
     pub fn try_begin_pass<R>(
-        &self,
+        self,
         capture: &Capture,
         is_first: bool,
         lock_mode: LockMode,
         at_moment: impl FnOnce() -> R,
     ) -> Result<R, ShardTaken> {
-        let _locked = self.read_all_shards(lock_mode)?;
+        let _locked = self.store.read_all_shards(lock_mode)?;
         let spaces = Spaces::from_bits(capture.flushed.swap(0, Ordering::SeqCst));
         if !is_first && !spaces.is_empty() {
             let mut page = CellPage::new(&capture.account);
@@ -230,7 +237,7 @@ impl Store {
         }
         capture.next_shard.store(0, Ordering::Relaxed);
         if capture.kind != CaptureKind::Names {
-            self.journal().note_all_seen();
+            self.store.journal().note_all_seen();
         }
         Ok(at_moment())
     }
@@ -240,7 +247,7 @@ impl Store {
     ///
     /// # Errors
     /// [`Overrun`].
-    pub fn captured_page(&self, capture: &Capture, bytes_max: usize) -> Result<(CellPage, bool), Overrun> {
+    pub fn next_page(self, capture: &Capture, bytes_max: usize) -> Result<(CellPage, bool), Overrun> {
         let mut page = lock(&capture.saved).pop_front().unwrap_or_else(|| CellPage::new(&capture.account));
         page.seal();
         let mut index = capture.next_shard.load(Ordering::Relaxed);
@@ -248,12 +255,12 @@ impl Store {
         let (bytes_max, mut walked) = (page.bytes() + bytes_max, 0);
         while index < capture.shards.len() && page.bytes() + walked < bytes_max {
             if !matches!(&lock(&capture.shards[index]).owed, Owed::Only(owed) if owed.is_empty()) {
-                let cells = self.table.try_with_shard(index, |shard| {
+                let cells = self.store.table.try_with_shard(index, |shard| {
                     let owed = mem::take(&mut lock(&capture.shards[index]).owed);
                     capture.release(owed.names());
                     match capture.kind {
                         CaptureKind::Names => owed.names().iter().for_each(|key| put(&mut page, key, None)),
-                        _ => owed.each(&self.table, shard, capture.unflushed(), |key, cell| {
+                        _ => owed.each(&self.store.table, shard, capture.unflushed(), |key, cell| {
                             put(&mut page, key, cell);
                         }),
                     }

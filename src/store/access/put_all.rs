@@ -38,7 +38,7 @@ impl<R: Rules> Accessor<'_, R> {
                 Err(OutOfMemory::Values) if store.evictor.evicts() => drop(shards),
                 Err(full) => return Ok(Err(full)),
             }
-            if let Err(full) = store.try_make_room(bytes, self.lock_mode)? {
+            if let Err(full) = store.cache().try_make_room(bytes, self.lock_mode)? {
                 return Ok(Err(full));
             }
             entitlement.has_made_room = true;

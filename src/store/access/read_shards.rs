@@ -45,7 +45,7 @@ impl Store {
     /// [`ShardTaken`].
     pub fn count_at_once(&self, space: Space, lock_mode: LockMode) -> Result<usize, ShardTaken> {
         // Without a lock, a large program could otherwise commit before it has learnt of this read.
-        self.note_scan(None);
+        self.read_sets().on_scan(None);
         let Some(count) = self.table.notes.spaces.steady_values(space) else {
             return self.read_all_shards(lock_mode).map(|_locked| self.counts_told(space).cells);
         };
@@ -58,7 +58,7 @@ impl Store {
     pub fn counts_told(&self, spaces: impl Into<Spaces>) -> CellCounts {
         let counts = self.counts(spaces);
         self.journal().note_all_seen();
-        self.note_scan(None);
+        self.read_sets().on_scan(None);
         counts
     }
 }
@@ -81,7 +81,7 @@ impl ReadShards<'_> {
     /// If its shard is not locked.
     #[must_use]
     pub fn cell(&self, hash: KeyHash, key: &[u8]) -> Option<LiveCell<'_>> {
-        self.store.note_read(hash, key);
+        self.store.read_sets().on_read(hash, key);
         if self.store.table.has(Observers::USES) {
             self.locked.count_use(hash);
         }

@@ -4,7 +4,6 @@
 
 use crate::access::accessor::{Accessor, Rules, follow};
 use crate::key_locks::WouldBlock;
-use crate::observe::announcements::Announcements;
 use crate::table::{Access, Locked};
 use crate::{LiveCell, LockedShards, OutOfMemory, Store, Updated, is_live};
 use annulus_core::hybrid_clock::HybridClock;
@@ -13,18 +12,12 @@ use annulus_core::types::{KeyHash, WallTime};
 use annulus_value::mutation::Mutation;
 
 impl Store {
-    /// The setting of keyspace notifications, and the events that wait.
-    #[inline]
-    pub fn announcements(&self) -> &Announcements {
-        &self.table.announcements
-    }
-
     fn remove_expired(&self, locked: &mut Locked<'_>, hash: KeyHash, key: &[u8], now: WallTime) {
         let entry = locked.entry(hash, key);
         if let Some(stamp) = entry.cell().filter(|cell| !is_live(cell, now)).map(|cell| cell.version().stamp)
         {
             self.remove(entry, stamp);
-            self.announcements().add(key, KeyEvent::Expired);
+            self.listeners().announcements().add(key, KeyEvent::Expired);
         }
     }
 }
@@ -49,12 +42,15 @@ impl<R: Rules> Accessor<'_, R> {
         let decide = |cell: Option<LiveCell<'_>>| follow(&mut self.rules, (hash, key), cell, decide(cell));
         match store.update_entry(locked.entry(hash, key), key, clock, decide) {
             Ok(updated) => {
-                store.announcements().add_showing(key, events.get(), || locked.show_before_messages());
+                store
+                    .listeners()
+                    .announcements()
+                    .add_showing(key, events.get(), || locked.show_before_messages());
                 Ok(Ok(updated))
             }
             Err(unstored) => {
                 drop(locked);
-                Ok(Err(store.end_unstored(hash, unstored, self.lock_mode)?))
+                Ok(Err(store.cache().end_unstored(hash, unstored, self.lock_mode)?))
             }
         }
     }

@@ -4,6 +4,7 @@
 //! them here.
 
 use crate::Store;
+use crate::cache::evict::Evictor;
 use crate::cache::evict::{Pressure, Unstored, Victim, WRITE_SHARE_MAX};
 use crate::cell::Cell;
 use crate::config::anti_entropy::CROWDED_SHARE;
@@ -14,6 +15,7 @@ use crate::config::cache::{
 };
 use crate::config::store::EVICTED_ON_WORKER_BYTES_MAX;
 use crate::memory::{Exchange, OutOfMemory};
+use crate::observe::flags::Observers;
 use crate::table::shard::Found;
 use crate::table::uses::Uses;
 use crate::table::{Evictable, LockMode, Search, ShardTaken, slept};
@@ -21,24 +23,43 @@ use annulus_core::cell_size::cell_bytes;
 use annulus_core::config::Eviction;
 use annulus_core::types::KeyHash;
 
-impl Store {
+/// A store as a cache, which evicts keys at its memory limit.
+#[derive(Clone, Copy)]
+pub struct Cache<'s> {
+    pub(crate) store: &'s Store,
+}
+
+impl<'s> Cache<'s> {
+    /// What removes keys to make room for others.
+    #[must_use]
+    pub fn evictor(self) -> &'s Evictor {
+        &self.store.evictor
+    }
+
+    /// Sets which keys may be removed to make room.
+    pub fn set_eviction(self, policy: Eviction) {
+        self.store.evictor.set_policy(policy);
+        self.store.memory.leave_to_domains(0);
+        self.store.table.journal.observers.set(Observers::USES, policy != Eviction::Never);
+    }
+
     /// How near this replica is to its limits, if it is to store `wanted_bytes` more. All replicas are about as near
     /// if each `has_all_keys`.
     #[must_use]
-    pub fn pressure(&self, wanted_bytes: usize, has_all_keys: bool) -> Pressure {
+    pub fn pressure(self, wanted_bytes: usize, has_all_keys: bool) -> Pressure {
         let headroom = |max: i64| {
             let close = has_all_keys.then_some(CLOSE_HEADROOM_BYTES + max / CLOSE_HEADROOM_SHARE);
             close.unwrap_or(max).min(max / HEADROOM_SHARE)
         };
-        let (max, dead_max) = self.memory.limits();
-        let (used, dead) = (self.used_bytes() as i64, self.dead_bytes() as i64);
-        let set_max = self.memory.bytes_max().map_or(i64::MAX, u64::cast_signed);
-        let reserved = self.memory.reserved_bytes();
+        let (max, dead_max) = self.store.memory.limits();
+        let (used, dead) = (self.store.memory().used_bytes() as i64, self.store.memory().dead_bytes() as i64);
+        let set_max = self.store.memory.bytes_max().map_or(i64::MAX, u64::cast_signed);
+        let reserved = self.store.memory.reserved_bytes();
         let excess = used + wanted_bytes as i64 - (max - headroom(max));
         let bytes = |bytes: i64| usize::try_from(bytes).unwrap_or(0);
         Pressure {
             excess_bytes: bytes(excess.max(reserved - dead_max / 100 * RESERVED_PERCENT_MAX)),
-            needs_expiring: excess <= 0 || self.evictor.policy() == Eviction::Volatile,
+            needs_expiring: excess <= 0 || self.store.evictor.policy() == Eviction::Volatile,
             used_bytes: bytes(used),
             waits_above_bytes: [max, set_max]
                 .map(|max| bytes(max - headroom(max) / 100 * WAITS_BELOW_PERCENT)),
@@ -52,8 +73,11 @@ impl Store {
 
     /// Whether dead cells take so much of their limit that they should be collected without delay.
     #[must_use]
-    pub fn is_crowded(&self) -> bool {
-        self.dead_bytes_max().is_some_and(|bytes_max| self.dead_bytes() > bytes_max / CROWDED_SHARE)
+    pub fn is_crowded(self) -> bool {
+        self.store
+            .memory()
+            .dead_bytes_max()
+            .is_some_and(|bytes_max| self.store.memory().dead_bytes() > bytes_max / CROWDED_SHARE)
     }
 
     /// Chooses the least used of a few keys, other than those that are `evicted` already; `None` if no key is left, or
@@ -61,24 +85,25 @@ impl Store {
     /// It sleeps on a shard only if those that are free have yielded no key.
     #[must_use]
     pub fn victim(
-        &self,
+        self,
         expiring: bool,
         evicted: impl Fn(KeyHash) -> bool,
         shards: &mut usize,
     ) -> Option<Victim> {
-        let may_go = |cell: &Cell| !evicted(self.hash(cell.key()));
+        let may_go = |cell: &Cell| !evicted(self.store.hash(cell.key()));
         let evictable = Evictable { must_expire: expiring };
         let mut search = Search::skipping(evictable);
         loop {
             if search.has_skipped() {
                 search = Search::sleeping(evictable);
             }
-            let sample = self.table.sample(&mut search, self.evictor.begin_sample(), may_go, shards);
+            let sample =
+                self.store.table.sample(&mut search, self.store.evictor.begin_sample(), may_go, shards);
             let chosen = match sample.chosen().next() {
                 None if search.has_skipped() => continue,
                 chosen => chosen?,
             };
-            let victim = self.table.with_chosen(&mut search, chosen, |_, Found { cell, .. }| Victim {
+            let victim = self.store.table.with_chosen(&mut search, chosen, |_, Found { cell, .. }| Victim {
                 key: cell.key().into(),
                 hash: chosen.hash,
                 version: cell.version(),
@@ -95,9 +120,9 @@ impl Store {
     /// unused. In cache mode it is until the key's count here is at its maximum, and otherwise now and then.
     #[inline]
     #[must_use]
-    pub fn shows_read(&self, hash: KeyHash, key: &[u8], random: &mut fastrand::Rng) -> bool {
-        self.evictor.evicts()
-            && match self.table.read(hash, key, |cell| cell.map(Uses::would_count)) {
+    pub fn shows_read(self, hash: KeyHash, key: &[u8], random: &mut fastrand::Rng) -> bool {
+        self.store.evictor.evicts()
+            && match self.store.table.read(hash, key, |cell| cell.map(Uses::would_count)) {
                 Some(would_count) => would_count || random.u32(..SHOWN_READ_INTERVAL) == 0,
                 // Other nodes may hold the key.
                 None => random.u32(..SHOWN_FOREIGN_READ_INTERVAL) == 0,
@@ -108,22 +133,24 @@ impl Store {
     /// here. They would otherwise evict it as unused.
     #[inline]
     #[must_use]
-    pub fn shows_read_of_majority(&self, hash: KeyHash, key: &[u8]) -> bool {
-        self.table.read(hash, key, |cell| cell.is_some_and(|it| !it.is_dead() && it.uses() < SHOWN_USES))
+    pub fn shows_read_of_majority(self, hash: KeyHash, key: &[u8]) -> bool {
+        self.store
+            .table
+            .read(hash, key, |cell| cell.is_some_and(|it| !it.is_dead() && it.uses() < SHOWN_USES))
     }
 
     /// In cache mode, the size of the largest write for which room is made.
     #[must_use]
-    pub fn evicted_bytes_max(&self) -> Option<usize> {
-        let bytes_max = self.memory.bytes_max().unwrap_or(u64::MAX) / WRITE_SHARE_MAX as u64;
-        self.evictor.evicts().then(|| usize::try_from(bytes_max).unwrap_or(usize::MAX))
+    pub fn evicted_bytes_max(self) -> Option<usize> {
+        let bytes_max = self.store.memory.bytes_max().unwrap_or(u64::MAX) / WRITE_SHARE_MAX as u64;
+        self.store.evictor.evicts().then(|| usize::try_from(bytes_max).unwrap_or(usize::MAX))
     }
 
     /// In cache mode, asks for room for a write that was refused for memory and will be tried again.
     #[cold]
-    pub fn note_refused(&self, key_bytes: usize, value_bytes: usize) {
+    pub fn on_refused(self, key_bytes: usize, value_bytes: usize) {
         if self.evicted_bytes_max().is_some_and(|most| key_bytes + value_bytes <= most) {
-            self.evictor.note_refused(cell_bytes(key_bytes, value_bytes, true));
+            self.store.evictor.note_refused(cell_bytes(key_bytes, value_bytes, true));
         }
     }
 
@@ -132,7 +159,7 @@ impl Store {
     ///
     /// # Errors
     /// [`OutOfMemory`] if no room can be made; then nothing was removed.
-    pub fn make_room(&self, bytes: usize) -> Result<(), OutOfMemory> {
+    pub fn make_room(self, bytes: usize) -> Result<(), OutOfMemory> {
         slept(self.try_make_room(bytes, LockMode::Sleeps))
     }
 
@@ -141,17 +168,17 @@ impl Store {
     /// # Errors
     /// The outer error is [`ShardTaken`]: the shards that were free had too few keys, and those may be gone.
     pub fn try_make_room(
-        &self,
+        self,
         bytes: usize,
         lock_mode: LockMode,
     ) -> Result<Result<(), OutOfMemory>, ShardTaken> {
         let bytes = bytes as i64;
-        if self.evictor.policy() == Eviction::Never || self.memory.has_room(bytes) {
+        if self.store.evictor.policy() == Eviction::Never || self.store.memory.has_room(bytes) {
             return Ok(Ok(()));
         }
-        let free = |()| self.evictor.free_for(&self.table, &self.memory, bytes, lock_mode);
-        match self.journal().check_space().and_then(free) {
-            Ok(_) if self.memory.has_room(bytes) => Ok(Ok(())),
+        let free = |()| self.store.evictor.free_for(&self.store.table, &self.store.memory, bytes, lock_mode);
+        match self.store.journal().check_space().and_then(free) {
+            Ok(_) if self.store.memory.has_room(bytes) => Ok(Ok(())),
             Ok(evicted) => evicted.check(bytes).map(Ok),
             Err(full) => Ok(Err(full)),
         }
@@ -160,14 +187,16 @@ impl Store {
     /// Charges a client's write of one key, which the account has refused with `error`, after evicting for it.
     #[cold]
     pub(crate) fn charge_evicting(
-        &self,
+        self,
         key: &[u8],
         exchange: &Exchange,
         error: OutOfMemory,
     ) -> Result<(), Unstored> {
-        match self.evictor.make_room(&self.table, &self.memory, exchange, error) {
-            Err(Unstored::EvictionBlocked(bytes)) if self.evictor.credits.redeem(self.hash(key), bytes) => {
-                self.memory.charge_anyway(bytes);
+        match self.store.evictor.make_room(&self.store.table, &self.store.memory, exchange, error) {
+            Err(Unstored::EvictionBlocked(bytes))
+                if self.store.evictor.credits.redeem(self.store.hash(key), bytes) =>
+            {
+                self.store.memory.charge_anyway(bytes);
                 Ok(())
             }
             charged => charged,
@@ -178,7 +207,7 @@ impl Store {
     /// for its next try.
     #[cold]
     pub(crate) fn end_unstored(
-        &self,
+        self,
         hash: KeyHash,
         unstored: Unstored,
         lock_mode: LockMode,
@@ -189,7 +218,7 @@ impl Store {
                 if let Err(full) = self.make_room(bytes as usize) {
                     return Ok(full);
                 }
-                self.evictor.credits.grant(hash, bytes);
+                self.store.evictor.credits.grant(hash, bytes);
             }
             Unstored::EvictionBlocked(_) => {}
         }
@@ -199,10 +228,10 @@ impl Store {
     /// Whether a write of so many bytes would have more keys evicted than an event loop should.
     #[inline]
     #[must_use]
-    pub fn evicts_much_for(&self, bytes: usize) -> bool {
+    pub fn evicts_much_for(self, bytes: usize) -> bool {
         bytes > EVICTED_ON_WORKER_BYTES_MAX
             && self.evicted_bytes_max().is_some_and(|bytes_max| bytes <= bytes_max)
-            && (bytes - EVICTED_ON_WORKER_BYTES_MAX) as i64 > self.memory.free_bytes()
+            && (bytes - EVICTED_ON_WORKER_BYTES_MAX) as i64 > self.store.memory.free_bytes()
     }
 
     /// In cache mode, removes a key if more memory is in use than the limit allows; returns whether it has. Only a
@@ -210,12 +239,16 @@ impl Store {
     ///
     /// # Errors
     /// [`ShardTaken`], unless it sleeps.
-    pub fn evict_excess(&self, lock_mode: LockMode) -> Result<bool, ShardTaken> {
-        if !self.evictor.evicts() || self.used_bytes() <= self.memory.max_in_force().cast_unsigned() {
+    pub fn evict_excess(self, lock_mode: LockMode) -> Result<bool, ShardTaken> {
+        if !self.store.evictor.evicts()
+            || self.store.memory().used_bytes() <= self.store.memory.max_in_force().cast_unsigned()
+        {
             return Ok(false);
         }
-        let evicted =
-            self.evictor.evict(&self.table, 1, lock_mode, |freed| self.memory.release_at_once(freed));
+        let evicted = self
+            .store
+            .evictor
+            .evict(&self.store.table, 1, lock_mode, |freed| self.store.memory.release_at_once(freed));
         evicted.check(1).map(|()| evicted.bytes > 0)
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: counts are hints, so nothing here waits for a lock, and a shard that is locked is left out. Reads go on
 //! meanwhile. A key is named by a part of its hash, in a word whose low bits are its count.
 
-use crate::Store;
+use crate::cache::pressure::Cache;
 use crate::cell::USES_MAX;
 use annulus_core::types::{KeyHash, TokenSpan};
 
@@ -25,22 +25,24 @@ pub struct ShownUses {
     pub steps: usize,
 }
 
-impl Store {
+impl Cache<'_> {
     /// The counts in the shards from `next_shard` on, until they have taken `steps` or a shard is locked. Advances
     /// `next_shard`. `None` if no shard was read, or this store evicts nothing.
     #[must_use]
-    pub fn shown_uses(&self, next_shard: &mut usize, steps: usize) -> Option<ShownUses> {
-        if !self.evictor.evicts() || self.memory.limits().0 == i64::MAX {
+    pub fn shown_uses(self, next_shard: &mut usize, steps: usize) -> Option<ShownUses> {
+        if !self.store.evictor.evicts() || self.store.memory.limits().0 == i64::MAX {
             return None;
         }
-        let (table, mut shown) = (&self.table, None::<ShownUses>);
+        let (table, mut shown) = (&self.store.table, None::<ShownUses>);
         for index in *next_shard % table.shards()..table.shards() {
             *next_shard = index + 1;
             let Some(shard) = table.try_reading(index) else { break };
             let span = TokenSpan { first: table.first_token(index), last: table.last_token(index) };
             let shown = shown.get_or_insert(ShownUses { span, words: Vec::new(), steps: 0 });
             for cell in shard.cells().filter(|cell| cell.uses() > 0) {
-                shown.words.extend((name_of(self.hash(cell.key())) | u32::from(cell.uses())).to_le_bytes());
+                shown
+                    .words
+                    .extend((name_of(self.store.hash(cell.key())) | u32::from(cell.uses())).to_le_bytes());
             }
             (shown.span.last, shown.steps) = (span.last, shown.steps + 1 + shard.len());
             if shown.steps >= steps {
@@ -51,13 +53,13 @@ impl Store {
     }
 
     /// Gives the keys with these tokens the counts that `words` has for them, and the others none.
-    pub fn adopt_uses(&self, span: TokenSpan, words: &[u8]) {
+    pub fn adopt_uses(self, span: TokenSpan, words: &[u8]) {
         let mut words: Vec<u32> = words.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
         words.sort_unstable();
-        let shards = self.table.shard_of(span.first)..=self.table.shard_of(span.last);
-        for shard in shards.filter_map(|index| self.table.try_reading(index)) {
+        let shards = self.store.table.shard_of(span.first)..=self.store.table.shard_of(span.last);
+        for shard in shards.filter_map(|index| self.store.table.try_reading(index)) {
             for found in shard.slots().filter(|found| !found.cell.is_dead()) {
-                let hash = self.hash(found.cell.key());
+                let hash = self.store.hash(found.cell.key());
                 let word = words.get(words.partition_point(|word| *word < name_of(hash)));
                 let word = word.filter(|word| *word & !COUNT_MASK == name_of(hash));
                 let uses = word.map_or(0, |word| (word & COUNT_MASK) as u8);

@@ -6,10 +6,11 @@
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::Sweeper;
 use crate::cell::Cell;
 use crate::expiry::cursor::Step;
+use crate::expiry::sweep::Expiry;
 use crate::observe::flags::Observers;
-use crate::{Store, Sweeper};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Version, WallTime};
 use annulus_value::hash::REMOVED_AT_ONCE_MAX;
@@ -47,31 +48,31 @@ pub struct DueHashes {
 /// The removal of a field takes about as long as the examination of so many cells.
 const CELLS_PER_FIELD: usize = 32;
 
-impl Store {
+impl<'s> Expiry<'s> {
     /// Whether any field has ever had an expiry time; if not, there is nothing to find.
-    pub fn had_expiring_fields(&self) -> bool {
-        self.table.has(Observers::TIMED_HASHES)
+    pub fn had_expiring_fields(self) -> bool {
+        self.store.table.has(Observers::TIMED_HASHES)
     }
 
     /// Counts fields that a program has removed because they had expired.
-    pub fn count_expired_fields(&self, fields: usize) {
-        self.table.notes.expired_fields.fetch_add(fields as u64, Ordering::Relaxed);
+    pub fn count_expired_fields(self, fields: usize) {
+        self.store.table.notes.expired_fields.fetch_add(fields as u64, Ordering::Relaxed);
     }
 
     /// That count.
-    pub fn expired_fields(&self) -> &AtomicU64 {
-        &self.table.notes.expired_fields
+    pub fn expired_fields(self) -> &'s AtomicU64 {
+        &self.store.table.notes.expired_fields
     }
 
     /// Number of hashes in a space that have a field with an expiry time.
-    pub fn timed_hashes(&self, space: Space) -> usize {
-        self.table.notes.timed.of(space)
+    pub fn timed_hashes(self, space: Space) -> usize {
+        self.store.table.notes.timed.of(space)
     }
 
     /// Finds the `wanted` hashes in the sweeper's next shards, until the work on them equals the examination of about
     /// `cells_max` cells, or the whole share was visited. `wanted` must not use the store.
     pub fn find_expired(
-        &self,
+        self,
         expiring: Expiring,
         sweeper: &mut Sweeper,
         now: WallTime,
@@ -79,10 +80,10 @@ impl Store {
         wanted: impl Fn(KeyHash) -> bool,
     ) -> DueHashes {
         let mut due = DueHashes::default();
-        sweeper.advance(self.shard_count(), cells_max, |shard, lock_mode| {
+        sweeper.advance(self.store.shard_count(), cells_max, |shard, lock_mode| {
             let mut work = 0;
             let visit = |cell: &Cell, fields: usize| {
-                let hash = self.hash(cell.key());
+                let hash = self.store.hash(cell.key());
                 if wanted(hash) {
                     due.found.push(DueHash { hash, key: cell.key().into(), version: cell.version(), fields });
                     work += fields.min(REMOVED_AT_ONCE_MAX) * CELLS_PER_FIELD;
@@ -90,8 +91,10 @@ impl Store {
                 if work < cells_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             };
             let cells = match expiring {
-                Expiring::Fields => self.table.for_each_with_expired_fields(shard, now, lock_mode, visit)?,
-                Expiring::Keys => self.table.for_each_expired_key(shard, now, lock_mode, visit)?,
+                Expiring::Fields => {
+                    self.store.table.for_each_with_expired_fields(shard, now, lock_mode, visit)?
+                }
+                Expiring::Keys => self.store.table.for_each_expired_key(shard, now, lock_mode, visit)?,
             };
             due.cells += cells;
             Ok(Step { slots: cells + work, cells: 0, stopped: false })

@@ -100,67 +100,6 @@ impl Drop for Garbage {
 }
 
 impl Store {
-    /// Whether any value has ever had an expiry time; if not, there is nothing to sweep.
-    #[must_use]
-    pub fn had_expiring(&self) -> bool {
-        self.table.notes.had_expiring()
-    }
-
-    /// Removes expired cells from the next shards, until about `slots_max` slots were visited, or the whole share.
-    /// Returns the number of removed cells. The last shard may exceed the limit.
-    pub fn sweep(&self, sweeper: &mut Sweeper, now: WallTime, slots_max: usize) -> u64 {
-        sweeper.advance(self.shard_count(), slots_max, |shard, lock_mode| {
-            let swept = self.table.sweep(shard, now, lock_mode, |cell| {
-                self.note_expired(cell);
-                true
-            })?;
-            self.memory.release(-swept.bytes);
-            Ok(Step { slots: swept.slots, cells: swept.cells, stopped: false })
-        })
-    }
-
-    /// Records the removal of an expired cell if the log may end with a patch of it. A snapshot that lacks the cell
-    /// would otherwise leave that patch without a base. A mirror records every one. Every removal is announced.
-    fn note_expired(&self, cell: &Cell) {
-        let is_needed = cell.value().len() > PATCHED_BYTES_ABOVE || self.journal().records_all_expiry();
-        seeded_bug!(ExpiryNotMirrored => let is_needed = cell.value().len() > PATCHED_BYTES_ABOVE);
-        if self.journal().is_on() && is_needed {
-            self.journal().record_dropped(self.hash(cell.key()), cell.key(), cell.version().stamp);
-        }
-        self.table.announcements.add(cell.key(), KeyEvent::Expired);
-    }
-
-    /// Frees the values of cells that expired at `before` or earlier, within the limits of [`sweep`](Self::sweep), and
-    /// returns their number. The hollow cells that remain keep version and expiry time, so they replace older values of
-    /// other replicas as the values did.
-    pub fn free_expired(&self, sweeper: &mut Sweeper, before: WallTime, slots_max: usize) -> u64 {
-        seeded_bug!(ExpiredForgotten => return self.sweep(sweeper, before, slots_max));
-        sweeper.advance(self.shard_count(), slots_max, |shard, lock_mode| {
-            let (swept, stopped) = self.hollow_expired(shard, before, FREED_AT_ONCE_MAX, lock_mode)?;
-            Ok(Step { slots: swept.slots, cells: swept.cells, stopped })
-        })
-    }
-
-    /// Does that for at most `cells_max` cells of one shard. Also returns whether it has stopped at that number.
-    pub(crate) fn hollow_expired(
-        &self,
-        shard: usize,
-        before: WallTime,
-        cells_max: u32,
-        lock_mode: LockMode,
-    ) -> Result<(Replaced, bool), ShardTaken> {
-        let hollow = |cell: &Cell, expires_at| {
-            seeded_bug!(ExpiredMarkedByOneClock =>
-                return Cell::dead(cell.version(), DeadCellKind::Expired, cell.key()));
-            Cell::dead(cell.version(), DeadCellKind::Hollow { expires_at }, cell.key())
-        };
-        let (swept, stopped) = self.table.replace_expired(shard, before, cells_max, lock_mode, hollow)?;
-        self.memory.release(swept.bytes_before);
-        self.memory.release_dead(-swept.bytes_after);
-        self.memory.release_reserved(swept.bytes_after);
-        Ok((swept, stopped))
-    }
-
     /// Flushes all spaces.
     pub fn clear(&self) -> Garbage {
         self.flush(Spaces::ALL)
@@ -195,9 +134,83 @@ impl Store {
     pub fn flush_replica(&self, spaces: Spaces, latest: WallTime) -> Garbage {
         self.table.note_issued(Stamp::last_of(latest));
         self.floors.raise_fence(Stamp::last_of(latest));
-        self.raise_fence(Stamp::last_of(latest));
+        self.replica().raise_fence(Stamp::last_of(latest));
         let garbage = self.flush(spaces);
         self.journal().note_all_relied_on();
         garbage
+    }
+}
+
+/// The removal of the expired keys and fields of a store.
+#[derive(Clone, Copy)]
+pub struct Expiry<'s> {
+    pub(crate) store: &'s Store,
+}
+
+impl Expiry<'_> {
+    /// Whether any value has ever had an expiry time; if not, there is nothing to sweep.
+    #[must_use]
+    pub fn had_expiring(self) -> bool {
+        self.store.table.notes.had_expiring()
+    }
+
+    /// Removes expired cells from the next shards, until about `slots_max` slots were visited, or the whole share.
+    /// Returns the number of removed cells. The last shard may exceed the limit.
+    pub fn sweep(self, sweeper: &mut Sweeper, now: WallTime, slots_max: usize) -> u64 {
+        sweeper.advance(self.store.shard_count(), slots_max, |shard, lock_mode| {
+            let swept = self.store.table.sweep(shard, now, lock_mode, |cell| {
+                self.note_expired(cell);
+                true
+            })?;
+            self.store.memory.release(-swept.bytes);
+            Ok(Step { slots: swept.slots, cells: swept.cells, stopped: false })
+        })
+    }
+
+    /// Records the removal of an expired cell if the log may end with a patch of it. A snapshot that lacks the cell
+    /// would otherwise leave that patch without a base. A mirror records every one. Every removal is announced.
+    fn note_expired(self, cell: &Cell) {
+        let is_needed = cell.value().len() > PATCHED_BYTES_ABOVE || self.store.journal().records_all_expiry();
+        seeded_bug!(ExpiryNotMirrored => let is_needed = cell.value().len() > PATCHED_BYTES_ABOVE);
+        if self.store.journal().is_on() && is_needed {
+            self.store.journal().record_dropped(
+                self.store.hash(cell.key()),
+                cell.key(),
+                cell.version().stamp,
+            );
+        }
+        self.store.table.announcements.add(cell.key(), KeyEvent::Expired);
+    }
+
+    /// Frees the values of cells that expired at `before` or earlier, within the limits of [`sweep`](Self::sweep), and
+    /// returns their number. The hollow cells that remain keep version and expiry time, so they replace older values of
+    /// other replicas as the values did.
+    pub fn free_expired(self, sweeper: &mut Sweeper, before: WallTime, slots_max: usize) -> u64 {
+        seeded_bug!(ExpiredForgotten => return self.sweep(sweeper, before, slots_max));
+        sweeper.advance(self.store.shard_count(), slots_max, |shard, lock_mode| {
+            let (swept, stopped) = self.hollow_expired(shard, before, FREED_AT_ONCE_MAX, lock_mode)?;
+            Ok(Step { slots: swept.slots, cells: swept.cells, stopped })
+        })
+    }
+
+    /// Does that for at most `cells_max` cells of one shard. Also returns whether it has stopped at that number.
+    pub(crate) fn hollow_expired(
+        self,
+        shard: usize,
+        before: WallTime,
+        cells_max: u32,
+        lock_mode: LockMode,
+    ) -> Result<(Replaced, bool), ShardTaken> {
+        let hollow = |cell: &Cell, expires_at| {
+            seeded_bug!(ExpiredMarkedByOneClock =>
+                return Cell::dead(cell.version(), DeadCellKind::Expired, cell.key()));
+            Cell::dead(cell.version(), DeadCellKind::Hollow { expires_at }, cell.key())
+        };
+        let (swept, stopped) =
+            self.store.table.replace_expired(shard, before, cells_max, lock_mode, hollow)?;
+        self.store.memory.release(swept.bytes_before);
+        self.store.memory.release_dead(-swept.bytes_after);
+        self.store.memory.release_reserved(swept.bytes_after);
+        Ok((swept, stopped))
     }
 }

@@ -113,7 +113,7 @@ impl Ticket {
             WouldBlock::Owned(_) => key.is_some_and(|key| key.owner.is_some_and(|it| it != self.number)),
             WouldBlock::AnyWoken => self.locks.idle_since().is_none(),
             WouldBlock::Keyspace => state.keyspace_owners.first().is_some_and(|first| *first < self.number),
-            WouldBlock::Claim(claim) => store.claim_lasts(claim),
+            WouldBlock::Claim(claim) => store.read_sets().lasts(claim),
         };
         if lasts {
             state.wakers.insert(self.number, waker.clone());

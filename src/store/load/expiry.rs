@@ -8,6 +8,7 @@ use std::cell::Cell;
 use std::collections::HashSet;
 
 use crate::cell::unresolved::is_unresolved;
+use crate::load::Loading;
 use crate::load::expired_values::{ExpiredValues, Sweeps};
 use crate::load::{Loader, Wanted};
 use crate::table::{LockMode, slept};
@@ -84,9 +85,9 @@ impl Loader<'_> {
     }
 
     fn sweep_interval_bytes(&self) -> i64 {
-        let used_bytes = self.store.used_bytes();
+        let used_bytes = self.store.memory().used_bytes();
         let free_bytes = self.limit_afterwards().map_or(u64::MAX, |max| max.saturating_sub(used_bytes));
-        let bytes = used_bytes + self.store.dead_bytes();
+        let bytes = used_bytes + self.store.memory().dead_bytes();
         free_bytes.clamp(bytes / SWEEP_SHARE_NEAR_LIMIT, bytes / SWEEP_SHARE).max(SWEEP_BYTES_MIN) as i64
     }
 
@@ -99,7 +100,7 @@ impl Loader<'_> {
             let freed_bytes = match sweeps.values {
                 ExpiredValues::Removed { .. } => sweeps.remove_expired(store, shard, by),
                 ExpiredValues::Hollowed { .. } => {
-                    slept(store.hollow_expired(shard, by, u32::MAX, LockMode::Sleeps)).0.bytes_before
+                    slept(store.expiry().hollow_expired(shard, by, u32::MAX, LockMode::Sleeps)).0.bytes_before
                 }
             };
             sweeps.uncounted_bytes -= freed_bytes;
@@ -145,7 +146,7 @@ impl Loader<'_> {
         let filter = |key: &[u8]| if keys.contains(key) { Wanted::Value } else { Wanted::Nothing };
         load(&mut Loader::selecting(&apart, &filter))?;
         for key in &keys {
-            apart.inspect(apart.hash(key), key, |cell| {
+            apart.replica().inspect(apart.hash(key), key, |cell| {
                 if let Some(cell) = cell {
                     loader.put(loader.store.hash(key), key, &cell);
                 }
@@ -156,12 +157,12 @@ impl Loader<'_> {
     }
 }
 
-impl Store {
+impl<'s> Loading<'s> {
     /// Removes the expired values that a standalone store's loader has left, because their removal needs a record. The
     /// journal must have begun.
-    pub fn remove_loaded_expired(&self, now: WallTime) {
-        self.sweep(&mut Sweeper::new(0, 1), now, usize::MAX);
+    pub fn remove_expired(self, now: WallTime) {
+        self.store.expiry().sweep(&mut Sweeper::new(0, 1), now, usize::MAX);
         // No answer of this thread depends on these records.
-        self.journal().take_awaited();
+        self.store.journal().take_awaited();
     }
 }

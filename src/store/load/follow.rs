@@ -1,20 +1,15 @@
-//! What the follower of a mirror does with its store beyond applying groups: it replaces cells, and compares digests.
+//! What the follower of a mirror does with its store: it divides groups among its threads, and applies them.
 //!
 //! Invariant: a follower refuses nothing for memory, and its journal gets every change.
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use crate::cell::Cell;
-use crate::cell::peer_cell::describe;
-use crate::config::mirror::DIGESTED_BYTES;
 use crate::config::turn::SLOTS_AHEAD;
+use crate::load::Loading;
 use crate::load::{Followed, Loader, Purpose, RECORD_BYTES_USUAL};
-use crate::replica::compare::hash_of;
 use crate::table::shard::prefetch;
-use crate::{CellPage, Garbage, Records, Store};
+use crate::{Garbage, Store};
 use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, WallTime};
+use annulus_core::types::{Stamp, Token, TokenSpan, WallTime};
 
 impl<'s> Loader<'s> {
     /// Goes on applying the groups of a primary. Records of keys from the token `missing_from` on are skipped, because
@@ -26,7 +21,7 @@ impl<'s> Loader<'s> {
         Self { latest, unpatched, ..Self::for_purpose(store, purpose) }
     }
 
-    /// Applies one of the parts into which a group was [divided](Store::divide_group), beside loaders of the others.
+    /// Applies one of the parts into which a group was [divided](Loading::divide_group), beside loaders of the others.
     pub fn apply_part(&mut self, group: &[u8], offsets: &[usize]) {
         // Another core has read the group last.
         offsets.iter().take(SLOTS_AHEAD).for_each(|offset| prefetch(group.as_ptr().addr() + offset));
@@ -60,7 +55,7 @@ impl<'s> Loader<'s> {
 
     /// Removes the cell of a key, whatever its version.
     pub fn discard(&mut self, key: &[u8]) {
-        let stamp = self.store.inspect(self.store.hash(key), key, |cell| Some(cell?.version.stamp));
+        let stamp = self.store.replica().inspect(self.store.hash(key), key, |cell| Some(cell?.version.stamp));
         stamp.into_iter().for_each(|stamp| self.remove(key, stamp));
     }
 }
@@ -90,20 +85,11 @@ impl Followed {
     }
 }
 
-fn and_cell(digest: u64, token: Token, cell: &Cell) -> u64 {
-    let value = cell.value();
-    let ends =
-        [&value[..value.len().min(DIGESTED_BYTES)], &value[value.len().saturating_sub(DIGESTED_BYTES)..]];
-    let seed =
-        hash_of(KeyHash(token.0), cell) ^ value.len() as u64 ^ cell.expires_at().map_or(0, |at| at.0 << 20);
-    digest.wrapping_add(ends.into_iter().fold(seed, |seed, end| xxh3_64_with_seed(end, seed)))
-}
-
-impl Store {
+impl<'s> Loading<'s> {
     /// The offsets of a group's records, for each of so many equal arcs of the ring. `None` if the group is malformed,
     /// or has a flush, which must be applied in its order with all keys.
     #[must_use]
-    pub fn divide_group(&self, group: &[u8], arcs: usize) -> Option<Vec<Vec<usize>>> {
+    pub fn divide_group(self, group: &[u8], arcs: usize) -> Option<Vec<Vec<usize>>> {
         let capacity = (group.len() / RECORD_BYTES_USUAL / arcs).min(1 << 12);
         let mut parts = Vec::from_iter((0..arcs).map(|_| Vec::with_capacity(capacity)));
         let (mut rest, mut removals) = (group, None);
@@ -111,8 +97,8 @@ impl Store {
             let (offset, (record, others)) = (group.len() - rest.len(), Record::decode(rest)?);
             match record {
                 Record::Stored { key, .. } | Record::Patched { key, .. } | Record::Dropped { key, .. } => {
-                    let part =
-                        &mut parts[((u128::from(self.hash(key).token().0) * arcs as u128) >> 64) as usize];
+                    let part = &mut parts
+                        [((u128::from(self.store.hash(key).token().0) * arcs as u128) >> 64) as usize];
                     // A change needs the number of the last removal before it.
                     let number = removals.filter(|number| part.last() < Some(number));
                     seeded_bug!(PartLacksRemovalNumbers => let number = None);
@@ -130,55 +116,8 @@ impl Store {
 
     /// Has later snapshots say that keys were removed until this time. The cells of a copy show no removal, so an undo
     /// would take them for the state of an earlier time.
-    pub fn assume_removals_before(&self, time: WallTime) {
+    pub fn assume_removals_before(self, time: WallTime) {
         seeded_bug!(CopyUndated => return);
-        self.table.notes.note_issued(0, Stamp::at(time));
-    }
-
-    /// Adds the cell of a key to `records`, if there is one.
-    pub fn record_key(&self, key: &[u8], records: &mut Records) {
-        self.table.read(self.hash(key), key, |cell| {
-            if let Some(cell) = cell {
-                records.push_shared(&Record::Stored { key, cell: describe(cell) }, cell.shareable());
-            }
-        });
-    }
-
-    /// The tokens and the digest of a shard, whose number is taken modulo the number of shards. `while_locked` runs
-    /// before any of its cells can change. `None` if the shard is being written, which may take long.
-    pub fn digest_shard(&self, shard: usize, while_locked: impl FnOnce()) -> Option<(TokenSpan, u64)> {
-        let (shard, mut digest) = (shard % self.table.shards(), 0);
-        let is_read = self.table.try_for_each(shard, |cells| {
-            while_locked();
-            digest = cells.fold(0, |digest, (token, cell)| and_cell(digest, token, &cell));
-        });
-        is_read.then(|| {
-            (TokenSpan { first: self.table.first_token(shard), last: self.table.last_token(shard) }, digest)
-        })
-    }
-
-    /// A page with the cells from `first` on, a whole shard at a time, until it has `bytes_max` bytes or a shard is
-    /// being written. Also returns the first token that was not read; `None` at the end of the ring.
-    #[must_use]
-    pub fn record_shards(&self, first: Token, bytes_max: usize) -> (CellPage, Option<Token>) {
-        let mut page = self.empty_page();
-        let unread = (self.table.shard_of(first)..self.table.shards()).find(|shard| {
-            page.bytes() >= bytes_max
-                || !self.table.try_for_each(*shard, |cells| cells.for_each(|(_, cell)| page.push_cell(&cell)))
-        });
-        (page, unread.map(|shard| self.table.first_token(shard)))
-    }
-
-    /// The same digest for any tokens, in a store that does not change meanwhile.
-    #[must_use]
-    pub fn digest_span(&self, span: TokenSpan) -> u64 {
-        let mut digest = 0;
-        for shard in self.table.shard_of(span.first)..=self.table.shard_of(span.last) {
-            self.table.for_each(shard, |cells| {
-                let within = cells.filter(|(token, _)| (span.first..=span.last).contains(token));
-                digest = within.fold(digest, |digest, (token, cell)| and_cell(digest, token, &cell));
-            });
-        }
-        digest
+        self.store.table.notes.note_issued(0, Stamp::at(time));
     }
 }

@@ -3,23 +3,24 @@
 //! Invariant: neither the memory limit nor a slow disk refuses that, and the journal gets each change.
 
 use crate::cell::Cell;
+use crate::charged;
+use crate::load::Loading;
 use crate::load::cell_of;
-use crate::{Store, charged};
 use annulus_core::cells::cell::{Cell as PeerCell, Content};
 use annulus_core::types::{Stamp, Version};
 
-impl Store {
+impl Loading<'_> {
     /// Gives a key that has a cell this content in the next version, or removes the cell.
-    pub fn replace_loaded(&self, key: &[u8], content: Option<Content<'_>>) {
-        let entry = self.table.entry(self.hash(key), key);
+    pub fn replace(self, key: &[u8], content: Option<Content<'_>>) {
+        let entry = self.store.table.entry(self.store.hash(key), key);
         let Some(present) = entry.cell().map(Cell::version) else { return };
         let version = Version { stamp: Stamp(present.stamp.0 + 1), ..present };
-        let Some(content) = content else { return self.remove(entry, version.stamp) };
+        let Some(content) = content else { return self.store.remove(entry, version.stamp) };
         let (new, growth) = (cell_of(key, &PeerCell { version, content }), entry.growth_bytes());
-        self.memory.charge_anyway(charged(&new) - entry.cell().map_or(0, charged) + growth);
-        self.table.note_issued(version.stamp);
+        self.store.memory.charge_anyway(charged(&new) - entry.cell().map_or(0, charged) + growth);
+        self.store.table.note_issued(version.stamp);
         entry.note_written();
         entry.note_fields(new.value_type(), new.value());
-        self.put_cell(entry, new, growth);
+        self.store.put_cell(entry, new, growth);
     }
 }

@@ -7,6 +7,7 @@ use crate::Store;
 use crate::cell::peer_cell::{describe, rank};
 use crate::cell::{Cell, DeadCellKind};
 use crate::expiry::cursor::{Step, Sweeper};
+use crate::replica::Replica;
 use annulus_core::cells::ComparedCells;
 use annulus_core::cells::cell::Cell as PeerCell;
 use annulus_core::cells::ranges::{CollectionFloor, SliceDigest};
@@ -139,39 +140,43 @@ impl ComparedCells for Store {
     }
 
     fn store_copy(&self, key: &[u8], cell: PeerCell<'_>) -> bool {
-        self.merge_chosen(self.hash(key), key, cell)
+        self.replica().merge_chosen(self.hash(key), key, cell)
     }
 }
 
-impl Store {
+impl<'s> Replica<'s> {
     /// Drops dead cells up to the collection floors, in some of the sweeper's shards, until about `slots_max` slots
     /// were visited or the whole share. Returns their number.
     ///
     /// Once there were many, the journal gets their removal, because a restart would otherwise load all that the log
     /// has. That is as safe as a snapshot, which lacks them too. A full disk keeps its space for clients' removals.
-    pub fn collect(&self, sweeper: &mut Sweeper, slots_max: usize) -> u64 {
-        let part = self.dead_bytes_max().map_or(u64::MAX, |bytes| bytes / UNRECORDED_PART);
-        let records = self.floors.collected_bytes() > part.min(UNRECORDED_BYTES_MAX)
-            && self.journal().is_on()
-            && self.journal().check_space().is_ok();
-        sweeper.advance(self.shard_count(), slots_max, |shard, lock_mode| {
-            let (swept, table_bytes) = self.table.collect(shard, lock_mode, |token, cell| {
-                let is_gone = is_collected(cell, self.floors.of(token));
+    pub fn collect(self, sweeper: &mut Sweeper, slots_max: usize) -> u64 {
+        let part = self.store.memory().dead_bytes_max().map_or(u64::MAX, |bytes| bytes / UNRECORDED_PART);
+        let records = self.store.floors.collected_bytes() > part.min(UNRECORDED_BYTES_MAX)
+            && self.store.journal().is_on()
+            && self.store.journal().check_space().is_ok();
+        sweeper.advance(self.store.shard_count(), slots_max, |shard, lock_mode| {
+            let (swept, table_bytes) = self.store.table.collect(shard, lock_mode, |token, cell| {
+                let is_gone = is_collected(cell, self.store.floors.of(token));
                 if is_gone && records {
-                    self.journal().record_dropped(self.hash(cell.key()), cell.key(), cell.version().stamp);
+                    self.store.journal().record_dropped(
+                        self.store.hash(cell.key()),
+                        cell.key(),
+                        cell.version().stamp,
+                    );
                 }
                 is_gone
             })?;
-            self.floors.note_collected(swept.bytes.unsigned_abs());
-            self.memory.release_dead(-swept.bytes);
-            self.memory.release(-table_bytes);
+            self.store.floors.note_collected(swept.bytes.unsigned_abs());
+            self.store.memory.release_dead(-swept.bytes);
+            self.store.memory.release(-table_bytes);
             Ok(Step { slots: swept.slots, cells: swept.cells, stopped: false })
         })
     }
 
     /// Forgets all floors, because this node begins to receive cells: it may lack some below them.
-    pub fn forget_floors(&self) {
-        self.floors.forget();
+    pub fn forget_floors(self) {
+        self.store.floors.forget();
     }
 }
 

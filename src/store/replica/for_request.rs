@@ -54,7 +54,7 @@ impl Cells for SharingCells<'_> {
     }
 
     fn merge(&self, key: &[u8], cell: PeerCell<'_>, from: Source, now: WallTime) -> Result<Merged, Full> {
-        Ok(self.store.merge_shared(self.store.hash(key), key, (cell, self.request), from, now)?)
+        Ok(self.store.replica().merge_shared(self.store.hash(key), key, (cell, self.request), from, now)?)
     }
 
     fn prepare<R>(
@@ -63,7 +63,9 @@ impl Cells for SharingCells<'_> {
         ballot: Version,
         read: impl FnOnce(Result<(Option<PeerCell<'_>>, Room), Superseded>) -> R,
     ) -> R {
-        self.store.promise(key, ballot, |found| read(found.map(|(cell, room)| (self.describe(cell), room))))
+        self.store
+            .replica()
+            .promise(key, ballot, |found| read(found.map(|(cell, room)| (self.describe(cell), room))))
     }
 
     fn accept(
@@ -73,7 +75,7 @@ impl Cells for SharingCells<'_> {
         next: Option<Version>,
         now: WallTime,
     ) -> Result<Accepted, Full> {
-        self.store.accept_shared(key, Over::Promise, (cell, self.request), next, now)
+        self.store.replica().accept_shared(key, Over::Promise, (cell, self.request), next, now)
     }
 
     fn accept_over(
@@ -84,7 +86,7 @@ impl Cells for SharingCells<'_> {
         next: Option<Version>,
         now: WallTime,
     ) -> Result<Accepted, Full> {
-        self.store.accept_shared(key, Over::Base(base), (cell, self.request), next, now)
+        self.store.replica().accept_shared(key, Over::Base(base), (cell, self.request), next, now)
     }
 
     fn offer<R>(
@@ -107,7 +109,7 @@ impl Cells for SharingCells<'_> {
     }
 
     fn catch_up(&self, key: &[u8], base: Option<Version>, cell: PeerCell<'_>) -> Result<Accepted, Full> {
-        self.store.catch_up_shared(key, base, (cell, self.request))
+        self.store.replica().catch_up_shared(key, base, (cell, self.request))
     }
 
     fn can_sync(&self) -> bool {

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use crate::Store;
 use crate::cell::{Cell, DeadCellKind};
+use crate::observe::announcements::Announcements;
 use crate::observe::changes::Changes;
 use crate::observe::flags::{Fate, Observers};
 use crate::table::Table;
@@ -89,48 +90,6 @@ impl Table {
 }
 
 impl Store {
-    /// Switches the feed of changes on or off.
-    pub fn set_followed(&self, is_followed: bool) {
-        let is_new = is_followed && !self.is_followed();
-        self.switch_listener(is_new, || self.table.journal.observers.set(Observers::TRACKING, is_followed));
-    }
-
-    /// Sets which keyspace notifications are published.
-    pub fn set_announced(&self, classes: EventClasses) {
-        self.switch_listener(!classes.is_empty(), || self.table.announcements.set(classes));
-    }
-
-    /// A commit that is under way tells a new listener nothing, and a read without a lock would not show it either. So
-    /// reads take locks until each shard has been found unlocked.
-    fn switch_listener(&self, is_new: bool, switch: impl FnOnce()) {
-        let mut unpassed = self.table.unpassed.lock().unwrap_or_else(PoisonError::into_inner);
-        if is_new {
-            *unpassed = 0..self.table.shards();
-            self.table.journal.observers.set(Observers::NEW_LISTENER, true);
-        }
-        switch();
-        drop(unpassed);
-        self.pass_shards();
-    }
-
-    /// Passes through the locks of the shards for a new listener, up to the first one that is taken.
-    pub(crate) fn pass_shards(&self) {
-        if !self.table.has(Observers::NEW_LISTENER) {
-            return;
-        }
-        let mut unpassed = self.table.unpassed.lock().unwrap_or_else(PoisonError::into_inner);
-        let taken = unpassed.clone().find(|shard| self.table.try_reading(*shard).is_none());
-        unpassed.start = taken.unwrap_or(unpassed.end);
-        self.table.journal.observers.set(Observers::NEW_LISTENER, taken.is_some());
-    }
-
-    /// Whether the feed of changes is on.
-    #[must_use]
-    #[inline]
-    pub fn is_followed(&self) -> bool {
-        self.table.has(Observers::TRACKING)
-    }
-
     /// Attributes the next changes of this thread to a client, or to none.
     pub fn set_author(author: Option<u64>) {
         AUTHOR.set(author);
@@ -141,16 +100,74 @@ impl Store {
     pub fn author() -> Option<u64> {
         AUTHOR.get()
     }
+}
+
+/// The feed of changed keys of a store, and its keyspace notifications.
+#[derive(Clone, Copy)]
+pub struct Listeners<'s> {
+    pub(crate) store: &'s Store,
+}
+
+impl<'s> Listeners<'s> {
+    /// Switches the feed of changes on or off.
+    pub fn set_followed(self, is_followed: bool) {
+        let is_new = is_followed && !self.is_followed();
+        self.switch_listener(is_new, || {
+            self.store.table.journal.observers.set(Observers::TRACKING, is_followed)
+        });
+    }
+
+    /// Sets which keyspace notifications are published.
+    pub fn set_announced(self, classes: EventClasses) {
+        self.switch_listener(!classes.is_empty(), || self.store.table.announcements.set(classes));
+    }
+
+    /// A commit that is under way tells a new listener nothing, and a read without a lock would not show it either. So
+    /// reads take locks until each shard has been found unlocked.
+    fn switch_listener(self, is_new: bool, switch: impl FnOnce()) {
+        let mut unpassed = self.store.table.unpassed.lock().unwrap_or_else(PoisonError::into_inner);
+        if is_new {
+            *unpassed = 0..self.store.table.shards();
+            self.store.table.journal.observers.set(Observers::NEW_LISTENER, true);
+        }
+        switch();
+        drop(unpassed);
+        self.pass_shards();
+    }
+
+    /// Passes through the locks of the shards for a new listener, up to the first one that is taken.
+    pub(crate) fn pass_shards(self) {
+        if !self.store.table.has(Observers::NEW_LISTENER) {
+            return;
+        }
+        let mut unpassed = self.store.table.unpassed.lock().unwrap_or_else(PoisonError::into_inner);
+        let taken = unpassed.clone().find(|shard| self.store.table.try_reading(*shard).is_none());
+        unpassed.start = taken.unwrap_or(unpassed.end);
+        self.store.table.journal.observers.set(Observers::NEW_LISTENER, taken.is_some());
+    }
+
+    /// Whether the feed of changes is on.
+    #[must_use]
+    #[inline]
+    pub fn is_followed(self) -> bool {
+        self.store.table.has(Observers::TRACKING)
+    }
 
     /// A number that differs from the one before a call of [`take_changes`](Self::take_changes) if any change was added
     /// that this call has missed.
     #[must_use]
-    pub fn changes_mark(&self) -> u64 {
-        self.table.outlets.changes.mark()
+    pub fn changes_sequence(self) -> u64 {
+        self.store.table.outlets.changes.mark()
     }
 
     /// Empties the feed, and passes its lists to `take`.
-    pub fn take_changes(&self, take: impl FnMut(&Changes)) {
-        self.table.outlets.changes.take(take);
+    pub fn take_changes(self, take: impl FnMut(&Changes)) {
+        self.store.table.outlets.changes.take(take);
+    }
+
+    /// The setting of keyspace notifications, and the events that wait.
+    #[inline]
+    pub fn announcements(self) -> &'s Announcements {
+        &self.store.table.announcements
     }
 }

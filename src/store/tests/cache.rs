@@ -35,7 +35,7 @@ impl Client<'_> {
     fn kept(&self, keys: Range<u64>) -> usize {
         let store = self.writer.store;
         let keys = keys.map(u64::to_be_bytes);
-        keys.filter(|key| store.inspect(store.hash(key), key, |cell| cell.is_some())).count()
+        keys.filter(|key| store.replica().inspect(store.hash(key), key, |cell| cell.is_some())).count()
     }
 }
 
@@ -44,9 +44,9 @@ fn with_caches(test: impl Fn(&mut Client<'_>)) {
     for (shards, value_bytes) in [(8, 100), (2048, 4000)] {
         println!("{shards} shards");
         let store = store(shards, Some(PLACES * (value_bytes + 40) + 64 * shards as u64));
-        store.set_eviction(Eviction::All);
+        store.cache().set_eviction(Eviction::All);
         test(&mut Client { writer: Writer::new(&store, 0), value: vec![b'v'; value_bytes as usize] });
-        assert!(store.evictor().evicted() > PLACES);
+        assert!(store.cache().evictor().evicted() > PLACES);
     }
 }
 
@@ -113,7 +113,7 @@ fn reads_are_counted_only_by_a_cache_and_only_up_to_a_maximum() {
         store.table.read(store.hash(b"key"), b"key", |cell| cell.unwrap().uses())
     };
     assert_eq!(uses_after(3), 0);
-    store.set_eviction(Eviction::Volatile);
+    store.cache().set_eviction(Eviction::Volatile);
     assert_eq!([uses_after(3), uses_after(20)], [3, 7]);
 }
 
@@ -121,7 +121,7 @@ fn reads_are_counted_only_by_a_cache_and_only_up_to_a_maximum() {
 #[cfg_attr(miri, ignore = "it takes too long")]
 fn the_threads_of_a_full_cache_rarely_write_its_memory_account() {
     let store = store(64, Some(16 << 20));
-    store.set_eviction(Eviction::All);
+    store.cache().set_eviction(Eviction::All);
     let mut client = Client { writer: Writer::new(&store, 0), value: vec![b'v'; 64] };
     (0..200_000).for_each(|key| client.put(key));
     let writes = (200_000..210_000).filter(|key| {
@@ -131,23 +131,23 @@ fn the_threads_of_a_full_cache_rarely_write_its_memory_account() {
         store.memory.shared_account() != before
     });
     let writes = writes.count();
-    assert!(writes < 600 && store.used_bytes() <= 16 << 20, "{writes} of 10,000");
+    assert!(writes < 600 && store.memory().used_bytes() <= 16 << 20, "{writes} of 10,000");
 }
 
 #[test]
 #[cfg_attr(miri, ignore = "it takes too long")]
 fn a_write_takes_what_another_thread_has_evicted_when_no_key_can_go() {
     let store = store(64, Some(16 << 20));
-    store.set_eviction(Eviction::Volatile);
+    store.cache().set_eviction(Eviction::Volatile);
     let mut writer = Writer::new(&store, 0);
     let expiry = annulus_core::condition::ExpiryChange::AfterMs(1 << 30);
     writer.put_expiring(b"expiring", &[b'v'; 3000], expiry).unwrap();
     let mut put = |domain, key: u64| {
         crate::allocation::domain::in_domain(domain, || writer.put(&key.to_be_bytes(), &[b'v'; 64]))
     };
-    let last = (0..).find(|key| put(0, *key).is_ok() && store.evictor().evicted() > 0).unwrap();
+    let last = (0..).find(|key| put(0, *key).is_ok() && store.cache().evictor().evicted() > 0).unwrap();
     let stored = (last + 1..last + 11).filter(|key| put(1, *key).is_ok()).count();
-    assert!(stored > 0 && store.used_bytes() <= 16 << 20, "{stored}");
+    assert!(stored > 0 && store.memory().used_bytes() <= 16 << 20, "{stored}");
 }
 
 #[test]
@@ -155,8 +155,8 @@ fn a_store_with_other_shards_adopts_the_counts_that_another_shows() {
     let [primary, follower] = [16, 4].map(|shards| store(shards, Some(16 << 20)));
     let keys = || (0..200_u8).map(|number| ([number], number % 8));
     for (store, is_primary) in [(&primary, true), (&follower, false)] {
-        assert!(store.shown_uses(&mut 0, 1).is_none(), "it is no cache yet");
-        store.set_eviction(Eviction::All);
+        assert!(store.cache().shown_uses(&mut 0, 1).is_none(), "it is no cache yet");
+        store.cache().set_eviction(Eviction::All);
         for (key, reads) in keys() {
             Writer::new(store, 0).put(&key, b"value").unwrap();
             (0..if is_primary { reads } else { 3 }).for_each(|_| assert!(get(store, &key, NOW).is_some()));
@@ -164,9 +164,9 @@ fn a_store_with_other_shards_adopts_the_counts_that_another_shows() {
     }
     let (mut next_shard, mut bytes) = (0, 0);
     while next_shard < 16 {
-        let shown = primary.shown_uses(&mut next_shard, 20).unwrap();
+        let shown = primary.cache().shown_uses(&mut next_shard, 20).unwrap();
         assert!(shown.steps < 60, "{shown:?}");
-        follower.adopt_uses(shown.span, &shown.words);
+        follower.cache().adopt_uses(shown.span, &shown.words);
         bytes += shown.words.len();
     }
     assert_eq!(bytes, 4 * 175);
@@ -180,7 +180,7 @@ fn a_store_with_other_shards_adopts_the_counts_that_another_shows() {
 fn keys_that_are_no_longer_used_gather_in_no_part_of_the_table() {
     const PLACES: u64 = 8000;
     let store = store(512, Some(PLACES * 1100));
-    store.set_eviction(Eviction::All);
+    store.cache().set_eviction(Eviction::All);
     let mut client = Client { writer: Writer::new(&store, 0), value: vec![b'v'; 1000] };
     let mut random = fastrand::Rng::with_seed(1);
     let mut hits = |reads: Range<u64>| {

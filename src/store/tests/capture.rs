@@ -46,7 +46,7 @@ fn change(store: &Store, model: &mut Keys, random: &mut fastrand::Rng) {
 
 /// Applies a page to a copy, and returns whether it was the last one.
 fn read_page(store: &Store, capture: &Capture, copy: &mut Keys, given: &mut Vec<Vec<u8>>) -> bool {
-    let (page, is_last) = store.captured_page(capture, 200).unwrap();
+    let (page, is_last) = store.captures().next_page(capture, 200).unwrap();
     for record in Record::all(&page.into_vec()) {
         match record.unwrap() {
             Record::Stored { key, cell } => {
@@ -69,9 +69,10 @@ fn each_pass_gives_the_keys_of_its_moment() {
         let (mut model, mut copy) = (Keys::new(), Keys::new());
         write(&store, &Space::SCRIPTS.key(b"no key of a database"), Some(b""));
         (0..200).for_each(|_| change(&store, &mut model, random));
-        let capture = store.capture(CaptureKind::Following).unwrap();
+        let capture = store.captures().add(CaptureKind::Following).unwrap();
         for pass in 0..if cfg!(miri) { 2 } else { 8 } {
-            let (expected, mut given) = (store.begin_pass(&capture, pass == 0, || model.clone()), Vec::new());
+            let (expected, mut given) =
+                (store.captures().begin_pass(&capture, pass == 0, || model.clone()), Vec::new());
             loop {
                 (0..random.u8(..20)).for_each(|_| change(&store, &mut model, random));
                 if read_page(&store, &capture, &mut copy, &mut given) {
@@ -89,14 +90,14 @@ fn a_capture_that_is_not_read_is_given_up_and_makes_room_for_another() {
     let (store, value) = (store(16, Some(2 * HELD_BYTES_LEAST as u64)), [7; 1000]);
     let write_all = || (0..20_000_u32).for_each(|key| write(&store, &key.to_le_bytes(), Some(&value)));
     write_all();
-    let mut all: Vec<_> = std::iter::from_fn(|| store.capture(CaptureKind::Once)).collect();
+    let mut all: Vec<_> = std::iter::from_fn(|| store.captures().add(CaptureKind::Once)).collect();
     assert_eq!(all.len(), CAPTURES_MAX);
-    store.begin_pass(&all[0], true, || ());
+    store.captures().begin_pass(&all[0], true, || ());
     write_all();
-    assert_eq!(store.captured_page(&all[0], 1).err(), Some(Overrun));
-    all.extend(store.capture(CaptureKind::Once));
+    assert_eq!(store.captures().next_page(&all[0], 1).err(), Some(Overrun));
+    all.extend(store.captures().add(CaptureKind::Once));
     assert_eq!(all.len(), CAPTURES_MAX + 1);
     drop((all, store.flush(Spaces::ALL)));
-    store.end_dropped_captures();
+    store.captures().end_dropped();
     assert!(!store.table.has(Observers::CAPTURES), "writes are cheap again");
 }

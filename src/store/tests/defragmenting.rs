@@ -56,12 +56,12 @@ fn sparse_slabs_are_emptied_and_their_cells_stay_the_same() {
         let slabs =
             || keys.iter().map(|key| address(&store, key) / slab_bytes).collect::<BTreeSet<_>>().len();
         let seen = || keys.iter().map(|key| get(&store, key, WallTime(0)).unwrap()).collect::<Vec<_>>();
-        let before = (slabs(), seen(), store.used_bytes());
+        let before = (slabs(), seen(), store.memory().used_bytes());
         // Another test may hold the lock of a class for a while.
         let moved: u64 = (0..3).map(|_| pass(&store).0.moved).sum();
         assert!(slabs() * 3 <= before.0, "{} of {} slabs are left", slabs(), before.0);
         assert!(moved <= 2 * keys.len() as u64, "{moved} moves of {} cells", keys.len());
-        assert!(seen() == before.1 && store.used_bytes() == before.2);
+        assert!(seen() == before.1 && store.memory().used_bytes() == before.2);
     }
 }
 

@@ -50,7 +50,7 @@ fn a_sweep_takes_what_expired_and_nothing_else() {
         writer.put_expiring(&key(number), b"value", expiry).unwrap();
     }
     let mut sweeper = Sweeper::new(0, 1);
-    let mut sweep = |now| store.sweep(&mut sweeper, WallTime(now), usize::MAX);
+    let mut sweep = |now| store.expiry().sweep(&mut sweeper, WallTime(now), usize::MAX);
     assert_eq!(sweep(9), 0);
     assert_eq!(sweep(10), KEYS / 4);
     assert_eq!(sweep(10), 0);
@@ -75,7 +75,7 @@ fn a_step_of_a_sweep_is_bounded_and_the_steps_reach_all() {
     }
     let table_slots = |store: &super::Store| {
         let cells = store.len() * annulus_core::cell_size::cell_bytes(key(0).len(), 5, true);
-        (store.used_bytes() as usize).saturating_sub(cells) / 9
+        (store.memory().used_bytes() as usize).saturating_sub(cells) / 9
     };
     // Hashes are evenly distributed, so no shard has more than four times its share of the slots.
     let shard_slots_max = table_slots(&store) * 4 / shards;
@@ -83,13 +83,13 @@ fn a_step_of_a_sweep_is_bounded_and_the_steps_reach_all() {
     let mut steps = 0;
     while !store.is_empty() {
         let before = store.len();
-        let swept = store.sweep(&mut sweepers[steps % 2], WallTime(10), 1);
+        let swept = store.expiry().sweep(&mut sweepers[steps % 2], WallTime(10), 1);
         assert_eq!(before - store.len(), swept as usize);
         assert!(swept as usize <= shard_slots_max, "one slot was asked for: at most one shard is swept");
         steps += 1;
         assert!(steps <= 2 * shards, "each sweeper comes to a new shard at each step");
     }
-    assert!(store.used_bytes() <= (shards * 64 * 9) as u64, "sparse tables give their memory back");
+    assert!(store.memory().used_bytes() <= (shards * 64 * 9) as u64, "sparse tables give their memory back");
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn an_expiry_that_changes_is_counted_once() {
         assert_eq!(get(&store, b"k", WallTime(0)).unwrap().expires_at, at.map(WallTime));
         assert_eq!(get(&store, b"k", WallTime(0)).unwrap().value, b"value");
     }
-    assert_eq!(store.sweep(&mut Sweeper::new(0, 1), WallTime(3), usize::MAX), 1);
+    assert_eq!(store.expiry().sweep(&mut Sweeper::new(0, 1), WallTime(3), usize::MAX), 1);
     assert!(store.is_empty());
 }
 
@@ -119,11 +119,11 @@ fn steps_up_to_the_end_of_the_share_take_the_few_that_expired_among_many() {
     let mut sweeper = Sweeper::new(1, 2);
     let (mut swept, mut steps) = (0, 0);
     while !sweeper.has_come_round() {
-        swept += store.sweep(&mut sweeper, WallTime(20), 1);
+        swept += store.expiry().sweep(&mut sweeper, WallTime(20), 1);
         steps += 1;
     }
     let mut other = Sweeper::new(0, 2);
-    swept += store.sweep(&mut other, WallTime(20), usize::MAX);
+    swept += store.expiry().sweep(&mut other, WallTime(20), usize::MAX);
     assert!(other.has_come_round(), "one step was enough");
     assert_eq!((swept, steps), (KEYS / 40, 32), "a shard a step");
 }
@@ -132,7 +132,10 @@ fn steps_up_to_the_end_of_the_share_take_the_few_that_expired_among_many() {
 #[test]
 fn a_sweep_walks_no_shard_before_its_soonest_expiry_however_that_was_set() {
     type Sweep = fn(&super::Store, &mut Sweeper, WallTime, usize) -> u64;
-    let sweeps: [Sweep; 2] = [super::Store::sweep, super::Store::free_expired];
+    let sweeps: [Sweep; 2] = [
+        |store, sweeper, now, slots| store.expiry().sweep(sweeper, now, slots),
+        |store, sweeper, now, slots| store.expiry().free_expired(sweeper, now, slots),
+    ];
     for (sweep, bytes) in sweeps.into_iter().flat_map(|sweep| [5, 5_000, 100_000].map(|it| (sweep, it))) {
         let (store, value) = (store(16, None), vec![b'v'; bytes]);
         let mut writer = Writer::new(&store, 0);

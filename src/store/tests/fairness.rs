@@ -35,7 +35,7 @@ fn no_kind_of_read_passes_a_writer_that_waits_for_a_reader() {
         assert_eq!(store.try_peek((hash, KEY), WallTime(1), spins, |_| ()), Err(ShardTaken));
         assert!(store.read_shards(once(hash), spins).is_err());
         assert!(store.read_all_shards(spins).is_err());
-        assert!(store.digest_shard(store.shard_of(hash), || ()).is_none());
+        assert!(store.bulk().digest_shard(store.shard_of(hash), || ()).is_none());
         let other = store.table.every_shard().find(|other| store.shard_of(*other) != store.shard_of(hash));
         let mut program = store.try_lock_shards(other.into_iter(), Access::Shared, spins).unwrap();
         assert_eq!(program.add(hash), Err(ShardTaken));

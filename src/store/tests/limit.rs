@@ -38,17 +38,17 @@ fn a_refused_write_changes_nothing() {
         let (mut refused, mut done, mut removed) = (0, 0, 0);
         for _ in 0..rounds {
             let key = key(random.u64(..300));
-            let before = (get(&store, &key, NOW), store.used_bytes(), store.len());
+            let before = (get(&store, &key, NOW), store.memory().used_bytes(), store.len());
             if random.u8(..4) == 0 {
                 assert_eq!(writer.remove(&key), before.0.is_some());
                 removed += 1;
             } else if write(&mut writer, &mut random, &key).is_err() {
-                assert_eq!((get(&store, &key, NOW), store.used_bytes(), store.len()), before);
+                assert_eq!((get(&store, &key, NOW), store.memory().used_bytes(), store.len()), before);
                 refused += 1;
             } else {
                 done += 1;
             }
-            assert!(store.used_bytes() <= LIMIT_BYTES);
+            assert!(store.memory().used_bytes() <= LIMIT_BYTES);
         }
         assert!(refused > rounds / 100 && done > rounds / 10 && removed > rounds / 10, "{refused} {done}");
     }
@@ -64,7 +64,11 @@ fn the_limit_holds_for_every_growth_of_a_table() {
         let mut refused = 0;
         for number in 0..keys {
             refused += u64::from(writer.put(&key(number), b"").is_err());
-            assert!(store.used_bytes() <= limit_bytes, "{} of {limit_bytes}", store.used_bytes());
+            assert!(
+                store.memory().used_bytes() <= limit_bytes,
+                "{} of {limit_bytes}",
+                store.memory().used_bytes()
+            );
             // Leaves deleted slots, which the table counts as used.
             if number % 3 == 2 {
                 writer.remove(&key(number - 1));
@@ -95,7 +99,7 @@ fn at_the_limit_reads_and_removals_go_on_and_make_room() {
     assert!(writer.remove(&key(0)));
     writer.put(b"one more", &[b'v'; 400]).unwrap();
     drop(store.clear());
-    assert_eq!(store.used_bytes(), 0);
+    assert_eq!(store.memory().used_bytes(), 0);
     writer.put(b"again", b"v").unwrap();
 }
 
@@ -110,8 +114,12 @@ fn memory_comes_back_when_all_is_removed() {
     for number in 0..keys {
         assert!(writer.remove(&key(number)));
     }
-    assert!(store.used_bytes() <= (shards * 64 * 9) as u64, "{} bytes", store.used_bytes());
-    assert_eq!(store.used_bytes(), store.table_bytes(), "tables are left, and no part of a cell");
+    assert!(store.memory().used_bytes() <= (shards * 64 * 9) as u64, "{} bytes", store.memory().used_bytes());
+    assert_eq!(
+        store.memory().used_bytes(),
+        store.memory().table_bytes(),
+        "tables are left, and no part of a cell"
+    );
 }
 
 /// Several writers fill `store` and free memory again, for `rounds` rounds; returns how many writes were refused.
@@ -159,12 +167,12 @@ fn the_limit_holds_while_writers_contend() {
     let store = store(4, Some(LIMIT_BYTES));
     let rounds = if cfg!(miri) { 50 } else { 100_000 };
     let refused = contend(&store, 4, rounds, || {
-        let used_bytes = store.used_bytes();
+        let used_bytes = store.memory().used_bytes();
         assert!(used_bytes <= LIMIT_BYTES, "{used_bytes} of {LIMIT_BYTES} bytes");
     });
     assert!(refused > 0);
     drop(store.clear());
-    assert_eq!(store.used_bytes(), 0, "every charge was given back");
+    assert_eq!(store.memory().used_bytes(), 0, "every charge was given back");
 }
 
 #[test]
@@ -177,19 +185,19 @@ fn the_limit_is_lowered_by_what_the_allocator_holds_unused() {
         while writer.put(&key(keys), &[b'v'; 100_000]).is_ok() {
             keys += 1;
         }
-        store.used_bytes()
+        store.memory().used_bytes()
     };
     // Unused memory of the allocator that lowers the limit to about two thirds.
     let unused = LIMIT_BYTES / 100 * 122 + (16 << 20) - LIMIT_BYTES / 3 * 2;
-    store.note_resident_bytes(store.used_bytes() + unused, false);
+    store.memory().record_resident_bytes(store.memory().used_bytes() + unused, false);
     let used = fill(&mut writer);
     assert!((LIMIT_BYTES / 5 * 3..=LIMIT_BYTES / 3 * 2 + 100).contains(&used), "{used}");
-    assert_eq!(store.memory_bytes_max(), Some(LIMIT_BYTES), "what was set");
+    assert_eq!(store.memory().bytes_max(), Some(LIMIT_BYTES), "what was set");
     assert!(writer.put(&key(0), &[b'w'; 100_000]).is_ok(), "it takes no more");
-    store.note_resident_bytes(used + LIMIT_BYTES / 5, false);
+    store.memory().record_resident_bytes(used + LIMIT_BYTES / 5, false);
     assert!(fill(&mut writer) > LIMIT_BYTES / 10 * 9, "so much is always unused");
     drop(store.clear());
-    store.note_resident_bytes(10 * LIMIT_BYTES, false);
+    store.memory().record_resident_bytes(10 * LIMIT_BYTES, false);
     let used = fill(&mut writer);
     assert!(
         (LIMIT_BYTES / 5 * 2..=LIMIT_BYTES / 2).contains(&used),
@@ -202,14 +210,14 @@ fn in_cache_mode_writes_go_on_at_the_limit_and_the_keys_written_last_stay() {
     const LIMIT_BYTES: u64 = 2_000_000;
     let rounds = if cfg!(miri) { 300 } else { 100_000 };
     let store = store(64, Some(LIMIT_BYTES));
-    store.set_eviction(Eviction::All);
+    store.cache().set_eviction(Eviction::All);
     let mut writer = Writer::new(&store, 0);
     writer.clock.observe(NOW);
     for number in 0..rounds {
         assert!(writer.put(&key(number), &[b'v'; 100]).is_ok(), "{number}");
-        assert!(store.used_bytes() <= LIMIT_BYTES);
+        assert!(store.memory().used_bytes() <= LIMIT_BYTES);
     }
-    let (kept, evicted) = (store.len() as u64, store.evictor().evicted());
+    let (kept, evicted) = (store.len() as u64, store.cache().evictor().evicted());
     assert_eq!(kept + evicted, rounds);
     if !cfg!(miri) {
         let recent = (rounds - kept / 4..rounds).filter(|&number| get(&store, &key(number), NOW).is_some());
@@ -225,22 +233,22 @@ fn in_cache_mode_writes_go_on_at_the_limit_and_the_keys_written_last_stay() {
 #[test]
 fn a_lowered_limit_is_reached_step_by_step_and_keys_without_expiry_time_can_be_spared() {
     let store = store(64, Some(2_000_000));
-    store.set_eviction(Eviction::Volatile);
+    store.cache().set_eviction(Eviction::Volatile);
     let mut writer = Writer::new(&store, 0);
     writer.clock.observe(NOW);
     for number in 0..2000 {
         let expiry = if number % 2 == 0 { ExpiryChange::AfterMs(50_000) } else { ExpiryChange::Clear };
         assert!(writer.put_expiring(&key(number), &[b'v'; 100], expiry).is_ok());
     }
-    let before = store.used_bytes();
+    let before = store.memory().used_bytes();
     let limit_bytes = before / 8 * 7;
-    store.set_memory_bytes_max(Some(limit_bytes));
+    store.memory().set_bytes_max(Some(limit_bytes));
     let mut written = 0;
     while writer.put(&key(written + 10_000), &[b'v'; 100]).is_ok() {
         written += 1;
-        assert!(store.used_bytes() <= before, "a write at the limit frees more than it takes");
+        assert!(store.memory().used_bytes() <= before, "a write at the limit frees more than it takes");
     }
-    assert!(store.used_bytes() <= limit_bytes && written > 250, "{written}");
+    assert!(store.memory().used_bytes() <= limit_bytes && written > 250, "{written}");
     // The last ones may be in the shard that the write has locked.
     assert!(store.expiring_len() < 20, "{}", store.expiring_len());
     assert!((0..1000).all(|number| get(&store, &key(2 * number + 1), NOW).is_some()));

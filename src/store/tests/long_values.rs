@@ -22,7 +22,7 @@ fn store_with_long_value() -> (Store, Records) {
     let (store, mut value, mut records) = (store(4, None), vec![0; LONG_BYTES], Records::default());
     fastrand::Rng::with_seed(1).fill(&mut value);
     write(&store, KEY, NewValue::Bytes(&value), None);
-    store.inspect(store.hash(KEY), KEY, |cell| {
+    store.replica().inspect(store.hash(KEY), KEY, |cell| {
         records.push(&Record::Stored { key: KEY, cell: cell.unwrap() });
     });
     (store, records)
@@ -49,21 +49,21 @@ fn change_a_little(store: &Store, readers: usize) {
 #[cfg_attr(miri, ignore = "it writes 10 MB")]
 fn a_small_write_beside_a_capture_and_a_copy_saves_only_its_segments() {
     let (store, records) = store_with_long_value();
-    let capture = store.capture(CaptureKind::Once).unwrap();
-    store.begin_pass(&capture, true, || ());
-    let (mut copied, _) = store.record_shards(Token(0), usize::MAX);
+    let capture = store.captures().add(CaptureKind::Once).unwrap();
+    store.captures().begin_pass(&capture, true, || ());
+    let (mut copied, _) = store.bulk().record_shards(Token(0), usize::MAX);
     let first_piece = copied.take_piece(100_000).concat();
     assert_eq!(first_piece.len(), 100_000);
     change_a_little(&store, 2);
     // Three whole segments for the capture, and two for the copy, which has read the first one.
-    assert_eq!(store.background_bytes() as usize / VALUE_SEGMENT_BYTES, 5);
-    let (captured, is_last) = store.captured_page(&capture, usize::MAX / 2).unwrap();
+    assert_eq!(store.captures().background_bytes() as usize / VALUE_SEGMENT_BYTES, 5);
+    let (captured, is_last) = store.captures().next_page(&capture, usize::MAX / 2).unwrap();
     let expected = records.into_parts().collect::<Vec<_>>().concat();
     assert!(is_last && captured.into_vec() == expected);
     assert!([first_piece, copied.into_vec()].concat() == expected);
     drop(capture);
-    store.end_dropped_captures();
-    assert_eq!(store.background_bytes(), 0);
+    store.captures().end_dropped();
+    assert_eq!(store.captures().background_bytes(), 0);
 }
 
 #[test]
@@ -80,14 +80,15 @@ fn a_long_value_that_only_a_reader_keeps_is_counted() {
     ];
     for end in ends {
         let (store, records) = store_with_long_value();
-        let (page, _) = store.record_shards(Token(0), usize::MAX);
+        let (page, _) = store.bulk().record_shards(Token(0), usize::MAX);
         end(&store);
         free_retired(&store);
         assert!(
-            (LONG_BYTES..LONG_BYTES + VALUE_SEGMENT_BYTES).contains(&(store.background_bytes() as usize))
+            (LONG_BYTES..LONG_BYTES + VALUE_SEGMENT_BYTES)
+                .contains(&(store.captures().background_bytes() as usize))
         );
         assert!(page.into_vec() == records.into_parts().collect::<Vec<_>>().concat());
-        assert_eq!(store.background_bytes(), 0);
+        assert_eq!(store.captures().background_bytes(), 0);
     }
 }
 
@@ -104,14 +105,14 @@ fn a_capture_is_given_up_at_the_bound_whatever_the_length_of_values() {
     for value_bytes in [4000, 100_000, 2_000_000] {
         let (store, data_bytes) = (store(16, Some(2 * HELD_BYTES_LEAST as u64)), HELD_BYTES_LEAST * 3 / 2);
         write_all(&store, data_bytes, value_bytes);
-        let capture = store.capture(CaptureKind::Once).unwrap();
-        store.begin_pass(&capture, true, || ());
-        capture.keep_unsent(store.captured_page(&capture, 1).unwrap().0);
+        let capture = store.captures().add(CaptureKind::Once).unwrap();
+        store.captures().begin_pass(&capture, true, || ());
+        capture.keep_unsent(store.captures().next_page(&capture, 1).unwrap().0);
         write_all(&store, data_bytes, value_bytes);
-        assert!(store.background_bytes() as usize > HELD_BYTES_LEAST, "{value_bytes}");
+        assert!(store.captures().background_bytes() as usize > HELD_BYTES_LEAST, "{value_bytes}");
         assert_eq!(capture.take_unsent().err(), Some(Overrun));
-        store.end_dropped_captures();
-        assert_eq!(store.background_bytes(), 0, "although its reader still has it");
+        store.captures().end_dropped();
+        assert_eq!(store.captures().background_bytes(), 0, "although its reader still has it");
     }
 }
 
@@ -121,21 +122,21 @@ fn captures_share_one_bound_and_only_the_largest_is_given_up() {
     let (store, data_bytes) = (store(16, Some(2 * HELD_BYTES_LEAST as u64)), HELD_BYTES_LEAST * 2 / 3);
     write_all(&store, data_bytes, 4000);
     let [older, newer] = [(); 2].map(|()| {
-        let capture = store.capture(CaptureKind::Once).unwrap();
-        store.begin_pass(&capture, true, || ());
+        let capture = store.captures().add(CaptureKind::Once).unwrap();
+        store.captures().begin_pass(&capture, true, || ());
         write_all(&store, data_bytes, 4000);
         capture
     });
-    assert_eq!(store.captured_page(&older, 1).err(), Some(Overrun));
-    store.end_dropped_captures();
-    assert!((data_bytes..data_bytes / 20 * 21).contains(&(store.background_bytes() as usize)));
+    assert_eq!(store.captures().next_page(&older, 1).err(), Some(Overrun));
+    store.captures().end_dropped();
+    assert!((data_bytes..data_bytes / 20 * 21).contains(&(store.captures().background_bytes() as usize)));
     let mut pages: Vec<CellPage> = Vec::new();
-    while let (page, false) = store.captured_page(&newer, 1).unwrap() {
+    while let (page, false) = store.captures().next_page(&newer, 1).unwrap() {
         pages.push(page);
     }
     assert!(pages.iter().all(|page| page.bytes() <= SAVED_PAGE_BYTES));
     assert!(
-        store.background_bytes() as usize > data_bytes - SAVED_PAGE_BYTES,
+        store.captures().background_bytes() as usize > data_bytes - SAVED_PAGE_BYTES,
         "pages count until they are sent"
     );
 }
@@ -147,12 +148,12 @@ fn resident_memory_above_the_limit_takes_up_to_half_of_the_bound() {
     for (resident_mib, bound_mib) in [(80, 40), (90, 30), (500, 20)] {
         let store = store(16, Some(80 * MIB as u64));
         write_all(&store, 42 * MIB, MIB);
-        let capture = store.capture(CaptureKind::Once).unwrap();
-        store.begin_pass(&capture, true, || ());
-        store.adapt_background_bound(resident_mib * MIB as u64);
+        let capture = store.captures().add(CaptureKind::Once).unwrap();
+        store.captures().begin_pass(&capture, true, || ());
+        store.captures().adapt_background_bound(resident_mib * MIB as u64);
         let is_overrun_by = |key: &usize| {
             Writer::new(&store, 1).remove(&key.to_le_bytes());
-            store.end_dropped_captures();
+            store.captures().end_dropped();
             capture.take_unsent().is_err()
         };
         assert_eq!((0..42).find(is_overrun_by), Some(bound_mib - 1));

@@ -278,8 +278,9 @@ impl Model {
             assert_eq!(get(store, &key, now).as_ref(), self.live(&key, now), "{key:?} at {now:?}");
         }
         assert_eq!(store.len(), self.cells.len());
-        let table_bytes = store.used_bytes().checked_sub(self.cell_bytes()).expect("all cells are charged");
-        assert_eq!(table_bytes, store.table_bytes(), "what is left is the tables'");
+        let table_bytes =
+            store.memory().used_bytes().checked_sub(self.cell_bytes()).expect("all cells are charged");
+        assert_eq!(table_bytes, store.memory().table_bytes(), "what is left is the tables'");
         assert!(may_grow || table_bytes <= self.table_bytes, "tables grow for a new key only");
         self.table_bytes = table_bytes;
     }
@@ -312,16 +313,16 @@ proptest! {
                 Step::Sweep => {
                     let gone = |entry: &Entry| entry.expires_at.is_some_and(|at| at <= now);
                     model.cells.retain(|_, entry| !gone(entry));
-                    let swept = store.sweep(&mut sweeper, now, usize::MAX);
+                    let swept = store.expiry().sweep(&mut sweeper, now, usize::MAX);
                     prop_assert_eq!(swept as usize, cells - model.cells.len());
                 }
                 Step::Clear => {
-                    let bytes = store.used_bytes();
+                    let bytes = store.memory().used_bytes();
                     let garbage = store.clear();
                     prop_assert!(store.is_empty());
-                    prop_assert_eq!(store.used_bytes(), bytes, "garbage is charged until it is dropped");
+                    prop_assert_eq!(store.memory().used_bytes(), bytes, "garbage is charged until it is dropped");
                     drop(garbage);
-                    prop_assert_eq!(store.used_bytes(), 0);
+                    prop_assert_eq!(store.memory().used_bytes(), 0);
                     model.cells.clear();
                 }
                 step => model.step(writer, *number, &keys()[*key], step),
@@ -336,6 +337,6 @@ proptest! {
             writers[0].remove(&key);
         }
         prop_assert!(store.is_empty());
-        prop_assert_eq!(store.used_bytes(), tables_bytes);
+        prop_assert_eq!(store.memory().used_bytes(), tables_bytes);
     }
 }

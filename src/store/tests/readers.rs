@@ -99,7 +99,10 @@ fn writers_wait_at_the_bound_while_a_reader_stands_still() {
     };
     let pinned = store.pin();
     let writes = values.iter().cycle().take(10_000).take_while(|value| put(&value[..])).count();
-    assert!(writes < 10_000 && store.retired_bytes() <= (BYTES_MIN + 2 * BATCH_BYTES) as u64, "{writes}");
+    assert!(
+        writes < 10_000 && store.memory().retired_bytes() <= (BYTES_MIN + 2 * BATCH_BYTES) as u64,
+        "{writes}"
+    );
     assert!(get(&store, b"key", NOW).is_some(), "reads go on");
     drop(pinned);
     super::free_retired(&store);
@@ -128,7 +131,7 @@ fn readers_find_whole_values_while_cells_and_tables_are_replaced_and_freed() {
             let (byte, length) = (fastrand::u8(..), [8, 8, 100, 2000, 100_000][fastrand::usize(..5)]);
             match fastrand::u8(..100) {
                 0 => drop(store.clear()),
-                1..10 => _ = store.attend_readers(),
+                1..10 => _ = store.memory().free_retired(),
                 10..40 => _ = writer.remove(&[byte % 40]),
                 _ => _ = writer.put(&[byte % 40], &vec![byte; length]).unwrap(),
             }
@@ -160,15 +163,15 @@ fn an_exclusive_claim_learns_of_the_reads_of_its_keys_and_leaves_others_without_
     let store = store(2, None);
     let is_unlocked =
         |key: &[u8]| store.sight((store.hash(key), key), (NOW, Need::Value), || true, |_| ()).is_some();
-    let claim = store.begin_claim();
+    let claim = store.read_sets().begin();
     claim.add(store.hash(b"claimed"));
-    store.exclude_readers(&claim);
+    store.read_sets().exclude_readers(&claim);
     assert!(is_unlocked(b"other") && !is_unlocked(b"claimed") && !claim.is_seen());
     get(&store, b"claimed", NOW);
     assert!(claim.is_seen());
     claim.add_scan(annulus_core::space::Space::DEFAULT, None);
     assert!(!is_unlocked(b"other"));
-    store.end_claim(&claim);
-    store.exclude_readers(&store.begin_claim());
+    store.read_sets().end(&claim);
+    store.read_sets().exclude_readers(&store.read_sets().begin());
     assert!(is_unlocked(b"other") && is_unlocked(b"claimed"));
 }

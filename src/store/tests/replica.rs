@@ -22,12 +22,12 @@ fn tombstone(stamp: u64) -> Cell<'static> {
 }
 
 fn merge(store: &Store, cell: Cell<'_>) -> Merged {
-    store.merge(store.hash(b"k"), b"k", cell, Source::Repair, NOW).unwrap()
+    store.replica().merge(store.hash(b"k"), b"k", cell, Source::Repair, NOW).unwrap()
 }
 
 /// The result of a client's write.
 fn write(store: &Store, cell: Cell<'_>) -> Merged {
-    store.merge(store.hash(b"k"), b"k", cell, Source::Client, NOW).unwrap()
+    store.replica().merge(store.hash(b"k"), b"k", cell, Source::Client, NOW).unwrap()
 }
 
 fn by(stamp: u64, what: Supersession) -> Superseded {
@@ -48,7 +48,7 @@ fn the_higher_rank_stays_and_says_what_it_replaced() {
     assert_eq!(merge(&store, tombstone(8)), Merged::Stored { existed: true });
     assert_eq!(get(&store, b"k", NOW), None);
     assert_eq!(store.scan(0, 10, NOW, |_| true).visited, 0, "what holds no value is not shown");
-    store.inspect(store.hash(b"k"), b"k", |cell| assert_eq!(cell, Some(tombstone(8))));
+    store.replica().inspect(store.hash(b"k"), b"k", |cell| assert_eq!(cell, Some(tombstone(8))));
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn hollow(stamp: u64, at: WallTime) -> Cell<'static> {
 }
 
 fn free_expired(store: &Store, before: WallTime) -> u64 {
-    store.free_expired(&mut Sweeper::new(0, 1), before, usize::MAX)
+    store.expiry().free_expired(&mut Sweeper::new(0, 1), before, usize::MAX)
 }
 
 #[test]
@@ -76,14 +76,14 @@ fn a_value_that_expired_goes_free_and_leaves_a_hollow_cell_of_its_rank() {
     let store = store(2, None);
     let at = WallTime(40);
     merge(&store, expiring(5, &[b'v'; 500], at));
-    let before = store.used_bytes();
+    let before = store.memory().used_bytes();
     assert_eq!(free_expired(&store, WallTime(39)), 0);
     assert_eq!((store.len(), store.live_len()), (1, 1));
     assert_eq!(free_expired(&store, at), 1);
     assert_eq!(free_expired(&store, NOW), 0, "there is nothing left to free");
     assert_eq!((store.len(), store.live_len()), (1, 0));
-    assert!(store.used_bytes() + 400 < before);
-    store.inspect(store.hash(b"k"), b"k", |cell| {
+    assert!(store.memory().used_bytes() + 400 < before);
+    store.replica().inspect(store.hash(b"k"), b"k", |cell| {
         assert_eq!(cell, Some(hollow(5, at)));
         assert_eq!(cell.unwrap().rank(), value(5, b"").rank(), "it is not the mark");
     });
@@ -101,10 +101,10 @@ fn a_hollow_cell_does_not_bring_the_value_back_nor_take_it_away() {
         let store = store(2, None);
         merge(&store, first);
         assert_eq!(merge(&store, second), Merged::Stored { existed: false });
-        store.inspect(store.hash(b"k"), b"k", |cell| assert_eq!(cell, Some(first)));
+        store.replica().inspect(store.hash(b"k"), b"k", |cell| assert_eq!(cell, Some(first)));
         let hash = store.hash(b"k");
-        store.merge_streamed(hash, b"k", second, NOW).unwrap();
-        store.inspect(hash, b"k", |cell| assert_eq!(cell, Some(first)));
+        store.replica().merge_streamed(hash, b"k", second, NOW).unwrap();
+        store.replica().inspect(hash, b"k", |cell| assert_eq!(cell, Some(first)));
         let mark = Cell { version: version(5, 1), content: Content::Expired };
         merge(&store, mark);
         assert_eq!(merge(&store, second), Merged::Newer(by(5, Supersession::Plain)));
@@ -117,11 +117,14 @@ fn values_are_freed_in_bounded_steps() {
     let keys = if cfg!(miri) { 40 } else { 5000 };
     for key in 0..keys {
         let key = format!("key {key}").into_bytes();
-        store.merge(store.hash(&key), &key, expiring(5, b"value", NOW), Source::Client, NOW).unwrap();
+        store
+            .replica()
+            .merge(store.hash(&key), &key, expiring(5, b"value", NOW), Source::Client, NOW)
+            .unwrap();
     }
     let (mut sweeper, mut freed, mut steps) = (Sweeper::new(0, 1), 0, 0);
     while freed < keys {
-        let now_freed = store.free_expired(&mut sweeper, NOW, 1);
+        let now_freed = store.expiry().free_expired(&mut sweeper, NOW, 1);
         assert!(now_freed <= 1024, "{now_freed} under one lock");
         (freed, steps) = (freed + now_freed, steps + 1);
         assert!(steps < 20, "a step that stopped within a shard goes on there");
@@ -167,7 +170,9 @@ fn order_and_repetition_make_no_difference() {
             for cell in cells.iter().chain(&cells[..3]) {
                 merge(&store, *cell);
             }
-            store.inspect(store.hash(b"k"), b"k", |cell| assert_eq!(cell, Some(highest), "seed {seed}"));
+            store
+                .replica()
+                .inspect(store.hash(b"k"), b"k", |cell| assert_eq!(cell, Some(highest), "seed {seed}"));
         }
     }
 }
@@ -176,16 +181,22 @@ fn order_and_repetition_make_no_difference() {
 fn beyond_the_limit_nothing_changes() {
     let store = store(2, Some(1000));
     merge(&store, value(1, b"small"));
-    let used = store.used_bytes();
+    let used = store.memory().used_bytes();
     let large = vec![b'x'; 5000];
     let hash = store.hash(b"k");
-    assert_eq!(store.merge(hash, b"k", value(2, &large), Source::Client, NOW), Err(OutOfMemory::Values));
-    assert_eq!((store.used_bytes(), get(&store, b"k", NOW).unwrap().value), (used, b"small".to_vec()));
     assert_eq!(
-        store.merge(hash, b"k", tombstone(3), Source::Client, NOW),
+        store.replica().merge(hash, b"k", value(2, &large), Source::Client, NOW),
+        Err(OutOfMemory::Values)
+    );
+    assert_eq!(
+        (store.memory().used_bytes(), get(&store, b"k", NOW).unwrap().value),
+        (used, b"small".to_vec())
+    );
+    assert_eq!(
+        store.replica().merge(hash, b"k", tombstone(3), Source::Client, NOW),
         Ok(Merged::Stored { existed: true })
     );
-    assert!(store.used_bytes() <= used);
+    assert!(store.memory().used_bytes() <= used);
 }
 
 #[test]
@@ -194,14 +205,17 @@ fn a_full_disk_refuses_values_of_clients_and_nothing_else() {
     merge(&store, value(1, b"small"));
     let hash = store.hash(b"k");
     store.journal().set_full(true);
-    assert_eq!(store.merge(hash, b"k", value(2, b"other"), Source::Client, NOW), Err(OutOfMemory::Disk));
+    assert_eq!(
+        store.replica().merge(hash, b"k", value(2, b"other"), Source::Client, NOW),
+        Err(OutOfMemory::Disk)
+    );
     assert_eq!(get(&store, b"k", NOW).unwrap().value, b"small");
     let stored = Ok(Merged::Stored { existed: true });
-    assert_eq!(store.merge(hash, b"k", value(3, b"repaired"), Source::Repair, NOW), stored);
-    assert_eq!(store.merge(hash, b"k", tombstone(4), Source::Client, NOW), stored);
+    assert_eq!(store.replica().merge(hash, b"k", value(3, b"repaired"), Source::Repair, NOW), stored);
+    assert_eq!(store.replica().merge(hash, b"k", tombstone(4), Source::Client, NOW), stored);
     store.journal().set_full(false);
     assert_eq!(
-        store.merge(hash, b"k", value(5, b"again"), Source::Client, NOW),
+        store.replica().merge(hash, b"k", value(5, b"again"), Source::Client, NOW),
         Ok(Merged::Stored { existed: false })
     );
 }
@@ -248,7 +262,7 @@ fn the_same_version_again_is_acknowledged_only_where_nothing_above_it_binds() {
     let store = store(2, None);
     // The cells are streamed after the promise was made.
     prepare(&store, 9).expect("nothing is there");
-    store.merge_streamed(store.hash(b"k"), b"k", value(5, b"five"), NOW).expect("there is room");
+    store.replica().merge_streamed(store.hash(b"k"), b"k", value(5, b"five"), NOW).expect("there is room");
     assert_eq!(write(&store, value(5, b"five")), Merged::Bound(by(9, Held)));
     assert_eq!(merge(&store, value(5, b"five")), Merged::Bound(by(9, Held)));
     assert_eq!(accept(&store, value(5, b"five"), None), Accepted::Superseded(by(9, Held)));
@@ -259,7 +273,7 @@ fn the_same_version_again_is_acknowledged_only_where_nothing_above_it_binds() {
         Merged::Stored { existed: false },
         "its own promise is no more"
     );
-    store.raise_fence(Stamp(20));
+    store.replica().raise_fence(Stamp(20));
     assert!(matches!(merge(&store, value(9, b"nine")), Merged::Bound(Superseded { what: Held, .. })));
 }
 
@@ -283,11 +297,11 @@ fn what_is_in_the_way_of_a_write_is_named() {
         "also below what came later"
     );
     assert_eq!(write_of(&first, 25, b"between"), Merged::Newer(by(30, Plain)));
-    first.raise_fence(Stamp(28));
+    first.replica().raise_fence(Stamp(28));
     assert_eq!(write_of(&first, 25, b"between"), Merged::Newer(by(30, Fence)));
     // A streamed ballot leaves no promise.
     let second = store(2, None);
-    second.merge_streamed(second.hash(b"k"), b"k", cell, NOW).expect("there is room");
+    second.replica().merge_streamed(second.hash(b"k"), b"k", cell, NOW).expect("there is room");
     assert_eq!(write_of(&second, 15, b"fifteen"), by_ballot(20, Ballot));
 }
 
@@ -321,8 +335,8 @@ fn a_promise_that_is_waited_for_keeps_clients_off_for_a_while() {
 fn behind_a_fence_nothing_is_taken_that_may_have_been_ruled_out() {
     let store = store(2, None);
     merge(&store, value(5, b"five"));
-    store.raise_fence(Stamp(20));
-    store.raise_fence(Stamp(10));
+    store.replica().raise_fence(Stamp(20));
+    store.replica().raise_fence(Stamp(10));
     assert!(prepare(&store, 20).is_err(), "up to the fence");
     assert!(matches!(
         merge(&store, value(6, b"six")),

@@ -26,8 +26,8 @@ fn tables_take_about_as_much_for_each_key_whatever_the_number_of_keys() {
     let mut writer = Writer::new(&store, 0);
     for keys in 1..=140_000_u32 {
         writer.put(&keys.to_le_bytes(), b"").unwrap();
-        let bytes =
-            (keys >= 60_000 && keys % 1000 == 0).then(|| store.table_bytes() as f64 / f64::from(keys));
+        let bytes = (keys >= 60_000 && keys % 1000 == 0)
+            .then(|| store.memory().table_bytes() as f64 / f64::from(keys));
         // Equal shards would take up to 19.
         assert!(bytes.is_none_or(|bytes| bytes < 16.5), "{bytes:?} bytes for each of {keys} keys");
     }
@@ -67,5 +67,5 @@ fn what_was_cleared_is_freed_in_steps() {
         assert!((1000..1000 + greatest).contains(&freed), "{freed} cells in one step");
         (steps, left) = (steps + 1, garbage.cells());
     }
-    assert!(steps >= 9 && store.used_bytes() == 0, "{steps} steps");
+    assert!(steps >= 9 && store.memory().used_bytes() == 0, "{steps} steps");
 }

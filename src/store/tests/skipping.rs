@@ -15,10 +15,10 @@ const LATER: WallTime = WallTime(20);
 type Sweep = fn(&Store, &mut Sweeper) -> u64;
 
 const SWEEPS: [Sweep; 3] = [
-    |store, sweeper| store.sweep(sweeper, LATER, usize::MAX),
-    |store, sweeper| store.free_expired(sweeper, LATER, usize::MAX),
+    |store, sweeper| store.expiry().sweep(sweeper, LATER, usize::MAX),
+    |store, sweeper| store.expiry().free_expired(sweeper, LATER, usize::MAX),
     |store, sweeper| {
-        store.find_expired(Expiring::Keys, sweeper, LATER, usize::MAX, |_| true).found.len() as u64
+        store.expiry().find_expired(Expiring::Keys, sweeper, LATER, usize::MAX, |_| true).found.len() as u64
     },
 ];
 

@@ -81,10 +81,10 @@ fn counts_scans_and_the_log_follow_writes_and_flushes_of_any_spaces() {
                 );
             }
         }
-        store.sweep(&mut Sweeper::new(0, 1), WallTime(2000), usize::MAX);
+        store.expiry().sweep(&mut Sweeper::new(0, 1), WallTime(2000), usize::MAX);
         assert_eq!(spaces().map(|space| store.counts(space).expiring), [0; 4], "seed {seed}");
         drop(store.clear());
-        assert_eq!(store.used_bytes(), 0, "seed {seed}");
+        assert_eq!(store.memory().used_bytes(), 0, "seed {seed}");
     }
 }
 
@@ -96,20 +96,22 @@ fn a_replica_keeps_the_dead_cells_and_the_reservations_of_other_spaces() {
         for (name, content) in [(b"a", expiring(5)), (b"b", expiring(50)), (b"c", Content::Tombstone)] {
             let (key, version) = (space.key(name), Version { stamp: Stamp(1), writer: WriterId(1) });
             store
+                .replica()
                 .merge(store.hash(&key), &key, Cell { version, content }, Source::Repair, WallTime(0))
                 .unwrap();
         }
-        store.free_expired(&mut Sweeper::new(0, 1), WallTime(10), usize::MAX);
+        store.expiry().free_expired(&mut Sweeper::new(0, 1), WallTime(10), usize::MAX);
         assert_eq!(store.counts(space), CellCounts { cells: 3, expiring: 1, dead: 2 });
     };
-    let state = || (store.counts(Spaces::ALL), store.dead_bytes(), store.reserved_dead_bytes());
+    let state =
+        || (store.counts(Spaces::ALL), store.memory().dead_bytes(), store.memory().reserved_dead_bytes());
     fill(database(2));
     let before = state();
     [Space::DEFAULT, database(1)].into_iter().for_each(fill);
     drop(store.flush_replica(Spaces::from(database(2)).others(), WallTime(20)));
     assert_eq!(state(), before);
     let mut kept = Vec::new();
-    store.stream(
+    store.bulk().stream(
         Token(0),
         |_| true,
         |key, _| {
@@ -149,12 +151,12 @@ fn a_flush_frees_empty_tables_although_a_script_stays() {
 #[test]
 fn internal_spaces_are_neither_keys_nor_evicted() {
     let store = store(4, Some(64 << 10));
-    store.set_eviction(Eviction::All);
+    store.cache().set_eviction(Eviction::All);
     let (mut writer, internal) = (Writer::new(&store, 1), [Space::SCRIPTS, Space::RECORDS]);
     internal.iter().for_each(|space| _ = writer.put(&space.key(b"oldest"), b"v").unwrap());
     assert_eq!((store.live_len(), store.scan(0, 10, WallTime(0), |_| true).visited), (0, 0));
     (0..2000_u32).for_each(|name| _ = writer.put(&database(3).key(&name.to_le_bytes()), &[0; 200]).unwrap());
-    assert_eq!(store.counts(database(3)).cells as u64 + store.evictor().evicted(), 2000);
+    assert_eq!(store.counts(database(3)).cells as u64 + store.cache().evictor().evicted(), 2000);
     drop(store.flush(Spaces::DATABASES));
     assert_eq!((internal.map(|space| store.counts(space).cells), store.len()), ([1, 1], 2));
 }

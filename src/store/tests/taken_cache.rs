@@ -56,12 +56,12 @@ fn update<const ANNOUNCES: bool>(
 
 /// Stores other keys until no further one fits.
 fn fill(store: &Store) {
-    store.set_eviction(Eviction::Never);
+    store.cache().set_eviction(Eviction::Never);
     let own_shard = store.shard_of(store.hash(KEY));
     let keys = (0_u32..).map(u32::to_be_bytes).filter(|key| store.shard_of(store.hash(key)) != own_shard);
     let mut writer = Writer::new(store, 0);
     keys.take_while(|key| writer.put(key, &VALUE[..10_000]).is_ok()).for_each(drop);
-    store.set_eviction(Eviction::All);
+    store.cache().set_eviction(Eviction::All);
 }
 
 fn full_cache() -> Store {
@@ -86,11 +86,11 @@ fn a_write_that_may_not_sleep_finds_the_shards_taken_and_is_not_refused() {
         let store = full_cache();
         let others = take_other_shards(&store);
         assert_eq!(write(&store, LockMode::Spins), Err(WouldBlock::Shard));
-        assert_eq!(store.try_make_room(VALUE.len(), LockMode::Spins), Err(ShardTaken));
+        assert_eq!(store.cache().try_make_room(VALUE.len(), LockMode::Spins), Err(ShardTaken));
         assert!(!is_stored(&store));
         drop(others);
         assert_eq!(write(&store, LockMode::Spins), Ok(Ok(())));
-        assert!(is_stored(&store) && store.used_bytes() <= LIMIT_BYTES);
+        assert!(is_stored(&store) && store.memory().used_bytes() <= LIMIT_BYTES);
     }
 }
 
@@ -108,7 +108,7 @@ fn a_write_that_sleeps_releases_its_shard_and_makes_room() {
             drop(others);
             assert_eq!(writer.join().unwrap(), Ok(Ok(())));
         });
-        assert!(is_stored(&store) && store.used_bytes() <= LIMIT_BYTES);
+        assert!(is_stored(&store) && store.memory().used_bytes() <= LIMIT_BYTES);
     }
 }
 
@@ -126,14 +126,14 @@ fn a_write_that_has_made_room_is_stored_once_although_others_have_taken_that() {
     let others = take_other_shards(&store);
     assert_eq!(write(&store, LockMode::Spins), Ok(Ok(())));
     assert_eq!(append(&store, LockMode::Spins), Err(WouldBlock::Shard), "the credit is spent");
-    assert_eq!(store.evict_excess(LockMode::Skips), Ok(true), "the key's own shard is free");
+    assert_eq!(store.cache().evict_excess(LockMode::Skips), Ok(true), "the key's own shard is free");
     drop(others);
 }
 
 #[test]
 fn a_cache_without_evictable_keys_refuses_a_write_whatever_is_taken() {
     let store = full_cache();
-    store.set_eviction(Eviction::Volatile);
+    store.cache().set_eviction(Eviction::Volatile);
     let _others = take_other_shards(&store);
     for write in WRITES {
         assert_eq!(write(&store, LockMode::Spins), Ok(Err(OutOfMemory::Values)));
@@ -143,15 +143,15 @@ fn a_cache_without_evictable_keys_refuses_a_write_whatever_is_taken() {
 #[test]
 fn the_excess_over_a_lowered_limit_and_a_replicas_victim_are_found_in_taken_shards() {
     let store = full_cache();
-    store.set_memory_bytes_max(Some(LIMIT_BYTES / 2));
+    store.memory().set_bytes_max(Some(LIMIT_BYTES / 2));
     let finds: [fn(&Store) -> bool; 2] = [
-        |store| store.evict_excess(LockMode::Sleeps) == Ok(true),
-        |store| store.victim(false, |_| false, &mut 0).is_some(),
+        |store| store.cache().evict_excess(LockMode::Sleeps) == Ok(true),
+        |store| store.cache().victim(false, |_| false, &mut 0).is_some(),
     ];
     for find in finds {
         scope(|scope| {
             let others = take_other_shards(&store);
-            assert_eq!(store.evict_excess(LockMode::Skips), Err(ShardTaken));
+            assert_eq!(store.cache().evict_excess(LockMode::Skips), Err(ShardTaken));
             let finder = spawn_sleeper(scope, &store, || find(&store));
             drop(others);
             assert!(finder.join().unwrap());

@@ -88,5 +88,5 @@ fn a_shared_value_outlives_its_key_and_is_never_torn() {
         }
     });
     drop(store.clear());
-    assert_eq!(store.used_bytes(), 0);
+    assert_eq!(store.memory().used_bytes(), 0);
 }

@@ -37,7 +37,7 @@ fn a_key_that_was_swept_returns_above_what_it_was() {
     let (mut ahead, mut behind) = writers(&store);
     ahead.clock.observe(LATER);
     let before = ahead.put_expiring(b"key", b"a", ExpiryChange::AfterMs(1)).unwrap();
-    let swept = store.sweep(&mut Sweeper::new(0, 1), WallTime(LATER.0 + 1), usize::MAX);
+    let swept = store.expiry().sweep(&mut Sweeper::new(0, 1), WallTime(LATER.0 + 1), usize::MAX);
     assert_eq!(swept, 1);
     assert!(Some(behind.put(b"key", b"b").unwrap()) > before, "though its clock reads less");
 }

@@ -33,7 +33,7 @@ pub(super) fn cells(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Res
     };
     let from = str::from_utf8(cursor).ok().and_then(|cursor| cursor.parse().ok());
     let mut records = Records::default();
-    let next = shared.store.stream(
+    let next = shared.store.bulk().stream(
         Token(from.ok_or(CommandError::NotAnInteger)?),
         |_| true,
         |key, cell| {

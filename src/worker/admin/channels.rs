@@ -57,7 +57,7 @@ pub(crate) fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
             ChannelQuery::Published(route)
         }
     };
-    if context.worker.shared.store.announcements().are_on() {
+    if context.worker.shared.store.listeners().announcements().are_on() {
         // A subscription changes behind the events of all earlier commands.
         context.worker.publish_announced();
     } else if let ChannelQuery::Subscribe(Subscription::Channel | Subscription::Pattern, names) = &query {

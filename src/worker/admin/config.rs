@@ -469,13 +469,13 @@ impl Change {
                         "maxmemory is below 16 MiB, so few keys fit or none: add a unit, such as mb"
                     );
                 }
-                shared.store.set_memory_bytes_max((bytes > 0).then_some(bytes));
+                shared.store.memory().set_bytes_max((bytes > 0).then_some(bytes));
             }
             Self::Eviction(policy, name) => {
                 shared.kept_settings.set("maxmemory-policy", name);
-                shared.store.set_eviction(policy);
+                shared.store.cache().set_eviction(policy);
             }
-            Self::DeadMax(bytes) => shared.store.set_dead_bytes_max((bytes > 0).then_some(bytes)),
+            Self::DeadMax(bytes) => shared.store.memory().set_dead_bytes_max((bytes > 0).then_some(bytes)),
             Self::LogLevel(level, name) => {
                 shared.kept_settings.set("loglevel", name.into());
                 set_log_level(level);
@@ -556,9 +556,9 @@ pub(super) fn settings(shared: &Shared, wanted: &dyn Fn(&str) -> bool) -> Vec<(&
         ("durability", durability.name().into()),
         ("io-threads", shared.mailboxes.len().to_string()),
         ("loglevel", level.unwrap_or_else(|| log_level().redis_name().into())),
-        ("maxmemory", shared.store.memory_bytes_max().unwrap_or(0).to_string()),
-        ("maxmemory-policy", shared.kept_settings.eviction_name(shared.store.evictor().policy())),
-        (NOTIFY_KEYSPACE_EVENTS, shared.store.announcements().setting().text_of_valkey()),
+        ("maxmemory", shared.store.memory().bytes_max().unwrap_or(0).to_string()),
+        ("maxmemory-policy", shared.kept_settings.eviction_name(shared.store.cache().evictor().policy())),
+        (NOTIFY_KEYSPACE_EVENTS, shared.store.listeners().announcements().setting().text_of_valkey()),
         ("port", shared.clients.address.port().to_string()),
         ("unixsocket", shared.clients.unix.map(|unix| unix.path.to_string()).unwrap_or_default()),
         ("unixsocketperm", format!("{:o}", shared.clients.unix.map_or(0, |unix| unix.permissions))),
@@ -582,7 +582,8 @@ pub(super) fn settings(shared: &Shared, wanted: &dyn Fn(&str) -> bool) -> Vec<(&
         settings.extend(of_node(Nodes::InCluster));
         if shared.ring().is_some() {
             settings.extend(of_node(Nodes::InRing));
-            settings.push(("maxmemory-dead", shared.store.dead_bytes_max().unwrap_or(0).to_string()));
+            settings
+                .push(("maxmemory-dead", shared.store.memory().dead_bytes_max().unwrap_or(0).to_string()));
         } else {
             settings.extend(of_node(Nodes::InMirror));
         }

@@ -62,7 +62,7 @@ impl LocalRemovals {
         self.under_way.retain(|(_, lasts)| lasts.strong_count() > 0);
         let is_wanted = |hash| self.under_way.iter().all(|(other, _)| *other != hash);
         let (store, now) = (&worker.shared.store, worker.clock.wall());
-        let mut due = store.find_expired(Expiring::Fields, sweeper, now, SWEEP_SLOTS, is_wanted);
+        let mut due = store.expiry().find_expired(Expiring::Fields, sweeper, now, SWEEP_SLOTS, is_wanted);
         self.remove_found(worker, &mut due.found);
         due
     }

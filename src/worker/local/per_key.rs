@@ -177,8 +177,8 @@ pub(super) fn run(
 ) -> Result<(), Stop> {
     let LocalContext { worker, out, dialect, .. } = local;
     let stored_bytes = worker.long_input.as_ref().filter(|_| each == PerKey::Put).map_or(0, Bytes::len);
-    let is_long =
-        stored_bytes > STORED_ON_WORKER_BYTES_MAX || worker.shared.store.evicts_much_for(stored_bytes);
+    let is_long = stored_bytes > STORED_ON_WORKER_BYTES_MAX
+        || worker.shared.store.cache().evicts_much_for(stored_bytes);
     worker.leave_if(keys > KEYS_ON_WORKER_MAX || is_long)?;
     let mut act = Act { each, dialect: *dialect, count: 0, is_stepwise: keys > work::KEYS_AT_ONCE_MAX };
     if each == PerKey::Get {

@@ -255,7 +255,7 @@ pub(crate) fn publish(worker: &mut WorkerContext, effects: &[(usize, Effect)]) {
     for (_, effect) in effects {
         match effect {
             Effect::Command => {}
-            Effect::Expired(fields) => worker.shared.store.count_expired_fields(*fields),
+            Effect::Expired(fields) => worker.shared.store.expiry().count_expired_fields(*fields),
             Effect::Publish { channel, message, sharded } => _ = worker.publish(channel, message, *sharded),
             Effect::Announce { key, event } => {
                 let mut events = EventList::default();

@@ -13,7 +13,9 @@ impl LocalContext<'_> {
     #[inline(always)]
     pub(crate) fn run(&mut self, command: Command<'_>) -> Result<(), Stop> {
         match command {
-            Command::Read { key, read: Read::Frequency } if self.worker.shared.store.evictor().evicts() => {
+            Command::Read { key, read: Read::Frequency }
+                if self.worker.shared.store.cache().evictor().evicts() =>
+            {
                 let (frequency, is_here) = self.worker.frequency(self.hash, key)?;
                 let reply = if is_here { Reply::Integer(frequency.into()) } else { Reply::Nil };
                 write(self.dialect, &reply, Version::default(), self.out.bytes());

@@ -77,7 +77,7 @@ pub(crate) fn run(
     if local.worker.long_input.is_some() {
         make_room(local, key, update)?;
     }
-    match local.worker.shared.store.announcements().are_on() {
+    match local.worker.shared.store.listeners().announcements().are_on() {
         true => run_with_events(local, key, update, parsed_at),
         false => change::<false>(local, key, update, parsed_at),
     }
@@ -87,7 +87,7 @@ pub(crate) fn run(
 #[cold]
 fn make_room(local: &LocalContext<'_>, key: &[u8], update: &Update<'_>) -> Result<(), Stop> {
     let (worker, store) = (&*local.worker, &local.worker.shared.store);
-    if !store.evicts_much_for(worker.long_input.as_ref().map_or(0, Bytes::len)) {
+    if !store.cache().evicts_much_for(worker.long_input.as_ref().map_or(0, Bytes::len)) {
         return Ok(());
     }
     worker.leave_if(true)?;
@@ -104,7 +104,7 @@ fn make_room(local: &LocalContext<'_>, key: &[u8], update: &Update<'_>) -> Resul
             _ => 0,
         }
     });
-    Ok(store.make_room(growth_bytes)?)
+    Ok(store.cache().make_room(growth_bytes)?)
 }
 
 /// Changes a key with keyspace notifications. A client of RESP then waits while their subscribers are behind.

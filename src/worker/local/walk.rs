@@ -64,7 +64,7 @@ impl Continuation for FromStore {
                 bytes += view.key().len();
                 keys.is_owed(view) || listing.add(view.key(), view.value_type())
             });
-            worker.shared.store.note_scan(None);
+            worker.shared.store.read_sets().on_scan(None);
             worker.budget.charge(steps_of(&page, bytes));
             if page.is_hindered && page.next == cursor {
                 return Err(WouldBlock::Shard.into());
@@ -93,7 +93,7 @@ fn copy_at_once(worker: &mut WorkerContext, space: Space, listing: &mut Listing)
             listing.add(view.key(), view.value_type());
             bytes < work::LISTED_AT_ONCE_BYTES_MAX
         });
-        store.note_scan(None);
+        store.read_sets().on_scan(None);
         worker.budget.charge(steps_of(&page, 0));
         cursor = page.next;
         if cursor == 0 || bytes >= work::LISTED_AT_ONCE_BYTES_MAX {
@@ -169,7 +169,7 @@ impl Continuation for Drawing {
                 return Ok(Progress::Unfinished);
             }
             let page = self.draw(keys, scanner, now);
-            store.note_scan(None);
+            store.read_sets().on_scan(None);
             worker.budget.charge(steps_of(&page, 0));
             if page.is_hindered {
                 return Err(WouldBlock::Shard.into());

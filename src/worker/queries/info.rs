@@ -205,7 +205,7 @@ fn clients(text: &mut String, node: &Facts<'_>) {
 
 fn memory(text: &mut String, node: &Facts<'_>) {
     let store = &node.shared.store;
-    let (used, tables) = (store.used_bytes(), store.table_bytes());
+    let (used, tables) = (store.memory().used_bytes(), store.memory().table_bytes());
     line(text, "used_memory", used);
     let (scripts, script_bytes) =
         node.shared.programs.library.size(node.shared.store.flushes(Space::SCRIPTS));
@@ -217,14 +217,14 @@ fn memory(text: &mut String, node: &Facts<'_>) {
     line(text, "used_memory_tables", tables);
     line(text, "unused_memory_slabs", node.shared.freeing.defragmentation.hole_bytes());
     line(text, "unused_memory_mappings", annulus_store::MAPPINGS.retired_bytes());
-    line(text, "used_memory_background", store.background_bytes());
-    line(text, "used_memory_retired", store.retired_bytes());
-    line(text, "maxmemory", store.memory_bytes_max().unwrap_or(0));
-    line(text, "maxmemory_policy", node.shared.kept_settings.eviction_name(store.evictor().policy()));
+    line(text, "used_memory_background", store.captures().background_bytes());
+    line(text, "used_memory_retired", store.memory().retired_bytes());
+    line(text, "maxmemory", store.memory().bytes_max().unwrap_or(0));
+    line(text, "maxmemory_policy", node.shared.kept_settings.eviction_name(store.cache().evictor().policy()));
     // Dead cells have a separate limit, and are not part of `used_memory`.
-    line(text, "used_memory_dead", store.dead_bytes());
-    line(text, "reserved_memory_dead", store.reserved_dead_bytes());
-    line(text, "maxmemory_dead", store.dead_bytes_max().unwrap_or(0));
+    line(text, "used_memory_dead", store.memory().dead_bytes());
+    line(text, "reserved_memory_dead", store.memory().reserved_dead_bytes());
+    line(text, "maxmemory_dead", store.memory().dead_bytes_max().unwrap_or(0));
     lines(text, redis_fields::memory(node, Sizes { used, tables, resident, scripts: script_bytes as u64 }));
 }
 
@@ -271,19 +271,19 @@ pub fn stats_counters(shared: &Shared, now: Timestamp, merged: &Recorder) -> Vec
         ("hits", totals.hits),
         ("misses", totals.misses),
         ("expired", totals.expired),
-        ("evicted", shared.store.evictor().evicted()),
+        ("evicted", shared.store.cache().evictor().evicted()),
         ("turns", totals.turns),
         ("buffered_bytes", totals.buffered_bytes),
         ("unfinished_commands", totals.unfinished_commands),
         ("blocked_clients", shared.waiters.blocked()),
         ("keys", shared.store.live_len() as u64),
         ("dead_cells", shared.store.dead_len() as u64),
-        ("memory_used_bytes", shared.store.used_bytes()),
-        ("memory_dead_bytes", shared.store.dead_bytes()),
+        ("memory_used_bytes", shared.store.memory().used_bytes()),
+        ("memory_dead_bytes", shared.store.memory().dead_bytes()),
         ("memory_resident_bytes", memory::resident_bytes().unwrap_or(0)),
         // These are settings, which `annulus cluster status` compares between nodes.
-        ("memory_max_bytes", shared.store.memory_bytes_max().unwrap_or(0)),
-        ("memory_dead_max_bytes", shared.store.dead_bytes_max().unwrap_or(0)),
+        ("memory_max_bytes", shared.store.memory().bytes_max().unwrap_or(0)),
+        ("memory_dead_max_bytes", shared.store.memory().dead_bytes_max().unwrap_or(0)),
         ("connections_max", shared.settings.connections_max() as u64),
         ("workers", shared.mailboxes.len() as u64),
     ];
@@ -331,8 +331,8 @@ fn stats(text: &mut String, node: &Facts<'_>) {
     line(text, "keyspace_hits", totals.hits);
     line(text, "keyspace_misses", totals.misses);
     line(text, "expired_keys", totals.expired);
-    line(text, "expired_fields", node.shared.store.expired_fields().load(Ordering::Relaxed));
-    line(text, "evicted_keys", node.shared.store.evictor().evicted());
+    line(text, "expired_fields", node.shared.store.expiry().expired_fields().load(Ordering::Relaxed));
+    line(text, "evicted_keys", node.shared.store.cache().evictor().evicted());
     node.shared.channels.sizes().into_iter().for_each(|(name, size)| line(text, name, size));
     node.shared.channels.named().into_iter().for_each(|(name, value)| line(text, name, value));
     node.shared.monitors.named().into_iter().for_each(|(name, value)| line(text, name, value));
@@ -562,7 +562,7 @@ fn keyspace(text: &mut String, node: &Facts<'_>) {
         if keys > 0 {
             // Redis too returns 0 if it has no average.
             let _ = write!(text, "db{number}:keys={keys},expires={expires},avg_ttl=0");
-            if let hashes @ 1.. = store.timed_hashes(space).min(keys) {
+            if let hashes @ 1.. = store.expiry().timed_hashes(space).min(keys) {
                 let _ = write!(text, ",keys_with_volatile_items={hashes}");
             }
             text.push_str("\r\n");

@@ -84,7 +84,7 @@ fn may_write(shared: &Shared, spec: &Spec, arguments: &Arguments<'_>) -> bool {
 /// Whether a script or function has the flag `no-writes`, if this node has it.
 fn declares_no_writes(shared: &Shared, code: Code, name: &[u8]) -> Option<bool> {
     let stored = |key: &[u8], read: fn(&[u8]) -> Option<bool>| {
-        shared.store.inspect(shared.store.hash(key), key, |cell| match cell?.content {
+        shared.store.replica().inspect(shared.store.hash(key), key, |cell| match cell?.content {
             Content::Value { value, .. } => read(value),
             _ => None,
         })

@@ -131,7 +131,7 @@ fn run_on_keys(
     stored: &Arguments<'_>,
 ) -> Result<(), CommandError> {
     let command = parse(parser, stored, &context.worker.bounds(context.session.database()))?;
-    let announcements = context.worker.shared.store.announcements();
+    let announcements = context.worker.shared.store.listeners().announcements();
     if matches!(command, Command::MultiKey { .. })
         || announcements.are_on() && has_program_events(announcements.classes(), &command)
     {

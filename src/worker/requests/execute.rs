@@ -79,7 +79,9 @@ impl Batch {
 /// Whether a GET or SET without options needs nothing but the store.
 #[inline(always)]
 fn allows_short(worker: &WorkerContext) -> bool {
-    !worker.times_all && worker.long_input.is_none() && !worker.shared.store.announcements().are_on()
+    !worker.times_all
+        && worker.long_input.is_none()
+        && !worker.shared.store.listeners().announcements().are_on()
 }
 
 /// Whether the session goes on with a request as it was parsed. One whose key was hashed for another database must be

@@ -163,7 +163,7 @@ impl Intake {
         let WorkerContext { key_samples, shared, clock, .. } = worker;
         key_samples.count(self.batch.requests.len(), |index| {
             let hash = self.batch.requests[index].hash?;
-            if shared.store.evictor().evicts() {
+            if shared.store.cache().evictor().evicts() {
                 shared.frequent_keys.count(hash, clock.wall());
             }
             Some(hash)

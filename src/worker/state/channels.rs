@@ -81,7 +81,7 @@ impl WorkerChannels {
         let channels = &worker.shared.channels;
         // Events are on their way from the store to the inboxes only under this lock.
         let _order = channels.in_order();
-        !worker.shared.store.announcements().are_waiting()
+        !worker.shared.store.listeners().announcements().are_waiting()
             && channels.inbox(worker.publishing.worker).added == self.taken
     }
 

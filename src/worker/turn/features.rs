@@ -41,5 +41,5 @@ pub(super) fn attend_features(connections: &mut Connections, host: &mut Host<'_>
         let _ = worker.shared.mailboxes[connections.index].send(ToWorker::Channels);
     }
     let is_waiting = has_paused || has_lines || connections.service.channels.is_waiting();
-    worker.publishing.set_due(has_more || is_waiting || worker.shared.store.is_followed());
+    worker.publishing.set_due(has_more || is_waiting || worker.shared.store.listeners().is_followed());
 }

@@ -56,9 +56,10 @@ impl FieldSweep {
 
     /// Sweeps for a while, as a part of this job; returns `true` if it should continue soon.
     pub(crate) fn run(&mut self, worker: &mut WorkerContext, layout: &mut Layout, job: Job) -> bool {
-        let (store, classes) = (&worker.shared.store, worker.shared.store.announcements().classes());
+        let (store, classes) =
+            (&worker.shared.store, worker.shared.store.listeners().announcements().classes());
         let (is_needed, is_announced) = match self.expiring {
-            Expiring::Fields => (store.had_expiring_fields(), classes.include(KeyEvent::Hexpired)),
+            Expiring::Fields => (store.expiry().had_expiring_fields(), classes.include(KeyEvent::Hexpired)),
             Expiring::Keys => (!worker.has_all_keys && classes.include(KeyEvent::Expired), true),
         };
         if !is_needed || worker.now < self.next_at {

@@ -96,14 +96,14 @@ impl Housekeeping {
         if sweeps {
             worker.shared.freeing.step();
         }
-        worker.shared.store.attend_readers();
+        worker.shared.store.memory().free_retired();
         let defragments = self.defragment(worker);
         worker.lap(Work::Defragmentation);
         let idle_until = worker.now.after(turn::HOUSEKEEPING_INTERVAL);
         self.next_at = if sweeps || looks || defragments {
             // Writes wait for a crowded store, whatever the budget says.
             let budget = || worker.shared.background.next(self.job, worker.now);
-            let next_at = if worker.shared.store.is_crowded() { worker.now } else { budget() };
+            let next_at = if worker.shared.store.cache().is_crowded() { worker.now } else { budget() };
             next_at.max(worker.now.after(turn::SWEEP_PAUSE)).min(idle_until)
         } else {
             idle_until
@@ -142,7 +142,7 @@ impl Housekeeping {
         let deadline = begun.after(turn::SWEEP_TIME_MAX);
         let mut has_evicted = false;
         loop {
-            let evicted = worker.shared.store.evict_excess(LockMode::Skips);
+            let evicted = worker.shared.store.cache().evict_excess(LockMode::Skips);
             self.blocked_evictions =
                 if evicted.is_err() { SKIPS_MAX.min(self.blocked_evictions + 1) } else { 0 };
             has_evicted |= evicted == Ok(true);
@@ -201,8 +201,8 @@ impl Housekeeping {
         self.sweeper.set_lock_mode(worker.lock_mode);
         self.collector.set_lock_mode(worker.lock_mode);
         let collected = matches!(frees, Frees::Values { .. })
-            && worker.shared.store.collect(&mut self.collector, SWEEP_SLOTS) > 0;
-        let is_due = worker.shared.store.had_expiring() && worker.now >= self.sweeps_at;
+            && worker.shared.store.replica().collect(&mut self.collector, SWEEP_SLOTS) > 0;
+        let is_due = worker.shared.store.expiry().had_expiring() && worker.now >= self.sweeps_at;
         is_due && self.free_expired(worker, frees) || collected
     }
 
@@ -214,8 +214,8 @@ impl Housekeeping {
             let store = &worker.shared.store;
             let swept = match frees {
                 Frees::Nothing => return false,
-                Frees::Values { until } => store.free_expired(&mut self.sweeper, until, SWEEP_SLOTS),
-                Frees::Cells => store.sweep(&mut self.sweeper, worker.clock.wall(), SWEEP_SLOTS),
+                Frees::Values { until } => store.expiry().free_expired(&mut self.sweeper, until, SWEEP_SLOTS),
+                Frees::Cells => store.expiry().sweep(&mut self.sweeper, worker.clock.wall(), SWEEP_SLOTS),
             };
             worker.recorder.totals.expired += swept;
             fruitful |= swept * SWEEP_YIELD_MIN > SWEEP_SLOTS as u64;
@@ -227,8 +227,8 @@ impl Housekeeping {
                     .client_waits
                     .note_other_work(OtherWork { peers_waited_ns: 0, background_ns: worked_ns });
                 // Subscribers wait for the expired keys in the other shards.
-                let is_announced =
-                    frees == Frees::Cells && store.announcements().classes().include(KeyEvent::Expired);
+                let is_announced = frees == Frees::Cells
+                    && store.listeners().announcements().classes().include(KeyEvent::Expired);
                 fruitful |= is_announced && !self.sweeper.has_come_round();
                 // Looking for expired cells takes little, and should not count as a job.
                 if fruitful {
@@ -243,8 +243,8 @@ impl Housekeeping {
 
     /// Logs a warning when dead cells exceed half of their limit: once, until they have fallen to a quarter.
     fn log_dead_cells(&mut self, store: &Store) {
-        let Some(bytes_max) = store.dead_bytes_max() else { return };
-        let bytes = store.dead_bytes() + store.reserved_dead_bytes();
+        let Some(bytes_max) = store.memory().dead_bytes_max() else { return };
+        let bytes = store.memory().dead_bytes() + store.memory().reserved_dead_bytes();
         if self.index != 0 || bytes <= bytes_max / 4 {
             self.dead_cells_logged = false;
         } else if bytes > bytes_max / 2 && !self.dead_cells_logged {

@@ -205,7 +205,7 @@ impl Worker {
         if let Some((_, until)) = context.shared.clients.pause.at(context.now) {
             self.housekeeping.next_at = self.housekeeping.next_at.min(until);
         }
-        context.shared.store.end_dropped_captures();
+        context.shared.store.captures().end_dropped();
         // A wake-up for published messages is lost if the mailbox is full.
         context.publishing.set_due(true);
     }

@@ -367,11 +367,14 @@ impl Stage {
     /// Streams the key's cell from `from` to `to`.
     pub(crate) fn hand_over(&self, from: NodeNumber, to: NodeNumber) {
         let target = self.store(to);
-        let next = self.store(from).stream(
+        let next = self.store(from).bulk().stream(
             Token(0),
             |_| true,
             |key, cell| {
-                target.merge_streamed(target.hash(key), key, cell, self.wall).expect("there is room");
+                target
+                    .replica()
+                    .merge_streamed(target.hash(key), key, cell, self.wall)
+                    .expect("there is room");
                 true
             },
         );
@@ -392,7 +395,7 @@ impl Stage {
 
     /// Applies the recovery fence to a node that has received its data.
     pub(crate) fn raise_fence(&self, node: NodeNumber, until: WallTime) {
-        self.store(node).raise_fence(Stamp::last_of(until));
+        self.store(node).replica().raise_fence(Stamp::last_of(until));
     }
 
     /// Gives a replica an empty table with room for this many promises.
@@ -403,7 +406,7 @@ impl Stage {
 
     /// A replica frees its only value, which has expired by its clock.
     pub(crate) fn free_expired(&self, node: NodeNumber) {
-        let freed = self.store(node).free_expired(&mut Sweeper::new(0, 1), self.wall, usize::MAX);
+        let freed = self.store(node).expiry().free_expired(&mut Sweeper::new(0, 1), self.wall, usize::MAX);
         assert_eq!(freed, 1);
     }
 }

@@ -118,15 +118,17 @@ impl Doubted {
             |node: &NodeNumber| self.were_recovering.contains(node) && self.view.in_quorum(*node);
         if stamp > limit {
             if self.view.ring.preference_list(hash.token()).iter().any(has_recovered)
-                || store.inspect(hash, key, |present| present.is_some_and(|it| is_lowered(it.version.stamp)))
+                || store
+                    .replica()
+                    .inspect(hash, key, |present| present.is_some_and(|it| is_lowered(it.version.stamp)))
             {
                 return Ok(());
             }
             self.has_ahead = true;
         } else if has_recovered(&source) || is_lowered(stamp) {
-            store.replace_above(limit, key, &cell)?;
+            store.loading().replace_above(limit, key, &cell)?;
         }
-        store.merge_streamed(hash, key, cell, wall)
+        store.replica().merge_streamed(hash, key, cell, wall)
     }
 
     /// Lowers the versions that are ahead, when all replicas have delivered their cells; returns their number.
@@ -137,7 +139,7 @@ impl Doubted {
         if !self.has_ahead {
             return Ok(0);
         }
-        let lowered = store.lower_versions(limit(wall), Stamp::last_of(self.adopted_at))?;
+        let lowered = store.loading().lower_versions(limit(wall), Stamp::last_of(self.adopted_at))?;
         self.has_ahead = false;
         Ok(lowered)
     }

@@ -127,11 +127,11 @@ pub(crate) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
         Verb::Scripts => {
             // In a ring, a script whose loading was just acknowledged can still be a lock. A nil says so.
             let mut locked = None;
-            shared.store.for_each_unresolved(|key, _| {
+            shared.store.replica().for_each_unresolved(|key, _| {
                 locked = locked.take().or_else(|| (Space::of(key).0 == Space::SCRIPTS).then_some(Reply::Nil));
             });
             // The cell of a script that was only evaluated expires.
-            let sources = shared.store.lasting_values(Space::SCRIPTS, |_| true);
+            let sources = shared.store.bulk().lasting_values(Space::SCRIPTS, |_| true);
             context.reply(&Reply::array(sources.iter().map(Reply::text).chain(locked)));
             Ok(())
         }
@@ -142,7 +142,7 @@ pub(crate) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
 fn begin(context: &mut Context<'_>, kind: CaptureKind, pass: Pass) -> Result<(), CommandError> {
     context.session.capture.current = None;
     let moment = pass.moment(context.worker)?;
-    let capture = context.worker.shared.store.capture(kind).ok_or(SavingError::ManyCaptures)?;
+    let capture = context.worker.shared.store.captures().add(kind).ok_or(SavingError::ManyCaptures)?;
     let mut capturing = Box::new(Capturing { capture, moment, is_read: true, holds_until: None });
     if pass.try_begin(context.worker, &mut capturing)? == Progress::Done {
         reply::integer(context.out.bytes(), capturing.moment.0 as i64);
@@ -166,7 +166,8 @@ fn next(context: &mut Context<'_>) -> Result<(), CommandError> {
         }
         let store = &context.worker.shared.store;
         let page;
-        (page, capturing.is_read) = store.captured_page(&capturing.capture, PAGE_BYTES).map_err(overrun)?;
+        (page, capturing.is_read) =
+            store.captures().next_page(&capturing.capture, PAGE_BYTES).map_err(overrun)?;
         check_page(context.session, page.spaces())?;
         page
     };
@@ -245,9 +246,9 @@ pub(crate) fn sync(context: &mut Context<'_>) -> Result<(), CommandError> {
         return Err(SavingError::NoFileOfRing.into());
     }
     check_reads_all(context.session)?;
-    let capture = store.capture(CaptureKind::Once).ok_or(SavingError::ManyCaptures)?;
-    let has_times = store.begin_pass(&capture, true, || store.had_expiring_fields());
-    let libraries = store.lasting_values(Space::FUNCTIONS, is_source_key);
+    let capture = store.captures().add(CaptureKind::Once).ok_or(SavingError::ManyCaptures)?;
+    let has_times = store.captures().begin_pass(&capture, true, || store.expiry().had_expiring_fields());
+    let libraries = store.bulk().lasting_values(Space::FUNCTIONS, is_source_key);
     let copy = RdbCopy::begin(capture, has_times, libraries, context.out.bytes());
     context.spawn(RdbTransfer::new(copy));
     Ok(())

@@ -40,11 +40,11 @@ impl RdbCopy {
         let file = self.file.get_or_insert_with(|| {
             // Every server loads the older format, so that must have nothing which servers read differently.
             let needs_newer = self.has_field_times
-                || store.has_value(ValueType::Stream, |value| is_disputed(ValueType::Stream, value));
+                || store.bulk().has_value(ValueType::Stream, |value| is_disputed(ValueType::Stream, value));
             RdbFile::new(if needs_newer { RdbFormat::Valkey9 } else { RdbFormat::Redis7 })
         });
         self.libraries.drain(..).for_each(|source| file.add_library(&source));
-        let page = store.captured_page(&self.capture, REPLY_BYTES_MAX);
+        let page = store.captures().next_page(&self.capture, REPLY_BYTES_MAX);
         let (page, is_last) = page.map_err(|_| "it was read too slowly for the writes")?;
         for record in Record::all(&page.into_vec()).flatten() {
             if let Record::Stored { key, cell: Cell { content, .. } } = record

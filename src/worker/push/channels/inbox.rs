@@ -23,7 +23,7 @@ use annulus_value::budget::Budget;
 /// Delivers the messages of this node and of others, and changes subscriptions; returns `true` if some may be left.
 pub(crate) fn attend_channels(connections: &mut Connections, host: &mut Host<'_>) -> bool {
     let Host { worker, layout, .. } = host;
-    if worker.shared.store.announcements().are_waiting() {
+    if worker.shared.store.listeners().announcements().are_waiting() {
         worker.publish_announced();
     }
     connections.service.channels.subscribers.tell(worker);

@@ -23,7 +23,7 @@ const NATIVE_WRITES: [&str; 5] =
 pub(crate) fn sample(WorkerContext { recorder, shared, .. }: &mut WorkerContext) {
     let writes = |number| is_write(number) || NATIVE_WRITES.contains(&operation_name(usize::from(number)));
     shared.saving.writes_since_snapshot.fetch_add(recorder.take_new_writes(writes), Ordering::Relaxed);
-    shared.run.note_used(shared.store.used_bytes());
+    shared.run.note_used(shared.store.memory().used_bytes());
 }
 
 /// A size as Redis writes it for people, such as `1.50M`.
@@ -99,7 +99,7 @@ pub(super) fn memory(node: &Facts<'_>, Sizes { used, tables, resident, scripts }
         ("used_memory_dataset", values.to_string()),
         ("used_memory_dataset_perc", percent(values, used)),
         ("used_memory_scripts_human", human(scripts)),
-        ("maxmemory_human", human(shared.store.memory_bytes_max().unwrap_or(0))),
+        ("maxmemory_human", human(shared.store.memory().bytes_max().unwrap_or(0))),
         ("mem_fragmentation_ratio", format!("{:.2}", resident as f64 / used.max(1) as f64)),
         ("mem_fragmentation_bytes", (i128::from(resident) - i128::from(used)).to_string()),
         ("mem_replication_backlog", backlog.to_string()),

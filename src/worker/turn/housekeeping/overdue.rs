@@ -92,14 +92,15 @@ impl OverdueWork {
         let mut done = OverdueDone::default();
         if let Some(mut sweeper) = self.keys {
             while !sweeper.has_come_round()
-                && let Some(swept) = commit.run(|| store.sweep(&mut sweeper, now, SWEEP_SLOTS), |_| false)
+                && let Some(swept) =
+                    commit.run(|| store.expiry().sweep(&mut sweeper, now, SWEEP_SLOTS), |_| false)
             {
                 done.expired_keys += swept;
             }
         }
         if self.has_excess {
             for _ in 0..FREED_AT_ONCE_MAX {
-                if commit.run(|| store.evict_excess(LockMode::Sleeps), |_| false) != Some(Ok(true)) {
+                if commit.run(|| store.cache().evict_excess(LockMode::Sleeps), |_| false) != Some(Ok(true)) {
                     break;
                 }
             }
@@ -107,8 +108,10 @@ impl OverdueWork {
         if let Some(mut sweeper) = self.fields {
             // The worker removes what one step finds, so that is bounded as its own steps are.
             while !sweeper.has_come_round() && done.due_hashes.is_empty() {
-                done.due_hashes =
-                    store.find_expired(Expiring::Fields, &mut sweeper, now, SWEEP_SLOTS, |_| true).found;
+                done.due_hashes = store
+                    .expiry()
+                    .find_expired(Expiring::Fields, &mut sweeper, now, SWEEP_SLOTS, |_| true)
+                    .found;
             }
         }
         done

@@ -38,7 +38,7 @@ fn stores(holders: &[usize], values: &[Vec<u8>]) -> [Store; 3] {
                     .expect("there is room");
             }
         } else {
-            store.raise_fence(Stamp::at(WallTime(900)));
+            store.replica().raise_fence(Stamp::at(WallTime(900)));
         }
         store
     })

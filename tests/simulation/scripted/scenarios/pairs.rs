@@ -37,7 +37,7 @@ impl Effects for Node<'_> {
         key: &[u8],
         value: &mut Vec<u8>,
     ) -> Option<Option<Summary>> {
-        self.store.read_short(hash, key, value)
+        self.store.replica().read_short(hash, key, value)
     }
 }
 

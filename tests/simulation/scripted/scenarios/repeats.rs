@@ -27,9 +27,9 @@ fn a_write_is_not_refused_while_an_earlier_copy_may_arrive() {
         begin((&mut writer, &mut written), KEY, Level::Quorum, put(b"1"));
         let (_, first) = written.sent.remove(0);
         writer.handle_timeout(Timestamp(20 * MS), &mut written);
-        stage.store(n0).set_memory_bytes_max(Some(1));
+        stage.store(n0).memory().set_bytes_max(Some(1));
         stage.deliver(&mut writer, &mut written, &[n0]);
-        stage.store(n0).set_memory_bytes_max(None);
+        stage.store(n0).memory().set_bytes_max(None);
         stage.serve(n0, &first);
         [written.told, stage.read(view(), KEY, 0)].concat()
     };

@@ -53,13 +53,13 @@ fn read_twice() -> Vec<String> {
     promises(&third, 200);
     third.accept(KEY, cell(200, b"b"), None, WALL).expect("there is room");
     for source in [&first, &second] {
-        source.inspect(source.hash(KEY), KEY, |held| {
+        source.replica().inspect(source.hash(KEY), KEY, |held| {
             let held = held.expect("it is there");
-            fourth.merge_streamed(fourth.hash(KEY), KEY, held, WALL).expect("there is room");
+            fourth.replica().merge_streamed(fourth.hash(KEY), KEY, held, WALL).expect("there is room");
         });
     }
     let heard = WallTime(WALL.0 - 200);
-    fourth.raise_fence(Stamp::last_of(heard));
+    fourth.replica().raise_fence(Stamp::last_of(heard));
 
     let numbers = [1, 2, 3].map(NodeNumber);
     let members = numbers.map(|node| Member { node, token_owner: node, zone: Zone(0), virtual_nodes: 4 });

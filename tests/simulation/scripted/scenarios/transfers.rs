@@ -35,10 +35,11 @@ fn receive_a_key() -> Vec<String> {
         let mut asked = Vec::new();
         recovery.resume(now, &view, |node, fetch| asked.push((node, fetch)));
         for (node, fetch) in asked {
-            let held = own.held_spans(fetch.from, |_| true);
-            let merge =
-                |key: &[u8], cell: Cell<'_>| own.merge_streamed(own.hash(key), key, cell, WALL).is_ok();
-            let next = stage.store(node).stream_missing(fetch.from, &held, |_| true, merge);
+            let held = own.bulk().held_spans(fetch.from, |_| true);
+            let merge = |key: &[u8], cell: Cell<'_>| {
+                own.replica().merge_streamed(own.hash(key), key, cell, WALL).is_ok()
+            };
+            let next = stage.store(node).bulk().stream_missing(fetch.from, &held, |_| true, merge);
             recovery.page(now, node, &MergedPage { operation: fetch.operation, next, latest: WALL });
         }
     }

@@ -60,7 +60,7 @@ fn a_write_below_a_ballot_and_a_later_write() -> Vec<String> {
     let version = Version { stamp, writer: WriterId::new(1, 0).expect("few") };
     stage.put(&all, KEY, Cell { version, content: Content::string(b"0", None) });
     // A replica that is near its memory limit promises no next ballot with its response.
-    stage.store(n1).set_memory_bytes_max(Some(stage.store(n1).used_bytes() + 1000));
+    stage.store(n1).memory().set_bytes_max(Some(stage.store(n1).memory().used_bytes() + 1000));
     println!("a put of 100: its first version is below what is there, its second is applied at n0");
     let (mut writer, mut written) = coordinator(view(FAR, &all), 2, 0);
     begin((&mut writer, &mut written), KEY, Level::Quorum, put(b"100"));
@@ -138,7 +138,7 @@ fn a_write_that_is_refused_in_the_next_epoch() -> Vec<String> {
         stage.deliver(&mut other, &mut other_sink, &[n0]);
     }
     println!("the writer asks again, and the replica is full");
-    stage.store(n0).set_memory_bytes_max(Some(stage.store(n0).used_bytes()));
+    stage.store(n0).memory().set_bytes_max(Some(stage.store(n0).memory().used_bytes()));
     writer.adopt(Arc::new(view(2)), &mut written);
     stage.deliver(&mut writer, &mut written, &[n0, n0]);
     assert!(other_sink.told[0].starts_with("reads 111"));
@@ -174,7 +174,7 @@ fn a_write_that_one_replica_applied_is_not_refused_at_its_deadline() {
 fn puts_are_refused_everywhere_once_one_was_applied_where_there_was_room() {
     let stage = Stage::new(3);
     let [n0, n1, n2] = replicas();
-    [n1, n2].iter().for_each(|node| stage.store(*node).set_memory_bytes_max(Some(100)));
+    [n1, n2].iter().for_each(|node| stage.store(*node).memory().set_bytes_max(Some(100)));
     let (mut writer, mut written) = coordinator(view(FAR, &[n0, n1, n2]), 2, 0);
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1, n2]), 3, 0);
     for value in [&b"1"[..], b"2"] {
@@ -204,7 +204,7 @@ fn a_put_in_a_cache(
     begin((&mut writer, &mut written), KEY, level, put(&[b'1'; 200]));
     for ms in (0..2_000).step_by(20) {
         let limit = (ms < room_at_ms).then_some(100);
-        full.iter().for_each(|&place| stage.store(all[place]).set_memory_bytes_max(limit));
+        full.iter().for_each(|&place| stage.store(all[place]).memory().set_bytes_max(limit));
         writer.handle_timeout(Timestamp(1 + ms * 1_000_000), &mut written);
         stage.deliver(&mut writer, &mut written, &[all[1], all[2], all[0]]);
         if let Some(told) = written.told.pop() {
@@ -239,10 +239,10 @@ fn a_put_in_a_cache_asks_a_full_replica_again_while_another_is_silent() {
     let [n0, n1, n2] = replicas();
     let (mut writer, mut written) = coordinator(view(n0, &[n0, n1, n2]), 2, 0);
     writer.set_evicted_bytes_max(Some(1_000));
-    stage.store(n1).set_memory_bytes_max(Some(100));
+    stage.store(n1).memory().set_bytes_max(Some(100));
     begin((&mut writer, &mut written), KEY, Level::Quorum, put(&[b'1'; 200]));
     stage.deliver(&mut writer, &mut written, &[n1]);
-    stage.store(n1).set_memory_bytes_max(None);
+    stage.store(n1).memory().set_bytes_max(None);
     writer.handle_timeout(Timestamp(20_000_000), &mut written);
     stage.deliver(&mut writer, &mut written, &[n1, n0]);
     assert_eq!(written.told, ["written"]);
@@ -262,7 +262,7 @@ fn a_proposed_put_in_a_cache(room_at_ms: [u64; 3]) -> (String, u64) {
     begin((&mut writer, &mut written), KEY, Level::All, put(&[b'1'; 2_000]));
     for ms in (0..2_000).step_by(20) {
         for (node, room_at_ms) in all.into_iter().zip(room_at_ms) {
-            stage.store(node).set_memory_bytes_max((ms < room_at_ms).then_some(100));
+            stage.store(node).memory().set_bytes_max((ms < room_at_ms).then_some(100));
         }
         let now = Timestamp(1 + ms * 1_000_000);
         writer.handle_timeout(now, &mut written);

@@ -42,7 +42,7 @@ impl Effects for Node<'_> {
     }
 
     fn local_value(&mut self, hash: KeyHash, key: &[u8], version: Version) -> Option<Bytes> {
-        self.store.value_of_version(hash, key, version)
+        self.store.replica().value_of_version(hash, key, version)
     }
 
     fn local_bytes(&self, _: KeyHash, key: &[u8]) -> usize {

@@ -9,7 +9,6 @@ use crate::cell::{Cell, CellRef};
 use crate::config::recovery::PAGE_BYTES;
 use crate::config::store::SHARDS_PER_PAGE;
 use crate::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, PAGE_CELLS_MAX};
-use crate::memory::hollow_bytes;
 use crate::replica::compare::hash_of;
 use crate::{CellPage, Store};
 use annulus_core::cells::cell::Cell as PeerCell;
@@ -27,43 +26,32 @@ fn and_cell(digest: u64, token: Token, cell: &Cell) -> u64 {
     digest.wrapping_add(hash_of(KeyHash(token.0), cell))
 }
 
-impl Store {
-    /// Drops the cells whose tokens this node does not own, from `shards` shards beginning with `first`. Returns the
-    /// next shard; `None` at the end.
-    pub fn drop_unowned(&self, first: usize, shards: usize, own: impl Fn(Token) -> bool) -> Option<usize> {
-        let end = self.table.shards().min(first + shards);
-        for shard in first..end {
-            let mut foreign: Vec<Box<[u8]>> = Vec::new();
-            self.table.for_each(shard, |cells| {
-                foreign.extend(cells.filter(|(token, _)| !own(*token)).map(|(_, cell)| cell.key().into()));
-            });
-            for key in foreign {
-                let entry = self.table.entry(self.hash(&key), &key);
-                let Some(cell) = entry.cell() else { continue };
-                let (stamp, expires) = (cell.version().stamp, cell.expires());
-                self.remove(entry, stamp);
-                if expires {
-                    self.memory.release_reserved(hollow_bytes(key.len()));
-                }
-            }
-        }
-        (end < self.table.shards()).then_some(end)
-    }
+/// Reads many cells of a store, for snapshots, copies and comparisons.
+#[derive(Clone, Copy)]
+pub struct BulkReader<'s> {
+    pub(crate) store: &'s Store,
+}
 
+impl BulkReader<'_> {
     /// Passes the spans to `changed` in which cells have changed since the last call. It knows of stored cells only if
     /// the journal has recorded them, or they were loaded from the commit log.
-    pub fn take_changed(&self, changed: impl FnMut(TokenSpan)) {
-        let shards = (0..self.table.shards()).filter(|shard| self.table.notes.take_changed(*shard));
-        let span =
-            |shard| TokenSpan { first: self.table.first_token(shard), last: self.table.last_token(shard) };
+    pub fn take_changed(self, changed: impl FnMut(TokenSpan)) {
+        let shards =
+            (0..self.store.table.shards()).filter(|shard| self.store.table.notes.take_changed(*shard));
+        let span = |shard| TokenSpan {
+            first: self.store.table.first_token(shard),
+            last: self.store.table.last_token(shard),
+        };
         shards.map(span).for_each(changed);
     }
 
     /// The values of a space that never expire, and whose keys are `wanted`.
-    pub fn lasting_values(&self, space: Space, wanted: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
+    pub fn lasting_values(self, space: Space, wanted: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
         let mut values = Vec::new();
-        for shard in (0..self.table.shards()).filter(|shard| !self.table.lacks(*shard, None, space.into())) {
-            self.table.for_each_in(shard, None, space.into(), |cells| {
+        for shard in
+            (0..self.store.table.shards()).filter(|shard| !self.store.table.lacks(*shard, None, space.into()))
+        {
+            self.store.table.for_each_in(shard, None, space.into(), |cells| {
                 let cells = cells.filter(|(_, cell)| cell.never_expires() && wanted(cell.key()));
                 values.extend(cells.map(|(_, cell)| cell.value().to_vec()));
             });
@@ -72,10 +60,10 @@ impl Store {
     }
 
     /// Whether `holds` for any value of this type in the databases. It is called without a lock, and at no one moment.
-    pub fn has_value(&self, value_type: ValueType, holds: impl Fn(&[u8]) -> bool) -> bool {
-        (0..self.table.shards()).any(|shard| {
+    pub fn has_value(self, value_type: ValueType, holds: impl Fn(&[u8]) -> bool) -> bool {
+        (0..self.store.table.shards()).any(|shard| {
             let mut values = Vec::new();
-            self.table.for_each_in(shard, None, Spaces::DATABASES, |cells| {
+            self.store.table.for_each_in(shard, None, Spaces::DATABASES, |cells| {
                 for (_, cell) in cells.filter(|(_, cell)| cell.value_type() == value_type) {
                     values.push(cell.shareable().share(cell.value()));
                 }
@@ -86,14 +74,14 @@ impl Store {
 
     /// The highest stamp of a cell that was removed without a tombstone.
     #[must_use]
-    pub fn removed_until(&self) -> Stamp {
-        self.table.notes.all_removed()
+    pub fn removed_until(self) -> Stamp {
+        self.store.table.notes.all_removed()
     }
 
     /// Visits the cells from `from` on whose tokens are wanted, until `visit` returns `false`. Cells with the same
     /// token are never separated. Returns the token to continue from; `None` at the end of the ring.
     pub fn stream(
-        &self,
+        self,
         from: Token,
         wants: impl Fn(Token) -> bool,
         visit: impl FnMut(&[u8], PeerCell<'_>) -> bool,
@@ -103,8 +91,9 @@ impl Store {
 
     /// A page of about `bytes_max` bytes with the cells of `span` as [`Self::stream`] visits them. Also returns the
     /// token to continue from, and the number of cells.
-    pub fn record_page(&self, span: TokenSpan, bytes_max: usize) -> (CellPage, Option<Token>, u64) {
-        let (wants, mut page, mut cells) = (|token| token <= span.last, self.empty_page(), 0);
+    pub fn record_page(self, span: TokenSpan, bytes_max: usize) -> (CellPage, Option<Token>, u64) {
+        let (wants, mut page, mut cells) =
+            (|token| token <= span.last, self.store.captures().empty_page(), 0);
         let last = self.in_order((span.first, LAST), PAGE_CELLS_MAX, wants, |_, cell| {
             page.push_cell(cell);
             cells += 1;
@@ -115,7 +104,7 @@ impl Store {
 
     /// Streams cells without the spans in `held` that have the same cells here. It ends with the last of them.
     pub fn stream_missing(
-        &self,
+        self,
         from: Token,
         held: &[HeldSpan],
         wants: impl Fn(Token) -> bool,
@@ -149,7 +138,7 @@ impl Store {
 
     /// The version of the cell with this token, if there is only one.
     #[must_use]
-    pub fn version_at(&self, token: Token) -> Option<Version> {
+    pub fn version_at(self, token: Token) -> Option<Version> {
         let mut cells = Vec::new();
         self.in_order(
             (token, token),
@@ -164,7 +153,7 @@ impl Store {
     }
 
     /// Digests of the next cells from `from` on whose tokens are wanted, for [`Self::stream_missing`] on another node.
-    pub fn held_spans(&self, from: Token, wants: impl Fn(Token) -> bool) -> Vec<HeldSpan> {
+    pub fn held_spans(self, from: Token, wants: impl Fn(Token) -> bool) -> Vec<HeldSpan> {
         let (mut spans, mut bytes) = (Vec::<HeldSpan>::new(), 0);
         let last = self.in_order((from, LAST), HELD_CELLS_MAX, wants, |token, cell| {
             let open = spans.pop_if(|span| bytes < HELD_SPAN_BYTES || span.last == token);
@@ -184,17 +173,18 @@ impl Store {
     /// Visits the wanted cells of a span in the order of their tokens, until `visit` returns `false` or about
     /// `cells_max` cells were looked at. Returns the token up to which all were visited.
     fn in_order(
-        &self,
+        self,
         (from, last): (Token, Token),
         cells_max: usize,
         wants: impl Fn(Token) -> bool,
         mut visit: impl FnMut(Token, &Cell) -> bool,
     ) -> Token {
         let (mut seen, mut reached) = (0, last);
-        for shard in (self.table.shard_of(from)..=self.table.shard_of(last)).take(SHARDS_PER_PAGE) {
+        for shard in (self.store.table.shard_of(from)..=self.store.table.shard_of(last)).take(SHARDS_PER_PAGE)
+        {
             let mut enough_at = None;
-            reached = self.table.last_token(shard).min(last);
-            self.table.for_each(shard, |cells| {
+            reached = self.store.table.last_token(shard).min(last);
+            self.store.table.for_each(shard, |cells| {
                 let wanted =
                     |(token, _): &(Token, CellRef<'_>)| (from..=last).contains(token) && wants(*token);
                 let mut cells: Vec<_> = cells.inspect(|_| seen += 1).filter(wanted).collect();
@@ -232,7 +222,10 @@ mod tests {
         let put = |store: &Store, key: u32, stamp| {
             let (key, version) = (key.to_le_bytes(), Version { stamp: Stamp(stamp), writer: WriterId(1) });
             let cell = PeerCell { version, content: Content::string(&[0; 252], None) };
-            store.merge_streamed(store.hash(&key), &key, cell, WallTime(0)).expect("there is no limit");
+            store
+                .replica()
+                .merge_streamed(store.hash(&key), &key, cell, WallTime(0))
+                .expect("there is no limit");
         };
         // Of so many keys, the receiver lacks one and has an older version of another.
         for period in [1, 3, 1000, KEYS] {
@@ -243,9 +236,9 @@ mod tests {
                 .for_each(|key| put(&receiver, key, (key % period).min(2).into()));
             let (mut sent, mut next) = (BTreeSet::new(), Some(Token(0)));
             while let Some(from) = next {
-                let held = receiver.held_spans(from, |_| true);
+                let held = receiver.bulk().held_spans(from, |_| true);
                 assert!(held.len() <= HELD_SPANS_MAX);
-                next = source.stream_missing(
+                next = source.bulk().stream_missing(
                     from,
                     &held,
                     |_| true,
