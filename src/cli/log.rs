@@ -21,6 +21,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use super::options::LogFormat;
+use annulus_core::panics::abort_on_panic;
 use annulus_machine::log_queue::AUDIT_OF_CHANGE;
 use annulus_protocol::node::LogLevel;
 use annulus_server::log_level;
@@ -37,6 +38,7 @@ const GAP: &str = "gap";
 pub(crate) fn begin(format: LogFormat) -> io::Result<()> {
     thread::Builder::new().name("log".into()).spawn(|| queue::write_all(report_gap))?;
     panic::set_hook(Box::new(report_panic));
+    abort_on_panic();
     let log = tracing_subscriber::fmt().with_writer(Queued(format)).log_internal_errors(false);
     let log = log.with_target(false).with_max_level(Level::DEBUG);
     match format {

@@ -21,6 +21,7 @@ use super::options::renewal::Renewal;
 use super::{Cli, CliError, Command, Configuration, log, wants_json};
 use annulus_client::arguments::values::with_home_in_paths;
 use annulus_core::config::HugePages;
+use annulus_core::panics::abort_on_panic;
 use annulus_machine::clock::pause;
 use annulus_protocol::message::topology::Denial;
 use annulus_protocol::node::Config;
@@ -32,6 +33,7 @@ use annulus_server::{
 /// Runs the program with the arguments of this process.
 #[must_use]
 pub fn main() -> ExitCode {
+    abort_on_panic();
     let matches = with_home_in_paths(Cli::command()).try_get_matches();
     let arguments = matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|error| {
         if error.use_stderr() && wants_json(std::env::args_os().skip(1)) {

@@ -15,6 +15,7 @@ pub mod hybrid_clock;
 #[cfg(feature = "store")]
 pub mod invariant;
 pub mod notification;
+pub mod panics;
 #[cfg(feature = "store")]
 pub mod patch;
 pub mod position;

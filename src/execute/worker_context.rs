@@ -242,6 +242,7 @@ impl WorkerContext {
     }
 
     /// The limit of what a connection queues for its transaction. In a cluster, that travels as one request.
+    #[inline]
     pub fn queue_limit(&self) -> QueueLimit {
         match self.shared.settings.program_bytes_max() {
             bytes_max if self.has_all_keys || bytes_max <= self.limits.request_bytes_max => {

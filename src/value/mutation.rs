@@ -131,6 +131,7 @@ impl Edited {
     }
 
     /// Its own base, if the edits change nothing of that.
+    #[inline]
     pub fn shared_value(&self) -> Option<&Bytes> {
         self.base
             .as_ref()

@@ -38,6 +38,7 @@ use crate::judge::Judgement;
 use crate::options::{Command, Options};
 
 fn main() -> ExitCode {
+    annulus_core::panics::abort_on_panic();
     let options = Options::parse();
     let checked = match &options.command {
         Command::Cluster(options) => cluster::check(options),

@@ -92,6 +92,7 @@ struct Results<'a> {
 }
 
 fn main() -> ExitCode {
+    annulus_core::panics::abort_on_panic();
     let mut options = Options::parse();
     if let Err(error) = interrupt::install() {
         return fail(&format_args!("cannot handle signals: {error}"));

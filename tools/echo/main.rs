@@ -48,6 +48,7 @@ fn parse_address(text: &str) -> Result<Address, String> {
 }
 
 fn main() -> ExitCode {
+    annulus_core::panics::abort_on_panic();
     match serve(&Options::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -26,6 +26,7 @@ pub struct Edits {
 
 impl Edits {
     /// Forgets all edits: the value is its base, which has so many bytes.
+    #[inline]
     pub fn reset(&mut self, base_bytes: usize) {
         self.kept_bytes = base_bytes;
         self.parts.clear();
@@ -34,6 +35,7 @@ impl Edits {
     }
 
     /// Makes them those of `view`, in order to go on with its base.
+    #[inline]
     pub fn start_from(&mut self, view: View<'_>) {
         self.reset(view.edits.map_or(view.base.len(), |edits| edits.kept_bytes));
         if let Some(edits) = view.edits {

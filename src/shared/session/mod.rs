@@ -255,6 +255,7 @@ impl Session {
     }
 
     /// Ends a command; returns whether its reply is sent.
+    #[inline]
     pub fn end_command(&mut self) -> bool {
         let is_sent = self.replies == Replies::All;
         if self.replies == Replies::SkipThis {

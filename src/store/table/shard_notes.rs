@@ -105,6 +105,7 @@ impl ShardNotes {
     }
 
     /// Whether any value has ever had an expiry time.
+    #[inline]
     pub(crate) fn had_expiring(&self) -> bool {
         self.had_expiring.load(Ordering::Relaxed)
     }

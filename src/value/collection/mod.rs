@@ -152,6 +152,7 @@ impl<'a> Collection<'a> {
 
     /// Whether no sequence has an entry.
     #[must_use]
+    #[inline]
     pub fn is_empty(self) -> bool {
         self.head.entries() == 0
     }

@@ -173,6 +173,7 @@ impl<'a> Arguments<'a> {
 
     /// The same request without its first `count` arguments.
     #[must_use]
+    #[inline]
     pub fn behind(&self, count: usize) -> Self {
         Self { list: &self.list[count.min(self.list.len())..], ..*self }
     }
