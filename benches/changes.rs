@@ -11,7 +11,7 @@ use annulus::cluster::coordinator::{ChangeInput, Evaluated};
 use annulus::cluster::replica::{Accepted, Cells};
 use annulus::config::StoreConfig;
 use annulus::hybrid_clock::HybridClock;
-use annulus::message::peer::{Cell, Content, Series};
+use annulus::message::peer::{Cell, Content, PatchChain};
 use annulus::patch::{Draft, Edits};
 use annulus::protocol::resp::reply;
 use annulus::store::{Shareable, Store};
@@ -81,10 +81,10 @@ fn patch(criterion: &mut Criterion) {
             let mut edits = Edits::default();
             edits.reset(value_bytes);
             Draft::new(&value, &mut edits).write(9, b"x");
-            let series = Series::encode(edits.patch(&value, &mut Vec::new()));
+            let patch_chain = PatchChain::encode(edits.patch(&value, &mut Vec::new()));
             bencher.iter(|| {
                 let version = clock.issue_ballot_above(base.stamp);
-                let cell = Cell { version, content: Content::string(&series, None) };
+                let cell = Cell { version, content: Content::string(&patch_chain, None) };
                 assert_eq!(
                     store.accept_patch(b"k", base, cell, None),
                     Ok(Accepted::Stored { promises_next: false })

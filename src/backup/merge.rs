@@ -179,8 +179,8 @@ impl Merge {
         })
     }
 
-    /// Notes that a source may lack cells that its node has acknowledged.
-    pub fn note_incomplete(&mut self, source: usize) {
+    /// Records that a source may lack cells that its node has acknowledged.
+    pub fn record_incomplete(&mut self, source: usize) {
         let (standing, _) = &mut self.sources[source];
         if *standing == MergeStanding::UpToDate {
             *standing = MergeStanding::Incomplete;
@@ -361,7 +361,7 @@ mod tests {
         edits.reset(6);
         let mut locked = Draft::new(b"before", &mut edits);
         let expires_at = Some(Lock::put(attempt, Some(Some(WallTime(5))), &mut locked));
-        let locked = std::mem::take(locked.whole_mut());
+        let locked = std::mem::take(locked.contiguous_mut());
         for key in ["kept", "patched", "replaced", "removed"] {
             add(key.as_bytes(), Content::Value { value: &locked, expires_at, value_type: ValueType::List });
         }

@@ -53,7 +53,7 @@ impl Spool {
         Ok(())
     }
 
-    /// Notes that whatever follows replaces keys that were added.
+    /// Records that whatever follows replaces keys that were added.
     pub(crate) fn begin_changes(&mut self) -> io::Result<()> {
         self.end_page().map(|()| self.first_pages = self.ends.len())
     }

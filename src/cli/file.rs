@@ -168,7 +168,7 @@ mod tests {
     fn the_help_tells_the_true_defaults() {
         let defaults = defaults();
         let command = Options::command();
-        let mut told = 0;
+        let mut reported = 0;
         for argument in command.get_arguments() {
             let help = argument.get_help().unwrap().to_string();
             let Some((_, default)) = help.split_once("[default: ") else { continue };
@@ -176,10 +176,10 @@ mod tests {
             let value = defaults[argument.get_long().unwrap()].to_string();
             if !default.contains(' ') && !default.contains('/') {
                 assert_eq!(value.trim_matches('"'), default, "{help}");
-                told += 1;
+                reported += 1;
             }
         }
-        assert!(told >= 12, "only {told} defaults were found");
+        assert!(reported >= 12, "only {reported} defaults were found");
     }
 
     #[test]

@@ -193,7 +193,7 @@ fn exit_at_signal() -> io::Result<(Handle, JoinHandle<()>)> {
 /// Writes the only line on standard output. Scripts read the port from it, and then the other addresses from the log.
 fn announce(address: SocketAddr) {
     log::drain();
-    tell_reader(move || {
+    report_to_reader(move || {
         if let Err(error) = writeln!(io::stdout(), "listening on {address}") {
             tracing::warn!("cannot say on standard output where this node listens: {error}");
         }
@@ -201,7 +201,7 @@ fn announce(address: SocketAddr) {
 }
 
 /// Writes to another program on a thread of its own, and waits for that only for a while: the program may not read.
-fn tell_reader(write: impl FnOnce() + Send + 'static) {
+fn report_to_reader(write: impl FnOnce() + Send + 'static) {
     /// Further messages are left out while so many threads wait.
     const WAITING_MAX: usize = 16;
     static WAITING: AtomicUsize = AtomicUsize::new(0);
@@ -246,7 +246,7 @@ fn notify(state: &[NotifyState<'static>]) {
         return;
     }
     let state = state.to_vec();
-    tell_reader(move || {
+    report_to_reader(move || {
         if let Err(error) = sd_notify::notify(&state) {
             tracing::warn!("cannot send {state:?} to $NOTIFY_SOCKET: {error}");
         }
@@ -261,7 +261,7 @@ fn watch_files(renewal: Renewal) -> io::Result<Arc<Mutex<Renewal>>> {
         std::thread::Builder::new().name("renewal".into()).spawn(move || {
             loop {
                 pause(RENEWAL_INTERVAL);
-                locked(&watched).attend();
+                locked(&watched).poll();
             }
         })?;
     }

@@ -130,9 +130,9 @@ impl ClusterClient {
         }
         let mut failed = None;
         for address in self.others(&[]) {
-            let told = self.client(address).and_then(Operations::cluster);
-            self.note_answer(address, told.as_ref().err());
-            match told {
+            let reported = self.client(address).and_then(Operations::cluster);
+            self.record_answer(address, reported.as_ref().err());
+            match reported {
                 Ok(cluster) => {
                     self.map = cluster.and_then(|cluster| Map::of(&cluster, self.options.uses_tls()));
                     self.doubts_primary = false;
@@ -166,8 +166,8 @@ impl ClusterClient {
     /// All known addresses except these: connected ones first, and those that did not answer lately last.
     fn others(&self, but: &[Address]) -> Vec<Address> {
         let mut others: Vec<Address> = Vec::new();
-        let told = self.map.iter().flat_map(|map| map.addresses.values());
-        for address in self.clients.keys().chain(told).chain(&self.seeds) {
+        let reported = self.map.iter().flat_map(|map| map.addresses.values());
+        for address in self.clients.keys().chain(reported).chain(&self.seeds) {
             if !others.contains(address) && !but.contains(address) {
                 others.push(*address);
             }
@@ -245,7 +245,7 @@ impl ClusterClient {
                 (sent, again) = left.iter().partition(|index| pipeline.push(requests[**index]).is_ok());
                 pipeline.run()
             });
-            self.note_answer(address, answers.as_ref().map_or_else(Some, Answers::interruption));
+            self.record_answer(address, answers.as_ref().map_or_else(Some, Answers::interruption));
             let Ok(answers) = answers else { continue };
             for (index, outcome) in sent.into_iter().zip(answers.iter()) {
                 let reply = refusal_or_reply(outcome);
@@ -272,7 +272,7 @@ impl ClusterClient {
     }
 
     /// Records whether a node answers. One that did not is asked last for a while.
-    fn note_answer(&mut self, address: Address, error: Option<&Error>) {
+    fn record_answer(&mut self, address: Address, error: Option<&Error>) {
         if let Some(Map { placement: None, primary, .. }) = &self.map {
             // A primary that is deposed closes its connections, unless it has handed over, and passes new ones on.
             let has_answered = error.is_none_or(|error| matches!(error, Error::Refused { .. }));
@@ -300,7 +300,7 @@ impl ClusterClient {
                     break;
                 }
                 let exchanged = self.client(address).and_then(|client| client.exchange(request));
-                self.note_answer(address, exchanged.as_ref().err());
+                self.record_answer(address, exchanged.as_ref().err());
                 match exchanged {
                     Ok(()) => return Ok(address),
                     Err(error) if may_be_repeated(&error, &request) => {

@@ -290,7 +290,7 @@ impl Nodes {
     pub fn whole(&self) -> Option<Cluster> {
         let running: Vec<usize> = (0..self.count()).filter(|&node| self.runs(node)).collect();
         let names: Vec<String> = running.iter().map(|&node| self.name(node)).collect();
-        let told = running.iter().map(|&node| self.describe(node)).collect::<Option<Vec<Cluster>>>()?;
+        let reported = running.iter().map(|&node| self.describe(node)).collect::<Option<Vec<Cluster>>>()?;
         let counts = |cluster: &Cluster, name: &String| {
             cluster.nodes.iter().any(|node| node.name == *name && node.is_alive() && node.state == "active")
         };
@@ -304,7 +304,7 @@ impl Nodes {
             });
             settled && is_ready && names.iter().all(|name| counts(cluster, name))
         };
-        told.iter().all(whole).then(|| told.into_iter().next()).flatten()
+        reported.iter().all(whole).then(|| reported.into_iter().next()).flatten()
     }
 
     /// Stops all nodes. Returns the names of those that had to be killed.

@@ -32,7 +32,7 @@ pub enum Forwarded {
         value: Bytes,
     },
     /// The node that has forwarded a proposal has made its last acceptance, and needs no outcome.
-    Told {
+    Reported {
         /// The ticket of the forwarded proposal.
         ticket: usize,
     },
@@ -153,7 +153,7 @@ impl<W: Copy> Forwarding<W> {
         let (from, waited_for, says) = match message {
             Forwarded::Proposal(it) => (it.from, self.waiting.contains(it.ticket), true),
             Forwarded::Outcome { answer, .. } => (self.own, true, !answer.is_empty()),
-            Forwarded::Told { .. } | Forwarded::Accepted(..) => (self.own, true, true),
+            Forwarded::Reported { .. } | Forwarded::Accepted(..) => (self.own, true, true),
         };
         first_violation!([
             (to != self.own, "a worker sends no message to itself"),
@@ -293,7 +293,7 @@ mod tests {
         };
         let outcome =
             |answer: &[u8]| Forwarded::Outcome { ticket: 0, answer: answer.into(), value: Bytes::new() };
-        let told = [
+        let reported = [
             (1, of(0, 0)),
             (1, outcome(b"done")),
             (0, of(0, 0)),
@@ -304,7 +304,7 @@ mod tests {
         ]
         .map(|(to, message)| forwarding.first_violation(to, &message));
         assert_eq!(
-            told,
+            reported,
             [
                 None,
                 None,

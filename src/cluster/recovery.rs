@@ -209,8 +209,8 @@ impl Recovery {
 
     /// Reports that the node is complete if `whole` is `true`; `tell` returns whether the report was delivered. After
     /// that no page is accepted until the rings change, because the report states up to which time cells were streamed.
-    pub fn report(&mut self, whole: bool, tell: impl FnOnce(&Self) -> bool) {
-        self.closed |= whole && tell(self);
+    pub fn report(&mut self, whole: bool, notify: impl FnOnce(&Self) -> bool) {
+        self.closed |= whole && notify(self);
     }
 
     /// Whether pages are accepted.
@@ -405,25 +405,25 @@ mod tests {
     #[test]
     fn each_recovery_invariant_is_checked() {
         let view = view(3, &[1]);
-        let told = |change: fn(&mut Recovery)| {
+        let reported = |change: fn(&mut Recovery)| {
             let mut recovery = Recovery::new(Duration::from_nanos(100));
             ask(&mut recovery, 0, &view);
             assert_eq!(recovery.first_violation(&view), None);
             change(&mut recovery);
             recovery.first_violation(&view)
         };
-        let told = [
-            told(|recovery| {
+        let reported = [
+            reported(|recovery| {
                 let source = recovery.sources[&NodeNumber(2)];
                 recovery.sources.insert(NodeNumber(1), source);
             }),
-            told(|recovery| recovery.others.0 = Epoch(3)),
-            told(|recovery| recovery.closed = true),
-            told(|recovery| recovery.others.1.push(NodeNumber(2))),
-            told(|recovery| recovery.sources.values_mut().for_each(|source| source.next = None)),
+            reported(|recovery| recovery.others.0 = Epoch(3)),
+            reported(|recovery| recovery.closed = true),
+            reported(|recovery| recovery.others.1.push(NodeNumber(2))),
+            reported(|recovery| recovery.sources.values_mut().for_each(|source| source.next = None)),
         ];
         assert_eq!(
-            told.map(|violation| violation.unwrap_or("nothing")),
+            reported.map(|violation| violation.unwrap_or("nothing")),
             [
                 "a node is no source for itself",
                 "the sources belong to the present epoch",

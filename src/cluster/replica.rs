@@ -323,15 +323,15 @@ mod tests {
         let replica = bounded_at(WallTime(u64::MAX));
         let version = Version { stamp: Stamp::at(now), writer: WriterId(1) };
         let cell = Cell { version, content: Content::Tombstone };
-        let told = |task| violated(|| replica.serve(&request(4, task), &Lying(version), now, |_| ()));
-        assert_eq!(told(ReplicaTask::Write(cell)), "a superseding version is not below the refused one");
-        assert_eq!(told(ReplicaTask::Repair(cell)), "a superseding version is not below the refused one");
+        let reported = |task| violated(|| replica.serve(&request(4, task), &Lying(version), now, |_| ()));
+        assert_eq!(reported(ReplicaTask::Write(cell)), "a superseding version is not below the refused one");
+        assert_eq!(reported(ReplicaTask::Repair(cell)), "a superseding version is not below the refused one");
         assert_eq!(
-            told(ReplicaTask::Prepare { ballot: version, whole: false }),
+            reported(ReplicaTask::Prepare { ballot: version, whole: false }),
             "a ballot is above the present version"
         );
         assert_eq!(
-            told(ReplicaTask::Accept { cell, next: None }),
+            reported(ReplicaTask::Accept { cell, next: None }),
             "a replica promises the next ballot only if asked"
         );
     }

@@ -308,20 +308,20 @@ mod tests {
     #[test]
     fn each_scan_invariant_is_checked() {
         let view = view(3);
-        let told = |end: u64, change: fn(&mut PageInProgress)| {
+        let reported = |end: u64, change: fn(&mut PageInProgress)| {
             let mut scan = PageInProgress::begin(&view, 5);
             (1..=3).for_each(|node| scan.add(NodeNumber(node), part(9, &[(6, 1, VALUE)])));
             assert_eq!(scan.first_violation(&view, 9), None);
             change(&mut scan);
             scan.first_violation(&view, end).unwrap_or("nothing").split(' ').next_back()
         };
-        let told = [
-            told(9, |scan| scan.epoch = Epoch(2)),
-            told(9, |scan| scan.expected.push(NodeNumber(1))),
-            told(5, |_| {}),
-            told(10, |_| {}),
+        let reported = [
+            reported(9, |scan| scan.epoch = Epoch(2)),
+            reported(9, |scan| scan.expected.push(NodeNumber(1))),
+            reported(5, |_| {}),
+            reported(10, |_| {}),
         ];
-        assert_eq!(told, [Some("epoch"), Some("once"), Some("cursor"), Some("ends")]);
+        assert_eq!(reported, [Some("epoch"), Some("once"), Some("cursor"), Some("ends")]);
         let mut scan = PageInProgress::begin(&view, 5);
         scan.add(NodeNumber(2), part(0, &[]));
         let mut view = view;

@@ -172,7 +172,7 @@ impl RoutingView {
     ) -> bool {
         seeded_bug!(LeftoversShown => return false);
         self.receiving.is_some_and(|since| since > cleaned)
-            && request.task.tells_cell()
+            && request.task.returns_cell()
             && !self.owns(self.own, cells.token(request.key))
             && cells.inspect(request.key, |cell| cell.is_some())
     }

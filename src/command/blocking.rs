@@ -12,9 +12,9 @@ use crate::spec::Spec;
 use annulus_core::types::{KeyHash, ValueType};
 use annulus_protocol::codec::resp::request::Arguments;
 
-/// What a client waits for at a key. The waiters of one lane compete for the same elements, except in `Stream`.
+/// What a client waits for at a key. The waiters of one wait queue compete for the same elements, except in `Stream`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub enum Lane {
+pub enum WaitQueue {
     List,
     SortedSet,
     /// Every waiter gets every entry.
@@ -23,7 +23,7 @@ pub enum Lane {
     Group(u64),
 }
 
-impl Lane {
+impl WaitQueue {
     /// Whether a try may end when its key has this type, or is absent. That of a group ends with an error if the key
     /// is no stream.
     pub fn suits(self, value_type: Option<ValueType>) -> bool {
@@ -52,7 +52,7 @@ pub enum Form {
 /// A command that can block.
 #[derive(Clone, Debug)]
 pub struct Shape {
-    pub lane: Lane,
+    pub wait_queue: WaitQueue,
     pub form: Form,
     /// The indexes of the keys that it waits for, and that of its timeout.
     pub keys: Range<usize>,
@@ -64,15 +64,15 @@ impl Shape {
     pub fn of(spec: &Spec, arguments: &Arguments<'_>) -> Option<Self> {
         let last = arguments.len() - 1;
         let Role::Blocks(blocking) = spec.role else { return None };
-        let (lane, form, timeout_at) = match blocking {
-            Blocking::ListPop => (Lane::List, Form::Pop, last),
-            Blocking::SortedSetPop => (Lane::SortedSet, Form::Pop, last),
-            Blocking::CountedListPop => (Lane::List, Form::CountedPop, 1),
-            Blocking::CountedSortedSetPop => (Lane::SortedSet, Form::CountedPop, 1),
-            Blocking::ListMove => (Lane::List, Form::Move, last),
+        let (wait_queue, form, timeout_at) = match blocking {
+            Blocking::ListPop => (WaitQueue::List, Form::Pop, last),
+            Blocking::SortedSetPop => (WaitQueue::SortedSet, Form::Pop, last),
+            Blocking::CountedListPop => (WaitQueue::List, Form::CountedPop, 1),
+            Blocking::CountedSortedSetPop => (WaitQueue::SortedSet, Form::CountedPop, 1),
+            Blocking::ListMove => (WaitQueue::List, Form::Move, last),
             Blocking::StreamRead => {
-                let (lane, timeout_at) = options_of_read(arguments)?;
-                (lane, Form::Read, timeout_at)
+                let (wait_queue, timeout_at) = options_of_read(arguments)?;
+                (wait_queue, Form::Read, timeout_at)
             }
         };
         let mut places = spec.key_places(arguments);
@@ -80,7 +80,7 @@ impl Shape {
         let others = if form == Form::Move { 0 } else { places.count() };
         let keys = first..first + 1 + others;
         // Without the word that follows its keys the command is an error, and too short once it is narrowed.
-        (keys.end <= last).then_some(Self { lane, form, keys, timeout_at })
+        (keys.end <= last).then_some(Self { wait_queue, form, keys, timeout_at })
     }
 
     /// The words of the same command with only the key of this number.
@@ -104,15 +104,15 @@ impl Shape {
     }
 }
 
-/// The lane of XREAD or XREADGROUP and the index of its timeout, if it has the option BLOCK.
-fn options_of_read(arguments: &Arguments<'_>) -> Option<(Lane, usize)> {
-    let (mut lane, mut timeout_at, mut at) = (Lane::Stream, None, 1);
+/// The wait queue of XREAD or XREADGROUP and the index of its timeout, if it has the option BLOCK.
+fn options_of_read(arguments: &Arguments<'_>) -> Option<(WaitQueue, usize)> {
+    let (mut wait_queue, mut timeout_at, mut at) = (WaitQueue::Stream, None, 1);
     loop {
         let is = |option: &str| Some(arguments.get(at)?.eq_ignore_ascii_case(option.as_bytes()));
         at += if is("streams")? {
-            return Some((lane, timeout_at?));
+            return Some((wait_queue, timeout_at?));
         } else if is("group")? {
-            lane = Lane::Group(KeyHash::of(arguments.get(at + 1)?, 0).0);
+            wait_queue = WaitQueue::Group(KeyHash::of(arguments.get(at + 1)?, 0).0);
             3
         } else if is("block")? {
             timeout_at = Some(at + 1);

@@ -12,7 +12,7 @@ pub trait Cells {
     /// Passes the live cell of a key and its value to `read`. If the value has edits, the cell has only their base.
     fn read_view<R>(&mut self, key: &[u8], read: impl FnOnce(Option<(Current<'_>, View<'_>)>) -> R) -> R;
 
-    /// Notes that the next lookup needs only the key's existence, type and expiry time.
+    /// Records that the next lookup needs only the key's existence, type and expiry time.
     fn expect_head(&mut self) {}
 
     /// Counts the last lookup as a hit or a miss.

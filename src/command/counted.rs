@@ -51,7 +51,7 @@ pub const fn operation_of(request: &Request<'_>) -> u16 {
 
 /// Whether requests of the operation may contain passwords: this holds for all that unauthenticated clients can send,
 /// for ACL and CONFIG, and for AT if what follows it is not valid.
-pub fn tells_secrets(operation: u16) -> bool {
+pub fn reveals_secrets(operation: u16) -> bool {
     match COMMANDS.get(usize::from(operation)) {
         Some(command) => {
             command.is_allowed_unauthenticated()

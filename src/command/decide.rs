@@ -85,8 +85,9 @@ pub fn decide(
             _ => overlay.apply(&update, wall, value_bytes_max, keep).transpose(),
         };
         let Some(reply) = reply else { continue };
-        let told = reply.as_ref().ok().filter(|_| returns_version).map(|reply| overlay.tell_version(reply));
-        encode_reply(&ChangeReply { version: told, reply }, &mut replies);
+        let reported =
+            reply.as_ref().ok().filter(|_| returns_version).map(|reply| overlay.tell_version(reply));
+        encode_reply(&ChangeReply { version: reported, reply }, &mut replies);
     }
     if count == 0 {
         *evaluated = Evaluated::default();
@@ -201,7 +202,7 @@ fn write_whole(
 ) {
     let is_long = |value: &[u8]| value.len() >= LONG_VALUE_BYTES_MIN;
     match value {
-        NewValue::Held(value) if is_long(value) && found.is_some() => evaluated.long = Some(value.clone()),
+        NewValue::Shared(value) if is_long(value) && found.is_some() => evaluated.long = Some(value.clone()),
         NewValue::Bytes(value) if is_long(value) && found.is_some() => evaluated.long = Some(share(value)),
         value => {
             let mut made = evaluated.take_value();
@@ -264,8 +265,8 @@ mod tests {
             (Update::REMOVE, None, CellAction::Keep, ":0\r\n", ""),
             (Update::GetAndRemove, Some("a"), CellAction::Store(Kind::Tombstone), "$1\r\na\r\n", ""),
         ] {
-            let (seen, told, new) = decided(&update, current.map(str::as_bytes));
-            assert_eq!((seen, String::from_utf8_lossy(&told).as_ref()), (action, reply), "{update:?}");
+            let (seen, reported, new) = decided(&update, current.map(str::as_bytes));
+            assert_eq!((seen, String::from_utf8_lossy(&reported).as_ref()), (action, reply), "{update:?}");
             assert_eq!(new, value.as_bytes(), "{update:?}");
         }
         let expiry = ExpiryChange::At(WallTime(6000));
@@ -379,19 +380,19 @@ mod tests {
         let found = Present { kind: Kind::string(None), base: vec![b'v'; LARGE], edits: None };
         for (first, last) in (0..updates.len()).flat_map(|last| (0..=last).map(move |first| (first, last))) {
             let [mut whole, mut edited, mut at_once] = [(); 3].map(|()| found.clone());
-            let mut told = Vec::new();
+            let mut reported = Vec::new();
             for change in &updates[first..=last] {
                 let reply = whole.change(change);
                 (whole.base, whole.edits) = (whole.whole(), None);
                 assert_eq!(edited.change(change), reply, "{first} to {last}");
-                told.extend(reply);
+                reported.extend(reply);
             }
-            assert_eq!(at_once.change(&updates[first..=last].concat()), told, "{first} to {last}");
+            assert_eq!(at_once.change(&updates[first..=last].concat()), reported, "{first} to {last}");
             for other in [edited, at_once] {
                 assert!(other.kind == whole.kind && other.whole() == whole.base, "{first} to {last}");
-                let held_bytes = other.edits.map(|edits| edits.held_bytes());
+                let allocated_bytes = other.edits.map(|edits| edits.allocated_bytes());
                 assert!(
-                    last >= EDITING || other.base == found.base && held_bytes < Some(100),
+                    last >= EDITING || other.base == found.base && allocated_bytes < Some(100),
                     "it is not copied"
                 );
             }
@@ -442,8 +443,11 @@ mod tests {
     fn a_long_value_is_refused_and_bytes_that_are_no_update_are_too() {
         let long = vec![b'x'; 1001];
         for update in [Update::set(&long), Update::Append { suffix: &long[1..] }] {
-            let (decided, told, _) = decided(&update, Some(b"v"));
-            assert!(decided == CellAction::Keep && told.starts_with(b"-ERR string exceeds"), "{update:?}");
+            let (decided, reported, _) = decided(&update, Some(b"v"));
+            assert!(
+                decided == CellAction::Keep && reported.starts_with(b"-ERR string exceeds"),
+                "{update:?}"
+            );
         }
         let mut evaluated = Evaluated::default();
         let input = input_of(b"\x02\xff", None);

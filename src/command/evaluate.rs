@@ -52,7 +52,7 @@ impl Command<'_> {
     pub fn evaluate(&self, cells: &mut impl Cells, bounds: &Bounds) -> Result<Reply<'static>, CommandError> {
         let own = |reply: Reply<'_>| reply.detached().unwrap_or_else(Reply::text);
         match *self {
-            _ if self.tells_version() => Err(StringError::VersionInProgram.into()),
+            _ if self.returns_version() => Err(StringError::VersionInProgram.into()),
             Self::Read { key, read } => {
                 let mut is_paid = false;
                 if read.needs_only_head() {

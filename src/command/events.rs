@@ -54,7 +54,7 @@ impl Events {
 
     /// Records a change of a key.
     #[inline]
-    pub fn note_change(&self, existed: bool, exists: bool) {
+    pub fn on_change(&self, existed: bool, exists: bool) {
         if self.are_on() {
             let existed = self.change.get().map_or(existed, |earlier| earlier.existed);
             self.change.set(Some(Change { existed, exists }));

@@ -97,10 +97,10 @@ pub enum Command<'a> {
 
 impl Command<'_> {
     /// Whether its reply in RESP contains a version, which a transaction or a script cannot know.
-    pub const fn tells_version(&self) -> bool {
+    pub const fn returns_version(&self) -> bool {
         match self {
             Self::Read { read, .. } => matches!(read, Read::Versioned),
-            Self::Update { update, .. } => update.tells_version(),
+            Self::Update { update, .. } => update.returns_version(),
             Self::PerKey { .. } | Self::Scan(_) | Self::MultiKey { .. } | Self::Help(_) | Self::Memory(_) => {
                 false
             }

@@ -52,7 +52,7 @@ impl OwnedCommand {
     }
 
     /// Bytes of memory that it holds.
-    pub fn held_bytes(&self) -> usize {
+    pub fn allocated_bytes(&self) -> usize {
         self.input.len() + self.scratch.len() + size_of_val(&*self.list)
     }
 }

@@ -438,7 +438,7 @@ impl Spec {
 
     /// Whether it changes the collection of that key or reads little of it, and never blocks.
     #[inline]
-    pub const fn may_join_series(&self) -> bool {
+    pub const fn may_join_command_batch(&self) -> bool {
         self.names_one_key()
             && (self.writes() || self.flags.has(Flags::FAST))
             && matches!(self.subject, Subject::Collection(_))
@@ -591,7 +591,7 @@ pub enum CountedReads {
 
 /// Whether the reply to a SET depends on the present value: it is that value with GET, and tells with a comparison
 /// whether the client knows it.
-fn tells_value(set: &Arguments<'_>) -> bool {
+fn returns_value(set: &Arguments<'_>) -> bool {
     const OPTIONS: [&str; 6] = ["get", "ifeq", "ifne", "ifdeq", "ifdne", "ifv"];
     let tells = |option: &[u8]| OPTIONS.iter().any(|name| option.eq_ignore_ascii_case(name.as_bytes()));
     set.iter_from(3, 1).any(|option| matches!(option, [b'g' | b'G' | b'i' | b'I', ..]) && tells(option))
@@ -890,13 +890,13 @@ pub static COMMANDS: &[Spec] = &[
     command("select",      2,  CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Select))
         .with(Role::OtherDatabases(OtherDatabases::At(1))),
     command("set",         -3, WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::set))
-        .with(Role::AlsoReadsIf(tells_value)),
+        .with(Role::AlsoReadsIf(returns_value)),
     command("setbit",      4,  WRITE_SLOW, BITMAP,    ONE_KEY,         BOTH,   Subject::Keys(string::setbit)),
     command("setex",       4,  WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setex)),
     command("setnx",       3,  WRITE,      STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setnx)),
     command("setrange",    4,  WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setrange)),
     command("setv",        -3, WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setv))
-        .with(Role::AlsoReadsIf(tells_value)),
+        .with(Role::AlsoReadsIf(returns_value)),
     command("shutdown",    -1, EXEC,       OPERATOR,  NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Shutdown)),
     command("sinter",      -2, READ_SLOW,  SETS,      ALL_KEYS,        READS,  run(set::sinter)),
     command("sintercard",  -3, READ_SLOW,  SETS,      COUNTED,         READS,  run(set::sintercard)),

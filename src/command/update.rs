@@ -404,7 +404,7 @@ impl<'a> Update<'a> {
 
     /// Whether its reply in RESP is the new version.
     #[inline]
-    pub const fn tells_version(&self) -> bool {
+    pub const fn returns_version(&self) -> bool {
         matches!(self, Self::Set { reply: SetReply::Version, .. })
     }
 

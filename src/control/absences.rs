@@ -29,13 +29,13 @@ pub(super) struct Absences {
 
 impl Absences {
     /// Removes nodes if it is time to.
-    pub(super) fn attend(&mut self, core: &Core, wanted: &mut Wanted, now: Timestamp) {
+    pub(super) fn poll(&mut self, core: &Core, wanted: &mut Wanted, now: Timestamp) {
         if now < self.next_at {
             return;
         }
         self.next_at = now.after(ABSENCE_CHECK_INTERVAL);
         let dead: BTreeSet<NodeNumber> = core.dead().into_iter().collect();
-        self.note(&dead, now);
+        self.record(&dead, now);
         let (topology, surveying) = (core.log.topology(), self.surveying.take());
         let limit = core.shared.settings.remove_dead_after().filter(|_| core.log.leads());
         let Some((names, command)) = limit.and_then(|limit| self.removal(topology, &dead, limit, now)) else {
@@ -60,7 +60,7 @@ impl Absences {
         wanted.add_own(now, command);
     }
 
-    fn note(&mut self, dead: &BTreeSet<NodeNumber>, now: Timestamp) {
+    fn record(&mut self, dead: &BTreeSet<NodeNumber>, now: Timestamp) {
         self.since.retain(|node, _| dead.contains(node));
         dead.iter().for_each(|node| _ = self.since.entry(*node).or_insert(now));
     }
@@ -124,8 +124,8 @@ mod tests {
         let dead: BTreeSet<NodeNumber> = [2, 4].map(NodeNumber).into();
         let mut absences = Absences::default();
         let at = |seconds: u64| Timestamp(1).after(Duration::from_secs(seconds));
-        absences.note(&[NodeNumber(2)].into(), at(0));
-        absences.note(&dead, at(30));
+        absences.record(&[NodeNumber(2)].into(), at(0));
+        absences.record(&dead, at(30));
         let removed = |absences: &Absences, topology: &Topology, seconds: u64| {
             absences.removal(topology, &dead, LIMIT, at(seconds)).map_or_else(Vec::new, |(names, _)| names)
         };
@@ -136,15 +136,15 @@ mod tests {
         let mut paused = five.clone();
         paused.apply(&TopologyChange::PauseRebalances(true)).unwrap();
         assert!(removed(&absences, &paused, 90).is_empty());
-        absences.note(&BTreeSet::new(), at(91));
-        absences.note(&dead, at(92));
+        absences.record(&BTreeSet::new(), at(91));
+        absences.record(&dead, at(92));
         assert!(removed(&absences, &five, 100).is_empty(), "they were back meanwhile");
     }
 
     #[test]
     fn a_mirror_removes_spare_nodes_and_keeps_three_members() {
         let (dead, mut absences) = (BTreeSet::from([2, 4].map(NodeNumber)), Absences::default());
-        absences.note(&dead, Timestamp(1));
+        absences.record(&dead, Timestamp(1));
         let removed = |members: &[u16], leaving: &[u16]| {
             let set = |nodes: &[u16]| nodes.iter().copied().map(NodeNumber).collect();
             let mirror = Mirror { members: set(members), leaving: set(leaving), ..Mirror::default() };

@@ -35,7 +35,7 @@ impl Admission {
     }
 
     /// Asks the leader to add this process to the log, until it is there.
-    pub(super) fn attend(
+    pub(super) fn poll(
         &mut self,
         core: &mut Core,
         clock_bound: &mut ClockBound,
@@ -48,7 +48,7 @@ impl Admission {
         }
         self.ask_at = now.after(ASK_PAUSE);
         if !Clocks::are_known(core, now, &stopped.0) {
-            self.wait_log.note(now, &core.lines.unreached());
+            self.wait_log.record(now, &core.lines.unreached());
             return Ok(());
         }
         core.time.set();
@@ -82,7 +82,7 @@ impl Admission {
             }
             ChangeStatus::Denied(denial) => return Err(io::Error::other(denial)),
             ChangeStatus::NotLeader(None) => {
-                self.wait_log.note(now, &format!("no leader is known; {}", core.lines.unreached()));
+                self.wait_log.record(now, &format!("no leader is known; {}", core.lines.unreached()));
             }
             ChangeStatus::InProgress => {}
         }

@@ -86,7 +86,7 @@ impl Pending {
         arrival.admit(topology, &mut self.command, &core.dead(), left)
     }
 
-    const fn note_sent(&mut self) {
+    const fn record_sent(&mut self) {
         (self.sent, self.unanswered) = (true, self.unanswered.saturating_add(1));
     }
 
@@ -350,11 +350,11 @@ impl Wanted {
                 Some(ChangeStatus::NotLeader(Some(leader))) => {
                     let request = pending.request(core, left);
                     if core.lines.send_to(leader, &request) {
-                        pending.note_sent();
+                        pending.record_sent();
                     }
                 }
                 Some(ChangeStatus::InProgress) => {
-                    pending.note_sent();
+                    pending.record_sent();
                     pending.was_taken = true;
                 }
                 Some(ChangeStatus::NotLeader(None)) | None => {}

@@ -214,7 +214,7 @@ pub(super) fn judge_report(
     if latest <= wall.after(CLOCK_AHEAD_MAX) {
         return Ok(());
     }
-    core.cluster.events.note(ClusterEvent::StampRejected);
+    core.cluster.events.record(ClusterEvent::StampRejected);
     let ahead_s = latest.0.saturating_sub(wall.0) / 1000;
     Err(Denial::OutOfBounds(format!(
         "node {} reports a time {ahead_s} s ahead of the leader's: correct the clock that is wrong",

@@ -34,7 +34,7 @@ pub(super) struct Clocks {
 
 impl Clocks {
     /// Requests clock readings periodically, and compares them.
-    pub(super) fn attend(&mut self, core: &mut Core, now: Timestamp) -> io::Result<()> {
+    pub(super) fn poll(&mut self, core: &mut Core, now: Timestamp) -> io::Result<()> {
         if now < self.compare_at {
             return Ok(());
         }

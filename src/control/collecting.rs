@@ -42,7 +42,7 @@ fn is_recent(at: Option<Timestamp>, now: Timestamp) -> bool {
 
 impl Collecting {
     /// Records what another node needs.
-    pub(super) fn note(&mut self, now: Timestamp, from: NodeNumber, needs: Needs) {
+    pub(super) fn record(&mut self, now: Timestamp, from: NodeNumber, needs: Needs) {
         self.full_at.extend(needs.is_full.then_some((from, now)));
         self.crowded_at = if needs.is_crowded { Some(now) } else { self.crowded_at };
         self.needed_at = if needs.needs_room { Some(now) } else { self.needed_at };
@@ -54,7 +54,7 @@ impl Collecting {
     }
 
     /// Tells the other nodes what this one needs, and requests a remedy if there is one.
-    pub(super) fn attend(
+    pub(super) fn poll(
         &mut self,
         core: &mut Core,
         transfers: &mut Transfers,

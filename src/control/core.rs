@@ -141,7 +141,7 @@ impl Core {
                 }
                 RaftEffect::Changed => self.changed = true,
                 RaftEffect::Rejected { from, reason } => {
-                    self.cluster.events.note(ClusterEvent::ConsensusRejected);
+                    self.cluster.events.record(ClusterEvent::ConsensusRejected);
                     if reason != RejectReason::Useless {
                         let now = self.clock.now();
                         self.limited_log
@@ -156,12 +156,12 @@ impl Core {
                         (_, true) => {
                             tracing::info!(leader, term, "a leader was elected");
                             self.warns_of_leader_at = None;
-                            self.cluster.events.note(ClusterEvent::LeaderElected);
+                            self.cluster.events.record(ClusterEvent::LeaderElected);
                         }
                         (true, false) => {
                             tracing::info!(term, "a leader is being elected");
                             self.warns_of_leader_at = Some(self.wall.after(LEADERLESS_WARNED_MIN));
-                            self.cluster.events.note(ClusterEvent::LeaderLost);
+                            self.cluster.events.record(ClusterEvent::LeaderLost);
                         }
                         (false, false) => {}
                     }
@@ -197,7 +197,7 @@ impl Core {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             pause(SPACE_INTERVAL);
-            self.cluster.note_turn();
+            self.cluster.on_turn();
         }
         Ok(())
     }

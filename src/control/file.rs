@@ -34,7 +34,7 @@ const UNFINISHED: &str = "metadata.new";
 const ROOM_BYTES: usize = 8 << 10;
 
 /// Space that each copy holds, so that it can grow on a full disk.
-const HELD_BYTES: u64 = 128 << 10;
+const ALLOCATED_BYTES: u64 = 128 << 10;
 
 /// More than any metadata takes; the rest of a longer file is not read.
 const READ_BYTES_MAX: u64 = 64 << 20;
@@ -267,7 +267,7 @@ impl Place {
         if is_btrfs && ioctl_getflags(file).is_ok_and(|flags| !flags.contains(IFlags::NOCOW)) {
             let _ = self.create(bytes);
         } else {
-            let _ = fallocate(file, FallocateFlags::KEEP_SIZE, 0, HELD_BYTES);
+            let _ = fallocate(file, FallocateFlags::KEEP_SIZE, 0, ALLOCATED_BYTES);
         }
     }
 }
@@ -275,7 +275,7 @@ impl Place {
 /// Asks the file system to overwrite an empty file in place, and to hold space for it. Not all can do either.
 fn write_in_place(file: &File) {
     let _ = ioctl_getflags(file).and_then(|flags| ioctl_setflags(file, flags | IFlags::NOCOW));
-    let _ = fallocate(file, FallocateFlags::KEEP_SIZE, 0, HELD_BYTES);
+    let _ = fallocate(file, FallocateFlags::KEEP_SIZE, 0, ALLOCATED_BYTES);
 }
 
 /// Creates a directory to which only the node's user has access. An existing one is restricted only if it contains

@@ -37,7 +37,7 @@ impl Flushing {
     }
 
     /// Takes the next step, if this node is pending.
-    pub(super) fn attend(&mut self, core: &Core, wanted: &mut Wanted, now: Timestamp) {
+    pub(super) fn poll(&mut self, core: &Core, wanted: &mut Wanted, now: Timestamp) {
         let (node, topology, store) = (core.metadata.number, core.log.topology(), &core.shared.store);
         if !self.is_due(core) || core.changed || core.cluster.adopted() < topology.epoch {
             return;

@@ -47,12 +47,12 @@ impl Gossip {
     }
 
     /// Handles due timers.
-    pub(super) fn attend(&mut self, core: &mut Core, now: Timestamp) -> io::Result<()> {
+    pub(super) fn poll(&mut self, core: &mut Core, now: Timestamp) -> io::Result<()> {
         for (node, change) in std::mem::take(&mut core.lines.changes) {
             match change {
                 LinkEvent::Up => self.handle(core, now, Input::LinkUp(node))?,
                 LinkEvent::Lost => {
-                    core.cluster.events.note(ClusterEvent::LinkLost);
+                    core.cluster.events.record(ClusterEvent::LinkLost);
                     self.handle(core, now, Input::LinkLost(node))?;
                 }
                 LinkEvent::None => {}
@@ -89,7 +89,7 @@ impl Reach {
 
     /// Checks from time to time which live nodes the workers reach, and reports those that they miss. The workers of a
     /// mirror have no links.
-    pub(super) fn attend(&mut self, core: &mut Core, now: Timestamp) {
+    pub(super) fn poll(&mut self, core: &mut Core, now: Timestamp) {
         if now < self.next_at || !core.admitted || core.shared.mirror.is_some() {
             return;
         }
@@ -100,7 +100,7 @@ impl Reach {
         let is_missed =
             |node: &NodeNumber| !core.suspected_or_dead.contains_key(node) && core.cluster.misses(*node);
         let missed: Vec<NodeNumber> = others.iter().copied().filter(is_missed).collect();
-        if let Some(report) = self.connectivity.note(now, &missed) {
+        if let Some(report) = self.connectivity.record(now, &missed) {
             let message = ControlMessage::Unreached(report.to_vec());
             for node in others {
                 core.lines.send_to(node, &message);
@@ -143,9 +143,9 @@ fn carry_out(core: &mut Core, now: Timestamp, effects: Vec<GossipEffect>) -> io:
     for effect in effects {
         match effect {
             GossipEffect::Send { to, bytes } => _ = core.lines.send_to(to, &ControlMessage::Gossip(bytes)),
-            GossipEffect::Changed { node, liveness } => note_liveness(core, now, node, liveness)?,
+            GossipEffect::Changed { node, liveness } => record_liveness(core, now, node, liveness)?,
             GossipEffect::Renewed(peer) => {
-                core.cluster.events.note(ClusterEvent::Renewed);
+                core.cluster.events.record(ClusterEvent::Renewed);
                 tracing::warn!("this node was declared dead although it is alive (times={})", peer.renewal);
             }
             GossipEffect::CloseLink(node) => {
@@ -157,15 +157,15 @@ fn carry_out(core: &mut Core, now: Timestamp, effects: Vec<GossipEffect>) -> io:
     Ok(())
 }
 
-fn note_liveness(core: &mut Core, now: Timestamp, node: NodeNumber, liveness: Liveness) -> io::Result<()> {
+fn record_liveness(core: &mut Core, now: Timestamp, node: NodeNumber, liveness: Liveness) -> io::Result<()> {
     let before = match liveness {
         Liveness::Alive => core.suspected_or_dead.remove(&node),
         Liveness::Suspected | Liveness::Dead => core.suspected_or_dead.insert(node, liveness),
     };
     match liveness {
         Liveness::Alive => {}
-        Liveness::Suspected => core.cluster.events.note(ClusterEvent::Suspected),
-        Liveness::Dead => core.cluster.events.note(ClusterEvent::Dead),
+        Liveness::Suspected => core.cluster.events.record(ClusterEvent::Suspected),
+        Liveness::Dead => core.cluster.events.record(ClusterEvent::Dead),
     }
     let was_dead = before == Some(Liveness::Dead);
     let dead = liveness == Liveness::Dead;

@@ -119,9 +119,9 @@ impl InboundLinks {
         }
     }
 
-    pub(super) fn note(&mut self, token: usize, event: &Event) {
+    pub(super) fn on_event(&mut self, token: usize, event: &Event) {
         if let Some(inbound_link) = self.inbound_links.get_mut(token - FIRST) {
-            inbound_link.wire.note(event);
+            inbound_link.wire.on_event(event);
         }
     }
 
@@ -130,7 +130,7 @@ impl InboundLinks {
     }
 
     /// Reads the messages of all links.
-    pub(super) fn attend(&mut self, now: Timestamp, mut receive: impl FnMut(usize, ControlMessage)) {
+    pub(super) fn poll(&mut self, now: Timestamp, mut receive: impl FnMut(usize, ControlMessage)) {
         let of_nodes = FrameLimits { frame_bytes_max: CONTROL_BYTES_MAX, ..FrameLimits::default() };
         let of_joiners = FrameLimits { frame_bytes_max: JOINER_FRAME_BYTES_MAX, ..FrameLimits::default() };
         let limited_log = &mut self.limited_log;
@@ -182,8 +182,8 @@ impl InboundLinks {
     }
 
     /// Bytes of memory in the buffers of all links.
-    pub(super) fn held_bytes(&self) -> usize {
-        self.inbound_links.iter().map(|(_, inbound_link)| inbound_link.wire.held_bytes()).sum()
+    pub(super) fn allocated_bytes(&self) -> usize {
+        self.inbound_links.iter().map(|(_, inbound_link)| inbound_link.wire.allocated_bytes()).sum()
     }
 
     /// Closes links while `exceeds` returns `true` for the memory of the others: the largest first, of equal ones the
@@ -191,8 +191,8 @@ impl InboundLinks {
     #[cold]
     pub(super) fn cut(&mut self, now: Timestamp, cluster: &ClusterHandle, exceeds: impl Fn(usize) -> bool) {
         self.inbound_links.iter_mut().for_each(|(_, inbound_link)| inbound_link.wire.give_back());
-        while exceeds(self.held_bytes()) {
-            let held = |inbound_link: &InboundLink| inbound_link.wire.held_bytes();
+        while exceeds(self.allocated_bytes()) {
+            let held = |inbound_link: &InboundLink| inbound_link.wire.allocated_bytes();
             let greatest = self
                 .inbound_links
                 .iter()
@@ -202,7 +202,7 @@ impl InboundLinks {
             let why =
                 LinkError::Greatest { held: held(&inbound_link), limit: cluster.link_buffers.bytes_max() };
             self.limited_log.log(now, &peer_label(inbound_link.node), inbound_link.wire.peer(), &why);
-            cluster.events.note(ClusterEvent::LinkCut);
+            cluster.events.record(ClusterEvent::LinkCut);
         }
     }
 

@@ -32,9 +32,9 @@ pub(super) struct Inspection {
     /// The latest request of each node for the slow log, and the scatter-gather that answers them all.
     slow_requests: BTreeMap<NodeNumber, u32>,
     slow_log: Option<Arc<ScatterGather>>,
-    tell_at: Timestamp,
+    report_at: Timestamp,
     /// The progress that the others know, in thousandths.
-    told_permille: u16,
+    reported_permille: u16,
     chronicle: Chronicle,
 }
 
@@ -108,7 +108,7 @@ impl Inspection {
                     add_answer(core, &search, from, Some(message));
                 }
             }
-            ControlMessage::Received { permille } => core.cluster.note_received(from, permille),
+            ControlMessage::Received { permille } => core.cluster.record_received(from, permille),
             _ => {}
         }
     }
@@ -128,23 +128,23 @@ impl Inspection {
     }
 
     /// Tells the other nodes once a second how much of its data this node has received, if it lacks some.
-    pub(super) fn attend(&mut self, core: &mut Core, now: Timestamp) {
-        self.chronicle.attend(core, now);
+    pub(super) fn poll(&mut self, core: &mut Core, now: Timestamp) {
+        self.chronicle.poll(core, now);
         if !self.slow_requests.is_empty() {
             self.send_slow_log(core);
         }
-        if now < self.tell_at {
+        if now < self.report_at {
             return;
         }
-        self.tell_at = now.after(CLOCK_CHECK_INTERVAL);
+        self.report_at = now.after(CLOCK_CHECK_INTERVAL);
         let (own, topology) = (core.metadata.number, core.log.topology());
         let state = topology.nodes.get(&own).map(|node| node.state);
         let receives = state == Some(NodeState::Recovering) || topology.receiving(own).is_some();
         let permille = core.cluster.events.recovery_permille();
-        if !receives && permille == std::mem::replace(&mut self.told_permille, permille) {
+        if !receives && permille == std::mem::replace(&mut self.reported_permille, permille) {
             return;
         }
-        core.cluster.note_received(own, permille);
+        core.cluster.record_received(own, permille);
         let nodes: Vec<NodeNumber> = core.lines.links().map(|(node, _)| node).collect();
         for node in nodes {
             core.lines.send_to(node, &ControlMessage::Received { permille });

@@ -179,7 +179,7 @@ impl Applicant<'_> {
                     waits_for = format!("{there} of {expected} nodes that are to form a cluster are there");
                 }
             }
-            log.note(clock.now(), &waits_for);
+            log.record(clock.now(), &waits_for);
             *response.lock().unwrap_or_else(PoisonError::into_inner) = waits_for;
             pause(ASK_PAUSE);
         }
@@ -273,7 +273,7 @@ impl Applicant<'_> {
                 return Ok(SeedAnswer::Waits(theirs.process_id, rank_in(&extension).unwrap_or(address)));
             }
             Purpose::Welcome => {
-                self.callers.heard().note_member(Member { address, expects_node_here: false });
+                self.callers.heard().record_member(Member { address, expects_node_here: false });
             }
             Purpose::Refused(reason) => return Err(io::Error::other(reason)),
             _ => return Err(io::Error::other("it is no node")),

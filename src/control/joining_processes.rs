@@ -160,14 +160,14 @@ impl JoiningProcesses {
         }
     }
 
-    pub(super) fn note(&mut self, token: usize, event: &Event) {
+    pub(super) fn on_event(&mut self, token: usize, event: &Event) {
         let link =
             self.joining_processes.get_mut(token - JOINING_LINKS).and_then(|joining| joining.link.as_mut());
-        link.into_iter().for_each(|link| link.note(event));
+        link.into_iter().for_each(|link| link.on_event(event));
     }
 
     /// Checks the addresses of waiting processes, and forgets those that have not asked again.
-    pub(super) fn attend(&mut self, now: Timestamp, registry: &Registry, core: &Core) {
+    pub(super) fn poll(&mut self, now: Timestamp, registry: &Registry, core: &Core) {
         let own = Handshake { purpose: Purpose::Control, ..core.cluster.own };
         self.joining_processes.retain(|_, joining| {
             let JoinRequest { process_id, name, .. } = &joining.join_request;
@@ -178,7 +178,7 @@ impl JoiningProcesses {
             };
             let (identity, introduce) = (&core.cluster.identity, || encode_handshake(&own).to_vec());
             if let Some(link) = &mut joining.link
-                && link.attend(now, registry, identity, introduce, expects) == LinkEvent::Up
+                && link.poll(now, registry, identity, introduce, expects) == LinkEvent::Up
             {
                 joining.link = None;
             }

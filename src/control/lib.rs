@@ -92,7 +92,7 @@ use port_notices::PortNotices;
 use publish::Publisher;
 use removal::Removal;
 pub use reports::OldValues;
-use reports::{Reports, note_revoked};
+use reports::{Reports, record_revoked};
 use seeds::{SEEDS, Seeds};
 use successors::Successors;
 use survivor::Stopped;
@@ -186,13 +186,13 @@ impl Control {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 result => result?,
             }
-            self.core.cluster.note_turn();
+            self.core.cluster.on_turn();
             let now = self.core.clock.now();
             self.core.read_clocks();
-            events.iter().for_each(|event| self.note(event));
+            events.iter().for_each(|event| self.on_event(event));
             self.receive_messages(now);
             let cluster = Arc::clone(&self.core.cluster);
-            self.core.lines.attend(now, self.poll.registry(), &cluster, &mut messages);
+            self.core.lines.poll(now, self.poll.registry(), &cluster, &mut messages);
             self.core.defer_writes();
             for (source, message) in messages.drain(..) {
                 self.receive(now, source, message)?;
@@ -202,31 +202,31 @@ impl Control {
             if now >= self.core.log.next_timeout() {
                 self.core.act(|log, out| log.handle_timeout(now, out))?;
             }
-            self.successors.attend(&mut self.core, now);
-            self.gossip.attend(&mut self.core, now)?;
-            self.reach.attend(&mut self.core, now);
-            self.joining_processes.attend(now, self.poll.registry(), &self.core);
-            self.seeds.attend(now, self.poll.registry(), &mut self.core);
+            self.successors.poll(&mut self.core, now);
+            self.gossip.poll(&mut self.core, now)?;
+            self.reach.poll(&mut self.core, now);
+            self.joining_processes.poll(now, self.poll.registry(), &self.core);
+            self.seeds.poll(now, self.poll.registry(), &mut self.core);
             // Each turn checks all links.
             self.next_tick_at = now.after(TICK_INTERVAL);
-            self.clocks.attend(&mut self.core, now)?;
-            self.inspection.attend(&mut self.core, now);
-            self.admission.attend(
+            self.clocks.poll(&mut self.core, now)?;
+            self.inspection.poll(&mut self.core, now);
+            self.admission.poll(
                 &mut self.core,
                 &mut self.clock_bound,
                 &self.stopped,
                 &mut self.wanted,
                 now,
             )?;
-            self.flushing.attend(&self.core, &mut self.wanted, now);
+            self.flushing.poll(&self.core, &mut self.wanted, now);
             self.wanted.retry(&mut self.core, now)?;
             self.clock_bound.raise(&mut self.core, now)?;
             match &Arc::clone(&self.core.shared).mirror {
-                Some(mirror) => self.mirror_wishes.attend(&mut self.core, mirror, now)?,
-                None => self.attend_ring(now),
+                Some(mirror) => self.mirror_wishes.poll(&mut self.core, mirror, now)?,
+                None => self.poll_ring(now),
             }
-            self.port_notices.attend(&mut self.core, now);
-            self.absences.attend(&self.core, &mut self.wanted, now);
+            self.port_notices.poll(&mut self.core, now);
+            self.absences.poll(&self.core, &mut self.wanted, now);
             self.publish(now)?;
             self.wanted.send_outcomes(&self.core.shared, now);
             self.send(now);
@@ -240,14 +240,14 @@ impl Control {
     }
 
     /// Does what only the nodes of a ring need: their recoveries, rebalances and collections.
-    fn attend_ring(&mut self, now: Timestamp) {
+    fn poll_ring(&mut self, now: Timestamp) {
         self.observer.look(&self.core.shared, now);
-        self.reports.report_whole(&self.core, &mut self.clock_bound, &mut self.wanted, now);
+        self.reports.report_complete(&self.core, &mut self.clock_bound, &mut self.wanted, now);
         self.reports.report_streamed(&self.core, &mut self.wanted, now);
         self.reports.report_kept(&self.core, &mut self.wanted, now);
         self.reports.ask_to_recover(&self.core, self.collecting.others_need_room(now), &mut self.wanted, now);
         self.transfers.waits_for_clock = self.reports.whole.is_some_and(|it| self.core.wall <= it.latest);
-        self.collecting.attend(&mut self.core, &mut self.transfers, &mut self.wanted, now);
+        self.collecting.poll(&mut self.core, &mut self.transfers, &mut self.wanted, now);
         self.transfers.stop_if_free(&self.core, now);
         self.unowned_cells.drop_some(&self.core, self.publisher.ring());
     }
@@ -268,12 +268,12 @@ impl Control {
         if shared.run.stopping.load(Ordering::Relaxed) { idle.min(STOP_PAUSE) } else { idle }
     }
 
-    fn note(&mut self, event: &Event) {
+    fn on_event(&mut self, event: &Event) {
         match event.token() {
             WAKER => {}
-            Token(token) if token >= SEEDS => self.seeds.note(token, event),
-            Token(token) if token >= JOINING_LINKS => self.joining_processes.note(token, event),
-            Token(token) => self.core.lines.note(token, event),
+            Token(token) if token >= SEEDS => self.seeds.on_event(token, event),
+            Token(token) if token >= JOINING_LINKS => self.joining_processes.on_event(token, event),
+            Token(token) => self.core.lines.on_event(token, event),
         }
     }
 
@@ -293,7 +293,7 @@ impl Control {
                         addresses.into_iter().for_each(|address| lines.learn(address));
                         // A node that can connect to this one can probably be reached too.
                         lines.try_now(theirs.node);
-                        self.transfers.note_link(now, theirs.node, theirs.process_id);
+                        self.transfers.record_link(now, theirs.node, theirs.process_id);
                     }
                 }
                 ToControl::Search(search) => self.inspection.search(&mut self.core, &search),
@@ -307,7 +307,7 @@ impl Control {
                     seeded_bug!(ReportedBeforeSynced => continue);
                     // After the report, the sources may drop what they have sent.
                     let Shared { store, saving, .. } = &*self.core.shared;
-                    store.journal().note_all_relied_on();
+                    store.journal().record_all_relied_on();
                     self.reports.whole_group = store.journal().last();
                     saving.wake();
                 }
@@ -343,11 +343,11 @@ impl Control {
                 self.answer(now, source, id, &command)
             }
             ControlMessage::Needs(needs) => {
-                speaker.into_iter().for_each(|from| self.collecting.note(now, from, needs));
+                speaker.into_iter().for_each(|from| self.collecting.record(now, from, needs));
                 speaker
                     .filter(|_| needs.advances)
                     .into_iter()
-                    .for_each(|from| self.transfers.note_advanced(now, from));
+                    .for_each(|from| self.transfers.record_advanced(now, from));
                 Ok(())
             }
             ControlMessage::Response { id, response } => self.handle_response(now, source, id, *response),
@@ -366,7 +366,7 @@ impl Control {
                 Ok(())
             }
             ControlMessage::SentinelAt(_) | ControlMessage::TlsAt(_) => {
-                speaker.into_iter().for_each(|from| port_notices::note(core, from, &message));
+                speaker.into_iter().for_each(|from| port_notices::record(core, from, &message));
                 Ok(())
             }
             ControlMessage::Gossip(bytes) => match speaker {
@@ -425,7 +425,7 @@ impl Control {
         let joins = self.admission.id == Some(id);
         match response {
             ChangeResponse::Denied(denial) if joins && from_leader && denial.is_retryable() => {
-                self.admission.wait_log.note(now, &denial.to_string());
+                self.admission.wait_log.record(now, &denial.to_string());
             }
             // Only the denial of this node's own request may end it. Clients' requests were checked before they were
             // sent.
@@ -466,7 +466,7 @@ impl Control {
         let core = &mut self.core;
         let (own, topology) = (core.metadata.number, core.log.topology().clone());
         self.publisher.log_loss(&topology);
-        note_revoked(core, &topology);
+        record_revoked(core, &topology);
         if core.cluster.snapshot().topology.epoch != topology.epoch {
             self.wanted.forget_own();
         }
@@ -493,7 +493,7 @@ impl Control {
                 if self.reports.has_old_values(core) {
                     return Err(io::Error::other(OldValues));
                 }
-                self.reports.note_state(core, state);
+                self.reports.record_state(core, state);
             }
             core.shared.saving.set_of_cluster(topology.settings.durability);
         }

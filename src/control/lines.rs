@@ -82,13 +82,13 @@ impl Lines {
     }
 
     /// Records an I/O event.
-    pub(super) fn note(&mut self, token: usize, event: &Event) {
+    pub(super) fn on_event(&mut self, token: usize, event: &Event) {
         if token < LINKS {
-            return self.inbound_links.note(token, event);
+            return self.inbound_links.on_event(token, event);
         }
         let node = u16::try_from(token - LINKS).ok().map(NodeNumber);
         let link = node.and_then(|node| self.links.get_mut(&node));
-        link.into_iter().for_each(|link| link.note(event));
+        link.into_iter().for_each(|link| link.on_event(event));
     }
 
     /// Whether a link has more to read than fits into a turn.
@@ -97,14 +97,14 @@ impl Lines {
     }
 
     /// Reads the messages of all links.
-    pub(super) fn attend(
+    pub(super) fn poll(
         &mut self,
         now: Timestamp,
         registry: &Registry,
         cluster: &ClusterHandle,
         messages: &mut Vec<(Source, ControlMessage)>,
     ) {
-        self.inbound_links.attend(now, |slot, message| messages.push((Source::InboundLink(slot), message)));
+        self.inbound_links.poll(now, |slot, message| messages.push((Source::InboundLink(slot), message)));
         let own = Handshake { purpose: Purpose::Control, ..cluster.own };
         let down = self.links.values().any(|link| !link.is_up());
         let addresses = if down { self.addresses() } else { Vec::new() };
@@ -116,7 +116,7 @@ impl Lines {
                 false => Err(LinkRefusal::Node),
             };
             let introduce = || encode_extended(&own, &addresses);
-            let mut change = link.attend(now, registry, &cluster.identity, introduce, expects);
+            let mut change = link.poll(now, registry, &cluster.identity, introduce, expects);
             learnt.extend(link.take_addresses());
             let understood = link.wire().map_or(Ok(()), |wire| {
                 wire.messages(&limits, |ReceivedMessage { frame, .. }| {
@@ -221,12 +221,12 @@ impl Lines {
         }
         self.inbound_links.send();
         let account = &cluster.link_buffers;
-        let own = self.links.values().map(Link::held_bytes).sum::<usize>();
+        let own = self.links.values().map(Link::allocated_bytes).sum::<usize>();
         let exceeds = |inbound: usize| {
             account.report(thread, own + inbound);
             account.exceeds(thread)
         };
-        if exceeds(self.inbound_links.held_bytes()) {
+        if exceeds(self.inbound_links.allocated_bytes()) {
             self.inbound_links.cut(now, cluster, exceeds);
         }
     }

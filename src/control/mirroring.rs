@@ -29,12 +29,7 @@ pub(super) struct MirrorWishes {
 }
 
 impl MirrorWishes {
-    pub(super) fn attend(
-        &mut self,
-        core: &mut Core,
-        mirror: &MirrorHandle,
-        now: Timestamp,
-    ) -> io::Result<()> {
+    pub(super) fn poll(&mut self, core: &mut Core, mirror: &MirrorHandle, now: Timestamp) -> io::Result<()> {
         let wish = mirror.wish().map(|wish| (wish, core.log.leadership().leader));
         if let Some((change, _)) = wish.filter(|_| wish != self.asked || now >= self.ask_at) {
             (self.asked, self.ask_at) = (wish, now.after(2 * TICK_INTERVAL));

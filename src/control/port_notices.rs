@@ -17,7 +17,7 @@ pub(super) struct PortNotices {
 }
 
 impl PortNotices {
-    pub(super) fn attend(&mut self, core: &mut Core, now: Timestamp) {
+    pub(super) fn poll(&mut self, core: &mut Core, now: Timestamp) {
         let (own, topology) = (core.metadata.number, core.log.topology());
         if now < self.next_at || !core.admitted || topology.protocol < ProtocolVersions::V19 {
             return;
@@ -37,11 +37,11 @@ impl PortNotices {
 }
 
 /// Records the notice of another node.
-pub(super) fn note(core: &Core, from: NodeNumber, notice: &ControlMessage) {
+pub(super) fn record(core: &Core, from: NodeNumber, notice: &ControlMessage) {
     let (ports, address) = match notice {
         ControlMessage::SentinelAt(address) => (&core.cluster.sentinels, address),
         ControlMessage::TlsAt(address) => (&core.cluster.tls_ports, address),
         _ => return,
     };
-    ports.note(core.log.topology(), from, address.clone());
+    ports.record(core.log.topology(), from, address.clone());
 }

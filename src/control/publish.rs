@@ -215,9 +215,9 @@ mod tests {
         };
         let mut publisher = Publisher::default();
         // A joining node may learn of a loss when it is admitted.
-        let told = [(0, 0), (1, 1000), (1, 1000), (2, 300)]
+        let reported = [(0, 0), (1, 1000), (1, 1000), (2, 300)]
             .map(|(losses, permille)| lose(&mut publisher, losses, permille));
-        assert_eq!(told, [false, true, false, true]);
+        assert_eq!(reported, [false, true, false, true]);
         let mut restarted = Publisher::default();
         assert!(!lose(&mut restarted, 2, 300), "it was in the log");
         assert!(lose(&mut restarted, 3, 0));

@@ -42,13 +42,13 @@ pub(super) struct Removal {
     /// Whether it had a place in this process, so that clients may be connected.
     pub(super) served: bool,
     /// When other removed nodes are informed next.
-    tell_at: Timestamp,
+    report_at: Timestamp,
 }
 
 impl Removal {
     pub(super) fn new(directory: PathBuf, address: SocketAddr) -> Self {
-        let (reporters, tell_at) = (BTreeSet::new(), Timestamp::default());
-        Self { directory, address, reporters, reported_at: None, lost: None, served: false, tell_at }
+        let (reporters, report_at) = (BTreeSet::new(), Timestamp::default());
+        Self { directory, address, reporters, reported_at: None, lost: None, served: false, report_at }
     }
 
     /// Whether this node has lost its place because it was to leave, and its keys have other owners.
@@ -95,8 +95,8 @@ impl Removal {
         let topology = core.log.topology();
         let speaker = core.lines.speaker(source);
         let removed = speaker.is_some_and(|from| has_dropped(topology, from));
-        if removed && core.admitted && now >= self.tell_at {
-            self.tell_at = now.after(REMOVAL_PAUSE);
+        if removed && core.admitted && now >= self.report_at {
+            self.report_at = now.after(REMOVAL_PAUSE);
             // The seed of key hashes is not for a process outside the cluster.
             let response = Box::new(ChangeResponse::Done(Topology { hash_seed: 0, ..topology.clone() }));
             core.lines.send_message(source, &ControlMessage::Response { id: 0, response });

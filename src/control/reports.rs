@@ -64,7 +64,7 @@ impl Reports {
     }
 
     /// Decides what becomes of saved values when this process has joined, and when the node gets another state.
-    pub(super) fn note_state(&mut self, core: &Core, state: NodeState) {
+    pub(super) fn record_state(&mut self, core: &Core, state: NodeState) {
         let before = self.state.replace(state);
         let (saving, owners) = (&core.shared.saving, Owners::joined(core.cluster.own.process_id));
         if state == NodeState::Active {
@@ -101,7 +101,7 @@ impl Reports {
     /// replicas accept.
     ///
     /// After a change of the rings the report may be wrong. The worker repeats it in each epoch.
-    pub(super) fn report_whole(
+    pub(super) fn report_complete(
         &mut self,
         core: &Core,
         bound: &mut ClockBound,
@@ -210,12 +210,12 @@ fn is_to_report_kept(core: &Core) -> bool {
 }
 
 /// Counts and logs the nodes that are revoked in `topology` and were not before.
-pub(super) fn note_revoked(core: &Core, topology: &Topology) {
+pub(super) fn record_revoked(core: &Core, topology: &Topology) {
     let before = core.cluster.snapshot();
     for (number, node) in &topology.nodes {
         let known = before.topology.nodes.get(number);
         if node.state == NodeState::Revoked && known.is_some_and(|known| known.state != NodeState::Revoked) {
-            core.cluster.events.note(ClusterEvent::Revoked);
+            core.cluster.events.record(ClusterEvent::Revoked);
             let name = node.name.text();
             if core.suspected_or_dead.contains_key(number) {
                 tracing::warn!(

@@ -37,12 +37,12 @@ impl Seeds {
     }
 
     /// Records an I/O event.
-    pub(super) fn note(&mut self, token: usize, event: &Event) {
-        self.links.get_mut(token - SEEDS).into_iter().for_each(|link| link.note(event));
+    pub(super) fn on_event(&mut self, token: usize, event: &Event) {
+        self.links.get_mut(token - SEEDS).into_iter().for_each(|link| link.on_event(event));
     }
 
     /// Tries the addresses if no other node can be found otherwise.
-    pub(super) fn attend(&mut self, now: Timestamp, registry: &Registry, core: &mut Core) {
+    pub(super) fn poll(&mut self, now: Timestamp, registry: &Registry, core: &mut Core) {
         let lost = !core.admitted && core.log.leadership().leader.is_none();
         if self.names.is_empty() || !lost {
             return self.links.clear();
@@ -56,7 +56,7 @@ impl Seeds {
                 core.cluster.accept_control(theirs, principal)
             };
             let introduce = || encode_extended(&own, &core.lines.addresses());
-            if link.attend(now, registry, &core.cluster.identity, introduce, expects) == LinkEvent::Up {
+            if link.poll(now, registry, &core.cluster.identity, introduce, expects) == LinkEvent::Up {
                 let here = met.get().map(|node| (node, link.current_address()));
                 for address in here.into_iter().chain(link.take_addresses()) {
                     core.lines.learn(address);

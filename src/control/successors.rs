@@ -37,7 +37,7 @@ impl Successors {
     }
 
     /// Closes the links to processes that are gone, and has the addresses of their successors tried next.
-    pub(super) fn attend(&mut self, core: &mut Core, now: Timestamp) {
+    pub(super) fn poll(&mut self, core: &mut Core, now: Timestamp) {
         self.0.retain(|&node, successor| {
             let logged = core.log.topology().nodes.get(&node).map(|node| node.process_id);
             let is_gone = logged == Some(successor.process_id)

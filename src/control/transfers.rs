@@ -38,12 +38,12 @@ pub(super) struct Transfers {
 
 impl Transfers {
     /// Records that a process has opened a link.
-    pub(super) fn note_link(&mut self, now: Timestamp, node: NodeNumber, process: ProcessId) {
+    pub(super) fn record_link(&mut self, now: Timestamp, node: NodeNumber, process: ProcessId) {
         self.greeted.insert(node, (process, now));
     }
 
     /// Records that the transfer of a node has advanced.
-    pub(super) fn note_advanced(&mut self, now: Timestamp, node: NodeNumber) {
+    pub(super) fn record_advanced(&mut self, now: Timestamp, node: NodeNumber) {
         self.all.entry(node).and_modify(|transfer| transfer.advanced_at = now);
     }
 
@@ -68,7 +68,7 @@ impl Transfers {
             || self.waits_for_clock
             || core.cluster.has_leftovers.load(Ordering::Relaxed);
         if works {
-            self.note_advanced(now, own);
+            self.record_advanced(now, own);
         }
         works && self.all.contains_key(&own)
     }
@@ -117,7 +117,7 @@ impl Transfers {
 
     /// A node that recovers from this one, or is about to. Without durability, this node would take with it writes
     /// that only the two had acknowledged.
-    fn dependent(&self, core: &Core, told_at: Timestamp, now: Timestamp) -> Option<NodeNumber> {
+    fn dependent(&self, core: &Core, reported_at: Timestamp, now: Timestamp) -> Option<NodeNumber> {
         let (own, topology) = (core.metadata.number, core.log.topology());
         if !core.admitted || topology.nodes.get(&own)?.state != NodeState::Active {
             return None;
@@ -132,7 +132,7 @@ impl Transfers {
             let advances = self.all.get(node).is_none_or(|it| now < it.advanced_at.after(STOP_STALL_MAX));
             let recovers = present.state == NodeState::Recovering && advances;
             // Its next process may have been started a moment ago.
-            let may_return = !is_linked && now < told_at.after(RETURN_WAIT);
+            let may_return = !is_linked && now < reported_at.after(RETURN_WAIT);
             recovers && !core.dead().contains(node) || is_volatile && (is_joining || may_return)
         };
         topology.partners(own).into_iter().find(depends)

@@ -27,9 +27,9 @@ impl UnownedCells {
     }
 
     /// Drops cells of some shards, by the ring that workers have.
-    pub(super) fn drop_some(&mut self, core: &Core, told: Option<&(Epoch, Arc<Ring>)>) {
+    pub(super) fn drop_some(&mut self, core: &Core, reported: Option<&(Epoch, Arc<Ring>)>) {
         let (own, topology) = (core.metadata.number, core.log.topology());
-        let Some((epoch, ring)) = told else { return };
+        let Some((epoch, ring)) = reported else { return };
         // The log may have a newer topology than the workers.
         let settled = topology.rebalance.is_none() && topology.epoch == *epoch;
         let adopted = core.cluster.adopted() >= *epoch;

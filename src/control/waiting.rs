@@ -150,7 +150,7 @@ impl WaitLog {
         Self { logged: String::new(), again_at: now, warns_from: now.after(WAITING_WARNED_MIN) }
     }
 
-    pub(super) fn note(&mut self, now: Timestamp, waits_for: &str) {
+    pub(super) fn record(&mut self, now: Timestamp, waits_for: &str) {
         if self.logged == waits_for && now < self.again_at {
             return;
         }

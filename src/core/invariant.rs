@@ -45,8 +45,8 @@ fn end(rule: &str) -> ! {
 #[cfg(any(test, feature = "examples"))]
 pub fn violated(code: impl FnOnce()) -> String {
     let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(code)).expect_err("a rule is broken");
-    let told = ended.downcast_ref::<String>().expect("it is told which");
-    told.strip_prefix("invariant violated: ").expect("it is a rule").to_owned()
+    let reported = ended.downcast_ref::<String>().expect("it is told which");
+    reported.strip_prefix("invariant violated: ").expect("it is a rule").to_owned()
 }
 
 #[test]

@@ -7,9 +7,9 @@
 
 use std::io;
 
-use crate::aside::DAMAGED;
 use crate::files::Directory;
 use crate::loading::loader;
+use crate::quarantine::DAMAGED;
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::WallTime;
@@ -55,13 +55,13 @@ pub(super) fn go_on(
     if !remedies.get_over(&error) {
         return Err(error);
     }
-    let aside = disk.keep_aside(DAMAGED)?;
-    let (path, found, aside) = (disk.path().display(), error.finding(), aside.display());
+    let quarantine = disk.quarantine(DAMAGED)?;
+    let (path, found, quarantine) = (disk.path().display(), error.finding(), quarantine.display());
     shared.store.replica().drop_unowned(0, usize::MAX / 2, |_| false);
     let kept = disk.kept_values(true)?;
     if remedies.has_replicas {
         tracing::error!(
-            "{path}: {found}: recovering all values from other nodes; check the disk, then remove {aside}"
+            "{path}: {found}: recovering all values from other nodes; check the disk, then remove {quarantine}"
         );
         let (KeptValues::Most(owners) | KeptValues::All(owners)) = kept else {
             // The node was recovering, so nothing depends on these files.
@@ -78,7 +78,7 @@ pub(super) fn go_on(
     let loaded = keep_what_is_left(disk, shared, now)?;
     tracing::error!(
         "{path}: {found}: going on with the {} keys that can be read, of which some may be outdated or were removed; \
-         the old files are in {aside}",
+         the old files are in {quarantine}",
         shared.store.live_len()
     );
     Ok(loaded)

@@ -13,8 +13,8 @@ use annulus_core::config::Durability;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::ProcessId;
 use annulus_durability::layout::{
-    ACKNOWLEDGED, FORMAT, LOCK, MARK, PAUSED, UNFINISHED_MARK, VOID, check_formats, file_bytes, identity_of,
-    names_in, read_mark,
+    ACKNOWLEDGED, FORMAT, LOCK, MARK, PAUSED, UNFINISHED_MARKER, VOID, check_formats, file_bytes,
+    identity_of, names_in, read_marker,
 };
 use annulus_durability::{Disk, DiskFile, LogDirectory, LogEnd, Note, is_full};
 use annulus_machine::files::{NodeFile, boot_id, create_directory, open_private, sync_path};
@@ -163,7 +163,7 @@ impl Directory {
                 format!("{setting} {} {} format={FORMAT} {boot_id}", numbers(owners), self.identity()?)
             }
         };
-        self.write_mark(&text)
+        self.write_marker(&text)
     }
 
     /// Marks the values as what can be read of damaged files.
@@ -172,37 +172,37 @@ impl Directory {
         if self.is_salvaged()? {
             return Ok(());
         }
-        self.write_mark(&(read_mark(&self.path, MARK)?.unwrap_or_default() + SALVAGED))
+        self.write_marker(&(read_marker(&self.path, MARK)?.unwrap_or_default() + SALVAGED))
     }
 
     /// Whether they are marked so.
     pub(super) fn is_salvaged(&self) -> io::Result<bool> {
-        Ok(read_mark(&self.path, MARK)?.is_some_and(|mark| mark.ends_with(SALVAGED)))
+        Ok(read_marker(&self.path, MARK)?.is_some_and(|mark| mark.ends_with(SALVAGED)))
     }
 
     /// Changes a mark of `interval` to say that the last writes may be missing, without any need for space. If the
     /// change does not reach the disk, the system has started again, which says the same.
     pub(super) fn doubt(&self) -> io::Result<()> {
         let (path, setting) = (self.path.join(MARK), Durability::Interval.name());
-        if !read_mark(&self.path, MARK)?.is_some_and(|mark| mark.starts_with(setting)) {
+        if !read_marker(&self.path, MARK)?.is_some_and(|mark| mark.starts_with(setting)) {
             return Ok(());
         }
         open_private(&path, false)?.write_all_at(format!("{MOST:0$}", setting.len()).as_bytes(), 0)
     }
 
-    fn write_mark(&self, text: &str) -> io::Result<()> {
+    fn write_marker(&self, text: &str) -> io::Result<()> {
         self.reserve().spend(0, || {
-            let mut file = NodeFile(open_private(&self.path.join(UNFINISHED_MARK), true)?);
+            let mut file = NodeFile(open_private(&self.path.join(UNFINISHED_MARKER), true)?);
             file.truncate(0)?;
             DiskFile::write(&mut file, 0, &[text.as_bytes()])?;
             file.sync()?;
-            self.rename(UNFINISHED_MARK, MARK)
+            self.rename(UNFINISHED_MARKER, MARK)
         })
     }
 
     /// What the last process has left. `has_ended` says whether it has ended its commit log.
     pub(super) fn kept_values(&self, has_ended: bool) -> io::Result<KeptValues> {
-        let Some(mark) = read_mark(&self.path, MARK)? else { return Ok(KeptValues::Nothing) };
+        let Some(mark) = read_marker(&self.path, MARK)? else { return Ok(KeptValues::Nothing) };
         let mut words = mark.split_whitespace();
         let setting = words.next().unwrap_or_default();
         let mut processes = words.next().unwrap_or_default().split(',');
@@ -220,7 +220,7 @@ impl Directory {
 
     /// Whether the directory is a copy of one that is marked.
     pub(super) fn is_copy(&self) -> io::Result<bool> {
-        let Some(mark) = read_mark(&self.path, MARK)? else { return Ok(false) };
+        let Some(mark) = read_marker(&self.path, MARK)? else { return Ok(false) };
         Ok(mark.split_whitespace().nth(IDENTITY) != Some(&self.identity()?))
     }
 
@@ -229,13 +229,13 @@ impl Directory {
         for name in self.names()? {
             sync_path(&self.path.join(name))?;
         }
-        let mark = read_mark(&self.path, MARK)?.ok_or(io::ErrorKind::NotFound)?;
+        let mark = read_marker(&self.path, MARK)?.ok_or(io::ErrorKind::NotFound)?;
         let mut words: Vec<&str> = mark.split_whitespace().collect();
         let identity = self.identity()?;
         if let Some(of) = words.get_mut(IDENTITY - 1..=IDENTITY) {
             of.copy_from_slice(&["0", &identity]);
         }
-        self.write_mark(&words.join(" "))
+        self.write_marker(&words.join(" "))
     }
 
     fn unmark(&self) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! Decides whether the saver pauses between two synced groups, so that more changes gather for the next one.
+//! Decides whether the log writer pauses between two synced groups, so that more changes gather for the next one.
 //!
 //! Each sync writes the last page of the log again. On a disk that syncs very quickly, the groups of a heavy load are
 //! shorter than a page, and most of what is written is such repetition.
@@ -26,7 +26,7 @@ pub(super) struct Gathering {
 }
 
 impl Gathering {
-    /// Notes a group that was synced; returns whether to pause before the next.
+    /// Records a group that was synced; returns whether to pause before the next.
     pub(super) fn pauses_after(&mut self, bytes: u64, now: Timestamp) -> bool {
         (self.groups, self.bytes) = (self.groups + 1, self.bytes + bytes);
         if now >= self.next_at {
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
     use crate::config::durability::GATHERING_PAUSE;
 
-    /// The share of ten seconds in which the saver pauses, if a sync takes `sync_us`, and a cycle of so many
+    /// The share of ten seconds in which the log writer pauses, if a sync takes `sync_us`, and a cycle of so many
     /// microseconds brings `bytes`.
     fn paused_share(sync_us: u64, bytes: impl Fn(u64) -> u64) -> f64 {
         let (mut gathering, mut pauses) = (Gathering::default(), false);

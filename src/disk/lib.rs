@@ -4,14 +4,13 @@
 //! its content is unknown: nothing further is acknowledged, and the node stops.
 //!
 //! ```text
-//! workers ─► journal ─► saver ─► commit log        snapshots ◄─ store
+//! workers ─► journal ─► writer ─► commit log       snapshots ◄─ store
 //!    ▲                    │
 //!    └── Saved ◄──────────┘
 //! ```
 
 #![expect(missing_docs, reason = "no user sees this crate, and its fields and accessors name themselves")]
 
-mod aside;
 mod backlog;
 pub mod config;
 mod damage;
@@ -22,9 +21,10 @@ mod history;
 pub mod inspect;
 mod loading;
 pub mod locks;
+pub mod log_catch_up;
+mod log_writer;
 mod pace;
-pub mod recall;
-mod saver;
+mod quarantine;
 mod scrubs;
 pub mod shortfall;
 mod snapshots;
@@ -191,7 +191,8 @@ pub fn open(
                 damage::go_on(error, &disk, shared, remedies, now).map(|it| (it, Default::default()))
             })
             .map_err(|source| ValuesError::Load { path: path.clone(), source })?;
-    seeded_bug!(ExpiredDroppedAtLoad => store.expiry().sweep(&mut annulus_store::Sweeper::new(0, 1), clock.wall(), usize::MAX));
+    seeded_bug!(ExpiredDroppedAtLoad =>
+        store.expiry().sweep(&mut annulus_store::Sweeper::new(0, 1), clock.wall(), usize::MAX));
     if !is_new {
         let seconds = clock.now().nanos_since(begun) as f64 / 1e9;
         tracing::info!("loaded {} keys from {} in {seconds:.1} s", store.live_len(), path.display());
@@ -203,7 +204,7 @@ pub fn open(
         Some(_) => disk.kept_values(loaded.has_ended).map_err(failed)?,
         None => KeptValues::Nothing,
     };
-    if !note_member(&disk, shared, kept, remedies).map_err(failed)? {
+    if !record_member(&disk, shared, kept, remedies).map_err(failed)? {
         disk.void().and_then(|()| disk.validate()).map_err(failed)?;
         drop((disk, store.clear()));
         return open(directory, shared, remedies, clock);
@@ -255,7 +256,12 @@ pub fn has_values(directory: &Path) -> bool {
 
 /// Prepares for the recovery of a cluster's node, which may drop the values that it has loaded. Returns `false` if it
 /// must drop them now.
-fn note_member(disk: &Directory, shared: &Shared, kept: KeptValues, remedies: Remedies) -> io::Result<bool> {
+fn record_member(
+    disk: &Directory,
+    shared: &Shared,
+    kept: KeptValues,
+    remedies: Remedies,
+) -> io::Result<bool> {
     let Some(cluster) = &shared.cluster else { return Ok(true) };
     if disk.is_salvaged()? {
         let doubt = Doubt { is_damaged: true, accepts_loss: remedies.accepts_loss, ..Doubt::default() };
@@ -276,17 +282,17 @@ fn note_member(disk: &Directory, shared: &Shared, kept: KeptValues, remedies: Re
     // The nodes with which a cluster opens count as complete at once. If one of them brought keys, a majority of empty
     // replicas would answer that these do not exist.
     let is_foreign = !topology.open || is_new && topology.nodes.len() > 1;
-    let (path, aside) = (disk.path().display(), disk.keep_aside(aside::OUTDATED)?);
-    let aside = aside.display();
+    let (path, quarantine) = (disk.path().display(), disk.quarantine(quarantine::OUTDATED)?);
+    let quarantine = quarantine.display();
     if is_foreign {
         tracing::warn!(
             "{path} has values that are not of this cluster: the node starts without them, and `annulus restore \
-             {aside}` writes them to the cluster"
+             {quarantine}` writes them to the cluster"
         );
     } else {
         tracing::warn!(
             "{path} has values that this node may drop, because it has not saved them for this cluster: the files stay \
-             in {aside}, until you remove it"
+             in {quarantine}, until you remove it"
         );
     }
     Ok(!is_foreign)

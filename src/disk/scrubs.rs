@@ -19,7 +19,7 @@ pub(super) struct Scrubs {
 
 impl Scrubs {
     /// Checks the files now and then, between two snapshots.
-    pub(super) fn attend(
+    pub(super) fn poll(
         &mut self,
         snapshots: &mut Snapshots,
         log: &mut CommitLog<Directory>,

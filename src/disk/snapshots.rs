@@ -1,5 +1,5 @@
-//! Drives the [policy of snapshots](SnapshotPolicy) in a node: runs their threads, answers the clients that ask for one,
-//! keeps the replaced log where that is wanted, and reports the space on the disk.
+//! Drives the [policy of snapshots](SnapshotPolicy) in a node: runs their threads, answers the clients that ask for
+//! one, keeps the replaced log where that is wanted, and reports the space on the disk.
 //!
 //! Invariant: at most one snapshot or check of the files runs at a time, each in a thread of its own.
 
@@ -65,20 +65,20 @@ impl Snapshots {
     }
 
     /// Records that a write has found the disk full.
-    pub(super) fn note_no_space(&mut self) {
+    pub(super) fn record_no_space(&mut self) {
         self.policy.on_full_disk();
-        self.note_space();
+        self.record_space();
     }
 
     /// Looks up the free space now and then, and refuses new values if there is little.
-    pub(super) fn attend_space(&mut self, log: &CommitLog<Directory>) -> io::Result<()> {
+    pub(super) fn poll_space(&mut self, log: &CommitLog<Directory>) -> io::Result<()> {
         let now = self.clock.now();
         if self.policy.is_space_stale(log.state(), now) {
             if self.writing.is_none() {
                 self.disk.reserve().fill(RESERVE_BYTES);
             }
             self.policy.measure_space(&self.shared.store, log.state(), now)?;
-            self.note_space();
+            self.record_space();
             self.shorten_history(now);
         }
         Ok(())
@@ -105,7 +105,7 @@ impl Snapshots {
         self.shortening = threads::spawn("history", shorten).ok();
     }
 
-    fn note_space(&self) {
+    fn record_space(&self) {
         let Shared { saving, store, .. } = &*self.shared;
         let is_full = self.policy.space().is_full();
         saving.free_bytes.store(self.policy.space().free, Ordering::Relaxed);
@@ -123,15 +123,15 @@ impl Snapshots {
     }
 
     /// Begins a snapshot if the log has become long, and notes when it is complete.
-    pub(super) fn attend(
+    pub(super) fn poll(
         &mut self,
         log: &mut CommitLog<Directory>,
         is_saving: bool,
         is_checking: bool,
     ) -> io::Result<()> {
         if let Some(ended) = self.writing.take_if(|writing| writing.thread.is_finished()) {
-            self.note_ended(ended, log);
-            self.attend_space(log)?;
+            self.record_ended(ended, log);
+            self.poll_space(log)?;
         }
         self.shared.saving.log_bytes.store(log.bytes(), Ordering::Relaxed);
         let now = self.clock.now();
@@ -144,7 +144,7 @@ impl Snapshots {
             let fits =
                 self.policy.space().fits_snapshot().then_some(()).ok_or(io::ErrorKind::StorageFull.into());
             match fits.and_then(|()| self.begin(log, request, is_saving)) {
-                Err(error) if is_full(&error) => self.note_failed(&error, request),
+                Err(error) if is_full(&error) => self.record_failed(&error, request),
                 begun => begun?,
             }
         }
@@ -152,37 +152,37 @@ impl Snapshots {
         Ok(())
     }
 
-    fn note_ended(
+    fn record_ended(
         &mut self,
         Writing { thread, replaces_bytes, request }: Writing,
         log: &mut CommitLog<Directory>,
     ) {
         let now = self.clock.now();
-        self.shared.traces.note(now..now, EventKind::Snapshot, "A snapshot ended.");
+        self.shared.traces.record(now..now, EventKind::Snapshot, "A snapshot ended.");
         match thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread has panicked"))) {
             Ok(Some(manifest)) => {
                 let new = manifest.parts.iter().filter(|part| part.snapshot == manifest.segment);
                 let written_bytes: u64 = new.map(|part| part.bytes).sum();
                 let cells: u64 = manifest.parts.iter().map(|part| part.cells).sum();
                 tracing::info!(cells, bytes = manifest.bytes(), written_bytes, "wrote a snapshot");
-                log.note_replaced(replaces_bytes);
+                log.record_replaced(replaces_bytes);
                 let bytes = manifest.bytes();
                 self.policy.on_complete(&self.shared.store, manifest, now);
-                self.shared.saving.note_snapshot(bytes, self.clock.wall());
-                self.shared.saving.requests.note_ended(request, true);
+                self.shared.saving.record_snapshot(bytes, self.clock.wall());
+                self.shared.saving.requests.record_ended(request, true);
             }
             Ok(None) if self.shared.run.stopping.load(Ordering::Relaxed) => {
                 self.policy.on_failure(&io::ErrorKind::Interrupted.into(), now);
             }
-            Ok(None) => self.note_failed(&io::ErrorKind::StorageFull.into(), request),
-            Err(error) => self.note_failed(&error, request),
+            Ok(None) => self.record_failed(&io::ErrorKind::StorageFull.into(), request),
+            Err(error) => self.record_failed(&error, request),
         }
     }
 
-    fn note_failed(&mut self, error: &io::Error, request: u64) {
+    fn record_failed(&mut self, error: &io::Error, request: u64) {
         let retry_pause = self.policy.on_failure(error, self.clock.now());
         self.shared.saving.snapshots_failed.fetch_add(1, Ordering::Relaxed);
-        self.shared.saving.requests.note_ended(request, false);
+        self.shared.saving.requests.record_ended(request, false);
         tracing::error!(
             "cannot write a snapshot: {error}; the commit log goes on growing, and the next try is in {} s",
             retry_pause.as_secs()
@@ -246,7 +246,7 @@ impl Snapshots {
         };
         let thread = threads::spawn("snapshot", write)?;
         let begun = self.clock.now();
-        self.shared.traces.note(begun..begun, EventKind::Snapshot, "A snapshot began.");
+        self.shared.traces.record(begun..begun, EventKind::Snapshot, "A snapshot began.");
         self.writing = Some(Writing { thread, replaces_bytes, request });
         Ok(())
     }

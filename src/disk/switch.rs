@@ -15,11 +15,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::aside::OUTDATED;
 use crate::config::durability::IDLE;
 use crate::files::Directory;
 use crate::history::Keeping;
-use crate::saver::Saver;
+use crate::log_writer::LogThread;
+use crate::quarantine::OUTDATED;
 use crate::{Opened, Remedies};
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::Durability;
@@ -58,13 +58,13 @@ pub fn save_while_wanted(
         has_loaded = true;
         let files = opened.disk.clone();
         let saved =
-            Saver::new(Arc::clone(shared), clock, opened).run().inspect_err(|error| doubt(&files, error));
+            LogThread::new(Arc::clone(shared), clock, opened).run().inspect_err(|error| doubt(&files, error));
         let Some(disk) = saved.map_err(failed)? else { break };
         let (journal, handover) = (shared.store.journal(), shared.mirror.as_ref().map(|it| &it.handover));
         // A member of a mirror that gets a copy keeps its files until the copy is on disk.
         if handover.is_none_or(Handover::is_taking) || shared.saving.wanted() == Durability::None {
             leave(&disk, shared).map_err(failed)?;
-            handover.into_iter().for_each(Handover::note_left_files_gone);
+            handover.into_iter().for_each(Handover::record_left_files_gone);
         }
         match handover {
             Some(handover) => {
@@ -98,10 +98,10 @@ fn leave(disk: &Directory, shared: &Shared) -> io::Result<()> {
         return disk.pause();
     }
     // The other nodes would count on writes that these files lack.
-    let aside = disk.keep_aside(OUTDATED)?;
+    let quarantine = disk.quarantine(OUTDATED)?;
     tracing::warn!(
         "changed durability to none: the saved values stay in {}, until you remove it",
-        aside.display()
+        quarantine.display()
     );
     disk.void()
 }
@@ -175,7 +175,7 @@ fn give_up_left_files(shared: &Shared, path: &Path) -> io::Result<()> {
         return Ok(());
     };
     leave(&lock(path)?, shared)?;
-    mirror.handover.note_left_files_gone();
+    mirror.handover.record_left_files_gone();
     Ok(())
 }
 
@@ -196,7 +196,7 @@ fn load_again(shared: &Shared, clock: Clock, data_dir: &Path) -> Option<Opened> 
             shared.saving.set_durability(shared.saving.wanted(), clock.wall());
             shared.saving.mark_again();
         }
-        None => mirror.handover.note_nothing_loaded(),
+        None => mirror.handover.record_nothing_loaded(),
     }
     mirror.wake();
     opened
@@ -216,10 +216,10 @@ fn begin(shared: &Shared, path: &Path, has_loaded: bool) -> io::Result<Option<Op
     if disk.has_values()? && has_loaded {
         disk.keep_previous()?;
     } else if disk.has_values()? {
-        let aside = disk.keep_aside(OUTDATED)?;
+        let quarantine = disk.quarantine(OUTDATED)?;
         tracing::warn!(
             "saved values that this process has not loaded stay in {}, until you remove it",
-            aside.display()
+            quarantine.display()
         );
     }
     disk.void()?;

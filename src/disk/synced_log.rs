@@ -28,7 +28,7 @@ pub(super) struct SyncedLog {
 
 fn trace_if_slow(shared: &Shared, begun: Timestamp, ended: Timestamp) {
     if ended >= begun.after(SLOW_SYNC) {
-        shared.traces.note(begun..ended, EventKind::SlowSync, "A sync of the commit log was slow.");
+        shared.traces.record(begun..ended, EventKind::SlowSync, "A sync of the commit log was slow.");
     }
 }
 

@@ -130,7 +130,7 @@ impl<D: Disk> CommitLog<D> {
     }
 
     /// Returns a handle of the file for another thread, and the last group. When that thread has synced the file, it is
-    /// to be [noted](Self::note_synced).
+    /// to be [noted](Self::record_synced).
     ///
     /// # Errors
     /// An I/O error.
@@ -139,7 +139,7 @@ impl<D: Disk> CommitLog<D> {
     }
 
     /// Records that all groups up to this one are on disk. Earlier segments always are.
-    pub fn note_synced(&mut self, group: u64) {
+    pub fn record_synced(&mut self, group: u64) {
         self.synced = self.synced.max(group);
     }
 
@@ -211,7 +211,7 @@ impl<D: Disk> CommitLog<D> {
     }
 
     /// Records that a snapshot has replaced `bytes` bytes of the log.
-    pub const fn note_replaced(&mut self, bytes: u64) {
+    pub const fn record_replaced(&mut self, bytes: u64) {
         self.bytes = self.bytes.saturating_sub(bytes);
     }
 

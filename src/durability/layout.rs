@@ -43,7 +43,7 @@ pub const PREVIOUS: &str = "previous";
 pub const FORMAT: u32 = 1;
 
 /// More than any mark takes; the rest of a longer file is not read.
-const MARK_BYTES_MAX: u64 = 4 << 10;
+const MARKER_BYTES_MAX: u64 = 4 << 10;
 
 /// The names of the copies of a cluster's metadata, in the order in which they are written.
 pub const METADATA: [&str; 2] = ["metadata", "metadata.copy"];
@@ -105,7 +105,7 @@ pub fn check_format(name: &str, words: &str, newest: u32) -> io::Result<()> {
 
 /// Refuses a directory of values with marks of a newer release. Changes nothing.
 pub fn check_formats(path: &Path) -> io::Result<()> {
-    let check = |name| check_format(name, &read_mark(path, name)?.unwrap_or_default(), FORMAT);
+    let check = |name| check_format(name, &read_marker(path, name)?.unwrap_or_default(), FORMAT);
     [MARK, VOID, PAUSED].into_iter().try_for_each(check)
 }
 
@@ -135,9 +135,9 @@ pub fn identity_of(lock: &File) -> io::Result<String> {
 }
 
 /// The text of a mark in a directory; `None` if it is missing.
-pub fn read_mark(directory: &Path, name: &str) -> io::Result<Option<String>> {
+pub fn read_marker(directory: &Path, name: &str) -> io::Result<Option<String>> {
     open_if_there(&directory.join(name))?
-        .map(|file| io::read_to_string(file.take(MARK_BYTES_MAX)))
+        .map(|file| io::read_to_string(file.take(MARKER_BYTES_MAX)))
         .transpose()
 }
 
@@ -145,9 +145,9 @@ pub fn read_mark(directory: &Path, name: &str) -> io::Result<Option<String>> {
 pub fn names_in(directory: &Path) -> io::Result<Vec<String>> {
     let names = fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().into_string()));
     let names = names.collect::<io::Result<Vec<_>>>()?;
-    let others = [LOCK, MARK, UNFINISHED_MARK, VOID, PAUSED, PREVIOUS, ACKNOWLEDGED];
+    let others = [LOCK, MARK, UNFINISHED_MARKER, VOID, PAUSED, PREVIOUS, ACKNOWLEDGED];
     Ok(names.into_iter().flatten().filter(|name| !others.contains(&name.as_str())).collect())
 }
 
 /// The name of the mark until it is complete.
-pub const UNFINISHED_MARK: &str = "whole.new";
+pub const UNFINISHED_MARKER: &str = "whole.new";

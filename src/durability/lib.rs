@@ -10,7 +10,8 @@
 //! store ───► SnapshotPolicy ─► SnapshotWriter ─► part-…, snapshot-00000007    ┴─► load ─► store
 //! ```
 //!
-//! A node drives the writer and the policy from the threads of `disk`, and an engine from its callers and its one thread.
+//! A node drives the writer and the policy from the threads of `disk`, and an engine from its callers and its one
+//! thread.
 
 mod block;
 mod cell_file;

@@ -97,7 +97,7 @@ impl Manifest {
 
     /// Takes from the store where it has changed, and returns the length of all parts that are outdated. This must not
     /// be called while the next snapshot is written, which would not learn of these changes.
-    pub fn note_changes(&mut self, store: &Store) -> u64 {
+    pub fn record_changes(&mut self, store: &Store) -> u64 {
         if self.hash_seed != Some(store.seed()) {
             self.outdate();
         }

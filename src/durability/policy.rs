@@ -108,7 +108,7 @@ impl<D: LogDirectory> SnapshotPolicy<D> {
     pub fn measure_space(&mut self, store: &Store, log: LogState, now: Timestamp) -> io::Result<()> {
         self.measured_at = Some((now, log.bytes));
         if !self.is_writing() {
-            self.outdated_bytes = self.manifest.note_changes(store);
+            self.outdated_bytes = self.manifest.record_changes(store);
         }
         if self.segment_since.0 != log.segment {
             self.segment_since = (log.segment, now);
@@ -174,7 +174,7 @@ impl<D: LogDirectory> SnapshotPolicy<D> {
         self.end(now);
         self.manifest = manifest;
         self.is_damaged = false;
-        self.outdated_bytes = self.manifest.note_changes(store);
+        self.outdated_bytes = self.manifest.record_changes(store);
     }
 
     /// Records that a snapshot has failed, or could not begin. Returns the pause before the next try.

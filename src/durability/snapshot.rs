@@ -92,7 +92,7 @@ impl<D: Disk> SnapshotWriter<D> {
         sizes: SnapshotSizes,
         seed: u64,
     ) -> Self {
-        last.note_changes(store);
+        last.record_changes(store);
         // Short parts are written again, so that they join their neighbours.
         let kept = last.parts.iter().filter(|part| !part.is_outdated && part.bytes >= sizes.part / 4);
         Self {

@@ -1,5 +1,5 @@
-//! The writer of the commit log, which a node and an engine share: it takes groups, writes and syncs them, and notes how
-//! far the log reaches.
+//! The writer of the commit log, which a node and an engine share: it takes groups, writes and syncs them, and notes
+//! how far the log reaches.
 //!
 //! Invariant: a group that has found no space is written before the next one is taken. The system reports a failed
 //! sync only once, so no sync may report success while another one, which may have received the error, has not ended.
@@ -64,8 +64,8 @@ struct NoteFile<F> {
 }
 
 impl<D: LogDirectory> LogWriter<D> {
-    /// Continues the log behind what was loaded, and returns when its new end is noted on disk. `seed` determines the ids
-    /// of files.
+    /// Continues the log behind what was loaded, and returns when its new end is noted on disk. `seed` determines the
+    /// ids of files.
     ///
     /// With `notes_unsynced`, groups are noted before they are synced. That costs a write for each group, and only a
     /// node of a cluster needs it, because the other nodes rely on its having all groups after a kill.
@@ -171,11 +171,11 @@ impl<D: LogDirectory> LogWriter<D> {
         // The error must not look like a full disk: a repeated sync would report success without the data.
         let group = synced.map_err(|error| io::Error::other(format!("a sync has failed: {error}")))?;
         self.is_syncing_in_background = false;
-        self.log.note_synced(group);
+        self.log.record_synced(group);
         Ok(())
     }
 
-    /// Notes the end of the log. Its groups may be acknowledged afterwards.
+    /// Records the end of the log. Its groups may be acknowledged afterwards.
     ///
     /// # Errors
     /// An I/O error.

@@ -178,7 +178,7 @@ impl Log {
     /// Records that a snapshot has replaced so many bytes, and returns how far the log has come.
     pub(crate) fn on_replaced(&self, store: &Store, bytes: u64) -> Result<LogState, EngineError> {
         self.with(store, |writer| {
-            writer.log_mut().note_replaced(bytes);
+            writer.log_mut().record_replaced(bytes);
             Ok(writer.log().state())
         })
     }

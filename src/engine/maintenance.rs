@@ -102,7 +102,7 @@ impl Rounds {
         let (Some(pass), used_bytes) = (&mut self.collapsing, self.state.store.memory().used_bytes()) else {
             return false;
         };
-        let has_changed = used_bytes.abs_diff(pass.used_bytes) > pass.used_bytes / huge_pages::TOLD_SHARE;
+        let has_changed = used_bytes.abs_diff(pass.used_bytes) > pass.used_bytes / huge_pages::REPORTED_SHARE;
         if pass.next_span.is_none() && has_changed {
             *pass = Collapsing { next_span: Some(0), used_bytes };
         }

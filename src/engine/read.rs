@@ -89,7 +89,7 @@ impl State {
             let found = || cell.map(|cell| Ok((cell.version(), string_of(cell)?))).transpose();
             Some(self.await_saved().and_then(|()| found()).map(read))
         };
-        match self.store.sight(key, (WallTime(0), Need::Value), || true, tell) {
+        match self.store.read_stamped(key, (WallTime(0), Need::Value), || true, tell) {
             Some((Some(result), _)) => result,
             _ => self.read_locked(key, read.expect("it has not run")),
         }

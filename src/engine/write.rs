@@ -169,7 +169,10 @@ impl State {
                         Expiry::Kept => cell.and_then(LiveCell::expires_at),
                         Expiry::At(at) => Some(at),
                     };
-                    Mutation::string(long.as_ref().map_or(NewValue::Bytes(value), NewValue::Held), expires_at)
+                    Mutation::string(
+                        long.as_ref().map_or(NewValue::Bytes(value), NewValue::Shared),
+                        expires_at,
+                    )
                 }
                 _ => Mutation::Keep,
             };

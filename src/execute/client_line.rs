@@ -30,9 +30,9 @@ pub struct Traffic {
     pub input_bytes: usize,
     /// Bytes of replies that were not written, and the memory that they take.
     pub output_bytes: usize,
-    pub output_held_bytes: usize,
+    pub output_allocated_bytes: usize,
     /// Memory of all its buffers.
-    pub held_bytes: usize,
+    pub allocated_bytes: usize,
 }
 
 impl Traffic {
@@ -80,7 +80,7 @@ pub fn describe(session: &Session, traffic: &Traffic) -> String {
         line,
         " sub={sub} psub={psub} ssub={ssub} multi={multi} watch={watch} qbuf={input_bytes} qbuf-free=0 \
          argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={output_bytes} oll=0 omem={} tot-mem={} events={events}",
-        traffic.output_held_bytes, traffic.held_bytes
+        traffic.output_allocated_bytes, traffic.allocated_bytes
     );
     let _ = writeln!(
         line,

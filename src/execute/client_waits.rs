@@ -23,7 +23,7 @@ pub struct ClientWaits {
 impl ClientWaits {
     /// Records what this turn did besides serving the worker's clients.
     #[inline]
-    pub fn note_other_work(&mut self, OtherWork { peers_waited_ns, background_ns }: OtherWork) {
+    pub fn record_other_work(&mut self, OtherWork { peers_waited_ns, background_ns }: OtherWork) {
         self.other_work.peers_waited_ns = self.other_work.peers_waited_ns.max(peers_waited_ns);
         self.other_work.background_ns += background_ns;
     }

@@ -1,8 +1,8 @@
 //! Carries out a program on a node with all keys: evaluates it, stores its writes, and queues its messages.
 //!
 //! Invariant: all that happens while the shards of its keys are locked, and its time is read under these locks. If it
-//! uses a key in another shard, it locks that too. If that shard is taken, if the time has advanced meanwhile, or if it
-//! scans the keys, its result is dropped, and it runs again with more locks. One that is large or
+//! uses a key in another shard, it locks that too. If that shard is locked, if the time has advanced meanwhile, or if
+//! it scans the keys, its result is dropped, and it runs again with more locks. One that is large or
 //! would block is left undone. Commands that only read begin without locks, and take
 //! copies of short values; they lock only the shards of the other keys.
 
@@ -39,7 +39,7 @@ use annulus_shared::time::Moment;
 use annulus_store::access::accessor::{Accessor, Precedence};
 use annulus_store::key_locks::WouldBlock;
 use annulus_store::{
-    Access, Claim, Entitlement, LiveCell, LockMode, LockedShards, Need, OutOfMemory, ShardTaken, Store,
+    Access, Entitlement, LiveCell, LockMode, LockedShards, Need, OutOfMemory, ReadSet, ShardWouldBlock, Store,
 };
 use annulus_value::budget::Budget;
 
@@ -55,9 +55,9 @@ pub enum ExecutionMode<'e> {
 }
 
 impl<'e> ExecutionMode<'e> {
-    /// The claim under which a helper has evaluated the program.
-    fn claim(self) -> Option<&'e Claim> {
-        if let Self::Evaluated(evaluated) = self { Some(&evaluated.claiming.claim) } else { None }
+    /// The read set under which a helper has evaluated the program.
+    fn read_set(self) -> Option<&'e ReadSet> {
+        if let Self::Evaluated(evaluated) = self { Some(&evaluated.read_set_guard.read_set) } else { None }
     }
 }
 
@@ -93,7 +93,7 @@ struct Locked<'a, 's> {
     looks: usize,
     lacks: bool,
     /// The microseconds that TIME has told.
-    told: Option<u16>,
+    reported: Option<u16>,
     /// The first key lock that the program has met.
     blocked: Option<WouldBlock>,
 }
@@ -146,7 +146,7 @@ impl Source for Locked<'_, '_> {
         // A reader who is told a later time must not find the keys as they were before this program.
         let is_late = self.shards.bar_readers() && self.shared.store.time() > self.now;
         self.lacks |= is_late || self.copies.is_some();
-        Some((self.now, *self.told.insert(self.shared.time.next_micros(self.now))))
+        Some((self.now, *self.reported.insert(self.shared.time.next_micros(self.now))))
     }
 
     fn keyspace(&mut self, _: Space, _: Option<&[u8]>) -> Option<&mut dyn Keyspace> {
@@ -161,7 +161,7 @@ impl Source for Locked<'_, '_> {
 
 impl Keyspace for Locked<'_, '_> {
     fn count(&mut self, space: Space) -> usize {
-        self.shared.store.counts_told(space).cells
+        self.shared.store.counts_for_client(space).cells
     }
 
     fn is_counted(&self, hash: KeyHash, key: &[u8]) -> bool {
@@ -382,8 +382,8 @@ impl<'a> Pass<'a> {
             drop(pinned);
             source.charge(budget, outcome.reply.len() + evaluator.writes.bytes(), &result);
             *ends_turn |= node.is_slow() || budget.is_spent();
-            let moment = Moment::of(now, source.told);
-            self.bars_readers |= source.told.is_some();
+            let moment = Moment::of(now, source.reported);
+            self.bars_readers |= source.reported.is_some();
             let again = source.again(result, outcome);
             if self.unlocked_tries > 0 {
                 copies.release();
@@ -399,7 +399,7 @@ impl<'a> Pass<'a> {
         if outcome.publishes() && !take_place_in_order(shared, &mut order, moment) {
             return Ok(Some(Again::InOrder));
         }
-        self.note_watches(store);
+        self.record_watches(store);
         if self.access == Access::Exclusive {
             if store.listeners().announcements().are_on() {
                 shards.remove_expired(absent_keys(writes), now);
@@ -409,7 +409,7 @@ impl<'a> Pass<'a> {
                 return again_with_room(store, lack);
             }
         }
-        shared.waiters.note_program(program, outcome.blocked.is_some(), writes, store, worker.now, notices);
+        shared.waiters.record_program(program, outcome.blocked.is_some(), writes, store, worker.now, notices);
         publishing.set_due(publishing.is_due() || !notices.is_empty());
         if !outcome.effects.is_empty() {
             post_and_unlock(shared, shards, order, (program, outcome.announces()), || {
@@ -426,7 +426,7 @@ impl<'a> Pass<'a> {
         store: &'s Store,
         hashes: &[KeyHash],
         lock_mode: LockMode,
-    ) -> Result<LockedShards<'s>, ShardTaken> {
+    ) -> Result<LockedShards<'s>, ShardWouldBlock> {
         let hashes = if self.unlocked_tries > 0 { &[] } else { hashes };
         let mut shards = match self.locks_all {
             true => store.lock_all_shards(self.access, lock_mode),
@@ -480,12 +480,12 @@ impl<'a> Pass<'a> {
         written
     }
 
-    /// Tells the claims of other programs that the watched keys were read. A pass that would block must not do that,
-    /// or it would outdate the program for which it waits.
+    /// Notifies the read sets of other programs that the watched keys were read. A pass that would block must not do
+    /// that, or it would outdate the program for which it waits.
     #[inline]
-    fn note_watches(&self, store: &Store) {
+    fn record_watches(&self, store: &Store) {
         if let Some(watches) = self.watches {
-            watches.keys().for_each(|key| store.read_sets().on_watched(key, self.mode.claim()));
+            watches.keys().for_each(|key| store.read_sets().on_watched(key, self.mode.read_set()));
         }
     }
 }
@@ -533,7 +533,7 @@ fn moment_of(
     let moment = evaluated.moment(now).filter(|moment| latest.is_none_or(|latest| latest <= moment));
     if moment.is_some() {
         // It may have read any change so far.
-        store.journal().note_all_seen();
+        store.journal().record_all_seen();
         evaluated.failure.clone().map_or(Ok(()), Err)?;
     }
     Ok(moment)
@@ -549,7 +549,7 @@ fn post_and_unlock(
 ) {
     shards.end_changes(has_events);
     if program.setting.durable {
-        shared.store.journal().note_all_relied_on();
+        shared.store.journal().record_all_relied_on();
     }
     seeded_bug!(MessagesQueuedAfterUnlock => {
         drop((shards, order));
@@ -589,7 +589,7 @@ impl<'a, 's> Locked<'a, 's> {
             is_outdated: false,
             looks: 0,
             lacks: false,
-            told: None,
+            reported: None,
             blocked: None,
         }
     }
@@ -629,7 +629,7 @@ impl<'a, 's> Locked<'a, 's> {
         }
         // A key that was taken for absent must stay so.
         let is_locked = !self.lacks && self.shards.add(hash).is_ok();
-        seeded_bug!(TakenShardIgnored => if !is_locked { return false });
+        seeded_bug!(LockedShardIgnored => if !is_locked { return false });
         // Another thread may have used the key at that later time.
         let is_late = self.shared.store.time() > self.now;
         seeded_bug!(FurtherKeyOfLaterTime => let is_late = false);

@@ -13,7 +13,7 @@ use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::KeyHash;
 use annulus_shared::Shared;
-use annulus_shared::offload::{Aside, Lane};
+use annulus_shared::offload::{HelperPool, Offloaded};
 use annulus_shared::waiters::notices::Notices;
 use annulus_store::{LockMode, Store};
 use annulus_value::budget::Budget;
@@ -31,19 +31,19 @@ struct Traces {
 }
 
 /// A job that a helper runs for a worker.
-pub struct Delegated<T>(Aside<(T, Traces)>);
+pub struct Delegated<T>(Offloaded<(T, Traces)>);
 
 impl WorkerContext {
     /// Has a helper run a job for the request that this thread is running.
     pub fn delegate<T: Send + 'static>(
         &self,
-        lane: Lane,
+        pool: HelperPool,
         job: impl FnOnce(&mut Self) -> T + Send + 'static,
     ) -> Delegated<T> {
         let (worker_index, time, now, clock) =
             (self.publishing.worker, self.time, self.now, self.clock.fork());
         let (earlier, author) = (self.shared.store.journal().awaited(), Store::author());
-        Delegated(self.shared.run_in_lane(lane, move |shared| {
+        Delegated(self.shared.run_in_pool(pool, move |shared| {
             let (begun, journal) = (time.now(), shared.store.journal());
             let mut worker = Self::new(Arc::clone(shared), clock, time);
             (worker.publishing.worker, worker.now, worker.budget) = (worker_index, now, Budget::unlimited());

@@ -21,7 +21,7 @@ use annulus_core::types::{Epoch, Stamp, Timestamp, WallTime};
 use annulus_machine::clock::{Clock, thread_time};
 use annulus_program::Program;
 use annulus_program::config::program::WRITTEN_BYTES_BOUND;
-use annulus_program::evaluate::{Asked, Environment, ProgramLimits, Question};
+use annulus_program::evaluate::{Environment, Invocation, ProgramLimits, Question};
 use annulus_program::library::Edition;
 use annulus_program::overlay::WriteLimit;
 use annulus_program::rights::{Caller, Refused};
@@ -224,8 +224,8 @@ impl Environment for Node<'_> {
         self.users.insert(self.shared.users.current()).of_caller(user).is_some()
     }
 
-    fn forbidden(&mut self, user: &Caller, asked: Asked<'_>) -> Option<Forbidden> {
-        let Asked { id, arguments, level, space } = asked;
+    fn forbidden(&mut self, user: &Caller, asked: Invocation<'_>) -> Option<Forbidden> {
+        let Invocation { id, arguments, level, space } = asked;
         let budget = &mut Budget::new(STEPS_OF_PERMISSION);
         match self.account(user) {
             Some(account) => forbidden_of_command(&account.user, id, &arguments, space, level, budget),
@@ -233,15 +233,15 @@ impl Environment for Node<'_> {
         }
     }
 
-    fn may_read_any_key(&mut self, user: &Caller, asked: Asked<'_>) -> bool {
-        let Asked { id, arguments, level, space } = asked;
+    fn may_read_any_key(&mut self, user: &Caller, asked: Invocation<'_>) -> bool {
+        let Invocation { id, arguments, level, space } = asked;
         let budget = &mut Budget::new(STEPS_OF_PERMISSION);
         self.account(user)
             .is_some_and(|account| account.user.may_read_any_key_with(id, &arguments, space, level, budget))
     }
 
     fn log_refusals(&self, refusals: &[Refused]) {
-        self.shared.users.note_without_client(self.clock, refusals);
+        self.shared.users.record_without_client(self.clock, refusals);
     }
 
     fn receivers(&self, channel: &[u8], sharded: bool) -> usize {
@@ -290,12 +290,12 @@ impl Proposing for Node<'_> {
         self.shared.programs.change_times.of(self.shared.store.hash(key))
     }
 
-    fn note_change(&self, key: &[u8], time: ProgramTime, wall: WallTime) {
-        self.shared.programs.change_times.note(self.shared.store.hash(key), time, wall);
+    fn on_change(&self, key: &[u8], time: ProgramTime, wall: WallTime) {
+        self.shared.programs.change_times.record(self.shared.store.hash(key), time, wall);
     }
 
-    fn tell_waiters(&mut self, key: &[u8], action: CellAction, ran: Option<(&Program, bool)>) {
+    fn notify_waiters(&mut self, key: &[u8], action: CellAction, ran: Option<(&Program, bool)>) {
         let key = (self.shared.store.hash(key), key);
-        self.shared.waiters.note_step(key, action, ran, self.clock, &mut self.notices);
+        self.shared.waiters.record_step(key, action, ran, self.clock, &mut self.notices);
     }
 }

@@ -67,7 +67,7 @@ pub struct Publishing {
     pub worker: usize,
     /// The streams to the nodes that the worker has a link to.
     pub streams: BTreeMap<NodeNumber, StreamSender>,
-    /// Whether the worker must attend to channels at the end of this turn.
+    /// Whether the worker must poll channels at the end of this turn.
     is_due: Cell<bool>,
     /// The workers that have got messages, and were not woken yet.
     pub(crate) unwoken: Vec<u16>,
@@ -82,7 +82,7 @@ pub struct Publishing {
 }
 
 impl Publishing {
-    /// Has the worker attend to channels at the end of this turn.
+    /// Has the worker poll channels at the end of this turn.
     #[inline]
     pub fn set_due(&self, is_due: bool) {
         self.is_due.set(is_due);
@@ -97,7 +97,7 @@ impl Publishing {
     pub(crate) fn post(&mut self, shared: &Shared, clock: Clock, route: &Route, publication: &Publication) {
         for node in &route.nodes {
             if !self.streams.get_mut(node).is_some_and(|stream| stream.backlog.push(publication)) {
-                shared.channels.note_dropped(1);
+                shared.channels.on_dropped(1);
             }
         }
         // The subscribers of a former primary have missed the messages of its successor, so they get no further one.
@@ -224,11 +224,11 @@ impl WorkerContext {
         self.any_backlog(&route, Backlog::is_congested)
     }
 
-    /// Has those of these workers that run on other threads attend to channels.
+    /// Has those of these workers that run on other threads poll channels.
     pub fn wake_for_messages(&self, workers: impl IntoIterator<Item = u16>) {
         for worker in workers.into_iter().map(usize::from).filter(|worker| *worker != self.publishing.worker)
         {
-            // If the mailbox is full nothing is lost: each round of housekeeping attends to channels too.
+            // If the mailbox is full nothing is lost: each round of housekeeping polls channels too.
             let _ = self.shared.mailboxes[worker].send(ToWorker::Channels);
         }
     }

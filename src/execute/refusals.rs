@@ -24,9 +24,9 @@ pub fn log_refusals(
 #[cold]
 fn log(worker: &WorkerContext, client: Option<(&Session, Option<SocketAddr>)>, refusals: &[Refused]) {
     let users = &worker.shared.users;
-    let Some((session, peer)) = client else { return users.note_without_client(worker.time, refusals) };
+    let Some((session, peer)) = client else { return users.record_without_client(worker.time, refusals) };
     let line = describe(session, &Traffic::of(session, peer, worker.now, &worker.shared));
     for refused in refusals {
-        users.note_refusal(worker.now, worker.time.wall(), refused.into(), peer, &line);
+        users.record_refusal(worker.now, worker.time.wall(), refused.into(), peer, &line);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use crate::worker_context::WorkerContext;
 use annulus_command::config::program::KEPT_BYTES_MAX;
-use annulus_command::counted::{operation_name, tells_secrets};
+use annulus_command::counted::{operation_name, reveals_secrets};
 use annulus_command::keyspace::scan::Listing;
 use annulus_command::string::parse_integer;
 use annulus_command::{CommandError, Dialect, refuse};
@@ -98,7 +98,7 @@ pub fn log_if_slow(
     duration_us: u64,
     excerpt: impl FnOnce() -> Vec<Vec<u8>>,
 ) {
-    if worker.is_slow(duration_us) && !tells_secrets(operation) {
+    if worker.is_slow(duration_us) && !reveals_secrets(operation) {
         let entry = SlowEntry {
             id: worker.shared.run.next_slow_entry.fetch_add(1, Ordering::Relaxed),
             at: worker.clock.wall(),

@@ -36,12 +36,12 @@ impl Rules for NodeRules<'_> {
 
     #[inline(always)]
     fn on_collection_end(&mut self, key: (KeyHash, &[u8]), next: Option<ValueType>) {
-        self.shared.waiters.note_end(&self.shared.store, key, next, self.notices);
+        self.shared.waiters.record_end(&self.shared.store, key, next, self.notices);
         self.publishing.set_due(self.publishing.is_due() || !self.notices.is_empty());
     }
 
     fn on_flush(&mut self, spaces: Spaces) {
-        self.shared.waiters.note_flush(&self.shared.store, spaces, self.notices);
+        self.shared.waiters.on_flush(&self.shared.store, spaces, self.notices);
         self.publishing.set_due(true);
     }
 }

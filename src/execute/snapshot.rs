@@ -1,16 +1,17 @@
 //! Evaluates a large program of a node with all keys without locks, on values that it shares with the store.
 //!
-//! Invariant: the evaluation changes nothing, and claims each key before it reads it. Its result counts only if no
-//! claimed key has changed. The program then takes effect at its commit, unless it has depended on an earlier time:
-//! it has asked for that, or a key has expired since. In that case it takes effect at that earlier time, which is
-//! possible only if its claim was exclusive and complete then, and no other command has read its keys since.
+//! Invariant: the evaluation changes nothing, and adds each key to its read set before it reads it. Its result counts
+//! only if no covered key has changed. The program then takes effect at its commit, unless it has depended on an
+//! earlier time: it has asked for that, or a key has expired since. In that case it takes effect at that earlier time,
+//! which is possible only if its read set was exclusive and complete then, and no other command has read its keys
+//! since.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use hashbrown::HashTable;
 
-use crate::config::program::{CLAIMED_KEY_BYTES, KEYS_BEFORE_ALL_SHARDS};
+use crate::config::program::{KEYS_BEFORE_ALL_SHARDS, READ_SET_KEY_BYTES};
 use crate::environment::Node;
 use annulus_command::program_error::ProgramError;
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
@@ -24,19 +25,19 @@ use annulus_program::source::{Found, Keyspace, Source, Visited};
 use annulus_program::{Outcome, Program};
 use annulus_shared::Shared;
 use annulus_shared::time::Moment;
-use annulus_store::{Claim, LockMode};
+use annulus_store::{LockMode, ReadSet};
 use annulus_value::hash::times::Outlook;
 use annulus_value::mutation::Current;
 
-/// The claim of a program, which ends when this is dropped.
-pub struct Claiming {
+/// The read set of a program, which ends when this is dropped.
+pub struct ReadSetGuard {
     shared: Arc<Shared>,
-    pub(super) claim: Arc<Claim>,
+    pub(super) read_set: Arc<ReadSet>,
 }
 
-impl Drop for Claiming {
+impl Drop for ReadSetGuard {
     fn drop(&mut self) {
-        self.shared.store.read_sets().end(&self.claim);
+        self.shared.store.read_sets().end(&self.read_set);
     }
 }
 
@@ -46,13 +47,13 @@ struct Timing {
     /// The soonest expiry time of the keys that it has found, and of their fields.
     lasts_until: WallTime,
     /// The microseconds that TIME has told, if it was called.
-    told: Option<u16>,
-    /// The time at which its claim became exclusive. `None` again if the claim has grown since.
+    reported: Option<u16>,
+    /// The time at which its read set became exclusive. `None` again if the read set has grown since.
     fixed_at: Option<WallTime>,
 }
 
 /// A live key that was read. Later reads must find the same bytes, because they are the base of the program's edits.
-struct ClaimedCell {
+struct CoveredCell {
     hash: KeyHash,
     key: Box<[u8]>,
     version: Version,
@@ -61,7 +62,7 @@ struct ClaimedCell {
     value_type: ValueType,
 }
 
-impl ClaimedCell {
+impl CoveredCell {
     /// The bytes that it does not share with the store.
     fn own_bytes(&self) -> usize {
         let value_bytes = Some(self.value.len()).filter(|bytes| *bytes <= INLINE_VALUE_BYTES_MAX);
@@ -73,23 +74,23 @@ impl ClaimedCell {
 struct Snapshot<'a> {
     shared: &'a Shared,
     clock: Clock,
-    claim: &'a Claim,
+    read_set: &'a ReadSet,
     now: WallTime,
-    live: HashTable<ClaimedCell>,
-    held_bytes: usize,
+    live: HashTable<CoveredCell>,
+    allocated_bytes: usize,
     /// The hashes of the keys that it has read; `None` if it has scanned, or if they are many.
     hashes: Option<Vec<KeyHash>>,
     timing: Timing,
 }
 
 impl Snapshot<'_> {
-    fn find(&self, hash: KeyHash, key: &[u8]) -> Option<&ClaimedCell> {
+    fn find(&self, hash: KeyHash, key: &[u8]) -> Option<&CoveredCell> {
         self.live.find(hash.0, |read| *read.key == *key)
     }
 
-    /// Makes the claim exclusive, and returns a time that no earlier reader of its keys has passed.
+    /// Makes the read set exclusive, and returns a time that no earlier reader of its keys has passed.
     fn fix_time(&mut self) -> WallTime {
-        self.shared.store.read_sets().exclude_readers(self.claim);
+        self.shared.store.read_sets().exclude_readers(self.read_set);
         *self.timing.fixed_at.insert(self.shared.advance_time(self.clock))
     }
 }
@@ -99,27 +100,27 @@ impl Source for Snapshot<'_> {
         if self.find(hash, key).is_none() {
             self.hashes.iter_mut().filter(|known| !known.contains(&hash)).for_each(|known| known.push(hash));
             self.hashes.take_if(|known| known.len() > KEYS_BEFORE_ALL_SHARDS);
-            if self.claim.add(hash) {
-                self.held_bytes += CLAIMED_KEY_BYTES;
-                self.timing.fixed_at.take_if(|_| !self.claim.has_scanned(key));
+            if self.read_set.add(hash) {
+                self.allocated_bytes += READ_SET_KEY_BYTES;
+                self.timing.fixed_at.take_if(|_| !self.read_set.has_scanned(key));
             }
             let read =
-                self.shared.store.read_sets().get_covered(self.claim, (hash, key), self.now, |cell| {
+                self.shared.store.read_sets().get_covered(self.read_set, (hash, key), self.now, |cell| {
                     let (Current { version, expires_at, value_type, .. }, value) =
                         (cell?.current(), cell?.share_whole());
-                    Some(ClaimedCell { hash, key: key.into(), version, expires_at, value, value_type })
+                    Some(CoveredCell { hash, key: key.into(), version, expires_at, value, value_type })
                 })?;
             let next_field = Outlook::of(read.value_type, &read.value, self.now).next;
             self.timing.lasts_until =
                 read.expires_at.into_iter().chain(next_field).fold(self.timing.lasts_until, WallTime::min);
-            self.held_bytes += read.own_bytes();
+            self.allocated_bytes += read.own_bytes();
             self.live.insert_unique(hash.0, read, |read| read.hash.0);
         }
         self.get_again(hash, key)
     }
 
     fn get_again(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
-        let &ClaimedCell { version, expires_at, ref value, value_type, .. } = self.find(hash, key)?;
+        let &CoveredCell { version, expires_at, ref value, value_type, .. } = self.find(hash, key)?;
         Some(Current { version, expires_at, value, value_type }.into())
     }
 
@@ -129,22 +130,22 @@ impl Source for Snapshot<'_> {
 
     fn forget(&mut self, hash: KeyHash, key: &[u8]) {
         if let Ok(entry) = self.live.find_entry(hash.0, |read| *read.key == *key) {
-            self.held_bytes -= entry.remove().0.own_bytes();
+            self.allocated_bytes -= entry.remove().0.own_bytes();
         }
     }
 
-    fn held_bytes(&self) -> usize {
-        self.held_bytes
+    fn allocated_bytes(&self) -> usize {
+        self.allocated_bytes
     }
 
     fn time(&mut self) -> Option<(WallTime, u16)> {
         let time = self.timing.fixed_at.unwrap_or_else(|| self.fix_time());
-        Some((time, *self.timing.told.insert(self.shared.time.next_micros(time))))
+        Some((time, *self.timing.reported.insert(self.shared.time.next_micros(time))))
     }
 
     fn keyspace(&mut self, space: Space, pattern: Option<&[u8]>) -> Option<&mut dyn Keyspace> {
         self.hashes = None;
-        if self.claim.add_scan(space, pattern) {
+        if self.read_set.add_scan(space, pattern) {
             self.timing.fixed_at = None;
             // A scan passes an empty shard without its lock, so writers that have not seen the pattern must end first.
             drop(self.shared.store.read_all_shards(LockMode::Sleeps));
@@ -156,7 +157,7 @@ impl Source for Snapshot<'_> {
 impl Keyspace for Snapshot<'_> {
     fn count(&mut self, space: Space) -> usize {
         let store = &self.shared.store;
-        store.read_sets().on_scan(Some(self.claim));
+        store.read_sets().on_scan(Some(self.read_set));
         store.counts(space).cells
     }
 
@@ -173,18 +174,18 @@ impl Keyspace for Snapshot<'_> {
         let (store, lasts_until) = (&self.shared.store, &mut self.timing.lasts_until);
         let page = store.scan_in(space.into(), cursor, count, self.now, |cell| {
             let sooner =
-                cell.expires_at().filter(|at| at < lasts_until && self.claim.has_scanned(cell.key()));
+                cell.expires_at().filter(|at| at < lasts_until && self.read_set.has_scanned(cell.key()));
             *lasts_until = sooner.unwrap_or(*lasts_until);
             visit(cell.key(), cell.value_type())
         });
-        store.read_sets().on_scan(Some(self.claim));
+        store.read_sets().on_scan(Some(self.read_set));
         Visited { next: page.next, keys: page.visited, passed_over: page.passed_over }
     }
 }
 
 /// The result of such an evaluation. It shares with the store only the values that it gives to other keys.
 pub struct Evaluated {
-    pub claiming: Claiming,
+    pub read_set_guard: ReadSetGuard,
     timing: Timing,
     /// The hashes of the keys that it has used; `None` if its commit needs the locks of all shards.
     pub hashes: Option<Vec<KeyHash>>,
@@ -196,27 +197,29 @@ pub struct Evaluated {
 }
 
 impl Evaluated {
-    /// Evaluates a program at the present time. With the claim of an `earlier` evaluation, readers of its keys wait.
+    /// Evaluates a program at the present time. With the read set of an `earlier` evaluation, readers of its keys wait.
     pub fn of(
         program: &mut Program,
-        earlier: Option<Claiming>,
+        earlier: Option<ReadSetGuard>,
         shared: &Arc<Shared>,
         clock: Clock,
     ) -> (Self, Outcome) {
         let (store, is_repeated) = (&shared.store, earlier.is_some());
-        let claiming = earlier
-            .unwrap_or_else(|| Claiming { shared: Arc::clone(shared), claim: store.read_sets().begin() });
-        let claim = &*claiming.claim;
-        claim.renew();
-        program.for_each_declared(&mut Vec::new(), |key| _ = claim.add(store.hash(key)));
-        let timing = Timing { lasts_until: WallTime(u64::MAX), told: None, fixed_at: None };
+        let read_set_guard = earlier.unwrap_or_else(|| ReadSetGuard {
+            shared: Arc::clone(shared),
+            read_set: store.read_sets().begin(),
+        });
+        let read_set = &*read_set_guard.read_set;
+        read_set.renew();
+        program.for_each_declared(&mut Vec::new(), |key| _ = read_set.add(store.hash(key)));
+        let timing = Timing { lasts_until: WallTime(u64::MAX), reported: None, fixed_at: None };
         let mut source = Snapshot {
             shared,
             clock,
-            claim,
+            read_set,
             now: shared.advance_time(clock),
             live: HashTable::new(),
-            held_bytes: 0,
+            allocated_bytes: 0,
             hashes: Some(Vec::new()),
             timing,
         };
@@ -239,22 +242,23 @@ impl Evaluated {
         let only_reads = writes.as_slice().is_empty() && outcome.blocked.is_none() && !outcome.publishes();
         let is_stopped = matches!(failure, Some(ProgramError::TooSlow(_) | ProgramError::Killed(_)));
         let is_final = is_stopped
-            || only_reads && hashes.as_ref().is_some_and(|it| it.len() <= 1) && timing.told.is_none();
-        (Self { claiming, timing, hashes, is_final, failure, writes }, outcome)
+            || only_reads && hashes.as_ref().is_some_and(|it| it.len() <= 1) && timing.reported.is_none();
+        (Self { read_set_guard, timing, hashes, is_final, failure, writes }, outcome)
     }
 
     /// The moment at which it takes effect if it is stored at the time `now`; `None` if it is outdated. The caller has
     /// locked the shards of the keys that it has used.
     pub(super) fn moment(&self, now: WallTime) -> Option<Moment> {
-        let (Timing { lasts_until, told, fixed_at }, claim) = (self.timing, &self.claiming.claim);
-        let is_changed = claim.is_changed();
-        seeded_bug!(ClaimedChangeIgnored => let is_changed = false);
+        let (Timing { lasts_until, reported, fixed_at }, read_set) =
+            (self.timing, &self.read_set_guard.read_set);
+        let is_changed = read_set.is_changed();
+        seeded_bug!(ReadSetChangeIgnored => let is_changed = false);
         let time = match fixed_at {
             _ if self.is_final => now,
             _ if is_changed => return None,
-            _ if told.is_none() && now < lasts_until => now,
-            then => then.filter(|then| *then < lasts_until && !claim.is_seen())?,
+            _ if reported.is_none() && now < lasts_until => now,
+            then => then.filter(|then| *then < lasts_until && !read_set.is_seen())?,
         };
-        Some(Moment::of(time, told))
+        Some(Moment::of(time, reported))
     }
 }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::worker_context::WorkerContext;
-use annulus_command::config::tracking::{TABLE_BYTES_MAX, WORKER_HELD_BYTES_MAX, WORKER_PREFIXES_MAX};
+use annulus_command::config::tracking::{TABLE_BYTES_MAX, WORKER_ALLOCATED_BYTES_MAX, WORKER_PREFIXES_MAX};
 use annulus_command::tracking_error::TrackingError;
 use annulus_core::types::Version;
 use annulus_reactor::connection::ConnectionId;
@@ -63,7 +63,7 @@ pub struct Tracker {
     pub untold: Vec<(Bytes, bool)>,
     /// The slots for which invalidations were held, and an upper bound of the memory of those.
     pub due: BTreeSet<usize>,
-    pub held_bytes: usize,
+    pub allocated_bytes: usize,
     /// The store's mark when its changes were last collected.
     mark: u64,
 }
@@ -138,7 +138,7 @@ impl Tracker {
     }
 
     /// Records that a client reads a key. The reply to its request with the number `sequence` may tell the version.
-    pub fn note_read(&mut self, slot: usize, name: &[u8], sequence: Option<u64>) {
+    pub fn record_read(&mut self, slot: usize, name: &[u8], sequence: Option<u64>) {
         let Some(id) = self.clients.get(&slot).map(|client| client.id) else { return };
         self.enter(id, name, sequence, false);
     }
@@ -148,7 +148,7 @@ impl Tracker {
     ///
     /// A client with NOLOOP is not told. If its request with the number `sequence` replaces the value, the version in
     /// the reply tells which reports concern that write.
-    pub fn note_write(&mut self, slot: usize, name: &[u8], sequence: Option<u64>) {
+    pub fn record_write(&mut self, slot: usize, name: &[u8], sequence: Option<u64>) {
         let Some(&Client { id, skips_own, .. }) = self.clients.get(&slot) else { return };
         if !self.table.has(name, id) && !self.broadcast.find(name).any(|other| other == slot) {
             return;
@@ -175,7 +175,7 @@ impl Tracker {
     }
 
     /// Records the version of its key that the reply to a request has told, if any.
-    pub fn note_reply(&mut self, client: ConnectionId, sequence: u64, version: Option<Version>) {
+    pub fn record_reply(&mut self, client: ConnectionId, sequence: u64, version: Option<Version>) {
         let Some(client) = self.client(client) else { return };
         if let (id, Some(name)) = (client.id, client.awaited.remove(&sequence)) {
             self.learn(id, &name, version.unwrap_or_default());
@@ -199,15 +199,15 @@ impl Tracker {
 
     fn report_one(&mut self, KeyChange { name, version, author }: KeyChange<'_>) {
         let is_author = |client: &Client| client.skips_own && author == Some(client.session);
-        let mut told =
+        let mut reported =
             self.table.report(name, version, |id| self.clients.get(&id.slot).is_some_and(is_author));
         let listeners = self.broadcast.find(name).filter_map(|slot| self.clients.get(&slot));
         // A listener that is still in the table has written this version or a later one.
         let listeners = listeners.filter(|client| !is_author(client) && !self.table.has(name, client.id));
-        told.extend(listeners.map(|client| client.id));
-        if !told.is_empty() {
+        reported.extend(listeners.map(|client| client.id));
+        if !reported.is_empty() {
             let name = Bytes::copy_from_slice(name);
-            told.into_iter().for_each(|id| self.hold(id, Some(&name)));
+            reported.into_iter().for_each(|id| self.hold(id, Some(&name)));
         }
     }
 
@@ -228,10 +228,10 @@ impl Tracker {
     /// Holds an invalidation of a key, or of all keys.
     fn hold(&mut self, id: TrackingPeriod, name: Option<&Bytes>) {
         let Some(client) = self.clients.get_mut(&id.slot).filter(|client| client.id == id) else { return };
-        match name.filter(|_| self.held_bytes < WORKER_HELD_BYTES_MAX) {
+        match name.filter(|_| self.allocated_bytes < WORKER_ALLOCATED_BYTES_MAX) {
             Some(name) => {
                 client.held.add(name);
-                self.held_bytes += NAME_BYTES + name.len();
+                self.allocated_bytes += NAME_BYTES + name.len();
             }
             None => client.held.add_everything(),
         }
@@ -275,10 +275,10 @@ mod tests {
         let tracking =
             Tracking { mode, exception, skips_own: false, redirection: 0, is_broken: false, prefixes };
         tracker.add(ConnectionId { slot: 0, session: 7 }, &tracking, None).unwrap();
-        (0..100).for_each(|name| tracker.note_read(0, &[name], None));
+        (0..100).for_each(|name| tracker.record_read(0, &[name], None));
         let Client { id, held, .. } = &tracker.clients[&0];
-        let is_told = |name: u8| held.names().unwrap().contains(&[name][..]);
-        assert!((0..100).all(|name| is_told(name) != tracker.table.has(&[name], *id)));
+        let is_reported = |name: u8| held.names().unwrap().contains(&[name][..]);
+        assert!((0..100).all(|name| is_reported(name) != tracker.table.has(&[name], *id)));
         assert!((1000..=2000).contains(&tracker.table.bytes()));
     }
 }

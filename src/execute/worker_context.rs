@@ -80,12 +80,12 @@ pub struct WorkerContext {
     pub workbench: Box<Workbench>,
     pub key_samples: KeySamples,
     pub publishing: Publishing,
-    /// Notices about blocked clients, which the worker handles when it attends to channels.
+    /// Notices about blocked clients, which the worker handles when it polls channels.
     pub notices: Notices,
     pub tracker: Box<Tracker>,
     /// Whether the store has all keys, as on a standalone node and in a mirror.
     pub has_all_keys: bool,
-    /// What it does about a shard that is taken. Only a worker that may change all keys does not sleep.
+    /// What it does about a shard that is locked. Only a worker that may change all keys does not sleep.
     pub lock_mode: LockMode,
     /// The key locks that stop the running request.
     pub precedence: Precedence,
@@ -237,7 +237,7 @@ impl WorkerContext {
     /// In a mirror, has the next output wait for all changes so far, because it tells of some of them.
     pub fn await_commit_of_changes(&self) {
         if self.shared.commits_by_majority() {
-            self.shared.store.journal().note_all_seen();
+            self.shared.store.journal().record_all_seen();
         }
     }
 

@@ -8,7 +8,7 @@
 #![expect(missing_docs, reason = "no user sees this crate, and its fields and accessors name themselves")]
 
 pub mod config;
-pub mod trunk;
+pub mod mux_link;
 mod wire;
 
 use std::io;
@@ -54,7 +54,7 @@ pub struct Link {
     state: State,
     retry: Retry,
     /// Whether the last failure was logged: it is logged once until the link is up again.
-    told: bool,
+    reported: bool,
     /// When its first attempt has failed.
     first_failed_at: Option<Timestamp>,
     /// The process at the other end, when the link was last up.
@@ -139,7 +139,7 @@ impl Link {
             answered,
             state,
             retry: Retry::default(),
-            told: false,
+            reported: false,
             first_failed_at: None,
             process_id: None,
             addresses: Vec::new(),
@@ -195,17 +195,17 @@ impl Link {
     }
 
     /// Leaves a pause of this thread out of the other end's silence.
-    pub fn note_pause(&mut self, pause: Duration) {
+    pub fn record_pause(&mut self, pause: Duration) {
         if let State::Up { liveness, .. } = &mut self.state {
-            liveness.note_pause(pause);
+            liveness.record_pause(pause);
         }
     }
 
     /// Bytes of memory in its buffers.
     #[inline]
-    pub fn held_bytes(&self) -> usize {
+    pub fn allocated_bytes(&self) -> usize {
         match &self.state {
-            State::Up { wire, .. } | State::Greeting { wire, .. } => wire.held_bytes(),
+            State::Up { wire, .. } | State::Greeting { wire, .. } => wire.allocated_bytes(),
             State::Down { .. } => 0,
         }
     }
@@ -223,9 +223,9 @@ impl Link {
     }
 
     /// Records an I/O event.
-    pub fn note(&mut self, event: &Event) {
+    pub fn on_event(&mut self, event: &Event) {
         if let State::Up { wire, .. } | State::Greeting { wire, .. } = &mut self.state {
-            wire.note(event);
+            wire.on_event(event);
         }
     }
 
@@ -239,7 +239,7 @@ impl Link {
 
     /// Connects if it is time to, sends the handshake of `introduce`, and reads. `accept` checks the handshake of the
     /// other end.
-    pub fn attend(
+    pub fn poll(
         &mut self,
         now: Timestamp,
         registry: &Registry,
@@ -277,14 +277,14 @@ impl Link {
         // A heartbeat is sent between the parts of a long message too, because its answer may take long.
         let calls = self.answered && idle && liveness.wants_heartbeat(now);
         if calls {
-            liveness.note_called();
+            liveness.record_called();
             encode_heartbeat(Heartbeat::Call, wire.output());
         }
         if wire.waiting_bytes() == 0 {
             return LinkEvent::None;
         }
         if !idle || calls {
-            liveness.note_sent(now);
+            liveness.record_sent(now);
         }
         if self.answered {
             liveness.expect(now);
@@ -292,7 +292,7 @@ impl Link {
         match wire.flush() {
             Ok(taken) => {
                 if taken.long_bytes > 0 {
-                    liveness.note_taking(now);
+                    liveness.record_taking(now);
                 }
                 LinkEvent::None
             }
@@ -317,13 +317,13 @@ impl Link {
             }
             (true, true) => tracing::warn!(node_number, %peer, %error, "lost a worker's link to a node"),
             (true, false) => tracing::warn!(node_number, %peer, %error, "lost the link to a node"),
-            (false, _) if self.told || is_early => {}
+            (false, _) if self.reported || is_early => {}
             (false, true) => {
                 tracing::debug!(node_number, %peer, %error, "a worker cannot reach a node, retrying");
             }
             (false, false) => tracing::warn!(node_number, %peer, %error, "cannot reach a node, retrying"),
         }
-        self.told = !was_up && (self.told || !is_early);
+        self.reported = !was_up && (self.reported || !is_early);
         self.at_offered = !self.at_offered && self.offered.is_some();
         if was_up { LinkEvent::Lost } else { LinkEvent::None }
     }
@@ -384,14 +384,14 @@ impl Link {
             tracing::info!(node_number, %peer, "linked to a node");
         }
         self.retry.forget();
-        self.told = false;
+        self.reported = false;
         Ok(LinkEvent::Up)
     }
 
     fn listen(&mut self, now: Timestamp) -> Result<LinkEvent, LinkError> {
         let State::Up { wire, liveness } = &mut self.state else { return Ok(LinkEvent::None) };
         if wire.receive()? > 0 {
-            liveness.note_received();
+            liveness.record_received();
         } else if liveness.is_silent(now) {
             return Err(LinkError::Silent);
         }

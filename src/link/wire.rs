@@ -75,7 +75,7 @@ impl Wire {
     }
 
     /// Records an I/O event.
-    pub fn note(&mut self, event: &Event) {
+    pub fn on_event(&mut self, event: &Event) {
         self.readable |= event.is_readable() || event.is_error();
         self.read_closed |= event.is_read_closed();
     }
@@ -94,8 +94,8 @@ impl Wire {
 
     /// Bytes of memory that it takes, including long messages that wait to be sent.
     #[inline]
-    pub fn held_bytes(&self) -> usize {
-        self.incoming.held_bytes() + self.outgoing.held_bytes() + self.stream.held_bytes()
+    pub fn allocated_bytes(&self) -> usize {
+        self.incoming.allocated_bytes() + self.outgoing.allocated_bytes() + self.stream.allocated_bytes()
     }
 
     /// The part of them that belongs to its longest message.

@@ -16,7 +16,7 @@ use crate::config::huge_pages::{
     GROWTH_BYTES_MAX, LOOK_INTERVAL, MOVED_MIN, RESIDENT_BYTES_MIN, SMALL_PAGES_MIN,
 };
 use crate::memory::resident_bytes;
-use annulus_core::config::huge_pages::{PAUSE, TOLD_SHARE};
+use annulus_core::config::huge_pages::{PAUSE, REPORTED_SHARE};
 
 /// Bytes of a huge page.
 const HUGE_BYTES: usize = 2 << 20;
@@ -43,7 +43,7 @@ fn move_all(is_stopping: impl Fn() -> bool) {
         let grows = resident.saturating_sub(before) > GROWTH_BYTES_MAX;
         (before, moved) = (resident, resident.min(moved));
         // A small change since the last pass does not justify another one.
-        if grows || resident < RESIDENT_BYTES_MIN || resident.abs_diff(moved) < moved / TOLD_SHARE {
+        if grows || resident < RESIDENT_BYTES_MIN || resident.abs_diff(moved) < moved / REPORTED_SHARE {
             continue;
         }
         match move_full(from, resident, &is_stopping) {

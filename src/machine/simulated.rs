@@ -49,7 +49,7 @@ pub trait Kernel {
     /// May take the core from the calling thread for a while. That thread holds no lock.
     fn preempt(&self);
     /// Whether the calling thread finds the shard taken that it tries to lock.
-    fn is_shard_taken(&self) -> bool;
+    fn is_shard_locked(&self) -> bool;
     /// A random number, if the calling worker is to pass a connection to another one.
     fn draw_move(&self) -> Option<usize>;
 
@@ -102,7 +102,7 @@ thread_local! {
 /// Makes `kernel` the system of the calling thread, or with `None` the real one again.
 pub fn install(kernel: Option<Rc<dyn Kernel>>) {
     set_switch(kernel.is_some().then_some(preempt));
-    set_contention(kernel.is_some().then_some(|| issuer().is_shard_taken()));
+    set_contention(kernel.is_some().then_some(|| issuer().is_shard_locked()));
     KERNEL.set(kernel);
 }
 

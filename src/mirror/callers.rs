@@ -1,7 +1,7 @@
 //! The connections that other nodes have opened to a mirror's member, until their handshake says what they are for.
 //!
 //! Invariant: their number and their time are bounded, and only the present process of a node gets a stream or may
-//! pass a client on.
+//! proxy a client.
 
 use std::io;
 use std::time::Duration;
@@ -58,10 +58,10 @@ impl Callers {
         })
     }
 
-    pub(super) fn note(&mut self, event: &Event) {
+    pub(super) fn on_event(&mut self, event: &Event) {
         match event.token().0 - LISTENERS {
             0 => self.accepting = true,
-            after => self.waiting.get_mut(after - 1).into_iter().for_each(|(wire, _)| wire.note(event)),
+            after => self.waiting.get_mut(after - 1).into_iter().for_each(|(wire, _)| wire.on_event(event)),
         }
     }
 
@@ -75,7 +75,7 @@ impl Callers {
     }
 
     /// Passes control links to the control thread, and returns the other connections that have become usable.
-    pub(super) fn attend(&mut self, now: Timestamp, registry: &Registry, host: &Host) -> Vec<Welcomed> {
+    pub(super) fn poll(&mut self, now: Timestamp, registry: &Registry, host: &Host) -> Vec<Welcomed> {
         let cluster = &*host.cluster;
         if std::mem::take(&mut self.accepting) {
             (0..self.listeners.len()).for_each(|index| self.accept(index, now, registry, cluster));
@@ -148,7 +148,7 @@ fn introduction(wire: &mut Wire, host: &Host) -> Result<Option<(Handshake, Vec<u
     let theirs = host.cluster.greet_caller(wire, &bytes, |purpose| match purpose {
         // The client then stays with its follower, which tries again and may know the next primary by then.
         Purpose::Pass if host.mirror().role().0 != WorkerRole::Serves => Some(Err(LinkRefusal::OtherProcess)),
-        Purpose::Follow | Purpose::Heartbeats | Purpose::Pass | Purpose::Trunk => Some(Ok(())),
+        Purpose::Follow | Purpose::Heartbeats | Purpose::Pass | Purpose::MuxLink => Some(Ok(())),
         _ => None,
     })?;
     Ok(Some((theirs, extension)))

@@ -37,12 +37,12 @@ impl Dialing {
         Self { primary, purpose, token, wire: None, due_at: Timestamp(0), is_refused: false }
     }
 
-    pub(super) fn note(&mut self, event: &Event) {
-        self.wire.iter_mut().filter(|_| event.token() == self.token).for_each(|wire| wire.note(event));
+    pub(super) fn on_event(&mut self, event: &Event) {
+        self.wire.iter_mut().filter(|_| event.token() == self.token).for_each(|wire| wire.on_event(event));
     }
 
     /// Takes the next step. The connection that it returns is not registered with any poll.
-    pub(super) fn attend(&mut self, host: &Host, registry: &Registry, now: Timestamp) -> Option<Stream> {
+    pub(super) fn poll(&mut self, host: &Host, registry: &Registry, now: Timestamp) -> Option<Stream> {
         let outcome = match self.wire {
             None if now < self.due_at => return None,
             None => self.connect(host, registry, now).map(|()| None),

@@ -19,7 +19,7 @@ use annulus_cluster::config::mirror::PIECE_BYTES;
 use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp, Token};
-use annulus_disk::recall::{Recall, Search};
+use annulus_disk::log_catch_up::{LogCatchUp, Search};
 use annulus_link::LinkError;
 use annulus_protocol::codec::handshake::Handshake;
 use annulus_protocol::codec::mirror::{
@@ -57,7 +57,7 @@ pub(super) struct FollowerStream {
     /// The last group that the follower has, or was sent; `None` until that is decided.
     sent: Option<GroupPosition>,
     /// Reads the groups that are older than the backlog.
-    recall: Option<Recall>,
+    log_catch_up: Option<LogCatchUp>,
     /// The group that completes the cells which it was sent.
     completed_by: u64,
     pub(super) state: Option<FollowerState>,
@@ -79,7 +79,7 @@ impl FollowerStream {
             is_hindered: false,
             page: None,
             sent: None,
-            recall: None,
+            log_catch_up: None,
             completed_by: 0,
             state: None,
             server_state: StateFeed::default(),
@@ -99,23 +99,23 @@ impl FollowerStream {
 
     /// Whether the follower gets a copy or groups from the log, either of which may take long.
     pub(super) const fn is_copying(&self) -> bool {
-        matches!(self.step, Step::Copies(_)) || self.recall.is_some()
+        matches!(self.step, Step::Copies(_)) || self.log_catch_up.is_some()
     }
 
-    pub(super) fn held_bytes(&self) -> usize {
-        self.end.held_bytes() + self.recall.as_ref().map_or(0, Recall::held_bytes)
+    pub(super) fn allocated_bytes(&self) -> usize {
+        self.end.allocated_bytes() + self.log_catch_up.as_ref().map_or(0, LogCatchUp::allocated_bytes)
     }
 
     /// Whether its answers can only advance the commit, so that a worker may read them.
     pub(super) fn is_steady(&self) -> bool {
         let is_well =
-            |state: FollowerState| state.standing == Standing::Whole && state.held > 0 && !state.is_full;
-        self.step == Step::Streams && self.recall.is_none() && self.state.is_some_and(is_well)
+            |state: FollowerState| state.standing == Standing::InSync && state.held > 0 && !state.is_full;
+        self.step == Step::Streams && self.log_catch_up.is_none() && self.state.is_some_and(is_well)
     }
 
     /// Whether scripts would delay neither a copy nor groups from the log.
     pub(super) fn takes_scripts(&self) -> bool {
-        self.step == Step::Streams && self.recall.is_none()
+        self.step == Step::Streams && self.log_catch_up.is_none()
     }
 
     /// Whether the follower expects groups.
@@ -136,7 +136,8 @@ impl FollowerStream {
 
     /// How soon it can go on without an event, if at all.
     pub(super) fn pause(&self) -> Option<Duration> {
-        let has_more = self.recall.as_ref().map_or(self.is_copying(), |it| it.has_groups() && self.streams());
+        let has_more =
+            self.log_catch_up.as_ref().map_or(self.is_copying(), |it| it.has_groups() && self.streams());
         let copies = has_more && self.end.queued_bytes() == 0;
         let is_hindered = self.is_hindered && !self.end.is_readable();
         (self.end.is_readable() || copies).then(|| Duration::from_millis(is_hindered.into()))
@@ -173,7 +174,7 @@ impl FollowerStream {
     pub(super) fn repair(&mut self, host: &Host, history: &MemberGroups, may_replace: bool) {
         let last = history.position();
         match &self.step {
-            Step::Decides(_, kept) => match find_common(host, history, kept, &mut self.recall) {
+            Step::Decides(_, kept) => match find_common(host, history, kept, &mut self.log_catch_up) {
                 Poll::Ready(Some(common)) if kept.ends.first() == Some(&common) => {
                     self.end.queue(&ToFollower::Resume { until: last.number }, &[]);
                     (self.step, self.sent) = (Step::Streams, Some(common));
@@ -198,20 +199,21 @@ impl FollowerStream {
             }
             _ => {}
         }
-        self.queue_recalled(host, history);
+        self.queue_missed(host, history);
     }
 
     /// Queues groups from the log, until the backlog has the next one.
-    fn queue_recalled(&mut self, host: &Host, history: &MemberGroups) {
+    fn queue_missed(&mut self, host: &Host, history: &MemberGroups) {
         while let Some(sent) = self.sent.filter(|_| self.streams()) {
             if history.backlog.run().reaches_back_to(sent.number) {
-                self.recall = None;
+                self.log_catch_up = None;
                 return;
             }
-            let begin = || begin_recall(host, history, KeptGroups { after: sent.number, ends: vec![sent] });
+            let begin =
+                || begin_log_catch_up(host, history, KeptGroups { after: sent.number, ends: vec![sent] });
             let next = match reads_log(host) {
                 true if self.end.queued_bytes() >= QUEUED_BYTES_MAX => return,
-                true => self.recall.get_or_insert_with(begin).take_group(),
+                true => self.log_catch_up.get_or_insert_with(begin).take_group(),
                 false => Poll::Ready(None),
             };
             match next {
@@ -255,7 +257,7 @@ impl FollowerStream {
     fn begin_copy(&mut self, history: &MemberGroups) {
         let after = history.position();
         self.end.queue(&ToFollower::Copy { after }, &[]);
-        (self.step, self.sent, self.recall) = (Step::Copies(Token(0)), Some(after), None);
+        (self.step, self.sent, self.log_catch_up) = (Step::Copies(Token(0)), Some(after), None);
     }
 
     fn queue_cells(&mut self, host: &Host, history: &MemberGroups, head: &ToFollower, cells: Vec<Bytes>) {
@@ -273,7 +275,7 @@ impl FollowerStream {
             self.end.flush()?;
             return Err(LinkError::Slow);
         }
-        let (run, streams) = (history.backlog.run(), self.streams() && self.recall.is_none());
+        let (run, streams) = (history.backlog.run(), self.streams() && self.log_catch_up.is_none());
         let Some(sent) = self.sent.as_mut().filter(|sent| streams && run.reaches_back_to(sent.number)) else {
             return Ok(self.end.flush()?);
         };
@@ -298,8 +300,8 @@ fn reads_log(host: &Host) -> bool {
     host.saves() && host.shared.settings.backlog_disk_bytes() > 0
 }
 
-fn begin_recall(host: &Host, history: &MemberGroups, theirs: KeptGroups) -> Recall {
-    Recall::begin(&host.shared, Search { theirs, position: history.position(), block: history.last_cut })
+fn begin_log_catch_up(host: &Host, history: &MemberGroups, theirs: KeptGroups) -> LogCatchUp {
+    LogCatchUp::begin(&host.shared, Search { theirs, position: history.position(), block: history.last_cut })
 }
 
 /// The last position that a follower shares with the backlog, or else with the log.
@@ -307,12 +309,12 @@ fn find_common(
     host: &Host,
     history: &MemberGroups,
     theirs: &KeptGroups,
-    recall: &mut Option<Recall>,
+    log_catch_up: &mut Option<LogCatchUp>,
 ) -> Poll<Option<GroupPosition>> {
     let run = history.backlog.run();
     match run.common(theirs) {
         None if reads_log(host) && !theirs.ends.is_empty() && !run.reaches_back_to(theirs.after) => {
-            recall.get_or_insert_with(|| begin_recall(host, history, theirs.clone())).common()
+            log_catch_up.get_or_insert_with(|| begin_log_catch_up(host, history, theirs.clone())).common()
         }
         common => Poll::Ready(common),
     }

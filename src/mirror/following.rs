@@ -41,7 +41,7 @@ pub(super) struct Following {
     dialing: Dialing,
     stream: Option<(StreamEnd, Receiver)>,
     /// When the primary was last sent this node's state.
-    told_at: Timestamp,
+    reported_at: Timestamp,
     /// The way to a link for heartbeats, unless the primary's release has none, and the life of that link.
     heartbeats: Option<(Dialing, Weak<()>)>,
     contact: Contact,
@@ -76,7 +76,7 @@ impl Following {
             has_scripts: protocol.contain(ProtocolVersions::V26),
             dialing: Dialing::new(primary, Purpose::Follow, TO_PRIMARY),
             stream: None,
-            told_at: now,
+            reported_at: now,
             heartbeats: has_link.then(|| (for_heartbeats, Weak::new())),
             contact: Contact::new(now),
             fit_since: None,
@@ -85,10 +85,10 @@ impl Following {
         }
     }
 
-    pub(super) fn note(&mut self, event: &Event) {
-        self.dialing.note(event);
-        self.heartbeats.iter_mut().for_each(|(dialing, _)| dialing.note(event));
-        self.stream.iter_mut().for_each(|(end, _)| end.note(event));
+    pub(super) fn on_event(&mut self, event: &Event) {
+        self.dialing.on_event(event);
+        self.heartbeats.iter_mut().for_each(|(dialing, _)| dialing.on_event(event));
+        self.stream.iter_mut().for_each(|(end, _)| end.on_event(event));
     }
 
     /// Whether the primary seems to be gone, or should be.
@@ -108,8 +108,8 @@ impl Following {
         matches!(&self.stream, Some((_, receiver)) if receiver.phase == Phase::Follows)
     }
 
-    pub(super) fn held_bytes(&self) -> usize {
-        self.stream.as_ref().map_or(0, |(end, _)| end.held_bytes())
+    pub(super) fn allocated_bytes(&self) -> usize {
+        self.stream.as_ref().map_or(0, |(end, _)| end.allocated_bytes())
     }
 
     /// When it must be attended to without an event.
@@ -123,7 +123,7 @@ impl Following {
         }
     }
 
-    pub(super) fn attend(
+    pub(super) fn poll(
         &mut self,
         host: &Host,
         history: &mut MemberGroups,
@@ -131,19 +131,19 @@ impl Following {
         now: Timestamp,
     ) {
         let signs = host.heartbeats().signs(self.primary.node);
-        self.contact.attend(signs, now);
+        self.contact.poll(signs, now);
         // A member that would be of no use to the next primary does not help to depose this one.
-        let is_fit = history.standing() == Standing::Whole && !host.disk_hangs() && !host.is_stuck();
+        let is_fit = history.standing() == Standing::InSync && !host.disk_hangs() && !host.is_stuck();
         seeded_bug!(UnfitFollowerDoubts => let is_fit = true);
         self.fit_since = is_fit.then(|| self.fit_since.unwrap_or(now));
         self.accepts_resignation =
             self.fit_since.is_some_and(|since| signs.has_resigned(since, self.timeouts, now));
         self.link_heartbeats(host, registry, now);
-        let attended = match self.stream {
+        let polled = match self.stream {
             None => self.connect(host, history, registry, now),
             Some(_) => self.follow(host, history, now),
         };
-        if let Err(error) = attended {
+        if let Err(error) = polled {
             // Every term ends with closed streams. If the node is gone, the control thread warns of its link.
             let peer = self.primary.peers;
             match error.is_goodbye() {
@@ -159,7 +159,7 @@ impl Following {
         if let Some((dialing, life)) = &mut self.heartbeats
             && life.strong_count() == 0
             && self.stream.is_some()
-            && let Some(stream) = dialing.attend(host, registry, now)
+            && let Some(stream) = dialing.poll(host, registry, now)
         {
             let PrimaryAddress { node, process_id, .. } = self.primary;
             *life = heartbeats::hand_over(host, stream, Peer { node, process_id, leads: Some(self.term) });
@@ -181,7 +181,7 @@ impl Following {
         registry: &Registry,
         now: Timestamp,
     ) -> Result<(), LinkError> {
-        let Some(stream) = self.dialing.attend(host, registry, now) else { return Ok(()) };
+        let Some(stream) = self.dialing.poll(host, registry, now) else { return Ok(()) };
         let mut end = StreamEnd::new(stream, registry, TO_PRIMARY)?;
         end.queue(&ToPrimary::Hello { term: self.term, kept: history.backlog.kept() }, &[]);
         if self.has_scripts {
@@ -197,12 +197,12 @@ impl Following {
         // The silence of a primary that is not listened to says nothing.
         let advances = is_disk_behind(host) || end.receive()?;
         if advances {
-            self.contact.note_advance(now);
+            self.contact.record_advance(now);
             self.dialing.is_refused = false;
-        } else if now >= self.contact.silent_at(self.timeouts.reconnection) && receiver.told.is_some() {
+        } else if now >= self.contact.silent_at(self.timeouts.reconnection) && receiver.reported.is_some() {
             return Err(LinkError::Silent);
         }
-        let left_files = if self.is_after_loss { LeftFiles::KeepAside } else { LeftFiles::Replace };
+        let left_files = if self.is_after_loss { LeftFiles::Quarantine } else { LeftFiles::Replace };
         let mut answers = Vec::new();
         let received = loop {
             while let Some(frame) = end.next_frame() {
@@ -221,15 +221,15 @@ impl Following {
         receiver.settle(host, history, left_files);
         received?;
         history.save_applied(host);
-        history.attend_files(host);
+        history.poll_files(host);
         history.trim(host, u64::MAX);
         answers.into_iter().for_each(|answer| end.queue_frame(answer));
         let state = receiver.state(host, history);
         // The same state again tells the primary that a long message is arriving, or is being saved.
-        let repeats = advances && !host.disk_hangs() && now >= self.told_at.after(BEAT_INTERVAL);
+        let repeats = advances && !host.disk_hangs() && now >= self.reported_at.after(BEAT_INTERVAL);
         seeded_bug!(AdvanceUntold => let repeats = false);
-        if receiver.beat != Beat::default() && (receiver.told.replace(state) != Some(state) || repeats) {
-            self.told_at = now;
+        if receiver.beat != Beat::default() && (receiver.reported.replace(state) != Some(state) || repeats) {
+            self.reported_at = now;
             end.queue(&ToPrimary::State(state), &[]);
         }
         Ok(end.flush()?)

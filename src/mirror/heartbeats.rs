@@ -26,7 +26,7 @@ use annulus_reactor::net::stream::Stream;
 use annulus_shared::statistics::turn_observer::TurnObserver;
 
 /// A link whose buffers take more memory carries something other than heartbeats.
-const HELD_BYTES_MAX: usize = 1 << 20;
+const ALLOCATED_BYTES_MAX: usize = 1 << 20;
 
 /// The other end of a link.
 #[derive(Clone, Copy)]
@@ -73,7 +73,7 @@ pub(super) fn run(host: &Host, mut poll: Poll, ends: &AtomicBool) -> io::Result<
             result => result?,
         }
         for event in &events {
-            links.iter_mut().for_each(|(_, link)| link.end.note(event));
+            links.iter_mut().for_each(|(_, link)| link.end.on_event(event));
         }
         let (now, mut heartbeat) = (host.clock.now(), None);
         adopt_links(host, &mut links, poll.registry(), now);
@@ -84,8 +84,7 @@ pub(super) fn run(host: &Host, mut poll: Poll, ends: &AtomicBool) -> io::Result<
         }
         let snapshot = host.cluster.snapshot();
         links.retain(|_, link| {
-            link.is_wanted(host, &snapshot.topology)
-                && link.attend(host, &snapshot.topology, heartbeat).is_ok()
+            link.is_wanted(host, &snapshot.topology) && link.poll(host, &snapshot.topology, heartbeat).is_ok()
         });
     }
     Ok(())
@@ -112,7 +111,7 @@ impl Link {
             && leads.is_none_or(|term| host.heartbeats().follows(term, node))
     }
 
-    fn attend(
+    fn poll(
         &mut self,
         host: &Host,
         topology: &Topology,
@@ -142,7 +141,7 @@ impl Link {
         if leads.is_some() && now > self.heard_at.after(timeout) {
             return Err(LinkError::Silent);
         }
-        if self.end.held_bytes() > HELD_BYTES_MAX {
+        if self.end.allocated_bytes() > ALLOCATED_BYTES_MAX {
             Err(LinkError::Misplaced)
         } else {
             Ok(self.end.flush()?)

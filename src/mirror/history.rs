@@ -1,7 +1,8 @@
 //! What a member has of the mirror's groups, in its store, its backlog and its files, and how far it can be relied on.
 //!
 //! Invariant: unless the store is being replaced, it is the result of the groups up to the backlog's position, and on
-//! a primary of what the journal has recorded since. A group is held once the saver has it on disk, if there is one.
+//! a primary of what the journal has recorded since. A group is held once the log writer has it on disk, if there is
+//! one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ pub(super) enum Replacement {
     Torn,
     /// The store is empty.
     Emptied,
-    /// The saver loads the files into it.
+    /// The log writer loads the files into it.
     Loading,
     /// It has a position of the primary, which must reach the disk: with this group of the journal, …
     AwaitsGroup(u64),
@@ -50,7 +51,7 @@ pub(super) struct Witness {
 pub(super) struct MemberGroups {
     pub(super) backlog: GroupBacklog,
     pub(super) followed: Followed,
-    is_forgetful: bool,
+    is_recovering: bool,
     /// The group with which it ceases to be forgetful, once it holds that.
     pub(super) remembers_with: Option<u64>,
     pub(super) witness: Option<Witness>,
@@ -70,7 +71,7 @@ impl MemberGroups {
         Self {
             backlog,
             followed: Followed::default(),
-            is_forgetful: true,
+            is_recovering: true,
             remembers_with: None,
             witness: None,
             last_cut: host.journal().last(),
@@ -101,8 +102,8 @@ impl MemberGroups {
 
     /// Records that the store has every group for which this node has ever counted.
     pub(super) fn remember(&mut self, host: &Host) {
-        if std::mem::take(&mut self.is_forgetful) {
-            mark_whole(host);
+        if std::mem::take(&mut self.is_recovering) {
+            mark_in_sync(host);
         }
     }
 
@@ -112,16 +113,16 @@ impl MemberGroups {
 
     pub(super) fn standing(&self) -> Standing {
         match self.witness {
-            _ if self.is_forgetful => Standing::Forgetful,
+            _ if self.is_recovering => Standing::Recovering,
             Some(Witness { has_files, .. }) => Standing::Witness { has_files },
-            None => Standing::Whole,
+            None => Standing::InSync,
         }
     }
 
     /// The position to report.
     pub(super) fn reported_position(&self) -> GroupPosition {
         seeded_bug!(WitnessForgetsPosition => return self.position());
-        self.witness.filter(|_| !self.is_forgetful).map_or(self.position(), |witness| witness.position)
+        self.witness.filter(|_| !self.is_recovering).map_or(self.position(), |witness| witness.position)
     }
 
     pub(super) fn stage(&self) -> Option<Replacement> {
@@ -177,7 +178,7 @@ impl MemberGroups {
         }
     }
 
-    /// As a follower, gives the saver what was applied since the last call, with the present position.
+    /// As a follower, gives the log writer what was applied since the last call, with the present position.
     pub(super) fn save_applied(&mut self, host: &Host) {
         let (journal, handover, position) = (host.journal(), &host.mirror().handover, self.position());
         if self.stage() == Some(Replacement::Torn) && handover.is_taking() {
@@ -257,7 +258,7 @@ impl MemberGroups {
         }
     }
 
-    /// Has the saver load the files, if this node has given up its store in vain.
+    /// Has the log writer load the files, if this node has given up its store in vain.
     pub(super) fn return_to_files(&mut self, host: &Host) {
         if self.witness.is_some_and(|it| it.has_files && it.stage == Replacement::Emptied) {
             tracing::warn!("no primary can complete the copy, so this node returns to its files");
@@ -268,13 +269,13 @@ impl MemberGroups {
     }
 
     /// Raises the standing once the files have followed the store.
-    pub(super) fn attend_files(&mut self, host: &Host) {
+    pub(super) fn poll_files(&mut self, host: &Host) {
         self.end_replacement(host);
         let has_all =
             self.witness.is_none() && self.remembers_with.is_some_and(|group| self.held(host) >= group);
         // A member that is shown as whole must still be so after a restart, or an operator would stop the next one.
-        if has_all && (!self.is_forgetful || mark_whole(host)) {
-            (self.remembers_with, self.is_forgetful) = (None, false);
+        if has_all && (!self.is_recovering || mark_in_sync(host)) {
+            (self.remembers_with, self.is_recovering) = (None, false);
         }
     }
 
@@ -292,7 +293,7 @@ impl MemberGroups {
                     self.begin_at(position);
                     self.backlog = backlog;
                     (self.held, self.last_cut) = (position.number, host.journal().last());
-                    self.is_forgetful |= position.term == 0;
+                    self.is_recovering |= position.term == 0;
                     true
                 }
                 None => false,
@@ -306,7 +307,7 @@ impl MemberGroups {
 
 /// Has the files tell the next process that they have every group for which this node has counted. Returns whether they
 /// do.
-fn mark_whole(host: &Host) -> bool {
+fn mark_in_sync(host: &Host) -> bool {
     host.shared.saving.mark(KeptValues::All(Owners::joined(host.cluster.own.process_id)))
 }
 

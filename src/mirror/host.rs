@@ -41,8 +41,8 @@ impl Host {
         self.shared.saving.durability() != Durability::None && self.mirror().handover.is_taking()
     }
 
-    /// Has the saver write the groups that were cut for it, if any.
-    pub(super) fn wake_saver(&self) {
+    /// Has the log writer write the groups that were cut for it, if any.
+    pub(super) fn wake_log_writer(&self) {
         if self.mirror().handover.is_taking() {
             self.shared.saving.wake();
         }

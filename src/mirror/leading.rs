@@ -149,7 +149,7 @@ impl Leading {
         };
         let states = self.feeds.iter().filter(is_near).filter_map(|feed| Some((feed.node, feed.state?)));
         states.filter(move |(node, state)| {
-            state.standing == Standing::Whole
+            state.standing == Standing::InSync
                 && state.held > 0
                 && now <= state.beat.sent.after(self.timeouts.doubt)
                 && !self.health.is_unfit(*node)
@@ -175,13 +175,7 @@ impl Leading {
     }
 
     /// A turn of the thread `mirror`.
-    pub(super) fn attend(
-        &mut self,
-        host: &Host,
-        history: &mut MemberGroups,
-        mirror: &Mirror,
-        now: Timestamp,
-    ) {
+    pub(super) fn poll(&mut self, host: &Host, history: &mut MemberGroups, mirror: &Mirror, now: Timestamp) {
         let waits = mirror.waits_out_lease && now < self.chosen_at.after(LEASE_WAIT);
         seeded_bug!(LeaseNotWaitedOut => let waits = false);
         if self.begun_at.is_none() && !waits {
@@ -196,7 +190,7 @@ impl Leading {
         let beats = now >= self.beat.sent.after(BEAT_INTERVAL);
         if beats {
             self.send_beat(host, mirror);
-            self.showing_uses.attend(host, &mut self.feeds, now);
+            self.showing_uses.poll(host, &mut self.feeds, now);
         }
         if beats || self.health.resigns {
             self.judge_health(host, history, mirror, now);
@@ -251,8 +245,8 @@ impl Leading {
         });
         for feed in &self.feeds {
             let last = history.position().number;
-            if let Some(beat) = feed.state.and_then(|state| self.tally.note(feed.node, state, last)) {
-                host.change_grants(|grants| grants.note_answer(feed.node, beat));
+            if let Some(beat) = feed.state.and_then(|state| self.tally.record(feed.node, state, last)) {
+                host.change_grants(|grants| grants.record_answer(feed.node, beat));
             }
         }
     }
@@ -277,7 +271,7 @@ impl Leading {
         (reader, waits): (Reader<'_>, bool),
     ) {
         let (now, feeds, committed) = (host.clock.now(), self.feeds.len(), self.tally.committed());
-        self.feeds.iter_mut().filter(|feed| feed.node == node).for_each(|feed| feed.end.note_readable());
+        self.feeds.iter_mut().filter(|feed| feed.node == node).for_each(|feed| feed.end.record_readable());
         self.receive(host, history, now);
         self.commit(host, history);
         self.count_members_in_step(host, now);
@@ -316,7 +310,7 @@ impl Leading {
     }
 
     fn is_in_step(&self, feed: &FollowerStream, now: Timestamp) -> bool {
-        feed.state.is_some_and(|state| state.standing == Standing::Whole && state.held > 0)
+        feed.state.is_some_and(|state| state.standing == Standing::InSync && state.held > 0)
             && (self.health.advances(feed.node, self.timeouts, now)
                 || self.fit_followers(now).any(|(node, _)| node == feed.node))
     }
@@ -358,7 +352,7 @@ impl Leading {
     /// many as a majority needs, the most advanced first.
     fn choose_prompt(&mut self, mirror: &Mirror) {
         let whole = |feed: &FollowerStream| {
-            feed.state.filter(|state| state.standing == Standing::Whole && state.held > 0)
+            feed.state.filter(|state| state.standing == Standing::InSync && state.held > 0)
         };
         self.feeds.sort_by_key(|feed| Reverse(whole(feed).map(|state| state.held)));
         let mut needed = mirror.majority() - 1;
@@ -411,7 +405,7 @@ impl Leading {
         let Some((span, digest)) = host.shared.store.bulk().digest_shard(self.next_shard, cut) else {
             return;
         };
-        host.wake_saver();
+        host.wake_log_writer();
         self.each_feed(|feed| {
             feed.send(history)?;
             if feed.is_at_end(history) {
@@ -460,7 +454,7 @@ impl Leading {
             && self.may_cut(host, history)
             && history.cut(host, self.term);
         if has_cut {
-            self.pacing.note_made(history.position().number, now);
+            self.pacing.record_made(history.position().number, now);
         }
         let is_for_all = audience == Audience::All || host.mirror().awaits_all();
         self.each_feed(|feed| {
@@ -470,7 +464,7 @@ impl Leading {
             if is_due { feed.send(history) } else { Ok(()) }
         });
         if has_cut {
-            host.wake_saver();
+            host.wake_log_writer();
             self.commit(host, history);
         }
     }
@@ -492,7 +486,7 @@ impl Leading {
         self.tally.forget_progress();
         let is_news = mirror.set_held_by_all(own_number(held_by_all));
         if Some(committed) > before {
-            self.pacing.note_committed(committed, host.clock.now());
+            self.pacing.record_committed(committed, host.clock.now());
             host.journal().set_saved(own_number(committed));
             host.shared.saving.answer(&host.shared.mailboxes);
         } else if is_news {

@@ -5,8 +5,8 @@
 //! thread. No worker waits for the member. Its work may take long, so `heartbeats` has a thread of its own.
 //!
 //! ```text
-//! workers ─► journal ─► groups ─┬─► saver
-//!    ▲                          └─► streams ─► followers: store ─► journal ─► saver
+//! workers ─► journal ─► groups ─┬─► log writer
+//!    ▲                          └─► streams ─► followers: store ─► journal ─► log writer
 //!    └── committed ◄── a majority holds them ◄──────┘
 //! ```
 
@@ -108,7 +108,7 @@ impl Mirroring {
         let waits = saving.take_waiting(reader.worker);
         member.take_answer(&self.host, node, (reader, waits));
         if waits {
-            saving.note_waiting(reader.worker);
+            saving.record_waiting(reader.worker);
         }
     }
 
@@ -144,14 +144,14 @@ impl Mirroring {
             let events_of = |of_callers| {
                 (&events).into_iter().filter(move |it| (it.token().0 >= LISTENERS) == of_callers)
             };
-            events_of(true).for_each(|event| callers.note(event));
+            events_of(true).for_each(|event| callers.on_event(event));
             let mut feeds = Vec::new();
             // Workers can send their groups during handshakes.
             if callers.has_work() {
                 let now = host.clock.now();
-                for Welcomed { stream, theirs } in callers.attend(now, poll.registry(), host) {
+                for Welcomed { stream, theirs } in callers.poll(now, poll.registry(), host) {
                     let token = Token(FEEDS + usize::from(theirs.node.0));
-                    if matches!(theirs.purpose, Purpose::Pass | Purpose::Trunk) {
+                    if matches!(theirs.purpose, Purpose::Pass | Purpose::MuxLink) {
                         give_to_worker(&host.shared, stream, &theirs);
                     } else if theirs.purpose == Purpose::Heartbeats {
                         let peer = Peer { node: theirs.node, process_id: theirs.process_id, leads: None };
@@ -162,12 +162,12 @@ impl Mirroring {
                 }
             }
             let mut member = threads::lock(&self.member);
-            events_of(false).for_each(|event| member.note(event));
+            events_of(false).for_each(|event| member.on_event(event));
             if self.has_answers.swap(false, Ordering::SeqCst) {
-                member.note_answers();
+                member.record_answers();
             }
             feeds.into_iter().for_each(|feed| member.add(feed));
-            let due_at = member.attend(host, poll.registry());
+            let due_at = member.poll(host, poll.registry());
             drop(member);
             idle = Duration::from_nanos(if callers.is_behind() {
                 0

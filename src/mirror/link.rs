@@ -101,7 +101,7 @@ impl StreamEnd {
     }
 
     /// Records an event, if it is about this socket.
-    pub(super) fn note(&mut self, event: &Event) {
+    pub(super) fn on_event(&mut self, event: &Event) {
         if event.token() == self.token {
             self.readable |= event.is_readable() || event.is_error();
             self.read_closed |= event.is_read_closed();
@@ -110,7 +110,7 @@ impl StreamEnd {
     }
 
     /// Records an event that another poll has reported.
-    pub(super) const fn note_readable(&mut self) {
+    pub(super) const fn record_readable(&mut self) {
         self.readable = true;
     }
 
@@ -134,8 +134,8 @@ impl StreamEnd {
         self.queued_bytes
     }
 
-    pub(super) fn held_bytes(&self) -> usize {
-        self.input.capacity() + self.stream.held_bytes()
+    pub(super) fn allocated_bytes(&self) -> usize {
+        self.input.capacity() + self.stream.allocated_bytes()
     }
 
     /// Reads once; returns whether bytes have arrived.

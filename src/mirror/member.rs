@@ -100,11 +100,11 @@ impl Member {
         self.arrivals.push(feed);
     }
 
-    pub(super) fn note(&mut self, event: &Event) {
-        self.arrivals.iter_mut().for_each(|feed| feed.end.note(event));
+    pub(super) fn on_event(&mut self, event: &Event) {
+        self.arrivals.iter_mut().for_each(|feed| feed.end.on_event(event));
         match &mut self.part {
-            Part::Leading(leading, _) => leading.feeds.iter_mut().for_each(|feed| feed.end.note(event)),
-            Part::Following(following) => following.note(event),
+            Part::Leading(leading, _) => leading.feeds.iter_mut().for_each(|feed| feed.end.on_event(event)),
+            Part::Following(following) => following.on_event(event),
             _ => {}
         }
     }
@@ -125,14 +125,14 @@ impl Member {
     }
 
     /// Records that a worker has got the event of an answer, and could not read it.
-    pub(super) fn note_answers(&mut self) {
+    pub(super) fn record_answers(&mut self) {
         if let Part::Leading(leading, _) = &mut self.part {
-            leading.feeds.iter_mut().for_each(|feed| feed.end.note_readable());
+            leading.feeds.iter_mut().for_each(|feed| feed.end.record_readable());
         }
     }
 
     /// Takes a turn; returns when the next one is due.
-    pub(super) fn attend(&mut self, host: &Host, registry: &Registry) -> Timestamp {
+    pub(super) fn poll(&mut self, host: &Host, registry: &Registry) -> Timestamp {
         // This is read first, so that a primary has tried to hand over before it may stop.
         let is_told_to_stop = host.cluster.is_told_to_stop.load(Ordering::Relaxed);
         let snapshot = host.cluster.snapshot();
@@ -144,7 +144,7 @@ impl Member {
             return self.retire(host, now);
         };
         host.cluster.want_clock_bound(host.shared.store.time());
-        self.history.attend_files(host);
+        self.history.poll_files(host);
         self.adopt_term(host, mirror, now);
         self.take_part(host, &snapshot, mirror, process, now);
         self.greet_arrivals(host, &snapshot, now);
@@ -152,7 +152,7 @@ impl Member {
         let due_at = match &mut self.part {
             Part::Leading(leading, abdication) => {
                 leading.timeouts = timeouts;
-                leading.attend(host, &mut self.history, mirror, now);
+                leading.poll(host, &mut self.history, mirror, now);
                 let gathers = self.handed_back.filter(|_| leading.is_open());
                 let until = gathers.and_then(|term| gather(host, (&snapshot, mirror), term, now));
                 if until.is_none() {
@@ -168,7 +168,7 @@ impl Member {
             }
             Part::Following(following) => {
                 following.timeouts = timeouts;
-                following.attend(host, &mut self.history, registry, now);
+                following.poll(host, &mut self.history, registry, now);
                 if following.is_in_step() {
                     host.mirror().earlier_time_ms.store(0, Ordering::Relaxed);
                 }
@@ -276,7 +276,7 @@ impl Member {
             && (is_harmless || host.mirror().is_adopted())
         {
             self.history.cut(host, term);
-            host.wake_saver();
+            host.wake_log_writer();
             host.mirror().handover.set_primary(false, host.journal());
             host.shared.store.memory().set_ceiling(None);
             host.journal().set_followers_full(false);
@@ -307,7 +307,7 @@ impl Member {
         tracing::info!(term = mirror.term, "this node is the primary");
         // A member that is chosen after a loss goes on with whatever its store has.
         if self.history.witness.is_some() {
-            self.history.mend(host, LeftFiles::KeepAside);
+            self.history.mend(host, LeftFiles::Quarantine);
             self.history.witness = None;
         }
         // A term that has made a group since may have served without those sessions.
@@ -454,7 +454,7 @@ impl Member {
     fn waits_for_clock(&mut self, host: &Host) -> bool {
         let earlier_ms = host.mirror().earlier_time_ms.load(Ordering::SeqCst);
         let left_ms = earlier_ms.saturating_sub(host.advance_time().0);
-        let waits = left_ms > 0 && self.history.standing() != Standing::Forgetful;
+        let waits = left_ms > 0 && self.history.standing() != Standing::Recovering;
         if waits && left_ms > 1_000 && !std::mem::replace(&mut self.has_logged_wait, true) {
             tracing::info!(
                 "this node helps to choose a primary in {:.1} s, when its clock has passed that of its last process",
@@ -476,22 +476,23 @@ impl Member {
         }
         let is_unfit =
             if let Part::Leading(leading, _) = &self.part { leading.health.resigns } else { hangs };
-        host.heartbeats().note_turn(now, self.history.standing() == Standing::Whole, is_unfit);
+        host.heartbeats().on_turn(now, self.history.standing() == Standing::InSync, is_unfit);
     }
 
     /// Tells the other threads what operators and stopping need.
     fn publish(&mut self, host: &Host, wants_to_stop: bool, now: Timestamp) {
         let (standing, position) = (self.history.standing(), self.history.position());
         let (is_ready, stream_bytes) = match &self.part {
-            Part::Leading(leading, _) => {
-                (self.role == WorkerRole::Serves, leading.feeds.iter().map(FollowerStream::held_bytes).sum())
-            }
+            Part::Leading(leading, _) => (
+                self.role == WorkerRole::Serves,
+                leading.feeds.iter().map(FollowerStream::allocated_bytes).sum(),
+            ),
             Part::Following(it) => {
-                (standing == Standing::Whole && it.is_in_step() && !it.doubts(now), it.held_bytes())
+                (standing == Standing::InSync && it.is_in_step() && !it.doubts(now), it.allocated_bytes())
             }
             _ => (false, 0),
         };
-        host.set_readable(standing == Standing::Whole && matches!(self.role, WorkerRole::Passes(_)));
+        host.set_readable(standing == Standing::InSync && matches!(self.role, WorkerRole::Passes(_)));
         let hands_over = matches!(self.part, Part::Leading(_, Some(_)) | Part::Sealed(_) | Part::Deposed(_));
         if !hands_over && wants_to_stop && !host.mirror().may_stop.swap(true, Ordering::Relaxed) {
             let _ = host.cluster.control.send(ToControl::Wake);
@@ -513,7 +514,7 @@ impl Member {
                 self.most_held = (bytes, now);
             }
             host.mirror().freed_bytes.store(self.most_held.0 - bytes, Ordering::Relaxed);
-            host.mirror().held_bytes.store(bytes, Ordering::Relaxed);
+            host.mirror().allocated_bytes.store(bytes, Ordering::Relaxed);
         }
     }
 }

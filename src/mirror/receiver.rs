@@ -55,7 +55,7 @@ pub(super) struct Receiver {
     appliers: Appliers,
     pub(super) phase: Phase,
     pub(super) beat: Beat,
-    pub(super) told: Option<FollowerState>,
+    pub(super) reported: Option<FollowerState>,
 }
 
 /// A message that has no place in the stream, or a store that differs from the primary's.
@@ -342,7 +342,7 @@ impl Receiver {
     /// Ends the catching up, if the store has come far enough.
     pub(super) fn settle(&mut self, host: &Host, history: &mut MemberGroups, left_files: LeftFiles) {
         let Phase::CatchesUp(until) = self.phase else { return };
-        seeded_bug!(WholeBeforeCaughtUp => let until = 0);
+        seeded_bug!(InSyncBeforeCaughtUp => let until = 0);
         if history.position().number >= until {
             self.phase = Phase::Follows;
             if history.stage() == Some(Replacement::Torn) {

@@ -20,7 +20,7 @@ pub(super) struct ShowingUses {
 
 impl ShowingUses {
     /// Queues the counts of the next shards, if it is time to.
-    pub(super) fn attend(&mut self, host: &Host, feeds: &mut [FollowerStream], now: Timestamp) {
+    pub(super) fn poll(&mut self, host: &Host, feeds: &mut [FollowerStream], now: Timestamp) {
         if now < self.due_at
             || feeds.is_empty()
             || !host.shared.store.cache().evictor().evicts()

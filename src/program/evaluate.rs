@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::calls::Calls;
-use crate::config::program::SERIES_TIME_MAX;
+use crate::config::program::COMMAND_BATCH_TIME_MAX;
 use crate::config::work::{STEPS_PER_ANSWER, STEPS_PER_KEY, STEPS_PER_WORD};
 use crate::estimates::Estimates;
 use crate::library::Edition;
@@ -46,8 +46,8 @@ use annulus_protocol::message::peer::Subscription;
 use annulus_value::collection::{Compaction, Meter, TimeLimit};
 use annulus_value::demand::Purpose;
 
-/// The end of a program whose scripts take too long for a series or a shared attempt. No client gets it.
-pub const SLOW_GROUP: ProgramError = ProgramError::TooSlow(SERIES_TIME_MAX.as_millis() as u64);
+/// The end of a program whose scripts take too long for a command batch or a shared attempt. No client gets it.
+pub const SLOW_GROUP: ProgramError = ProgramError::TooSlow(COMMAND_BATCH_TIME_MAX.as_millis() as u64);
 
 /// The limits of a program.
 #[derive(Clone, Copy)]
@@ -122,10 +122,10 @@ pub trait Environment {
     fn has_rules(&mut self, user: &Caller) -> bool;
 
     /// What a user may not do of a command.
-    fn forbidden(&mut self, user: &Caller, asked: Asked<'_>) -> Option<Forbidden>;
+    fn forbidden(&mut self, user: &Caller, asked: Invocation<'_>) -> Option<Forbidden>;
 
     /// Whether a user may read every key with a command.
-    fn may_read_any_key(&mut self, _user: &Caller, _asked: Asked<'_>) -> bool {
+    fn may_read_any_key(&mut self, _user: &Caller, _asked: Invocation<'_>) -> bool {
         false
     }
 
@@ -155,7 +155,7 @@ pub struct Question<'a> {
 
 /// A command whose permission is checked.
 #[derive(Clone, Copy)]
-pub struct Asked<'a> {
+pub struct Invocation<'a> {
     pub id: CommandId,
     pub arguments: Arguments<'a>,
     pub level: Level,
@@ -379,7 +379,7 @@ impl Run<'_> {
     /// Ends the program if it has exceeded its memory.
     #[inline]
     pub(crate) fn check_memory(&mut self) {
-        self.cells.check_limit(self.cells.source.held_bytes());
+        self.cells.check_limit(self.cells.source.allocated_bytes());
     }
 
     /// Ends the program if it has exceeded its time or its memory. One that is too slow for a worker is large.
@@ -393,21 +393,22 @@ impl Run<'_> {
     }
 
     /// Whether a script may be followed by a further command that was sent apart from it. If not, the program ends.
-    fn has_time_for_series(&mut self) -> bool {
+    fn has_time_for_command_batch(&mut self) -> bool {
         self.check_limits();
         self.leave_group_if_slow();
         !self.has_ended()
     }
 
-    /// Whether a running script is in a group with other requests: in a series, or in an attempt of several programs.
+    /// Whether a running script is in a group with other requests: in a command batch, or in an attempt of several
+    /// programs.
     pub(crate) fn is_in_group(&self) -> bool {
-        self.program.is_series() || self.cells.source.is_shared()
+        self.program.is_command_batch() || self.cells.source.is_shared()
     }
 
     /// Ends a program in a group if it has used up its time. The group is then divided.
     pub(crate) fn leave_group_if_slow(&mut self) {
-        let is_slow = self.environment.elapsed() > SERIES_TIME_MAX;
-        seeded_bug!(SeriesTimedAsOneScript => let is_slow = self.environment.is_slow());
+        let is_slow = self.environment.elapsed() > COMMAND_BATCH_TIME_MAX;
+        seeded_bug!(BatchTimedAsOneScript => let is_slow = self.environment.is_slow());
         if is_slow {
             self.end(SLOW_GROUP);
         }
@@ -426,7 +427,8 @@ impl Run<'_> {
         was_sent: bool,
     ) -> Option<Forbidden> {
         let user = self.program.user.as_ref()?;
-        let asked = Asked { id, arguments: *arguments, level: self.program.setting.level, space: self.space };
+        let asked =
+            Invocation { id, arguments: *arguments, level: self.program.setting.level, space: self.space };
         let forbidden = self.environment.forbidden(user, asked)?;
         if was_sent {
             add_refusal(self.refusals, user, self.origin, &forbidden);
@@ -439,7 +441,7 @@ impl Run<'_> {
     fn may_read_any_key(&mut self, arguments: &Arguments<'_>) -> bool {
         let Some(user) = &self.program.user else { return true };
         let (level, space) = (self.program.setting.level, self.space);
-        let asked = find(&arguments[0]).map(|id| Asked { id, arguments: *arguments, level, space });
+        let asked = find(&arguments[0]).map(|id| Invocation { id, arguments: *arguments, level, space });
         asked.is_some_and(|asked| self.environment.may_read_any_key(user, asked))
     }
 
@@ -463,7 +465,7 @@ impl Run<'_> {
                 self.leave_to_connection();
                 continue;
             }
-            if !program.setting.is_block && self.scripts > 0 && !self.has_time_for_series() {
+            if !program.setting.is_block && self.scripts > 0 && !self.has_time_for_command_batch() {
                 break;
             }
             self.command_of_client(interpreter, &arguments, out);
@@ -565,7 +567,7 @@ impl Run<'_> {
         let result = self.checked(arguments, read_only).and_then(|(spec, arguments)| {
             name = spec.name;
             if let Some(lot) = self.program.setting.lot {
-                self.note_call(lot.get(), &arguments);
+                self.record_call(lot.get(), &arguments);
             }
             self.command(spec, &arguments, resp, out)
         });
@@ -576,7 +578,7 @@ impl Run<'_> {
 
     /// Adds a command to the calls for monitors, which are the first effect.
     #[cold]
-    fn note_call(&mut self, lot: u32, arguments: &Arguments<'_>) {
+    fn record_call(&mut self, lot: u32, arguments: &Arguments<'_>) {
         if !matches!(self.effects.first(), Some((_, Effect::Calls(_)))) {
             self.effects.insert(0, (0, Effect::Calls(Box::new(Calls::new(lot)))));
         }
@@ -685,7 +687,7 @@ impl Run<'_> {
         let bounds = self.bounds(self.space);
         match parse(parser, &self.words.in_space(self.space, spec, arguments), &bounds)? {
             Command::Scan(scan) => self.scan(*scan, resp, out),
-            command if command.tells_version() => Err(ProgramError::NoVersion.into()),
+            command if command.returns_version() => Err(ProgramError::NoVersion.into()),
             command => {
                 let start = out.len();
                 if let Command::MultiKey { .. } = command {

@@ -52,7 +52,7 @@ pub use listings::flush_in_words;
 #[derive(Default, Debug)]
 pub struct Program {
     /// A command without words stands for one that the connection runs itself, after the commit. Outside a transaction
-    /// it separates the commands of a series.
+    /// it separates the commands of a command batch.
     pub commands: Commands,
     pub setting: Setting,
     /// The user, if its rules must be checked.
@@ -107,7 +107,7 @@ impl Microseconds {
 
 impl Program {
     /// Whether its commands were sent apart from each other.
-    pub(crate) fn is_series(&self) -> bool {
+    pub(crate) fn is_command_batch(&self) -> bool {
         !self.setting.is_block && self.commands.len() > 1
     }
 
@@ -265,7 +265,7 @@ impl Outcome {
 /// What a connection does once, after the commit of its program.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Effect {
-    /// Runs the transaction's next command about the connection or the node. In a series it only ends a reply.
+    /// Runs the transaction's next command about the connection or the node. In a command batch it only ends a reply.
     Command,
     /// Sends a message that a script has published.
     Publish { channel: Vec<u8>, message: Vec<u8>, sharded: bool },

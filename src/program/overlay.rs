@@ -30,7 +30,7 @@ use annulus_value::mutation::{Current, Edited, Mutation, NewValue};
 /// Number of entries whose buffers are kept.
 const KEPT_KEYS_MAX: usize = 64;
 
-/// The first of them keeps room for the pages that a series of changes of one collection touches.
+/// The first of them keeps room for the pages that a command batch of changes of one collection touches.
 const FIRST_KEPT_BYTES_MAX: usize = 32 * KEPT_BYTES_MAX;
 
 /// A key that a program has written.
@@ -66,7 +66,7 @@ impl Written {
 
     /// Whether it changes a part of the value below it.
     fn edits_below(&self) -> bool {
-        self.new.base.is_none() && self.new.edits.whole().is_none() && self.new.edits.held_bytes() > 0
+        self.new.base.is_none() && self.new.edits.whole().is_none() && self.new.edits.allocated_bytes() > 0
     }
 
     /// The value below it, if its edits need that as their base.
@@ -95,7 +95,7 @@ impl Writes {
         self.demand.share()
     }
 
-    /// Notes that the next writes belong to another request of a series.
+    /// Records that the next writes belong to another request of a command batch.
     pub(crate) fn end_request(&mut self) {
         self.demand.end_request();
     }
@@ -115,11 +115,11 @@ impl Writes {
         for written in self.entries[..self.count].iter_mut().filter(|written| written.exists) {
             let edits_copy = written.edits_copy();
             let (below, new) = (written.below(source), &mut written.new);
-            let (bytes, edited_bytes) = (new.edits.value_bytes(), new.edits.held_bytes());
+            let (bytes, edited_bytes) = (new.edits.value_bytes(), new.edits.allocated_bytes());
             let copied_bytes = if edits_copy { bytes } else { edited_bytes.min(bytes) };
             if copied_bytes >= ASSEMBLED_BYTES_MIN.max(bytes / ASSEMBLED_SHARE) {
                 let base = new.base.as_deref().unwrap_or(below);
-                let mut value = std::mem::take(Draft::new(base, &mut new.edits).whole_mut());
+                let mut value = std::mem::take(Draft::new(base, &mut new.edits).contiguous_mut());
                 value.shrink_to_fit();
                 new.share(value.into());
             }
@@ -166,7 +166,9 @@ impl Writes {
 
     /// The bytes that are counted for the entry at `place`.
     fn counted_bytes(&self, place: usize) -> usize {
-        self.as_slice().get(place).map_or(0, |written| written.key.len() + written.new.edits.held_bytes())
+        self.as_slice()
+            .get(place)
+            .map_or(0, |written| written.key.len() + written.new.edits.allocated_bytes())
     }
 }
 
@@ -228,15 +230,15 @@ impl Overlay<'_> {
 
     /// Ends the program if its writes exceed their limit, together with so many bytes that its source holds.
     #[inline]
-    pub(crate) fn check_limit(&mut self, held_bytes: usize) {
-        if let Some(error) = self.limit.exceeded_by(self.writes.bytes + held_bytes, self.writes.count) {
+    pub(crate) fn check_limit(&mut self, allocated_bytes: usize) {
+        if let Some(error) = self.limit.exceeded_by(self.writes.bytes + allocated_bytes, self.writes.count) {
             self.exceeded = Some(error);
         }
     }
 
     /// Lets the program take a part of the reserve of a full node, although it consumes nothing.
     pub(crate) fn allow_when_full(&mut self) {
-        self.writes.demand.note(Purpose::Consumes);
+        self.writes.demand.record(Purpose::Consumes);
     }
 
     /// What the program has written to this key, if anything.
@@ -294,8 +296,8 @@ impl Overlay<'_> {
         if !is_changed? {
             return Ok(());
         }
-        writes.demand.note(self.purpose);
-        self.events.note_change(existed, writes.entries[place].exists);
+        writes.demand.record(self.purpose);
+        self.events.on_change(existed, writes.entries[place].exists);
         if place == writes.count {
             writes.places.insert_unique(hash.0, place, |place| writes.entries[*place].hash);
             writes.count += 1;
@@ -326,7 +328,7 @@ impl Overlay<'_> {
         let (meter, hash) = (self.meter, KeyHash::of(key, self.hash_seed));
         let Some(found) = self.found(key) else { return Ok(None) };
         let (Current { expires_at, value_type, value, .. }, bytes) = (found.cell, found.view().len());
-        let is_base = bytes == value.len() && found.edits.is_none_or(|edits| edits.held_bytes() == 0);
+        let is_base = bytes == value.len() && found.edits.is_none_or(|edits| edits.allocated_bytes() == 0);
         let shared = match self.written(key).and_then(|written| written.new.base.as_ref()) {
             _ if bytes < LONG_VALUE_BYTES_MIN || !is_base => None,
             Some(base) => Some(base.clone()),
@@ -410,7 +412,7 @@ impl Cells for Overlay<'_> {
                 {
                     written.splices = written.splices.saturating_add(1);
                     if written.splices as usize > base.len() / STRING_BYTES_PER_PART_MIN {
-                        draft.whole_mut();
+                        draft.contiguous_mut();
                     }
                 }
                 value.apply_to_draft(&mut draft);
@@ -432,7 +434,7 @@ impl CollectionCells for Overlay<'_> {
     }
 
     fn check_memory(&mut self) -> Result<(), CommandError> {
-        self.check_limit(self.source.held_bytes());
+        self.check_limit(self.source.allocated_bytes());
         self.exceeded.clone().map_or(Ok(()), |error| Err(error.into()))
     }
 

@@ -42,7 +42,7 @@ pub trait Source {
     /// the result of the evaluation, fetches the key, and evaluates again.
     fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>>;
 
-    /// Notes whether the next keys are asked for only their existence, type and expiry time.
+    /// Records whether the next keys are asked for only their existence, type and expiry time.
     fn set_head_only(&mut self, _is_head_only: bool) {}
 
     /// The same answer for a key that was asked for before.
@@ -63,7 +63,7 @@ pub trait Source {
         false
     }
 
-    /// Notes that the program has removed a key, and so will not ask for it again.
+    /// Records that the program has removed a key, and so will not ask for it again.
     fn forget(&mut self, _hash: KeyHash, _key: &[u8]) {}
 
     /// Whether other programs are committed together with this one, and so wait for its evaluation.
@@ -72,7 +72,7 @@ pub trait Source {
     }
 
     /// The bytes of memory that it holds for the keys that were asked for.
-    fn held_bytes(&self) -> usize {
+    fn allocated_bytes(&self) -> usize {
         0
     }
 

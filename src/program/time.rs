@@ -32,7 +32,7 @@ impl Program {
         let own = ProgramTime::from(setting.now).0.saturating_add(setting.micros.into());
         let time = own.max(earlier.saturating_add(1));
         (setting.now, setting.micros) = (WallTime(time / 1000), (time % 1000) as u16);
-        // Each script of a series has its own microsecond, and a separator stands between two commands.
+        // Each script of a command batch has its own microsecond, and a separator stands between two commands.
         ProgramTime(time.saturating_add(self.commands.len() as u64 / 2))
     }
 }
@@ -52,7 +52,7 @@ impl ChangeTimes {
     }
 
     /// Records a change at the local time `wall`. A clock that is far ahead must not carry other programs with it.
-    pub fn note(&self, hash: KeyHash, time: ProgramTime, wall: WallTime) {
+    pub fn record(&self, hash: KeyHash, time: ProgramTime, wall: WallTime) {
         let time = time.min(wall.after(DRIFT_MAX_DEFAULT).into());
         self.0[hash.0 as usize % PLACES].fetch_max(time.0, Ordering::Relaxed);
     }

@@ -10,7 +10,7 @@ use crate::config::blocking::{LOOKS_MAX, LOOKS_MIN, REFUSAL_PAUSE_MAX, REFUSAL_P
 use crate::waiter::{Try, Waiter};
 use crate::{Outcome, Program};
 use annulus_command::CommandError;
-use annulus_command::blocking::{Form, Lane, Shape};
+use annulus_command::blocking::{Form, Shape, WaitQueue};
 use annulus_command::collections::{Blocked, refusal};
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::CommandId;
@@ -149,7 +149,7 @@ impl Wait {
     /// Makes a new wait one that has found nothing on another node with all keys, and has so much time `left`.
     pub fn resume(&mut self, left: Option<Duration>) {
         self.set_timeout(left);
-        self.note_empty(self.keys.len(), self.keys.len());
+        self.record_empty(self.keys.len(), self.keys.len());
         (self.needs_whole, self.is_resumed) = (false, true);
         seeded_bug!(MovedWaiterWaitsAnew => {
             self.is_resumed = false;
@@ -177,7 +177,7 @@ impl Wait {
     }
 
     /// The memory that it is charged for.
-    pub fn held_bytes(&self) -> usize {
+    pub fn allocated_bytes(&self) -> usize {
         size_of::<Self>() + 3 * self.command.bytes() + self.keys.len() * WAITED_KEY_BYTES
     }
 
@@ -354,26 +354,26 @@ impl Wait {
     }
 
     /// Handles the result of the try that is under way, or of the look at the key with the number `looked_at`.
-    pub fn note(&mut self, looked_at: usize, result: Result<Outcome, CommandError>, now: Timestamp) {
+    pub fn record(&mut self, looked_at: usize, result: Result<Outcome, CommandError>, now: Timestamp) {
         let Some(scope) = self.under_way.take() else { return };
         if let Scope::Looks { sent, end, missing } = scope {
             // If the look has failed, the try of its key will tell why.
             self.keys[looked_at].is_woken |= !result.is_ok_and(|outcome| outcome.reply == b"+none\r\n");
             self.under_way = (missing > 1).then_some(Scope::Looks { sent, end, missing: missing - 1 });
             if missing == 1 {
-                self.note_empty(self.found_empty, end);
+                self.record_empty(self.found_empty, end);
             }
             return;
         }
         let outcome = match result {
             Ok(outcome) => outcome,
-            Err(error) => return self.note_failure(scope, error, now),
+            Err(error) => return self.record_failure(scope, error, now),
         };
         (self.refused, self.pause) = (None, Duration::ZERO);
         match (outcome.blocked, scope) {
-            (Some(blocked), _) => self.note_blocked(scope, *blocked),
+            (Some(blocked), _) => self.record_blocked(scope, *blocked),
             (None, _) if self.only_looks(scope) => {
-                self.note_empty(1, 1);
+                self.record_empty(1, 1);
                 self.needs_whole |= outcome.reply == b"+list\r\n";
             }
             (None, Scope::Key(number)) => {
@@ -391,7 +391,7 @@ impl Wait {
         }
     }
 
-    fn note_blocked(&mut self, scope: Scope, Blocked { timeout, replaced }: Blocked) {
+    fn record_blocked(&mut self, scope: Scope, Blocked { timeout, replaced }: Blocked) {
         self.set_timeout(timeout);
         if !replaced.is_empty() && (scope == Scope::Whole || self.keys.len() == 1) {
             let (mut words, mut command) =
@@ -403,17 +403,17 @@ impl Wait {
             self.command = command;
         }
         match scope {
-            Scope::Whole if self.is_local => self.note_empty(self.keys.len(), self.keys.len()),
+            Scope::Whole if self.is_local => self.record_empty(self.keys.len(), self.keys.len()),
             // A transaction tells the proposers of its keys nothing of the waiter.
             Scope::Whole | Scope::Looks { .. } => {
                 self.keys.iter_mut().for_each(|waited| waited.is_woken = true);
             }
-            Scope::Key(number) => self.note_empty(number + 1, number + 1),
+            Scope::Key(number) => self.record_empty(number + 1, number + 1),
         }
     }
 
     /// Records that so many keys were found `empty`, and that the waiter is `registered` at so many.
-    fn note_empty(&mut self, empty: usize, registered: usize) {
+    fn record_empty(&mut self, empty: usize, registered: usize) {
         (self.found_empty, self.registered) = (self.found_empty.max(empty), self.registered.max(registered));
         let looked_at = &self.keys[self.found_empty..self.registered];
         seeded_bug!(LookedAtCountsAsEmpty => return self.found_empty = self.registered);
@@ -427,8 +427,8 @@ impl Wait {
     }
 
     /// Has a try repeated after a pause if it has taken nothing and may succeed later, as after a failover.
-    fn note_failure(&mut self, scope: Scope, error: CommandError, now: Timestamp) {
-        let only_reads = self.only_looks(scope) || self.shape.lane == Lane::Stream;
+    fn record_failure(&mut self, scope: Scope, error: CommandError, now: Timestamp) {
+        let only_reads = self.only_looks(scope) || self.shape.wait_queue == WaitQueue::Stream;
         seeded_bug!(UnknownTryRepeated => let only_reads = true);
         let may_pass = match &error {
             CommandError::Replicas(Failure::Refused(cause)) => {

@@ -1,16 +1,16 @@
 //! A blocked client as the nodes of its keys know it.
 //!
-//! Invariant: the waiters of a lane sort by their age, the longest first.
+//! Invariant: the waiters of a wait queue sort by their age, the longest first.
 
 use serde::{Deserialize, Serialize};
 
-use annulus_command::blocking::Lane;
+use annulus_command::blocking::WaitQueue;
 use annulus_core::types::NodeNumber;
 
 /// One blocking command of a client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Waiter {
-    pub lane: Lane,
+    pub wait_queue: WaitQueue,
     /// When the command arrived, in microseconds of wall time. No other command of its node has this number.
     pub since: u64,
     pub node: NodeNumber,

@@ -23,7 +23,7 @@ use annulus_protocol::node::Limits;
 
 /// A connection.
 pub struct Connection<S: Service> {
-    pub stream: Transport<S::Circuit>,
+    pub stream: Transport<S::MuxStream>,
     /// The address of the client; `None` for a client of the Unix socket.
     pub peer: Option<SocketAddr>,
     pub session: S::Session,
@@ -89,7 +89,7 @@ impl<S: Service> BySession<S> for Slab<Connection<S>> {
 
 impl<S: Service> Connection<S> {
     pub fn new(
-        stream: Transport<S::Circuit>,
+        stream: Transport<S::MuxStream>,
         peer: Option<SocketAddr>,
         session: S::Session,
         now: Timestamp,
@@ -148,18 +148,18 @@ impl<S: Service> Connection<S> {
     #[inline]
     pub fn receive(&mut self, space: &mut [u8]) -> Received {
         let read = self.stream.read(space);
-        self.note_read(read)
+        self.record_read(read)
     }
 
     /// Reads at most `bytes_max` bytes of a long argument into its own input, if need be through `space`.
     #[inline(never)]
     pub fn receive_long(&mut self, bytes_max: usize, space: &mut [u8]) -> Received {
         let read = self.input.read_long(bytes_max, |buffer, room| self.stream.read_into(buffer, room, space));
-        self.note_read(read)
+        self.record_read(read)
     }
 
     #[inline]
-    fn note_read(&mut self, read: io::Result<Read>) -> Received {
+    fn record_read(&mut self, read: io::Result<Read>) -> Received {
         match read {
             Ok(Read { bytes: 0, .. }) => {
                 self.finished = true;
@@ -187,14 +187,14 @@ impl<S: Service> Connection<S> {
 
     /// Memory of its buffers.
     #[inline]
-    pub fn held_bytes(&self) -> usize {
-        let output_bytes = self.output.as_ref().map_or(0, |output| output.held_bytes());
+    pub fn allocated_bytes(&self) -> usize {
+        let output_bytes = self.output.as_ref().map_or(0, |output| output.allocated_bytes());
         S::attached_bytes(&self.attachment)
-            + self.input.held_bytes()
+            + self.input.allocated_bytes()
             + self.working_bytes
-            + self.session.held_bytes()
+            + self.session.allocated_bytes()
             + output_bytes
-            + self.stream.held_bytes()
+            + self.stream.allocated_bytes()
     }
 
     /// Takes the unprocessed input.
@@ -241,11 +241,11 @@ impl<S: Service> Connection<S> {
 
     /// Whether its client has taken all that it may have, and the further replies wait for a disk or for other nodes.
     pub fn awaits_commit(&self) -> bool {
-        seeded_bug!(HeldReplyTimesOut => return false);
+        seeded_bug!(PendingReplyTimesOut => return false);
         self.unsaved > 0
             && !self.read_closed
             && self.stream.unsent_bytes() == 0
-            && self.output.as_ref().is_none_or(|output| output.is_all_held())
+            && self.output.as_ref().is_none_or(|output| output.is_all_pending())
     }
 
     /// The state of a waiting client.

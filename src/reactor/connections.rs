@@ -133,12 +133,12 @@ impl<S: Service> Connections<S> {
     #[inline]
     pub fn send(&mut self, worker: &mut S::Context, slot: usize, output: Box<Output>) {
         S::before_send(self, worker, slot);
-        self.send_unless_held(worker, slot, output);
+        self.send_unless_pending(worker, slot, output);
     }
 
     /// Writes the part of `output` that waits for no commit, and keeps the rest.
     #[inline]
-    pub fn send_unless_held(&mut self, worker: &mut S::Context, slot: usize, mut output: Box<Output>) {
+    pub fn send_unless_pending(&mut self, worker: &mut S::Context, slot: usize, mut output: Box<Output>) {
         let connection = &mut self.slab[slot];
         let free_bytes = if connection.unsaved > 0 { output.hold(connection.unsaved) } else { usize::MAX };
         // Short replies are always sent.
@@ -180,11 +180,11 @@ impl<S: Service> Connections<S> {
         if connection.session.is_closing() && flushed && !connection.session.waits() {
             return self.half_close(worker, slot);
         }
-        let held_bytes = connection.held_bytes();
-        if held_bytes != connection.charged_bytes {
-            self.buffered_bytes += held_bytes;
+        let allocated_bytes = connection.allocated_bytes();
+        if allocated_bytes != connection.charged_bytes {
+            self.buffered_bytes += allocated_bytes;
             self.buffered_bytes -= connection.charged_bytes;
-            connection.charged_bytes = held_bytes;
+            connection.charged_bytes = allocated_bytes;
         }
         if connection.queued {
             return;
@@ -237,13 +237,13 @@ impl<S: Service> Connections<S> {
         let mut output = connection.output.take().unwrap_or_default();
         S::refuse(&connection.session, Overload::RepliesUnread, output.bytes());
         connection.output = Some(output);
-        self.note_cut(worker, slot, &why);
+        self.record_cut(worker, slot, &why);
         worker.recorder().error(ErrorKind::Overloaded, None);
         self.settle(worker, slot);
     }
 
     /// Counts and logs a closed connection with the reason.
-    pub fn note_cut(&mut self, worker: &mut S::Context, slot: usize, why: &str) {
+    pub fn record_cut(&mut self, worker: &mut S::Context, slot: usize, why: &str) {
         worker.recorder().totals.connections_cut += 1;
         self.limited_log.log_client(worker.now(), "closed", self.slab[slot].peer, &why);
     }
@@ -299,7 +299,7 @@ impl<S: Service> Connections<S> {
         let held = self.slab[slot].charged_bytes;
         let why =
             format!("its buffers held {held} bytes, the most of all, beyond the limit of {limit} for all");
-        self.note_cut(worker, slot, &why);
+        self.record_cut(worker, slot, &why);
         worker.recorder().error(ErrorKind::Overloaded, None);
         let connection = &self.slab[slot];
         // Requests in progress may take effect, so an error would be wrong.
@@ -329,9 +329,9 @@ impl<S: Service> Connections<S> {
     /// Charges a connection for its present memory.
     pub fn charge(&mut self, slot: usize) {
         let Some(connection) = self.slab.get_mut(slot) else { return };
-        let held_bytes = connection.held_bytes();
-        self.buffered_bytes = self.buffered_bytes + held_bytes - connection.charged_bytes;
-        connection.charged_bytes = held_bytes;
+        let allocated_bytes = connection.allocated_bytes();
+        self.buffered_bytes = self.buffered_bytes + allocated_bytes - connection.charged_bytes;
+        connection.charged_bytes = allocated_bytes;
     }
 
     /// Closes the sending side to a client that has all its replies, and waits for the client to close.

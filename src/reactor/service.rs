@@ -30,7 +30,7 @@ pub trait Service: Sized + 'static {
     /// The state of a connection that they may not.
     type Attachment: Default;
     /// What carries the bytes of a client that has no socket of its own.
-    type Circuit: VirtualSocket;
+    type MuxStream: VirtualSocket;
 
     /// Whether replies to earlier requests are being made outside any task.
     fn owes_replies(attachment: &Self::Attachment) -> bool;
@@ -104,7 +104,7 @@ pub trait SessionState {
     fn ends_at_hang_up(&self) -> bool;
 
     /// The memory that the connection is charged for it.
-    fn held_bytes(&self) -> usize;
+    fn allocated_bytes(&self) -> usize;
 }
 
 /// The time, the limits and the counters of the thread that runs an event loop.

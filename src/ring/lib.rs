@@ -63,7 +63,7 @@ use annulus_value::budget::Budget;
 
 pub use crate::operation::pending_replies::{PartReply, PendingReplies};
 pub use crate::operation::reply_to::{Finished, KeptReply, Owner, Recipient, ReplyTo};
-pub use clients::lane::Outlook;
+pub use clients::batching::Outlook;
 pub use clients::native::begin as begin_native;
 pub use clients::programs::Tried;
 pub use clients::requests::{Client, Dispatch};
@@ -210,14 +210,14 @@ impl RingWorker {
             (cluster_view.clock_stepped_ms, cluster_view.default_level);
         if epoch != self.replica.epoch {
             operations.turn_at = operations.turn_at.max(now);
-            self.rounds.note_return(now);
+            self.rounds.record_return(now);
         }
         self.replica = Replica { epoch, role, drift_max, ..self.replica };
         self.grace.adopt(now, drift_max, cluster_view.operation_timeout);
         let mut changes = LinkEvents::new();
         let numbers = self.links.adopt(cluster_view, own, &mut changes);
         self.operations.outbox.messages.make_room(numbers);
-        seeded_bug!(LinkClosedBeforeEpoch => self.note_link_events(std::mem::take(&mut changes)));
+        seeded_bug!(LinkClosedBeforeEpoch => self.record_link_events(std::mem::take(&mut changes)));
         let operations = &mut self.operations;
         let up = self
             .links
@@ -228,8 +228,8 @@ impl RingWorker {
         operations.outbox.is_local_active = role == ReplicaRole::Active;
         operations.adopt_view();
         // Operations have started over by now, so they do not fail for want of a node that has left.
-        self.note_link_events(changes);
-        self.cluster.note_serving(self.index as usize, cluster_view.ring.replicas() > 0);
+        self.record_link_events(changes);
+        self.cluster.record_serving(self.index as usize, cluster_view.ring.replicas() > 0);
         self.next_tick_at = now;
         // The first worker does the recovery of the node.
         if self.index == 0 {
@@ -353,11 +353,11 @@ impl RingWorker {
     /// Records an I/O event.
     pub fn handle_event(&mut self, event: &Event) {
         match event.token() {
-            PEER_LISTENER => self.inbound_links.note_listener(),
-            Token(token) if token >= INBOUND => self.inbound_links.note(token - INBOUND, event),
+            PEER_LISTENER => self.inbound_links.record_listener(),
+            Token(token) if token >= INBOUND => self.inbound_links.on_event(token - INBOUND, event),
             Token(token) => {
                 let link = self.links.get_mut(NodeNumber((token - LINKS) as u16));
-                link.into_iter().for_each(|link| link.note(event));
+                link.into_iter().for_each(|link| link.on_event(event));
             }
         }
     }
@@ -380,11 +380,11 @@ impl RingWorker {
         self.operations.make_room(store, self.replica.role, self.grace.at(self.operations.turn_at));
         self.operations.begin_combined(store);
         self.operations.send_forwarded(shared);
-        self.note_suspension(now);
+        self.record_suspension(now);
         // Work on long values for other nodes has its own budget, so that busy clients do not delay them.
         let peer_budget = &mut Budget::new(work::STEPS);
         let served = self.inbound_links.replica_requests.served;
-        self.attend_inbound_links(now, wall, registry, store);
+        self.poll_inbound_links(now, wall, registry, store);
         for (node, answer) in self.received.answers.drain(..) {
             self.operations.take_acceptance(node, answer);
         }
@@ -395,7 +395,7 @@ impl RingWorker {
         if self.inbound_links.replica_requests.served != served {
             self.other_work.peers_waited_ns = self.operations.outbox.turn.now.nanos_since(now);
         }
-        self.attend_links(now, clock, registry, store, wall, peer_budget);
+        self.poll_links(now, clock, registry, store, wall, peer_budget);
         let Self { operations, scans, programs, replica, cluster, .. } = self;
         operations.coordinator.handle_timeout(now, &mut operations.outbox);
         if operations.coordinator.take_waits_for_clock_bound() {
@@ -409,7 +409,7 @@ impl RingWorker {
             if !programs.is_ready(operations, now) {
                 break;
             }
-            programs.attend(operations, scans, shared, clock);
+            programs.poll(operations, scans, shared, clock);
             proposals.append(&mut local.answer_all(operations, clock, peer_budget));
         }
         operations.local_is_behind =
@@ -424,9 +424,9 @@ impl RingWorker {
         self.links.send(now, all, operations, &mut changes);
         operations.send_answers(now, shared, &mut self.inbound_links);
         operations.outbox.turn.forget_shareable();
-        self.note_link_events(changes);
+        self.record_link_events(changes);
         self.bound_buffers(now);
-        self.cluster.note_adopted(self.index as usize, self.replica.epoch);
+        self.cluster.record_adopted(self.index as usize, self.replica.epoch);
         // To save wake-ups, this is done a little early if the worker runs anyway.
         if now.after(TICK_INTERVAL / 4) >= self.next_tick_at {
             self.next_tick_at = now.after(TICK_INTERVAL);
@@ -439,23 +439,23 @@ impl RingWorker {
             }
             self.rounds.describe(now, &self.cluster, &self.operations.view, store);
         }
-        self.recoveries.attend(now, &mut self.operations, &self.cluster, store);
+        self.recoveries.poll(now, &mut self.operations, &self.cluster, store);
         let context = RoundContext { clock, wall, grace: &self.grace, replica: &self.replica, shared };
-        self.other_work.background_ns += self.rounds.attend(&context, &mut self.operations);
+        self.other_work.background_ns += self.rounds.poll(&context, &mut self.operations);
         // Replies to clients follow from answers that have waited already.
         store.journal().take_awaited();
     }
 
-    /// Notes when a turn begins. The worker runs at least once per interval, so a longer pause is a suspension.
+    /// Records when a turn begins. The worker runs at least once per interval, so a longer pause is a suspension.
     #[inline]
-    fn note_suspension(&mut self, now: Timestamp) {
+    fn record_suspension(&mut self, now: Timestamp) {
         // Requests that arrived meanwhile are read in the first turn after that, or in the second.
         let [last, before] = self.turns_at;
         self.replica.suspended_ms = now.nanos_since(before.after(TICK_INTERVAL * 2)) / 1_000_000;
         self.turns_at = [now, last];
         let pause_ns = now.nanos_since(last.after(TICK_INTERVAL));
         if pause_ns > 0 {
-            self.links.iter_mut().for_each(|link| link.note_pause(Duration::from_nanos(pause_ns)));
+            self.links.iter_mut().for_each(|link| link.record_pause(Duration::from_nanos(pause_ns)));
         }
     }
 
@@ -483,7 +483,8 @@ impl RingWorker {
     /// Adds its counters, and its scans, programs at helpers and operations in progress.
     pub fn add_counts(&self, recorder: &mut Recorder) {
         let Operations { coordinator, outbox, cache, .. } = &self.operations;
-        recorder.totals.unfinished_commands += (self.scans.len() + outbox.evaluation.count_aside()) as u64;
+        recorder.totals.unfinished_commands +=
+            (self.scans.len() + outbox.evaluation.count_offloaded()) as u64;
         recorder.totals.operations_under_way = (coordinator.under_way() + cache.len()) as u64;
         let replica = [
             ("replica_requests", self.inbound_links.replica_requests.served),
@@ -521,19 +522,19 @@ impl RingWorker {
         self.operations.outbox.replies = Replies { finished, bytes };
     }
 
-    fn attend_inbound_links(&mut self, now: Timestamp, wall: WallTime, registry: &Registry, store: &Store) {
+    fn poll_inbound_links(&mut self, now: Timestamp, wall: WallTime, registry: &Registry, store: &Store) {
         self.inbound_links.accept(now, registry, &self.cluster);
         let Self { cluster, replica, grace, operations: Operations { view, limits, .. }, .. } = self;
         let old = floor_at(grace, replica, now, wall);
         let host = Host { cluster, replica, view, store, now, wall, limits, old };
-        self.inbound_links.attend(now, &host, registry, &mut self.received);
+        self.inbound_links.poll(now, &host, registry, &mut self.received);
         // A node that can connect to this one can probably be reached too.
         for node in self.received.newcomers.drain(..) {
             self.links.get_mut(node).into_iter().for_each(Link::try_now);
         }
     }
 
-    fn attend_links(
+    fn poll_links(
         &mut self,
         now: Timestamp,
         clock: Clock,
@@ -558,25 +559,25 @@ impl RingWorker {
             reported: &mut self.relay.reported,
         };
         let mut changes = LinkEvents::new();
-        self.links.attend(now, registry, &mut listeners, &mut changes);
+        self.links.poll(now, registry, &mut listeners, &mut changes);
         let pages = listeners.pages;
         self.other_work.background_ns += self.recoveries.take_worked_ns();
-        self.note_link_events(changes);
+        self.record_link_events(changes);
         if pages > 0 {
             self.recoveries.resume(now, &mut self.operations, &self.cluster, store);
         }
     }
 
     /// Handles links that were established or broke.
-    fn note_link_events(&mut self, changes: LinkEvents) {
+    fn record_link_events(&mut self, changes: LinkEvents) {
         for (node, change) in changes {
             let up = change == LinkEvent::Up;
             self.operations.view.set_reachable(node, up);
-            self.cluster.note_link(node, up);
+            self.cluster.record_link(node, up);
             self.relay.link_changes.push((node, up));
             self.operations.adopt_view();
             if up {
-                self.rounds.note_return(self.operations.turn_at);
+                self.rounds.record_return(self.operations.turn_at);
             } else {
                 self.rounds.link_lost(node);
                 self.recoveries.link_lost(node);

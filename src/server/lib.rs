@@ -60,7 +60,7 @@ use annulus_shared::messages::ToWorker;
 use annulus_shared::mirror::MirrorHandle;
 use annulus_shared::offload::Helpers;
 use annulus_shared::saving::Saving;
-use annulus_shared::session::passed::first_id;
+use annulus_shared::session::proxied::first_id;
 use annulus_shared::users::registry::UserRegistry;
 use annulus_store::Store;
 use annulus_store::defragmentation::PassPlanner;
@@ -104,7 +104,7 @@ pub struct RunningNode {
     mirror: Option<Arc<Mirroring>>,
     mirror_threads: Vec<JoinHandle<io::Result<()>>>,
     /// The thread that saves changes. It ends after the others.
-    saver: Option<JoinHandle<io::Result<()>>>,
+    log_writer: Option<JoinHandle<io::Result<()>>>,
 }
 
 impl RunningNode {
@@ -143,7 +143,7 @@ impl RunningNode {
             control: None,
             mirror: None,
             mirror_threads: Vec::new(),
-            saver: None,
+            log_writer: None,
         };
         node.http.iter().for_each(|http| http.serve_node(Arc::clone(&node.shared), time));
         let has_replicas = membership.as_ref().is_some_and(|(_, beginning)| beginning.has_replicas());
@@ -200,7 +200,7 @@ impl RunningNode {
         }
         saving.set_durability(durability, time.wall());
         saving.is_loading.store(false, Ordering::Relaxed);
-        self.saver =
+        self.log_writer =
             Some(self.thread("saver", move || {
                 annulus_disk::save_while_wanted(&shared, time, &directory, opened)
             })?);
@@ -264,7 +264,7 @@ impl RunningNode {
         }
         let (shared, mut planner) = (Arc::clone(&self.shared), PassPlanner::default());
         purge::begin(move |grown_bytes, now| {
-            let (unused_bytes, is_near_limit) = shared.note_memory(grown_bytes)?;
+            let (unused_bytes, is_near_limit) = shared.record_memory(grown_bytes)?;
             shared.freeing.defragmentation.plan(&mut planner, Some(unused_bytes), now);
             Some((unused_bytes, is_near_limit))
         })?;
@@ -376,7 +376,7 @@ impl RunningNode {
         self.mirror.take().into_iter().for_each(|mirroring| mirroring.end());
         let streamed: Vec<_> = self.mirror_threads.drain(..).map(outcome).collect();
         self.shared.saving.end();
-        self.saver.take().map_or(Ok(()), outcome)?;
+        self.log_writer.take().map_or(Ok(()), outcome)?;
         let bound = bound?;
         streamed.into_iter().chain(workers).collect::<io::Result<()>>()?;
         bound.into_iter().for_each(FinalBound::lower);
@@ -419,7 +419,7 @@ fn share(
             buffers: LinkBuffers::new(limits.buffered_bytes_max, count),
             pause: Default::default(),
             loads: (0..count).map(|_| AtomicUsize::new(0)).collect(),
-            passed: AtomicUsize::new(0),
+            proxied: AtomicUsize::new(0),
             moves: annulus_shared::clients::moves::Moves::new(count),
             next_id: AtomicU64::new(mirror.as_ref().and(cluster.as_ref()).map_or(1, |it| first_id(&it.own))),
         },
@@ -431,7 +431,7 @@ fn share(
         saving: saving(config, membership),
         background: background.unwrap_or_else(|| Arc::new(BackgroundBudget::new(count))),
         kills: Default::default(),
-        trunk_places: Default::default(),
+        mux_link_places: Default::default(),
         channels: annulus_shared::channels::Channels::new(count),
         waiters: annulus_shared::waiters::Waiters::default(),
         time: Default::default(),
@@ -456,7 +456,11 @@ fn outcome<T>(thread: JoinHandle<io::Result<T>>) -> io::Result<T> {
 
 impl Drop for RunningNode {
     fn drop(&mut self) {
-        if !self.threads.is_empty() || self.saver.is_some() || self.mirror.is_some() || self.http.is_some() {
+        if !self.threads.is_empty()
+            || self.log_writer.is_some()
+            || self.mirror.is_some()
+            || self.http.is_some()
+        {
             self.stopper().stop();
             // Callers that need the result use `stop` or `wait`.
             let _ = self.join();

@@ -3,7 +3,7 @@
 //! Invariant: the id of a session names the process that has accepted it, and stays wherever the session goes.
 
 use crate::Shared;
-use crate::session::passed::first_id;
+use crate::session::proxied::first_id;
 use annulus_core::types::NodeNumber;
 use annulus_protocol::codec::handshake::Handshake;
 use annulus_protocol::message::topology::ProtocolVersions;
@@ -11,9 +11,9 @@ use annulus_protocol::message::topology::ProtocolVersions;
 /// So many of the low bits of an id count the connections of its process.
 const COUNT_BITS: u32 = 36;
 
-/// The member that has passed on the session with this id; `None` if its client has connected to this node, or while
+/// The member that has proxied the session with this id; `None` if its client has connected to this node, or while
 /// the members of a mirror cannot ask each other yet.
-pub fn passing_member(shared: &Shared, id: u64) -> Option<NodeNumber> {
+pub fn proxying_member(shared: &Shared, id: u64) -> Option<NodeNumber> {
     let cluster = shared.mirror.as_ref().and(shared.cluster.as_ref())?;
     let has_accepted = |process: &Handshake| first_id(process) >> COUNT_BITS == id >> COUNT_BITS;
     if has_accepted(&cluster.own) {

@@ -177,7 +177,7 @@ impl Channels {
     }
 
     /// Counts messages that did not reach a node, a worker or a subscriber.
-    pub fn note_dropped(&self, messages: usize) {
+    pub fn on_dropped(&self, messages: usize) {
         self.counts.dropped.fetch_add(messages as u64, Ordering::Relaxed);
     }
 
@@ -210,7 +210,7 @@ impl Channels {
                 .insert(self.key_order.lock().unwrap_or_else(PoisonError::into_inner))
                 .admits(hash, version)
         {
-            self.note_dropped(1);
+            self.on_dropped(1);
             return Vec::new();
         }
         let was_idle = |worker: &u16| {
@@ -222,7 +222,7 @@ impl Channels {
                 inbox.unsaved.extend(wait);
                 inbox.added += 1;
             } else {
-                self.note_dropped(1);
+                self.on_dropped(1);
             }
             was_empty
         };

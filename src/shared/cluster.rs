@@ -174,7 +174,7 @@ impl ClusterHandle {
     }
 
     /// Records that this node has dropped its leftovers, for a rebalance or a recovery.
-    pub fn note_cleaned(&self, receiving: Option<Epoch>) {
+    pub fn record_cleaned(&self, receiving: Option<Epoch>) {
         self.has_leftovers.store(false, Ordering::SeqCst);
         self.cleaned.fetch_max(receiving.unwrap_or_default().0, Ordering::SeqCst);
     }
@@ -227,18 +227,18 @@ impl ClusterHandle {
         if certificate_matches { Ok(()) } else { Err(LinkRefusal::Certificate) }
     }
 
-    pub fn note_link(&self, node: NodeNumber, up: bool) {
+    pub fn record_link(&self, node: NodeNumber, up: bool) {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         let count = links.entry(node).or_default();
         *count = if up { *count + 1 } else { count.saturating_sub(1) };
         if up {
             self.stopping.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
         } else {
-            self.events.note(ClusterEvent::LinkLost);
+            self.events.record(ClusterEvent::LinkLost);
         }
     }
 
-    pub fn note_goodbye(&self, node: NodeNumber) {
+    pub fn record_goodbye(&self, node: NodeNumber) {
         self.stopping.lock().unwrap_or_else(PoisonError::into_inner).insert(node);
     }
 
@@ -255,7 +255,7 @@ impl ClusterHandle {
     }
 
     /// Records how much of its data a node has received, in thousandths.
-    pub fn note_received(&self, node: NodeNumber, permille: u16) {
+    pub fn record_received(&self, node: NodeNumber, permille: u16) {
         self.received.lock().unwrap_or_else(PoisonError::into_inner).insert(node, permille);
     }
 
@@ -264,8 +264,8 @@ impl ClusterHandle {
         self.received.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Notes whether a node does not answer on its link to a worker.
-    pub fn note_silence(&self, node: NodeNumber, worker: usize, silent: bool) {
+    /// Records whether a node does not answer on its link to a worker.
+    pub fn record_silence(&self, node: NodeNumber, worker: usize, silent: bool) {
         let mut all = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
         _ = if silent { all.insert((node, worker)) } else { all.remove(&(node, worker)) };
     }
@@ -298,14 +298,14 @@ impl ClusterHandle {
     }
 
     /// Records that a worker has finished a turn in an epoch.
-    pub fn note_adopted(&self, worker: usize, epoch: Epoch) {
+    pub fn record_adopted(&self, worker: usize, epoch: Epoch) {
         if self.adopted[worker].load(Ordering::Relaxed) != epoch.0 {
             self.adopted[worker].store(epoch.0, Ordering::Release);
         }
     }
 
     /// Records whether a worker knows the owners of keys, without which it refuses requests.
-    pub fn note_serving(&self, worker: usize, serves: bool) {
+    pub fn record_serving(&self, worker: usize, serves: bool) {
         self.serving[worker].store(serves, Ordering::Release);
     }
 
@@ -316,7 +316,7 @@ impl ClusterHandle {
     }
 
     /// Counts a turn of the control thread.
-    pub fn note_turn(&self) {
+    pub fn on_turn(&self) {
         self.turns.fetch_add(1, Ordering::Relaxed);
     }
 

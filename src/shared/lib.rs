@@ -84,8 +84,8 @@ pub struct Clients {
     pub pause: clients::pause::ClientPause,
     /// Number of connections of each worker, including those that are being passed to it.
     pub loads: Box<[AtomicUsize]>,
-    /// How many of them are circuits, whose sockets other members of a mirror have.
-    pub passed: AtomicUsize,
+    /// How many of them are mux streams, whose sockets other members of a mirror have.
+    pub proxied: AtomicUsize,
     pub moves: clients::moves::Moves,
     /// The id of the next connection.
     pub next_id: AtomicU64,
@@ -117,9 +117,9 @@ impl Clients {
         self.loads.iter().map(|load| load.load(Ordering::Relaxed)).sum()
     }
 
-    /// Number of connections that count toward this node's limit. A passed client counts on its follower.
+    /// Number of connections that count toward this node's limit. A proxied client counts on its follower.
     pub fn own_count(&self) -> usize {
-        self.count().saturating_sub(self.passed.load(Ordering::Relaxed))
+        self.count().saturating_sub(self.proxied.load(Ordering::Relaxed))
     }
 }
 
@@ -148,7 +148,7 @@ pub struct Shared {
     pub saving: Saving,
     pub background: Arc<BackgroundBudget>,
     pub kills: mirror::kills::Kills,
-    pub trunk_places: mirror::trunk_places::TrunkPlaces,
+    pub mux_link_places: mirror::mux_link_places::MuxLinkPlaces,
     pub time: time::NodeTime,
     pub turns: Arc<statistics::turns::Turns>,
     /// The cluster, unless the node is standalone.
@@ -319,7 +319,7 @@ impl Shared {
     }
 
     /// Tells the workers if the room in the log has changed.
-    pub fn attend_audit_room(&self) {
+    pub fn poll_audit_room(&self) {
         if self.clients.pause.adopt_audit_room() {
             self.announce_pause();
         }
@@ -338,14 +338,14 @@ impl Shared {
 
     /// Records the number of resident bytes since the start; returns how many of them are unused, and whether they are
     /// half of the limit or more. `None` when the node stops.
-    pub fn note_memory(&self, grown_bytes: u64) -> Option<(u64, bool)> {
+    pub fn record_memory(&self, grown_bytes: u64) -> Option<(u64, bool)> {
         if self.run.stopping.load(Ordering::Relaxed) {
             return None;
         }
         // Buffers have separate limits.
         let links = self.cluster.as_ref().map_or(0, |cluster| cluster.link_buffers.total());
         let of_mirror = |it: &mirror::MirrorHandle| {
-            [&it.held_bytes, &it.freed_bytes].map(|it| it.load(Ordering::Relaxed))
+            [&it.allocated_bytes, &it.freed_bytes].map(|it| it.load(Ordering::Relaxed))
         };
         let [held, freed] = self.mirror.as_ref().map_or([0, 0], of_mirror);
         let held = held + self.store.captures().background_bytes();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::clients::scatter_gather::{ClusterSearch, ScatterGather};
 use crate::cluster::published_view::PublishedView;
 use crate::mirror::listing::Listing;
-use crate::mirror::trunk_places::TrunkPlace;
+use crate::mirror::mux_link_places::MuxLinkPlace;
 use crate::users::password::Account;
 use crate::users::registry::{Login, UserTask};
 use annulus_cluster::forwarding::Forwarded;
@@ -24,7 +24,7 @@ use annulus_reactor::scheduler::TaskId;
 pub enum ToWorker {
     /// Serve this new client.
     Serve(Accepted),
-    /// Another worker has passed a connection on to you.
+    /// Another worker has proxied a connection to you.
     Arrived,
     Layout(ToLayout),
     /// Add your data to a scatter-gather.
@@ -51,7 +51,7 @@ pub enum ToWorker {
     /// A batch of notices about blocked clients.
     Notices(Vec<u8>),
     /// A helper has ended a job of your part in the ring.
-    Aside,
+    Offloaded,
     /// The wakers of some of your tasks were called.
     Woken,
     /// Users have changed.
@@ -63,10 +63,10 @@ pub enum ToWorker {
 /// Messages that a worker leaves to its layout.
 pub enum ToLayout {
     /// Serve a client that another member passes on. Its handshake was answered, and nothing further was read.
-    ServePassed(Box<Stream>),
-    /// Serve the trunk of the follower with this handshake.
-    ServeTrunk(Box<(Stream, Handshake)>, TrunkPlace),
-    /// Ask the followers on your trunks for their connections.
+    ServeProxied(Box<Stream>),
+    /// Serve the mux link of the follower with this handshake.
+    ServeMuxLink(Box<(Stream, Handshake)>, MuxLinkPlace),
+    /// Ask the followers on your mux links for their connections.
     List(Arc<Listing>),
     /// A proposal of another worker, or the outcome of one of yours.
     Forwarded(Forwarded),

@@ -7,8 +7,8 @@ mod awaited;
 pub mod handover;
 pub mod kills;
 pub mod listing;
+pub mod mux_link_places;
 pub mod sessions;
-pub mod trunk_places;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
@@ -83,7 +83,7 @@ pub struct MirrorHandle {
     role_changes: AtomicU64,
     /// The number of changes that each worker has carried out.
     adopted: Box<[AtomicU64]>,
-    /// Whether the workers have had a role of a primary since they last passed clients on.
+    /// Whether the workers have had a role of a primary since they last proxied clients on.
     has_served: AtomicBool,
     /// The parts of the [`Lease`].
     lease_until_ns: AtomicU64,
@@ -111,7 +111,7 @@ pub struct MirrorHandle {
     /// Bytes of the groups in the backlog.
     pub backlog_bytes: AtomicU64,
     /// Bytes of memory in the backlog and in the buffers of streams.
-    pub held_bytes: AtomicU64,
+    pub allocated_bytes: AtomicU64,
     /// How many more they were a moment ago. The allocator may not have returned those yet.
     pub freed_bytes: AtomicU64,
     /// Whole copies that this node has received, repairs of its own groups, and differences from its primary.
@@ -140,7 +140,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl MirrorHandle {
     pub fn new(workers: usize, mailbox: Mailbox<()>) -> Self {
-        let (standing, position) = (Standing::Forgetful, GroupPosition::default());
+        let (standing, position) = (Standing::Recovering, GroupPosition::default());
         Self {
             role: Mutex::default(),
             role_changes: AtomicU64::new(0),
@@ -160,7 +160,7 @@ impl MirrorHandle {
             clock_stepped_ms: AtomicI64::new(0),
             earlier_time_ms: AtomicU64::new(0),
             backlog_bytes: AtomicU64::new(0),
-            held_bytes: AtomicU64::new(0),
+            allocated_bytes: AtomicU64::new(0),
             freed_bytes: AtomicU64::new(0),
             copies: AtomicU64::new(0),
             rewinds: AtomicU64::new(0),
@@ -228,7 +228,7 @@ impl MirrorHandle {
     }
 
     /// Changes the role, and wakes the workers. A worker may miss a role, but not [`WorkerRole::Waits`], which lasts
-    /// until [all have adopted](Self::is_adopted) it, and which lies between serving and passing clients on.
+    /// until [all have adopted](Self::is_adopted) it, and which lies between serving and proxying clients.
     pub fn set_role(&self, new: WorkerRole, workers: &[Mailbox<ToWorker>]) {
         let mut role = lock(&self.role);
         *role = new;
@@ -243,7 +243,7 @@ impl MirrorHandle {
 
     /// Records that a worker has carried out this change. If its node is no primary, it changes nothing
     /// in the store any more, and holds no reply that tells of a change.
-    pub fn note_adopted(&self, worker: usize, change: u64) {
+    pub fn record_adopted(&self, worker: usize, change: u64) {
         self.adopted[worker].store(change, Ordering::Release);
         self.wake();
     }

@@ -1,6 +1,6 @@
 //! Helpers: the threads that run large programs and wait for shards, while the workers go on with their other clients.
 //!
-//! Invariant: the jobs of a lane begin in their order, on at most a few more threads than there are workers, and a
+//! Invariant: the jobs of a pool begin in their order, on at most a few more threads than there are workers, and a
 //! thread ends when no job waits. Each job belongs to a request that waits for it, which bounds their number.
 
 use std::collections::VecDeque;
@@ -27,7 +27,7 @@ struct Jobs {
 
 /// The kind of a job. Each kind has threads of its own, so that long scripts hold up no short request.
 #[derive(Clone, Copy)]
-pub enum Lane {
+pub enum HelperPool {
     /// It may run until the time limit of programs.
     Long,
     /// It waits for shards, or its work is bounded by a number of keys.
@@ -36,7 +36,7 @@ pub enum Lane {
 
 /// The helpers of a node.
 pub struct Helpers {
-    /// By their [`Lane`].
+    /// By their [`HelperPool`].
     jobs: [Mutex<Jobs>; 2],
     /// What earlier jobs have compiled. A helper that has waited for shards would otherwise compile under their locks.
     interpreters: Mutex<Vec<Interpreter>>,
@@ -68,7 +68,7 @@ impl Helpers {
         }
     }
 
-    /// Names a large command as the cause of taken shards, until the result is dropped.
+    /// Names a large command as the cause of locked shards, until the result is dropped.
     pub fn begin_commit<'h>(&'h self, command: &'h Arc<Culprit>) -> Committing<'h> {
         lock(&self.committing).push(Arc::clone(command));
         Committing { helpers: self, command }
@@ -103,13 +103,13 @@ struct Slot<T> {
 }
 
 /// A job that was given to a helper.
-pub struct Aside<T> {
+pub struct Offloaded<T> {
     slot: Arc<Mutex<Slot<T>>>,
-    lane: Lane,
+    pool: HelperPool,
     number: u64,
 }
 
-impl<T> Aside<T> {
+impl<T> Offloaded<T> {
     /// Its result, if it has ended.
     pub fn take(&self) -> Option<T> {
         lock(&self.slot).result.take()
@@ -124,7 +124,7 @@ impl<T> Aside<T> {
 
     /// Drops the job unless a helper has begun it, and returns whether it has done so.
     pub fn withdraw(&self, helpers: &Helpers) -> bool {
-        let mut jobs = lock(&helpers.jobs[self.lane as usize]);
+        let mut jobs = lock(&helpers.jobs[self.pool as usize]);
         let place = jobs.waiting.binary_search_by_key(&self.number, |(number, _)| *number);
         let job = place.ok().and_then(|place| jobs.waiting.remove(place));
         drop(jobs);
@@ -138,38 +138,38 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Shared {
     /// Has a helper run a job for an operation of a ring, and then tell the `worker`.
-    pub fn run_aside<T: Send + 'static>(
+    pub fn run_offloaded<T: Send + 'static>(
         self: &Arc<Self>,
         worker: usize,
         job: impl FnOnce(&Arc<Self>) -> T + Send + 'static,
-    ) -> Aside<T> {
-        self.queue_job(Lane::Long, job, move |shared| {
+    ) -> Offloaded<T> {
+        self.queue_job(HelperPool::Long, job, move |shared| {
             if !shared.helpers.is_due[worker].swap(true, Ordering::AcqRel) {
                 // If the mailbox is full, the worker finds the flag in its next housekeeping.
-                let _ = shared.mailboxes[worker].send(ToWorker::Aside);
+                let _ = shared.mailboxes[worker].send(ToWorker::Offloaded);
             }
         })
     }
 
-    /// Has a helper of this lane run a job for a task.
-    pub fn run_in_lane<T: Send + 'static>(
+    /// Has a helper of this pool run a job for a task.
+    pub fn run_in_pool<T: Send + 'static>(
         self: &Arc<Self>,
-        lane: Lane,
+        pool: HelperPool,
         job: impl FnOnce(&Arc<Self>) -> T + Send + 'static,
-    ) -> Aside<T> {
-        self.queue_job(lane, job, |_| {})
+    ) -> Offloaded<T> {
+        self.queue_job(pool, job, |_| {})
     }
 
     fn queue_job<T: Send + 'static>(
         self: &Arc<Self>,
-        lane: Lane,
+        pool: HelperPool,
         job: impl FnOnce(&Arc<Self>) -> T + Send + 'static,
         then: impl FnOnce(&Self) + Send + 'static,
-    ) -> Aside<T> {
+    ) -> Offloaded<T> {
         let slot = Arc::new(Mutex::new(Slot { result: None, waker: None }));
-        let mut jobs = lock(&self.helpers.jobs[lane as usize]);
+        let mut jobs = lock(&self.helpers.jobs[pool as usize]);
         jobs.last_number += 1;
-        let aside = Aside { slot: Arc::clone(&slot), lane, number: jobs.last_number };
+        let offloaded = Offloaded { slot: Arc::clone(&slot), pool, number: jobs.last_number };
         let run = move |shared: &Arc<Self>| {
             let result = Some(job(shared));
             let earlier = std::mem::replace(&mut *lock(&slot), Slot { result, waker: None });
@@ -178,23 +178,23 @@ impl Shared {
             }
             then(shared);
         };
-        jobs.waiting.push_back((aside.number, Box::new(run)));
+        jobs.waiting.push_back((offloaded.number, Box::new(run)));
         if jobs.threads < self.mailboxes.len() + SPARE_HELPERS {
             jobs.threads += 1;
             drop(jobs);
             let shared = Arc::clone(self);
-            if let Err(error) = threads::spawn("helper", move || shared.help(lane)) {
+            if let Err(error) = threads::spawn("helper", move || shared.help(pool)) {
                 tracing::warn!(%error, "no thread for a large command: it runs in the event loop");
-                self.help(lane);
+                self.help(pool);
             }
         }
-        aside
+        offloaded
     }
 
     /// Runs jobs until none waits.
-    fn help(self: &Arc<Self>, lane: Lane) {
+    fn help(self: &Arc<Self>, pool: HelperPool) {
         loop {
-            let mut jobs = lock(&self.helpers.jobs[lane as usize]);
+            let mut jobs = lock(&self.helpers.jobs[pool as usize]);
             let Some((_, job)) = jobs.waiting.pop_front() else {
                 jobs.threads -= 1;
                 return;

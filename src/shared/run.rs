@@ -47,7 +47,7 @@ impl Run {
     }
 
     /// Records the memory that the store uses now; returns the most that it has used.
-    pub fn note_used(&self, used_bytes: u64) -> u64 {
+    pub fn record_used(&self, used_bytes: u64) -> u64 {
         self.peak_bytes.fetch_max(used_bytes, Ordering::Relaxed).max(used_bytes)
     }
 }

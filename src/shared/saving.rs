@@ -1,7 +1,7 @@
 //! Signals between the workers and the thread that saves their changes, and the state of that thread.
 //!
-//! Invariant: a worker asks after it has recorded its changes, and the saver looks for changes after it has announced
-//! that it sleeps. So no change waits while the saver sleeps, and no worker for what is saved.
+//! Invariant: a worker asks after it has recorded its changes, and the log writer looks for changes after it has
+//! announced that it sleeps. So no change waits while the log writer sleeps, and no worker for what is saved.
 
 pub(crate) mod snapshot_requests;
 pub mod until_saved;
@@ -61,7 +61,7 @@ pub struct Saving {
     /// The last group that was loaded, and the last one that is on disk.
     pub loaded_group: AtomicU64,
     pub synced_group: AtomicU64,
-    saver: OnceLock<Thread>,
+    log_writer: OnceLock<Thread>,
     sleeps: AtomicBool,
     /// Whether each worker waits.
     waiting: Box<[AtomicBool]>,
@@ -183,7 +183,7 @@ impl Saving {
     }
 
     /// Records that a snapshot of this length is complete.
-    pub fn note_snapshot(&self, bytes: u64, now: WallTime) {
+    pub fn record_snapshot(&self, bytes: u64, now: WallTime) {
         self.snapshot_bytes.store(bytes, Ordering::Relaxed);
         self.snapshot_at_s.store(now.0 / 1000, Ordering::Relaxed);
         self.writes_since_snapshot.store(0, Ordering::Relaxed);
@@ -204,18 +204,18 @@ impl Saving {
     }
 
     /// Records which thread saves changes.
-    pub fn begin(&self, saver: Thread) {
-        let _ = self.saver.set(saver);
+    pub fn begin(&self, log_writer: Thread) {
+        let _ = self.log_writer.set(log_writer);
     }
 
     /// Has this worker woken when what it has recorded is saved.
     pub fn ask(&self, worker: usize) {
-        self.note_waiting(worker);
+        self.record_waiting(worker);
         self.wake();
     }
 
     /// Has this worker woken by the next [answer](Self::answer).
-    pub fn note_waiting(&self, worker: usize) {
+    pub fn record_waiting(&self, worker: usize) {
         self.waiting[worker].store(true, Ordering::SeqCst);
     }
 
@@ -263,7 +263,7 @@ impl Saving {
     }
 
     /// The mark that the values are to get.
-    pub fn wanted_mark(&self) -> Option<KeptValues> {
+    pub fn wanted_marker(&self) -> Option<KeptValues> {
         let marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
         marks.1.filter(|_| marks.0 != marks.1)
     }
@@ -283,14 +283,14 @@ impl Saving {
         self.marks.lock().unwrap_or_else(PoisonError::into_inner).0 = Some(mark);
     }
 
-    /// Has the saver look for changes.
+    /// Has the log writer look for changes.
     pub fn wake(&self) {
         if self.sleeps.swap(false, Ordering::SeqCst) {
-            self.saver.get().into_iter().for_each(Thread::unpark);
+            self.log_writer.get().into_iter().for_each(Thread::unpark);
         }
     }
 
-    /// Records whether the saver is about to sleep; then it must look for changes once more.
+    /// Records whether the log writer is about to sleep; then it must look for changes once more.
     pub fn set_sleeps(&self, sleeps: bool) {
         self.sleeps.store(sleeps, Ordering::SeqCst);
     }
@@ -305,7 +305,7 @@ impl Saving {
         }
     }
 
-    /// Has the saver end when everything is saved.
+    /// Has the log writer end when everything is saved.
     pub fn end(&self) {
         self.ends.store(true, Ordering::SeqCst);
         self.wake();

@@ -21,8 +21,8 @@ pub struct Moment(u64);
 
 impl Moment {
     /// The latest one at which a program can take effect at the time `now`, if TIME has `told` it these microseconds.
-    pub fn of(now: WallTime, told: Option<u16>) -> Self {
-        Self(now.0.saturating_mul(1000).saturating_add(told.unwrap_or(999).into()))
+    pub fn of(now: WallTime, reported: Option<u16>) -> Self {
+        Self(now.0.saturating_mul(1000).saturating_add(reported.unwrap_or(999).into()))
     }
 }
 
@@ -31,7 +31,7 @@ pub struct NodeTime {
     /// The time of the store when the clock was found behind it, and the monotonic time of that moment.
     ahead_since: Mutex<(WallTime, Timestamp)>,
     /// The last result of TIME, in microseconds.
-    told_us: AtomicU64,
+    reported_us: AtomicU64,
 }
 
 impl NodeTime {
@@ -69,17 +69,18 @@ impl NodeTime {
 
     /// The latest moment of which any client may know.
     pub fn latest(&self, store: &Store) -> Moment {
-        Moment::of(store.time(), Some(0)).max(Moment(self.told_us.load(Ordering::Acquire)))
+        Moment::of(store.time(), Some(0)).max(Moment(self.reported_us.load(Ordering::Acquire)))
     }
 
     /// The microseconds within the millisecond `now` for a result of TIME. Scripts make names of such results, so each
     /// is above the one before as far as the millisecond has room.
     pub fn next_micros(&self, now: WallTime) -> u16 {
         let first_us = now.0.saturating_mul(1000);
-        let next = |told_us: u64| told_us.saturating_add(1).clamp(first_us, first_us.saturating_add(999));
-        let (Ok(told_us) | Err(told_us)) =
-            self.told_us.fetch_update(Ordering::AcqRel, Ordering::Acquire, |it| Some(next(it).max(it)));
-        (next(told_us) - first_us) as u16
+        let next =
+            |reported_us: u64| reported_us.saturating_add(1).clamp(first_us, first_us.saturating_add(999));
+        let (Ok(reported_us) | Err(reported_us)) =
+            self.reported_us.fetch_update(Ordering::AcqRel, Ordering::Acquire, |it| Some(next(it).max(it)));
+        (next(reported_us) - first_us) as u16
     }
 }
 

@@ -129,7 +129,7 @@ impl Waiters {
     /// Handles a program of a node with all keys, whose shards are still locked. It has stored `writes`, and if it
     /// `is_blocked`, it is a try that has found nothing.
     #[inline]
-    pub fn note_program(
+    pub fn record_program(
         &self,
         program: &Program,
         is_blocked: bool,
@@ -144,7 +144,7 @@ impl Waiters {
                 store.key_locks().begin_commit();
             }
             let value_type = written.new_value().map(|new| new.value_type);
-            self.note_change((written.hash(), &written.key), value_type, Some(program), notices);
+            self.on_change((written.hash(), &written.key), value_type, Some(program), notices);
         }
         if let Some(blocking) = program.blocking.filter(|_| is_blocked) {
             self.add_at_keys(program, blocking.waiter, store, now);
@@ -153,20 +153,20 @@ impl Waiters {
 
     /// Handles a command that removes a collection, or replaces it by a value of another type. Its shard is locked.
     #[cold]
-    pub fn note_end(&self, store: &Store, key: Key<'_>, next: Option<ValueType>, notices: &mut Notices) {
+    pub fn record_end(&self, store: &Store, key: Key<'_>, next: Option<ValueType>, notices: &mut Notices) {
         if self.may_wait_for(key.0) {
             store.key_locks().begin_commit();
-            self.note_change(key, next, None, notices);
+            self.on_change(key, next, None, notices);
         }
     }
 
     /// Handles a flush of these spaces, while all shards are locked.
-    pub fn note_flush(&self, store: &Store, spaces: Spaces, notices: &mut Notices) {
+    pub fn on_flush(&self, store: &Store, spaces: Spaces, notices: &mut Notices) {
         store.key_locks().begin_commit();
         for bucket in self.buckets.iter().filter(|bucket| bucket.len.load(Ordering::Relaxed) > 0) {
             let mut queues = bucket.queues.lock().unwrap_or_else(PoisonError::into_inner);
             for (key, queue) in queues.iter_mut().filter(|(key, _)| spaces.contains(Space::of(key).0)) {
-                queue.note_change(None, false, &mut Waking { key, notices });
+                queue.on_change(None, false, &mut Waking { key, notices });
             }
         }
     }
@@ -191,7 +191,7 @@ impl Waiters {
 
     /// Handles a step that the proposer of a key has evaluated. If it `ran` a program, that is given, and whether it is
     /// a try that has found nothing. A try that is woken now is queued behind the step, and so sees it committed.
-    pub fn note_step(
+    pub fn record_step(
         &self,
         key: Key<'_>,
         action: CellAction,
@@ -208,7 +208,7 @@ impl Waiters {
         }
         if let CellAction::Store(kind) = action {
             let value_type = if let Kind::Value { value_type, .. } = kind { Some(value_type) } else { None };
-            self.note_change(key, value_type, ran.map(|(program, _)| program), notices);
+            self.on_change(key, value_type, ran.map(|(program, _)| program), notices);
         }
     }
 
@@ -254,10 +254,10 @@ impl Waiters {
         // The lock lasts until that of the next waiter is granted.
         let (has_others, _lock) = self.remove(key, waiter, notices);
         if has_others && !self.look(key, &[], store, notices) {
-            seeded_bug!(TakenShardEndsWakeUps => return);
+            seeded_bug!(LockedShardEndsWakeUps => return);
             // The try of the next one finds out what the store has, and waits for the shard as any request does.
             self.with(key, false, &mut |queue| {
-                queue.wake_lane(waiter.lane, &mut Waking { key: key.1, notices });
+                queue.wake_wait_queue(waiter.wait_queue, &mut Waking { key: key.1, notices });
             });
         }
     }
@@ -265,7 +265,7 @@ impl Waiters {
     /// Wakes waiters of a key that now has a value of this type, or none. The `program` that has changed it is given if
     /// it is known.
     #[inline]
-    pub(crate) fn note_change(
+    pub(crate) fn on_change(
         &self,
         key: Key<'_>,
         value_type: Option<ValueType>,
@@ -276,16 +276,12 @@ impl Waiters {
             let consumes = |program: &Program| {
                 program.commands.iter().all(|command| command.get(0).is_none_or(only_consumes))
             };
-            queue.note_change(
-                value_type,
-                !program.is_some_and(consumes),
-                &mut Waking { key: key.1, notices },
-            );
+            queue.on_change(value_type, !program.is_some_and(consumes), &mut Waking { key: key.1, notices });
         });
     }
 
     /// Renews the leases of these waiters, and wakes those of the key for whom the store has something new.
-    /// Returns `false` if it could not see that, because the shard is taken. The next renewal makes up for it.
+    /// Returns `false` if it could not see that, because the shard is locked. The next renewal makes up for it.
     pub fn look(
         &self,
         key: Key<'_>,
@@ -307,7 +303,7 @@ impl Waiters {
             renewed.iter().for_each(|(waiter, seen)| _ = queue.keep(*waiter, *seen, now));
             // The end of a lock is a change.
             if !is_locked {
-                queue.note_stored(stored, &mut Waking { key: key.1, notices });
+                queue.on_stored(stored, &mut Waking { key: key.1, notices });
             }
             if !renewed.is_empty() {
                 queue.wake_lock_owners(&mut Waking { key: key.1, notices });

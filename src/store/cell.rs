@@ -14,8 +14,8 @@
 
 #![allow(unsafe_code)]
 
+pub(crate) mod background_bytes;
 pub(crate) mod copying;
-pub(crate) mod held_bytes;
 pub(crate) mod in_place;
 pub(crate) mod peer_cell;
 pub(crate) mod relocating;
@@ -34,7 +34,7 @@ use std::sync::atomic::{AtomicU32, Ordering, fence};
 use bytes::Bytes;
 
 use crate::allocation::slabs;
-use crate::cell::segments::HeldValue;
+use crate::cell::segments::ExternalValue;
 use crate::cell::sharing::Shareable;
 use crate::lock_free::slots::ADDRESS_BITS;
 use crate::lock_free::word::{address, pointer};
@@ -114,7 +114,7 @@ struct Wide {
 }
 
 const _: () = assert!(HEADER_BYTES == size_of::<Header>() && WIDE_BYTES == size_of::<Wide>());
-const _: () = assert!(EXPIRY_BYTES == size_of::<u64>() && align_of::<HeldValue>() <= ALIGNMENT);
+const _: () = assert!(EXPIRY_BYTES == size_of::<u64>() && align_of::<ExternalValue>() <= ALIGNMENT);
 const _: () = assert!(INLINE_VALUE_BYTES_MAX <= u16::MAX as usize);
 const _: () = assert!(LONG_VALUE_BYTES_MIN > INLINE_VALUE_BYTES_MAX);
 
@@ -230,7 +230,7 @@ impl Cell {
         version: Version,
         expires_at: Option<WallTime>,
         key: &[u8],
-        value: HeldValue,
+        value: ExternalValue,
     ) -> Self {
         let value_bytes = value.bytes().len();
         assert!(value_bytes > INLINE_VALUE_BYTES_MAX, "only long values are held");
@@ -256,7 +256,7 @@ impl Cell {
                 base.add(shape.expiry_offset()).cast::<u64>().write(at.0);
             }
             base.add(shape.key_offset()).copy_from_nonoverlapping(pointer_to(key), key.len());
-            base.add(shape.handle_offset()).cast::<HeldValue>().write(value);
+            base.add(shape.handle_offset()).cast::<ExternalValue>().write(value);
         }
         let tag = if shape.expires { EXPIRES_TAG } else { 0 };
         Self { tagged: base.map_addr(|address| address | tag | space_tag(key)) }
@@ -317,12 +317,12 @@ impl Cell {
     /// The shared bytes of the value, if it is outside the cell.
     #[inline]
     pub(crate) fn shareable(&self) -> Shareable<'_> {
-        Shareable(self.held_value().map(HeldValue::bytes))
+        Shareable(self.external_value().map(ExternalValue::bytes))
     }
 
     /// The value, if it is outside the cell.
     #[inline]
-    pub(crate) fn held_value(&self) -> Option<&HeldValue> {
+    pub(crate) fn external_value(&self) -> Option<&ExternalValue> {
         let shape = self.shape();
         // SAFETY: the shape says that a handle was written there, and only `&mut self` writes it again.
         shape.held.then(|| unsafe { self.base().add(shape.handle_offset()).cast().as_ref() })
@@ -538,7 +538,7 @@ impl Drop for Cell {
         }
         if shape.held {
             // SAFETY: the last owner; the shape says that a handle was written there, and it is not used again.
-            unsafe { self.base().add(shape.handle_offset()).cast::<HeldValue>().drop_in_place() }
+            unsafe { self.base().add(shape.handle_offset()).cast::<ExternalValue>().drop_in_place() }
         }
         // SAFETY: the last owner, and the size class is the one it was allocated with: the lengths of a wide cell
         // change only if its value lies elsewhere, those of a narrow one only within the same class.
@@ -661,8 +661,8 @@ mod tests {
                     assert_eq!(cell.expires(), expires_at.is_some());
                     assert_eq!(cell.version(), version(5));
                     assert!(cell.charged_bytes() >= HEADER_BYTES + key_bytes + value_bytes);
-                    let told = cell_bytes(key_bytes, value_bytes, expires_at.is_some());
-                    assert_eq!(cell.charged_bytes(), told);
+                    let reported = cell_bytes(key_bytes, value_bytes, expires_at.is_some());
+                    assert_eq!(cell.charged_bytes(), reported);
                     assert_eq!(cell.share().is_some(), value_bytes > 1024);
                 }
             }

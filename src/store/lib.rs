@@ -57,44 +57,35 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 
-pub use crate::access::large_reads::ReadSetAccess;
 pub use crate::access::locked_shards::{Entitlement, LockedShards};
-pub use crate::access::point_in_time::CaptureAccess;
 pub use crate::access::scan::{Around, ScannedPage, Scanner};
 #[cfg(feature = "allocator")]
 pub use crate::allocation::allocator::Allocator;
 #[cfg(feature = "allocator")]
 pub use crate::allocation::mappings::{MAPPINGS, Mappings};
 pub use crate::allocation::slabs::{SlabUsage, collapse_next_span};
-pub use crate::bulk::pages::BulkReader;
 pub use crate::cache::evict::{Evictor, Pressure, Victim};
-pub use crate::cache::pressure::Cache;
 pub use crate::cell::segments::UnreadValue;
 pub use crate::cell::sharing::{Shareable, is_long};
 pub use crate::expiry::cursor::Sweeper;
-pub use crate::expiry::sweep::Expiry;
 pub use crate::expiry::sweep::Garbage;
-pub use crate::load::Loading;
 pub use crate::lock_free::grace::Pinned;
 pub use crate::memory::space_counts::CellCounts;
-pub use crate::memory::usage::StoreMemory;
 pub use crate::observe::absences::Absence;
 pub use crate::observe::capture::{Capture, CaptureKind, Overrun};
 pub use crate::observe::cell_page::CellPage;
 pub use crate::observe::changes::{Changes, KeyChange};
-pub use crate::observe::claims::{Claim, ClaimId};
 #[cfg(all(feature = "simulation", debug_assertions))]
 pub use crate::observe::journal::swap_thread_state;
 pub use crate::observe::journal::{Journal, Records};
-pub use crate::replica::Replica;
-pub use crate::table::on_change::Listeners;
+pub use crate::observe::read_sets::{ReadSet, ReadSetId};
 pub use annulus_core::encoding::record::Generation;
 pub use cell::SharedCell;
 pub use cell::copying::Need;
 pub use load::{ExpiredValues, Followed, KeyFilter, Loader, Wanted};
 pub use memory::OutOfMemory;
 pub use table::defragmenting::{Defragmented, Defragmenter};
-pub use table::{Access, LockMode, ShardTaken};
+pub use table::{Access, LockMode, ShardWouldBlock};
 
 use crate::cache::evict::Unstored;
 use crate::cell::unresolved::Unresolved;
@@ -174,7 +165,7 @@ impl<'a> LiveCell<'a> {
     #[inline]
     #[must_use]
     pub fn unread_value(self) -> Option<UnreadValue> {
-        UnreadValue::of(self.0.held_value()?)
+        UnreadValue::of(self.0.external_value()?)
     }
 
     /// Whether the change of its value that the caller is about to make must copy that, because another key, a reply
@@ -251,69 +242,6 @@ impl Store {
         Self { promises: Promises::new(promises_max), ..self }
     }
 
-    /// The memory of this store: its limits, what is in use, and the reserve.
-    #[inline(always)]
-    #[must_use]
-    pub const fn memory(&self) -> StoreMemory<'_> {
-        StoreMemory { store: self }
-    }
-
-    /// This store as a cache, which evicts keys at its memory limit.
-    #[inline(always)]
-    #[must_use]
-    pub const fn cache(&self) -> Cache<'_> {
-        Cache { store: self }
-    }
-
-    /// The removal of the expired keys and fields of this store.
-    #[inline(always)]
-    #[must_use]
-    pub const fn expiry(&self) -> Expiry<'_> {
-        Expiry { store: self }
-    }
-
-    /// This store as a replica of a ring.
-    #[inline(always)]
-    #[must_use]
-    pub const fn replica(&self) -> Replica<'_> {
-        Replica { store: self }
-    }
-
-    /// The read sets of the large commands that run on this store.
-    #[inline(always)]
-    #[must_use]
-    pub const fn read_sets(&self) -> ReadSetAccess<'_> {
-        ReadSetAccess { store: self }
-    }
-
-    /// The captures of this store, which read it as it was at one moment.
-    #[inline(always)]
-    #[must_use]
-    pub const fn captures(&self) -> CaptureAccess<'_> {
-        CaptureAccess { store: self }
-    }
-
-    /// The feed of changed keys of this store, and its keyspace notifications.
-    #[inline(always)]
-    #[must_use]
-    pub const fn listeners(&self) -> Listeners<'_> {
-        Listeners { store: self }
-    }
-
-    /// Reads many cells of this store, for snapshots, copies and comparisons.
-    #[inline(always)]
-    #[must_use]
-    pub const fn bulk(&self) -> BulkReader<'_> {
-        BulkReader { store: self }
-    }
-
-    /// The changes of this store that belong to loading it, from its files or from a primary.
-    #[inline(always)]
-    #[must_use]
-    pub const fn loading(&self) -> Loading<'_> {
-        Loading { store: self }
-    }
-
     /// The latest time that any thread has used. Whoever reads it under the lock of a key finds the key expired if an
     /// earlier command has. It stays 0 in a replica, whose keys expire by agreement.
     #[inline]
@@ -384,7 +312,7 @@ impl Store {
             }
             Mutation::Store { value, expires_at, value_type } => {
                 let version = clock.issue_above(entry.last_stamp());
-                self.table.note_issued(version.stamp);
+                self.table.record_issued(version.stamp);
                 copied_bytes = self.store(entry, key, version, expires_at, value_type, value)?;
                 Some(version)
             }
@@ -487,7 +415,7 @@ impl Store {
         let present_bytes = || entry.cell().map_or(0, |cell| cell.value().len());
         let (kept_bytes, added) = match value {
             NewValue::Bytes(bytes) => (0, bytes),
-            NewValue::Held(bytes) => (0, &bytes[..]),
+            NewValue::Shared(bytes) => (0, &bytes[..]),
             NewValue::Integer(number) => (0, digits.format(number).as_bytes()),
             NewValue::Appended(suffix) if present_bytes() <= PATCHED_BYTES_ABOVE => (present_bytes(), suffix),
             NewValue::Unchanged if present_bytes() <= PATCHED_BYTES_ABOVE => (present_bytes(), &[][..]),
@@ -526,7 +454,7 @@ impl Store {
         let make = || Cell::new(version, expires_at, key, kept, added);
         let length = kept.len() + added.len();
         let (cell, copied_bytes) = match value {
-            NewValue::Held(bytes) if is_long(bytes) => {
+            NewValue::Shared(bytes) if is_long(bytes) => {
                 (Cell::holding(version, expires_at, key, bytes.clone()), length)
             }
             // The request was already charged for copying a new value.

@@ -282,7 +282,7 @@ impl<'s> Loader<'s> {
             if removals < dropped.get(key).map_or(cleared, |last| cleared.max(*last)) {
                 continue;
             }
-            self.store.table.notes.note_changed(self.store.table.shard_of(hash.token()));
+            self.store.table.notes.record_changed(self.store.table.shard_of(hash.token()));
             match record {
                 Record::Stored { cell, .. } => self.put(hash, key, cell),
                 Record::Patched { version, .. } => patches.push((*version, hash, *record)),
@@ -307,7 +307,7 @@ impl<'s> Loader<'s> {
         let entry = store.table.entry(hash, key);
         if let Some(sweeps) = &mut self.sweeps {
             let present_bytes = entry.cell().map_or(usize::MAX, |present| present.value().len());
-            sweeps.note_patch(patch.new_bytes().saturating_sub(present_bytes));
+            sweeps.on_patch(patch.new_bytes().saturating_sub(present_bytes));
         }
         match entry.cell() {
             Some(present) if present.version() >= version => return,
@@ -318,13 +318,13 @@ impl<'s> Loader<'s> {
                 return;
             }
         }
-        entry.note_written();
+        entry.record_written();
         if is_unresolved(key, expires_at) {
-            store.unresolved.note_stored(key);
+            store.unresolved.on_stored(key);
         }
         let bytes = cell_bytes(key.len(), patch.new_bytes(), expires_at.is_some());
         if let Some(sweeps) = &mut self.sweeps {
-            sweeps.note_stored(entry.cell(), bytes, expires_at);
+            sweeps.on_stored(entry.cell(), bytes, expires_at);
         }
         let mut exchange = Exchange::new(entry.cell(), bytes, false, 0);
         if self.reserves {
@@ -351,7 +351,7 @@ impl<'s> Loader<'s> {
         self.unpatched.retain(|key, version| version.stamp > until || !spaces.contains(Space::of(key).0));
         if let Purpose::Following { garbage, .. } = &mut self.purpose {
             // Any later cell that the store has already is also in this group or a later one.
-            self.store.table.note_issued(self.latest);
+            self.store.table.record_issued(self.latest);
             return garbage.push(self.store.flush(spaces));
         }
         let table = &self.store.table;
@@ -376,7 +376,7 @@ impl<'s> Loader<'s> {
     pub fn finish(mut self) {
         self.free_expired();
         self.store.memory().set_bytes_max(self.limit_afterwards());
-        self.store.table.note_latest(self.latest);
+        self.store.table.record_latest(self.latest);
     }
 
     fn put(&mut self, hash: KeyHash, key: &[u8], cell: &PeerCell<'_>) {
@@ -389,14 +389,14 @@ impl<'s> Loader<'s> {
         if let Some(sweeps) = &mut self.sweeps {
             match cell.content {
                 Content::Value { value, expires_at: at @ Some(_), .. } => {
-                    sweeps.note_stored(entry.cell(), cell_bytes(key.len(), value.len(), true), at);
+                    sweeps.on_stored(entry.cell(), cell_bytes(key.len(), value.len(), true), at);
                 }
-                _ => sweeps.note_removed(entry.cell()),
+                _ => sweeps.record_removed(entry.cell()),
             }
         }
-        entry.note_written();
+        entry.record_written();
         if let Content::Value { value, value_type, .. } = cell.content {
-            entry.note_fields(value_type, value);
+            entry.record_fields(value_type, value);
         }
         if let Content::Value { value, expires_at, value_type } = cell.content
             && !is_unresolved(key, expires_at)
@@ -406,7 +406,7 @@ impl<'s> Loader<'s> {
         }
         let new = cell_of(key, cell);
         if !new.is_dead() && is_unresolved(key, new.expires_at()) {
-            store.unresolved.note_stored(key);
+            store.unresolved.on_stored(key);
         }
         let (exchange, growth) = exchange_for(&entry, &new, self.reserves);
         store.charge_beyond_limit(&exchange);
@@ -423,7 +423,7 @@ impl<'s> Loader<'s> {
         let entry = self.store.table.entry(hash, key);
         let Some(cell) = entry.cell().filter(|cell| cell.version().stamp <= until) else { return };
         if let Some(sweeps) = &mut self.sweeps {
-            sweeps.note_removed(Some(cell));
+            sweeps.record_removed(Some(cell));
         }
         let reserved = self.reserves && cell.expires();
         self.store.remove(entry, until);
@@ -473,4 +473,13 @@ impl Store {
 #[derive(Clone, Copy)]
 pub struct Loading<'s> {
     pub(crate) store: &'s Store,
+}
+
+impl Store {
+    /// The changes of this store that belong to loading it, from its files or from a primary.
+    #[inline(always)]
+    #[must_use]
+    pub const fn loading(&self) -> Loading<'_> {
+        Loading { store: self }
+    }
 }

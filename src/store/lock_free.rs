@@ -3,7 +3,7 @@
 //! This module knows cells only as words. It is generic in its atomics, so that a model checker runs the same code.
 //!
 //! ```text
-//! reader ─► mark of the shard ─┬─ open ─► undo records: the keys as they were before the writer began
+//! reader ─► seqlock of shard ──┬─ open ─► undo records: the keys as they were before the writer began
 //!                              └────────► view: DashMap's table, and a few recent keys
 //! ```
 

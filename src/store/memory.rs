@@ -253,7 +253,7 @@ impl Memory {
     /// Lowers the limit of values if the allocator holds more unused memory than is allowed for; returns how much it
     /// holds. At least half of the limit stays: memory that will be returned to the system later can be reused by
     /// writes until then.
-    pub(crate) fn note_resident_bytes(&self, bytes: u64, evicts_early: bool) -> u64 {
+    pub(crate) fn on_resident_bytes(&self, bytes: u64, evicts_early: bool) -> u64 {
         let unused = bytes.saturating_sub(self.used_bytes()).saturating_sub(self.dead_bytes());
         let max = self.max_in_force();
         if max < i64::MAX {

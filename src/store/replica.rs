@@ -25,7 +25,7 @@ use crate::table::{LockMode, slept};
 use crate::{LiveCell, Store, is_live};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::cell::{Cell as PeerCell, Content, Kind, Rank, Room, Summary, Supersession};
-use annulus_core::cells::series::Series;
+use annulus_core::cells::patch_chain::PatchChain;
 use annulus_core::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
 use annulus_core::config::coordinator::PROMISE_HOLDS_OFF_MS;
 use annulus_core::patch::{Difference, Patch};
@@ -148,7 +148,7 @@ impl Cells for Store {
     }
 
     fn sync(&self) {
-        self.journal().note_all_relied_on();
+        self.journal().record_all_relied_on();
     }
 }
 
@@ -156,6 +156,15 @@ impl Cells for Store {
 #[derive(Clone, Copy)]
 pub struct Replica<'s> {
     pub(crate) store: &'s Store,
+}
+
+impl Store {
+    /// This store as a replica of a ring.
+    #[inline(always)]
+    #[must_use]
+    pub const fn replica(&self) -> Replica<'_> {
+        Replica { store: self }
+    }
 }
 
 impl<'s> Replica<'s> {
@@ -507,7 +516,7 @@ impl<'s> Replica<'s> {
         seeded_bug!(TransactionsWithoutReserve => let uses_reserve = false);
         let mut allowance = Some(if uses_reserve { Allowance::Transaction } else { from });
         if is_unresolved {
-            self.store.unresolved.note_stored(key);
+            self.store.unresolved.on_stored(key);
         }
         if allowance.is_some_and(Allowance::is_new_data) && kind != Kind::Tombstone && !self.has_ample_room()
         {
@@ -517,7 +526,7 @@ impl<'s> Replica<'s> {
                 self.store.journal().check_space()?;
             }
         }
-        entry.note_written();
+        entry.record_written();
         Ok(allowance)
     }
 
@@ -580,7 +589,7 @@ impl<'s> Replica<'s> {
             Content::Hollow { expires_at } => (&[][..], None, Some(DeadCellKind::Hollow { expires_at })),
             Content::Tombstone => (&[][..], None, Some(DeadCellKind::Tombstone)),
         };
-        entry.note_fields(value_type, value);
+        entry.record_fields(value_type, value);
         if dead_kind.is_none() && entry.overwrite((cell.version, expires_at), value_type, (0, value)) {
             entry.record_change();
             sure();
@@ -646,7 +655,7 @@ fn fitting_patch<'p>(
     let base = base.ok_or_else(|| holds(present))?;
     let patch = match cell.content {
         Content::Value { value, value_type, .. } if value_type == base.value_type() => {
-            Series::decode(value).and_then(|series| series.join(base.value(), buffer))
+            PatchChain::decode(value).and_then(|patch_chain| patch_chain.join(base.value(), buffer))
         }
         _ => None,
     };

@@ -33,19 +33,19 @@ use dashmap::{DashMap, RwLock};
 pub use self::locks::Access;
 pub(crate) use self::locks::{Writing, slept};
 pub(crate) use self::sampling::{Evictable, Search, sample_number};
-pub(crate) use self::several::{HeldShards, Locked};
+pub(crate) use self::several::{Locked, ShardGuards};
 use crate::cell::{Cell, CellRef};
 use crate::config::store::QUEUE_PASSES_MAX;
 use crate::key_locks::table::KeyLocks;
 use crate::lock_free::slots::Slot;
-use crate::lock_free::undo::Mark;
+use crate::lock_free::undo::SeqLock;
 use crate::observe::absences::Absences;
 use crate::observe::announcements::Announcements;
 use crate::observe::capture::Captures;
-use crate::observe::claims::Claims;
 use crate::observe::flags::Observers;
 use crate::observe::journal::Journal;
-pub use crate::shard_lock::mode::{LockMode, ShardTaken};
+use crate::observe::read_sets::ReadSets;
+pub use crate::shard_lock::mode::{LockMode, ShardWouldBlock};
 use crate::shard_lock::shard_queue::{ShardQueue, Standard};
 use crate::table::arcs::Arcs;
 use crate::table::commit::Outlets;
@@ -72,7 +72,7 @@ pub(crate) struct Table {
     pub(crate) notes: ShardNotes,
     pub(crate) journal: Journal,
     pub(crate) announcements: Announcements,
-    pub(crate) claims: Claims,
+    pub(crate) read_sets: ReadSets,
     key_locks: OnceLock<Arc<KeyLocks>>,
     pub(crate) captures: Captures,
     pub(crate) uses: CachePadded<Uses>,
@@ -98,7 +98,7 @@ impl Table {
             notes: ShardNotes::new(shards),
             journal: Journal::default(),
             announcements: Announcements::default(),
-            claims: Claims::default(),
+            read_sets: ReadSets::default(),
             key_locks: OnceLock::new(),
             captures: Captures::default(),
             uses: CachePadded::default(),
@@ -121,15 +121,16 @@ impl Table {
         self.arcs.shard_of(token)
     }
 
-    /// The shard of a hash, with its mark, its head and its lock.
+    /// The shard of a hash, with its seqlock, its head and its lock.
     #[inline(always)]
-    fn parts_of(&self, hash: KeyHash) -> (usize, &Mark<AtomicU64>, &Head, &RwLock<Settled>) {
+    fn parts_of(&self, hash: KeyHash) -> (usize, &SeqLock<AtomicU64>, &Head, &RwLock<Settled>) {
         let (index, locks) = (self.shard_of(hash.token()), self.map.shards());
-        // SAFETY: there are as many arcs as marks, heads and locks. This saves each request several checks of bounds.
+        // SAFETY: there are as many arcs as seqlocks, heads and locks. This saves each request several checks of
+        // bounds.
         unsafe {
             (
                 index,
-                self.outlets.marks.get_unchecked(index),
+                self.outlets.seq_locks.get_unchecked(index),
                 self.heads.get_unchecked(index),
                 locks.get_unchecked(index),
             )
@@ -162,8 +163,8 @@ impl Table {
     /// the lock if it `locks`.
     #[inline(always)]
     pub(crate) fn prefetch_slot(&self, hash: KeyHash, locks: bool) {
-        let (_, mark, head, lock) = self.parts_of(hash);
-        prefetch(std::ptr::from_ref(mark).addr());
+        let (_, seq_lock, head, lock) = self.parts_of(hash);
+        prefetch(std::ptr::from_ref(seq_lock).addr());
         if locks {
             prefetch(std::ptr::from_ref(lock).addr());
         }
@@ -183,11 +184,11 @@ impl Table {
         (hash, key): (KeyHash, &[u8]),
         lock_mode: LockMode,
         read: impl FnOnce(Option<&Cell>) -> R,
-    ) -> Result<R, ShardTaken> {
+    ) -> Result<R, ShardWouldBlock> {
         self.before_lock(lock_mode)?;
         let shard = self.shared(self.shard_of(hash.token()), lock_mode)?;
-        self.journal.note_seen(hash);
-        seeded_bug!(UnsavedCellTold => self.journal.take_awaited());
+        self.journal.record_seen(hash);
+        seeded_bug!(UnsavedCellReturned => self.journal.take_awaited());
         Ok(read(shard.get(hash, key).as_deref()))
     }
 
@@ -198,30 +199,30 @@ impl Table {
         (hash, key): (KeyHash, &[u8]),
         lock_mode: LockMode,
         read: impl FnOnce(Option<&Cell>) -> R,
-    ) -> Result<R, ShardTaken> {
+    ) -> Result<R, ShardWouldBlock> {
         self.before_lock(lock_mode)?;
         let shard = self.shared(self.shard_of(hash.token()), lock_mode)?;
         let found = shard.find(hash, key);
         if self.has(Observers::OF_LOOKUPS) {
             found.filter(|_| self.has(Observers::USES)).into_iter().for_each(|it| self.uses.count(hash, it));
-            self.tell_of_read(hash, key);
+            self.notify_of_read(hash, key);
         }
-        seeded_bug!(UnsavedCellTold => self.journal.take_awaited());
+        seeded_bug!(UnsavedCellReturned => self.journal.take_awaited());
         Ok(read(found.map(|found| found.cell).as_deref()))
     }
 
-    /// Tells the journal and the claims that a command looks at a key, under the lock of its shard.
+    /// Notifies the journal and the read sets that a command looks at a key, under the lock of its shard.
     #[inline(never)]
-    fn tell_of_read(&self, hash: KeyHash, key: &[u8]) {
-        self.journal.note_seen(hash);
-        self.tell_claims_of_read(hash, key, None);
+    fn notify_of_read(&self, hash: KeyHash, key: &[u8]) {
+        self.journal.record_seen(hash);
+        self.notify_read_sets_of_read(hash, key, None);
     }
 
     /// Tells of a lookup by a command that may change the key, whose cell the captures may need first.
     #[inline(never)]
-    pub(crate) fn tell_of_entry(&self, shard: &Shard, hash: KeyHash, key: &[u8]) {
-        self.journal.note_seen(hash);
-        self.tell_claims_of_read(hash, key, None);
+    pub(crate) fn notify_of_entry(&self, shard: &Shard, hash: KeyHash, key: &[u8]) {
+        self.journal.record_seen(hash);
+        self.notify_read_sets_of_read(hash, key, None);
         if self.has(Observers::CAPTURES) {
             self.keep_for_captures(self.shard_of(hash.token()), key, shard.get(hash, key).as_deref());
         }
@@ -239,7 +240,7 @@ impl Table {
         &self,
         (hash, key): (KeyHash, &[u8]),
         lock_mode: LockMode,
-    ) -> Result<Entry<'_>, ShardTaken> {
+    ) -> Result<Entry<'_>, ShardWouldBlock> {
         Ok(Entry::find(self, self.writing(self.shard_of(hash.token()), lock_mode)?, hash, key))
     }
 
@@ -278,7 +279,7 @@ impl Table {
         shard: &Shard,
         visit: impl FnOnce(&mut dyn Iterator<Item = (Token, CellRef<'_>)>),
     ) {
-        self.journal.note_all_seen();
+        self.journal.record_all_seen();
         visit(&mut shard.cells().map(|cell| (KeyHash::of(cell.key(), self.seed).token(), cell)));
     }
 
@@ -292,11 +293,11 @@ impl Table {
     ) -> usize {
         // A worker that holds the lock may be about to store a cell, and has not noted it yet.
         let shard = self.reading(index);
-        self.journal.note_all_seen();
+        self.journal.record_all_seen();
         if self.notes.is_quiet(index, above) {
             return 0;
         }
-        self.journal.note_all_relied_on();
+        self.journal.record_all_relied_on();
         let mut highest = Stamp::default();
         for cell in shard.prefetched_cells() {
             let stamp = cell.version().stamp;
@@ -305,7 +306,7 @@ impl Table {
                 visit(KeyHash::of(cell.key(), self.seed), &cell);
             }
         }
-        self.notes.note_walked(index, highest);
+        self.notes.record_walked(index, highest);
         shard.len()
     }
 
@@ -322,16 +323,16 @@ impl Table {
 
     /// Records a stamp that was issued for a cell, before the cell is stored.
     #[inline]
-    pub(crate) fn note_issued(&self, stamp: Stamp) {
+    pub(crate) fn record_issued(&self, stamp: Stamp) {
         if stamp.0 > self.issued.load(Ordering::Relaxed) {
             self.issued.fetch_max(stamp.0.saturating_add(1 << STAMP_COUNTER_BITS), Ordering::Relaxed);
         }
     }
 
     /// Has new cells get versions above `latest`, whatever the clock says: the store had such ones before.
-    pub(crate) fn note_latest(&self, latest: Stamp) {
-        self.note_issued(latest);
-        self.notes.note_all_removed(latest);
+    pub(crate) fn record_latest(&self, latest: Stamp) {
+        self.record_issued(latest);
+        self.notes.record_all_removed(latest);
     }
 }
 

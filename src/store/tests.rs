@@ -4,6 +4,7 @@
 
 mod cache;
 mod capture;
+mod contended_cache;
 mod dead;
 mod defragmenting;
 mod expiry;
@@ -19,7 +20,6 @@ mod scan;
 mod shards;
 mod skipping;
 mod spaces;
-mod taken_cache;
 mod threads;
 mod versions;
 

@@ -44,7 +44,8 @@ impl Portion {
 pub struct Demand {
     adds: bool,
     consumes: bool,
-    /// Whether an earlier request of the same series has only added data, and whether one has also consumed some.
+    /// Whether an earlier request of the same command batch has only added data, and whether one has also consumed
+    /// some.
     has_only_added: bool,
     has_added: bool,
 }
@@ -52,12 +53,12 @@ pub struct Demand {
 impl Demand {
     /// Adds the purpose of a command.
     #[inline]
-    pub fn note(&mut self, purpose: Purpose) {
+    pub fn record(&mut self, purpose: Purpose) {
         self.adds |= purpose == Purpose::Adds;
         self.consumes |= purpose == Purpose::Consumes;
     }
 
-    /// Ends a request of a series. What it has consumed entitles no other request to the reserve.
+    /// Ends a request of a command batch. What it has consumed entitles no other request to the reserve.
     #[inline]
     pub fn end_request(&mut self) {
         let (has_only_added, has_added) = (self.share() == Portion::Nothing, self.share() != Portion::Whole);

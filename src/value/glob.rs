@@ -238,7 +238,7 @@ impl Pattern {
 
     /// Bytes of allocated memory.
     #[must_use]
-    pub fn held_bytes(&self) -> usize {
+    pub fn allocated_bytes(&self) -> usize {
         self.elements.capacity() * size_of::<Element>()
             + self.sets.capacity() * size_of::<ByteSet>()
             + self.fallbacks.capacity() * size_of::<u32>()

@@ -49,7 +49,7 @@ pub enum NewValue<'a> {
     /// A copy of these bytes.
     Bytes(&'a [u8]),
     /// These bytes, shared instead of copied if they are long.
-    Held(&'a Bytes),
+    Shared(&'a Bytes),
     /// The present value followed by these bytes.
     Appended(&'a [u8]),
     /// The present value with `part` written at `offset`, and extended with zeros if it is shorter.
@@ -77,7 +77,7 @@ impl NewValue<'_> {
             Self::Spliced { offset, part } => Some(present_bytes.max(offset + part.len())),
             Self::Patched(patch) => Some(patch.new_bytes()),
             Self::Unchanged => Some(present_bytes),
-            Self::Bytes(_) | Self::Held(_) | Self::Integer(_) => None,
+            Self::Bytes(_) | Self::Shared(_) | Self::Integer(_) => None,
         }
     }
 
@@ -89,7 +89,7 @@ impl NewValue<'_> {
             Self::Patched(patch) => return patch.apply(value),
             Self::Appended(suffix) => return value.extend_from_slice(suffix),
             Self::Spliced { offset, part } => return splice(value, offset, part),
-            Self::Held(whole) => whole,
+            Self::Shared(whole) => whole,
             Self::Bytes(whole) => whole,
             Self::Integer(number) => digits.format(number).as_bytes(),
         };
@@ -104,7 +104,7 @@ impl NewValue<'_> {
             Self::Patched(patch) => draft.apply(patch),
             Self::Appended(suffix) => draft.write(draft.view().len(), suffix),
             Self::Spliced { offset, part } => draft.write(offset, part),
-            Self::Held(_) | Self::Bytes(_) | Self::Integer(_) => self.apply_to(draft.replace()),
+            Self::Shared(_) | Self::Bytes(_) | Self::Integer(_) => self.apply_to(draft.replace()),
         }
     }
 }
@@ -135,7 +135,7 @@ impl Edited {
     pub fn shared_value(&self) -> Option<&Bytes> {
         self.base
             .as_ref()
-            .filter(|base| self.edits.held_bytes() == 0 && self.edits.value_bytes() == base.len())
+            .filter(|base| self.edits.allocated_bytes() == 0 && self.edits.value_bytes() == base.len())
     }
 }
 

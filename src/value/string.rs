@@ -90,7 +90,7 @@ pub fn set_range<'v>(
         Some(current) => (NewValue::Spliced { offset, part }, current.expires_at),
         None => {
             *made = Bytes::from(spliced(&[], offset, part));
-            (NewValue::Held(made), None)
+            (NewValue::Shared(made), None)
         }
     };
     Ok((Mutation::string(value, expires_at), before.max(end)))
@@ -246,7 +246,7 @@ mod tests {
             assert_eq!(spliced(before, offset, part), after);
         }
         let after = Bytes::from_static(b"\0x");
-        let created = Mutation::string(NewValue::Held(&after), None);
+        let created = Mutation::string(NewValue::Shared(&after), None);
         assert_eq!(set_range(None, 1, b"x", 2, &mut changed), Ok((created, 2)));
         // An empty part creates no key and exceeds no limit, at any offset.
         assert_eq!(set_range(None, usize::MAX, b"", 2, &mut changed), Ok((Mutation::Keep, 0)));

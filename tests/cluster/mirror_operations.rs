@@ -364,7 +364,7 @@ fn the_cluster_client_goes_to_the_primary_and_to_its_successor() {
     settle(&cluster, first);
     exits(&cluster, first, &format!("switch-over {}", name(third)), 0);
     exits(&cluster, first, "wait --timeout 30", 0);
-    // The last primary passes the connection on, until the client renews what it knows of the cluster.
+    // The last primary proxies the connection, until the client renews what it knows of the cluster.
     assert!(writes_without(&cluster, &[]));
     // No event tells when that is due.
     std::thread::sleep(annulus::config::client::KNOWLEDGE_LASTS);

@@ -37,7 +37,7 @@ pub(crate) mod metrics;
 mod mirror_data;
 mod mirror_monitoring;
 mod mirror_operations;
-mod mirror_passing;
+mod mirror_proxy;
 mod mirror_sessions;
 mod mirror_settings;
 mod moves;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use annulus::message::consensus::Message;
 use annulus::message::control::{ClockMessage, ClockReadings, ControlMessage};
 use annulus::message::peer::{
-    Cell, Content, Fetch, HeldSpan, List, OperationId, Proposal, Proposed, ReplicaRequest, ReplicaTask,
-    Report, Room,
+    Cell, Content, Fetch, List, OperationId, Proposal, Proposed, ReplicaRequest, ReplicaTask, Report, Room,
+    SpanDigest,
 };
 use annulus::message::topology::{Topology, TopologyChange};
 use annulus::protocol::FrameLimits;
@@ -61,7 +61,7 @@ fn request(random: &mut Rng, known: &Topology, out: &mut Vec<u8>) {
             let from = Token(random.u64(..));
             let held = random
                 .bool()
-                .then(|| HeldSpan { last: Token(random.u64(from.0..)), digest: random.u64(..2) });
+                .then(|| SpanDigest { last: Token(random.u64(from.0..)), digest: random.u64(..2) });
             return encode_fetch(&Fetch { operation, epoch, from }, held, out);
         }
         7 => {

@@ -12,7 +12,7 @@ use support::mocks::serve;
 
 use crate::cluster::nodes::Cluster;
 
-/// Passes connections on to `target`, and counts their bytes in both directions. Returns where it listens.
+/// Proxies connections to `target`, and counts their bytes in both directions. Returns where it listens.
 fn counting_relay(target: SocketAddr, bytes: &Arc<AtomicU64>) -> SocketAddr {
     let bytes = Arc::clone(bytes);
     let count = move |count: usize| _ = bytes.fetch_add(count as u64, Ordering::Relaxed);

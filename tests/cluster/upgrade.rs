@@ -187,7 +187,7 @@ fn no_connection_outlives_its_scripts_during_an_upgrade() {
     switch_over(&cluster, 0);
     let is_mixed = cluster.resp(0).info("protocol") < u64::from(ProtocolVersions::V26);
     upgrade(&mut cluster, 2);
-    // The new node passes sessions on to a successor of the former release, takes them, and gives them.
+    // The new node proxies sessions to a successor of the former release, takes them, and gives them.
     for (heir, nodes) in [(1, &[2][..]), (2, &[0, 1, 2]), (0, &[0, 1, 2])] {
         let mut users: Vec<_> = nodes.iter().map(|node| ScriptUser::new(&cluster, *node, "mixed")).collect();
         let mut native = cluster.native(2, Level::Quorum);

@@ -240,12 +240,12 @@ impl Replicas {
     }
 
     fn done(&mut self, operation: usize, answer: Answer, cell: Cell) {
-        let is_told = match self.told {
+        let is_reported = match self.told {
             Told::All => true,
             Told::OfValues => cell.value.is_some(),
             Told::None => false,
         };
-        let version = VersionRank::new(cell.version).filter(|_| is_told);
+        let version = VersionRank::new(cell.version).filter(|_| is_reported);
         let active = &mut self.active[operation];
         active.is_over = true;
         self.history.done(active.id, answer, version, self.now);

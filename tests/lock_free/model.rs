@@ -11,7 +11,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 
 use annulus::store::lock_free::reader::{Met, read, read_quiet};
 use annulus::store::lock_free::slots::{ADDRESS_BITS, OwnedView, Published, Settled, View, with_fingerprint};
-use annulus::store::lock_free::undo::{Before, Mark, Undo};
+use annulus::store::lock_free::undo::{Before, SeqLock, Undo};
 use annulus::store::lock_free::word::Word;
 use loom::sync::atomic::{self, AtomicU64};
 
@@ -73,7 +73,7 @@ fn has_key(key: u64) -> impl Fn(u64) -> bool + Copy {
 /// Two shards. A key is its own hash, and its lowest bit is its shard.
 #[derive(Default)]
 pub(super) struct Shards {
-    marks: [Mark<Modelled>; 2],
+    marks: [SeqLock<Modelled>; 2],
     views: [Published<Modelled>; 2],
     /// The last commit of which the journal knows.
     pub(super) journal: Modelled,

@@ -93,7 +93,7 @@ fn subcommands_have_arities() {
     assert_eq!(described("config|none"), described("none"));
 }
 
-/// Switches on all that CLIENT INFO shows. In a mirror, the first CLIENT INFO passes the session on.
+/// Switches on all that CLIENT INFO shows. In a mirror, the first CLIENT INFO proxies the session.
 pub(crate) fn assert_switches_are_shown(client: &mut Client) {
     for line in ["CLIENT NO-TOUCH ON", "CLIENT NO-EVICT ON", "READONLY", "CLIENT CAPA redirect"] {
         converse(client, &[(line, "+OK")]);

@@ -25,7 +25,7 @@ pub(crate) fn tracking(mut client: Client, options: &str) -> Client {
 
 /// Asserts that a client is told of exactly these keys before the reply to its next command.
 #[track_caller]
-fn is_told(client: &mut Client, keys: &[&str]) {
+fn is_reported(client: &mut Client, keys: &[&str]) {
     let messages: Vec<String> = keys.iter().map(|key| invalidates(key)).chain(["+PONG".to_owned()]).collect();
     says(client, "PING", &messages.join(" "));
 }
@@ -173,7 +173,7 @@ fn a_key_that_was_read_is_invalidated_once_by_any_change() {
     says(writer, "SET k 1", "+OK");
     says(reader, "GET k;GET absent", "$1 1 _");
     says(writer, "SET k 2 NX;DEL absent;SCRIPT FLUSH", "$-1 :0 +OK");
-    is_told(reader, &[]);
+    is_reported(reader, &[]);
     assert_eq!(
         ["clients", "total_keys", "total_items"].map(|it| writer.info(&format!("tracking_{it}"))),
         [1, 2, 2]
@@ -217,9 +217,9 @@ fn reads_in_transactions_and_scripts_are_tracked_as_the_client_has_opted() {
     ] {
         let reader = &mut tracking(Client::connect(node.address()), options);
         commands.split(';').for_each(|command| _ = reader.call(&command.split(' ').collect::<Vec<_>>()));
-        is_told(reader, &[]);
+        is_reported(reader, &[]);
         says(writer, "MSET a 1 b 1 c 1 d 1", "+OK");
-        is_told(reader, told);
+        is_reported(reader, told);
     }
     let reader = &mut tracking(Client::connect(node.address()), "");
     says(

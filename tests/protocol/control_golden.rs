@@ -296,12 +296,12 @@ fn the_changes_that_version_18_adds() {
         "10 00 00 00 42 00 00 00 00 00 00 00 16 00 05 01 02 00 01 03",
     );
     for (standing, golden) in [
-        (Standing::Whole, "11 00 00 00 42 00 00 00 00 00 00 00 16 01 05 02 04 03 09 00 07"),
+        (Standing::InSync, "11 00 00 00 42 00 00 00 00 00 00 00 16 01 05 02 04 03 09 00 07"),
         (
             Standing::Witness { has_files: true },
             "12 00 00 00 42 00 00 00 00 00 00 00 16 01 05 02 04 03 09 01 01 07",
         ),
-        (Standing::Forgetful, "11 00 00 00 42 00 00 00 00 00 00 00 16 01 05 02 04 03 09 02 07"),
+        (Standing::Recovering, "11 00 00 00 42 00 00 00 00 00 00 00 16 01 05 02 04 03 09 02 07"),
     ] {
         let report =
             MemberReport { position: GroupPosition { term: 3, number: 9 }, standing, time: WallTime(7) };
@@ -337,7 +337,7 @@ fn the_state_that_version_18_adds() {
         last_primary: Some(reign(two, true)),
         waits_out_lease: true,
         succession: Succession { prefers: None, avoids: Some(two) },
-        reports: [(one, MemberReport { position, standing: Standing::Whole, time: WallTime(7) })].into(),
+        reports: [(one, MemberReport { position, standing: Standing::InSync, time: WallTime(7) })].into(),
         doubts: [two].into(),
         switch_over: Some(Succession { prefers: Some(two), avoids: None }),
         changing: Some(three),
@@ -437,7 +437,7 @@ fn handshakes() {
         (Purpose::Follow, "09"),
         (Purpose::Heartbeats, "0C"),
         (Purpose::Pass, "0A"),
-        (Purpose::Trunk, "0B"),
+        (Purpose::MuxLink, "0B"),
     ] {
         let handshake = Handshake { purpose, cluster: ClusterId(7), node: NodeNumber(3), process_id };
         let mut bytes = encode_handshake(&handshake);

@@ -1,7 +1,7 @@
 //! Pins the bytes of messages between nodes about many keys, as `peer_golden` does for single keys.
 
 use annulus::message::peer::{
-    CollectionFloor, Content, Fetch, HeldSpan, List, RangeRequest, RangeStep, SliceDigest,
+    CollectionFloor, Content, Fetch, List, RangeRequest, RangeStep, SliceDigest, SpanDigest,
 };
 use annulus::protocol::page::{
     PageWriter, begin_inventory, encode_digests, encode_fetch, encode_list, encode_range_request,
@@ -18,7 +18,7 @@ fn recovery() {
         hex(&out),
         "1C 00 00 00 09 00 00 00 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 06 07 00 00 00 00 00 00"
     );
-    let (mut out, held) = (Vec::new(), [HeldSpan { last: Token(9), digest: 0x0B0A }]);
+    let (mut out, held) = (Vec::new(), [SpanDigest { last: Token(9), digest: 0x0B0A }]);
     encode_fetch(&Fetch { operation: OPERATION, epoch: Epoch(5), from: Token(6) }, held, &mut out);
     assert_eq!(hex(&out[32..]), "09 00 00 00 00 00 00 00 0A 0B 00 00 00 00 00 00");
     let mut out = Vec::new();

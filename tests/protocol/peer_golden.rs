@@ -34,11 +34,11 @@ fn request_is(task: ReplicaTask<'_>, golden: &str) {
 }
 
 /// A patch that makes a value of 7 bytes, with `v` at offset 6, as a series of one.
-const SERIES: &[u8] = b"\x11\0\0\0\x07\0\0\0\xA1\xA2\xA3\xA4\x06\0\0\0\x01\0\0\0v";
+const PATCH_CHAIN: &[u8] = b"\x11\0\0\0\x07\0\0\0\xA1\xA2\xA3\xA4\x06\0\0\0\x01\0\0\0v";
 
 #[test]
 fn patches_are_these_bytes() {
-    let series = "11 00 00 00 07 00 00 00 A1 A2 A3 A4 06 00 00 00 01 00 00 00 76";
+    let patch_chain = "11 00 00 00 07 00 00 00 A1 A2 A3 A4 06 00 00 00 01 00 00 00 76";
     let (head, key) = ("E8 03 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 03 00 00 00", "6B 65 79");
     let [next, base, version, none] = [
         "03 00 00 E5 68 C8 98 01 01 04",
@@ -49,14 +49,14 @@ fn patches_are_these_bytes() {
     .map(|bytes| format!("{bytes} 00 00"));
     let [before, after] =
         [VERSION.stamp.0 - 1, VERSION.stamp.0 + 1].map(|stamp| Version { stamp: Stamp(stamp), ..VERSION });
-    let cell = Cell { version: VERSION, content: Content::string(SERIES, None) };
+    let cell = Cell { version: VERSION, content: Content::string(PATCH_CHAIN, None) };
     request_is(
         ReplicaTask::Patch { base: before, cell, next: Some(after) },
-        &format!("54 00 00 00 0F 01 {head} {next} {base} {version} {key} {series}"),
+        &format!("54 00 00 00 0F 01 {head} {next} {base} {version} {key} {patch_chain}"),
     );
     request_is(
         ReplicaTask::CatchUp { base: Some(before), cell },
-        &format!("48 00 00 00 21 01 {head} {base} {version} {key} {series}"),
+        &format!("48 00 00 00 21 01 {head} {base} {version} {key} {patch_chain}"),
     );
     request_is(
         ReplicaTask::CatchUp { base: None, cell: cell.summary().with(b"v") },
@@ -67,15 +67,16 @@ fn patches_are_these_bytes() {
 #[test]
 fn patches_that_are_malformed_or_make_a_value_too_long_are_refused() {
     let limits = FrameLimits { value_bytes_max: 100, ..FrameLimits::default() };
-    let with = |at: usize, byte: u8| [SERIES, &SERIES[..at], &[byte], &SERIES[at + 1..]].concat();
-    for (series, is_valid) in [
+    let with =
+        |at: usize, byte: u8| [PATCH_CHAIN, &PATCH_CHAIN[..at], &[byte], &PATCH_CHAIN[at + 1..]].concat();
+    for (patch_chain, is_valid) in [
         (with(4, 100), true),
         (with(4, 101), false),
         (with(4, 6), false),
         (with(0, 18), false),
         (Vec::new(), false),
     ] {
-        let cell = Cell { version: VERSION, content: Content::string(&series, None) };
+        let cell = Cell { version: VERSION, content: Content::string(&patch_chain, None) };
         for task in [
             ReplicaTask::Patch { base: VERSION, cell, next: None },
             ReplicaTask::CatchUp { base: Some(VERSION), cell },

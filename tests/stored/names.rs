@@ -114,16 +114,18 @@ impl Survey {
         Process::spawn(command.current_dir(&self.directory).stderr(Stdio::null()))
     }
 
-    fn note_fields(&mut self, path: &str, value: &Value) {
+    fn record_fields(&mut self, path: &str, value: &Value) {
         match value {
             Value::Object(fields) => {
                 for (name, value) in fields {
                     let path = format!("{path}.{name}");
-                    self.note_fields(&path, value);
+                    self.record_fields(&path, value);
                     self.names.insert(path);
                 }
             }
-            Value::Array(items) => items.iter().for_each(|item| self.note_fields(&format!("{path}[]"), item)),
+            Value::Array(items) => {
+                items.iter().for_each(|item| self.record_fields(&format!("{path}[]"), item))
+            }
             _ => {}
         }
     }
@@ -134,7 +136,7 @@ impl Survey {
         }
         let output = self.print(&format!("{command} --json {more}"));
         for value in serde_json::Deserializer::from_str(&output).into_iter::<Value>() {
-            self.note_fields(&format!("json {command}: "), &value.expect(command));
+            self.record_fields(&format!("json {command}: "), &value.expect(command));
         }
     }
 

@@ -23,9 +23,9 @@ use annulus::protocol::handshake::{HANDSHAKE_BYTES, decode_handshake, encode_han
 use annulus::protocol::heartbeat::MirrorHeartbeat;
 use annulus::protocol::metadata::{decode_metadata, encode_metadata, seal};
 use annulus::protocol::mirror::{decode_streamed, encode_streamed};
+use annulus::protocol::mux_link::{decode_mux_frame, encode_mux_frame};
 use annulus::protocol::page::{PageWriter, encode_fetch_beside, encode_list};
 use annulus::protocol::page::{begin_inventory, encode_digests, encode_range_request};
-use annulus::protocol::passed_session::{decode_session, encode_session};
 use annulus::protocol::peer::{
     PeerMessage, decode_peer, encode_answer, encode_heartbeat, encode_last_acceptance, encode_proposal,
     encode_replica_request,
@@ -33,8 +33,8 @@ use annulus::protocol::peer::{
 use annulus::protocol::preamble::{
     PREAMBLE_BYTES, decode_greeting, decode_preamble, encode_greeting, encode_preamble,
 };
+use annulus::protocol::proxied_session::{decode_session, encode_session};
 use annulus::protocol::resp::request::{Argument, Arguments, Parsed, parse};
-use annulus::protocol::trunk::{decode_trunk_frame, encode_trunk_frame};
 use annulus::protocol::{FrameLimits, ProtocolError};
 use annulus::types::{Incarnation, NodeNumber, Timestamp};
 use foca::Codec;
@@ -301,9 +301,9 @@ pub fn openings(bytes: &[u8]) {
             assert_eq!(decode_session(&again), Ok(Some((session, again.len()))));
         }
         let frame = [&[bytes.last().map_or(0, |kind| kind % 12); 9], bytes].concat();
-        if let Ok(Some((decoded, length))) = decode_trunk_frame(&frame) {
+        if let Ok(Some((decoded, length))) = decode_mux_frame(&frame) {
             let mut again = Vec::new();
-            encode_trunk_frame(&decoded, &mut again);
+            encode_mux_frame(&decoded, &mut again);
             assert_eq!(again, frame[..length]);
         }
     }

@@ -248,7 +248,7 @@ pub enum SeededBug {
     /// A node serves with an old copy of its values.
     OldCopyTrusted,
     /// A replica answers a read with a cell that is not on disk yet.
-    UnsavedCellTold,
+    UnsavedCellReturned,
     /// A node that may lack its last writes counts toward quorums.
     LostTailTrusted,
     /// A node counts toward quorums with what it could read of damaged files.
@@ -294,11 +294,11 @@ pub enum SeededBug {
     /// SUBSCRIBE is answered before other nodes know of it.
     SubscribedBeforeKnown,
     /// A node is not told the subscriptions again after its link broke.
-    SubscriptionsNotToldAgain,
+    SubscriptionsNotReportedAgain,
     /// Clients keep their caches although a link on which changes were reported is lost.
     LostLinkKeepsCaches,
     /// A node is not asked again to report changes after its link broke.
-    PrefixesNotToldAgain,
+    PrefixesNotReportedAgain,
     /// An invalidation is sent before the reply to a read that began earlier.
     InvalidationOvertakesReply,
     /// Dead nodes are not probed.
@@ -380,11 +380,11 @@ pub enum SeededBug {
     /// A program goes on with a further key that another worker may have used at a later time.
     FurtherKeyOfLaterTime,
     /// A program goes on without a further key whose shard is taken, and its result is stored.
-    TakenShardIgnored,
+    LockedShardIgnored,
     /// The reply to a request that a helper has run does not wait for the group of its changes.
     HelperForgetsGroup,
     /// The result of a large program is stored although a key that it has read has changed.
-    ClaimedChangeIgnored,
+    ReadSetChangeIgnored,
     /// A large program takes effect before an EXEC that has found its watched key unchanged.
     CheckOfWatchIsNoRead,
     /// A key is not locked for the blocked client that a push has woken.
@@ -398,7 +398,7 @@ pub enum SeededBug {
     /// A command about all keys lets pushes wake further clients while it waits.
     ScanNeverGetsItsTurn,
     /// A request that waits for a key may be passed any number of times.
-    PassedRequestWaitsOn,
+    ProxiedRequestWaitsOn,
     /// A woken client tries its keys in the order of its command, and not in that of their wake-ups.
     WaiterTakesLaterPush,
     /// The task of a connection that the node closes is not cancelled.
@@ -418,7 +418,7 @@ pub enum SeededBug {
     /// A member whose store is being replaced is chosen as the primary.
     WitnessChosen,
     /// The report of a member that may have lost groups counts.
-    ForgetfulReports,
+    RecoveringReports,
     /// The members change again before a term with the last change has opened.
     MembersChangeAtOnce,
     /// A new primary begins before a time that the lease of the last one has covered.
@@ -482,7 +482,7 @@ pub enum SeededBug {
     /// A member that has restarted without its groups takes itself for whole.
     RestartedCounts,
     /// A forgetful member is whole before it has caught up.
-    WholeBeforeCaughtUp,
+    InSyncBeforeCaughtUp,
     /// A former primary keeps the cells of its uncommitted groups.
     OwnGroupsKept,
     /// A follower's log does not mark the groups of a rewind.
@@ -530,29 +530,29 @@ pub enum SeededBug {
     /// A follower holds the group of a durable request without syncing it.
     DurableGroupNotSynced,
     /// A follower sends a client's first requests again if the primary has not answered them.
-    PassedRequestRepeated,
-    /// A follower passes a client on without asking whether the primary still serves.
-    PassedWithoutAdmission,
-    /// A circuit sends whatever its other end has read.
-    CircuitWithoutWindow,
-    /// A follower closes the clients of a former primary whose trunk has paused for a moment.
+    ProxiedRequestRepeated,
+    /// A follower proxies a client without asking whether the primary still serves.
+    ProxiedWithoutAdmission,
+    /// A mux stream sends whatever its other end has read.
+    MuxStreamWithoutWindow,
+    /// A follower closes the clients of a former primary whose mux link has paused for a moment.
     LateReplyGivenUp,
-    /// A primary serves the blocked clients of a trunk that has no lease.
+    /// A primary serves the blocked clients of a mux link that has no lease.
     WaiterServedWithoutLease,
-    /// A follower gives up its clients for silence while their trunk may have a lease.
-    TrunkLeaseNotWaitedOut,
+    /// A follower gives up its clients for silence while their mux link may have a lease.
+    MuxLinkLeaseNotWaitedOut,
     /// A command at the level `all` that has waited is answered when a majority has its change.
     LateCommandForgetsAll,
     /// A member that a large change keeps behind is missing for the level `all`.
     SlowMemberIsMissing,
     /// A client whose reply waits for its commit counts as idle, and as one that does not read.
-    HeldReplyTimesOut,
+    PendingReplyTimesOut,
     /// CLIENT KILL closes only connections that have reached the primary.
     KillStaysOnPrimary,
-    /// A new trunk does not carry the kills that its other end has missed.
+    /// A new mux link does not carry the kills that its other end has missed.
     MissedKillForgotten,
     /// A session that is on its way to the primary during a kill goes on.
-    PassedSessionEscapesKill,
+    ProxiedSessionEscapesKill,
     /// A primary ignores the memory limits of its followers.
     LimitsOfFollowersIgnored,
     /// A primary counts the followers that are in step only when it sends a heartbeat.
@@ -756,9 +756,9 @@ pub enum SeededBug {
     /// A link that was accepted before the goodbye completes its handshake after it, and gets none.
     HandshakeAfterGoodbye,
     /// A series ends after the time at which a single script counts as slow.
-    SeriesTimedAsOneScript,
+    BatchTimedAsOneScript,
     /// The commands of a series that has taken too long run one by one.
-    SlowSeriesRunsOneByOne,
+    SlowBatchRunsOneByOne,
     /// So do the programs of such an attempt.
     SlowAttemptRunsOneByOne,
     /// A script that needs a helper shares no attempt.
@@ -772,9 +772,9 @@ pub enum SeededBug {
     /// A round that a majority has accepted starts over in the next epoch if the forwarding node has not yet replied.
     ChosenRoundStartsOver,
     /// Pipelined changes of a collection run as one program although a client is blocked on their key.
-    SeriesPassesBlockedClients,
+    BatchPassesBlockedClients,
     /// The same, if a change of another collection comes first.
-    SeriesLooksAtOneKey,
+    BatchLooksAtOneKey,
     /// A node that is no longer a home goes on with the programs that have come to it.
     FormerHomeCompetes,
     /// A waiter that was served keeps its place at a key if a renewal has crossed its last try.
@@ -796,13 +796,13 @@ pub enum SeededBug {
     /// A read that has waited on a follower is answered from a store that was emptied meanwhile.
     ReadOutlastsStore,
     /// A waiter that leaves while the shard of its key is taken wakes nobody.
-    TakenShardEndsWakeUps,
+    LockedShardEndsWakeUps,
     /// A change of a user that the node knows only in an older revision is refused.
     OutdatedUserChangeRefused,
     /// A change of outdated users is refused if the leader's denial comes so late that the request was repeated.
     RepeatedUserChangeRefused,
     /// The requests of a series run one by one as soon as it has found a shard taken.
-    TakenShardEndsSeries,
+    LockedShardEndsBatch,
     /// MGET and EXISTS do not check that the keys which they have read without locks were so at one moment.
     KeysReadOnce,
     /// Nor does a program that only reads.
@@ -812,7 +812,7 @@ pub enum SeededBug {
     /// A connection moves to another worker while all workers are asked about theirs.
     ConnectionMovesDuringSurvey,
     /// A connection moves before its held replies have left.
-    ConnectionMovesWithHeldReplies,
+    ConnectionMovesWithPendingReplies,
     /// A subscriber moves without its subscriptions.
     ListenerMoves,
     /// A connection that has moved keeps the rules that its user had before.
@@ -846,7 +846,7 @@ pub enum SeededBug {
     /// A member that becomes the primary without a hand-over keeps the scripts that it has.
     StaleScriptsKept,
     /// A full cache refuses a write because the shards from which it would evict are taken.
-    TakenShardRefusesWrite,
+    LockedShardRefusesWrite,
     /// Background work skips a taken shard for ever.
     SkippedShardStarves,
     /// A primary stops its clients before its heir has the scripts.

@@ -26,7 +26,7 @@ pub(crate) const KINDS: [Kind; 5] = [Kind::Plain, Kind::Agreed, Kind::Counter, K
 
 /// What a client asks of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Asked {
+pub(crate) enum CheckedOperation {
     /// To store a value that lasts.
     Put,
     /// To store one that does not.
@@ -61,14 +61,18 @@ impl Kind {
     }
 
     /// What a client asks that has drawn this number.
-    pub(crate) fn request(self, drawn: u8) -> Asked {
+    pub(crate) fn request(self, drawn: u8) -> CheckedOperation {
         match (self, drawn) {
-            (Self::Plain, 0..8) | (Self::Agreed, 0..5) | (Self::Mixed, 0..7) => Asked::Put,
-            (Self::Plain, 8..10) | (Self::Agreed, 5) | (Self::Fleeting, 0..6) => Asked::PutToExpire,
-            (Self::Agreed, 6..10) | (Self::Mixed, 7..9) => Asked::Compare,
-            (Self::Plain, 10) | (Self::Agreed, 10 | 11) | (Self::Mixed, 9) => Asked::Remove,
-            (Self::Counter, 0..12) | (Self::Mixed, 10..13) | (Self::Fleeting, 6..12) => Asked::Increment,
-            _ => Asked::Read,
+            (Self::Plain, 0..8) | (Self::Agreed, 0..5) | (Self::Mixed, 0..7) => CheckedOperation::Put,
+            (Self::Plain, 8..10) | (Self::Agreed, 5) | (Self::Fleeting, 0..6) => {
+                CheckedOperation::PutToExpire
+            }
+            (Self::Agreed, 6..10) | (Self::Mixed, 7..9) => CheckedOperation::Compare,
+            (Self::Plain, 10) | (Self::Agreed, 10 | 11) | (Self::Mixed, 9) => CheckedOperation::Remove,
+            (Self::Counter, 0..12) | (Self::Mixed, 10..13) | (Self::Fleeting, 6..12) => {
+                CheckedOperation::Increment
+            }
+            _ => CheckedOperation::Read,
         }
     }
 }
@@ -80,11 +84,17 @@ mod tests {
     #[test]
     fn keys_mix_plain_writes_and_changes_and_values_that_expire_are_added_to() {
         let asks = |kind: Kind, asked| (0..DRAWS).any(|drawn| kind.request(drawn) == asked);
-        assert!(asks(Kind::Mixed, Asked::Put) && asks(Kind::Mixed, Asked::Increment));
-        assert!(asks(Kind::Fleeting, Asked::PutToExpire) && asks(Kind::Fleeting, Asked::Increment));
+        assert!(asks(Kind::Mixed, CheckedOperation::Put) && asks(Kind::Mixed, CheckedOperation::Increment));
+        assert!(
+            asks(Kind::Fleeting, CheckedOperation::PutToExpire)
+                && asks(Kind::Fleeting, CheckedOperation::Increment)
+        );
         for kind in KINDS {
-            assert!(asks(kind, Asked::Read), "{kind:?}");
-            assert!(kind.is_bare() || !asks(kind, Asked::Increment), "{kind:?} holds more than a number");
+            assert!(asks(kind, CheckedOperation::Read), "{kind:?}");
+            assert!(
+                kind.is_bare() || !asks(kind, CheckedOperation::Increment),
+                "{kind:?} holds more than a number"
+            );
         }
     }
 }

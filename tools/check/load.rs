@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::expiry::{Expiring, STEP, add_removals};
-use crate::kinds::{Asked, DRAWS, KINDS, Kind, kind};
+use crate::kinds::{CheckedOperation, DRAWS, KINDS, Kind, kind};
 use crate::options::LoadOptions;
 use crate::values::{LONG_BYTES_MIN, bytes_of, number_of};
 use annulus_client::{Client, ClientOptions, ConditionalWrite, Error, Operations};
@@ -223,12 +223,12 @@ impl<'l> Worker<'l> {
     /// Asks one thing of a key.
     fn use_key(&mut self, key: Key) {
         match kind(key).request(self.random.u8(..DRAWS)) {
-            Asked::Put => self.put(key, Condition::Always),
-            Asked::PutToExpire => self.put_to_expire(key),
-            Asked::Compare => self.compare(key),
-            Asked::Remove => self.remove(key),
-            Asked::Increment => self.increment(key),
-            Asked::Read => _ = self.read(key),
+            CheckedOperation::Put => self.put(key, Condition::Always),
+            CheckedOperation::PutToExpire => self.put_to_expire(key),
+            CheckedOperation::Compare => self.compare(key),
+            CheckedOperation::Remove => self.remove(key),
+            CheckedOperation::Increment => self.increment(key),
+            CheckedOperation::Read => _ = self.read(key),
         }
     }
 

@@ -31,7 +31,7 @@ use serde::Serialize;
 use crate::comparison::{Comparison, Settings};
 use crate::instructions::GuardOptions;
 use crate::peer::Peer;
-use crate::scenarios::{Asked, RunOptions};
+use crate::scenarios::{RunOptions, ScenarioOptions};
 use crate::server::Kind;
 use crate::summary::{Cell, RowSummary, baseline_line, markdown};
 use crate::targets::{Verdict, verdicts};
@@ -73,7 +73,7 @@ enum Command {
     /// page.
     Machine(Box<RunOptions>),
     /// Measures named scenarios, and prints a table for each.
-    Run(Box<Asked>),
+    Run(Box<ScenarioOptions>),
     /// Describes the scenarios.
     List,
     /// Counts the instructions of requests, and exits with code 3 if one takes over 2% more than a file records.
@@ -99,7 +99,7 @@ fn main() -> ExitCode {
     }
     let outcome = match options.command.take() {
         None => return compare(options),
-        Some(Command::Machine(options)) => scenarios::run(&Asked::machine(*options)),
+        Some(Command::Machine(options)) => scenarios::run(&ScenarioOptions::machine(*options)),
         Some(Command::Run(asked)) => scenarios::run(&asked),
         Some(Command::List) => scenarios::list(),
         Some(Command::Instructions(options)) => instructions::guard(&options),

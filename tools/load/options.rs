@@ -14,7 +14,7 @@ use clap::{ArgGroup, Args, Parser};
 
 use crate::load::against::AgainstOptions;
 use crate::load::command::Template;
-use crate::load::disturb::Asked;
+use crate::load::disturb::DisturbanceOptions;
 use crate::load::explain::ExplainOptions;
 use crate::load::mix::{Mix, Workload};
 use crate::load::objective::ErrorsMax;
@@ -74,7 +74,7 @@ pub(crate) struct RunOptions {
     /// 'KEYS *'}". In the place of send, load has the options of a second load, and connections the size of a wave. One
     /// without a time follows the one before it. Without a length, the run ends after the last one.
     #[arg(long, value_name = "TABLE", conflicts_with_all = ["find_max", "preload_only", "cluster"])]
-    pub(crate) disturb: Vec<Asked>,
+    pub(crate) disturb: Vec<DisturbanceOptions>,
     #[command(flatten)]
     pub(crate) servers: ServerOptions,
     #[command(flatten)]

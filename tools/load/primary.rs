@@ -1,6 +1,6 @@
 //! Finds the primary of a mirror, or the one that Sentinels name.
 //!
-//! Invariant: nothing here is measured. A node's answer may be outdated; a follower then passes the connection on.
+//! Invariant: nothing here is measured. A node's answer may be outdated; a follower then proxies the connection.
 
 use std::io;
 use std::net::ToSocketAddrs;

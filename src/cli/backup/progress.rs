@@ -52,7 +52,7 @@ impl Progress {
         Ok(progress)
     }
 
-    /// Notes that so many keys of `total` are `done`, which is a participle. Breaks if the work is to end.
+    /// Records that so many keys of `total` are `done`, which is a participle. Breaks if the work is to end.
     pub(crate) fn note(&mut self, done: &str, keys: u64, total: Option<u64>) -> ControlFlow<()> {
         self.show(|| match total {
             Some(total) => format!("{keys} of {total} keys {done} so far ({}%)", keys * 100 / total.max(1)),

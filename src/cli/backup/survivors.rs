@@ -198,7 +198,7 @@ pub(super) fn read_nodes(
     let (mut merge, mut cells) = (begin(&origins, &names)?, 0);
     for (index, node) in nodes.values_mut().enumerate() {
         if !node.has_values {
-            merge.note_incomplete(index);
+            merge.record_incomplete(index);
         }
         let read = node.read(|key, cell| {
             merge.add(index, key, cell);
@@ -269,7 +269,7 @@ pub(super) fn read_directories(
         };
         let store = match read {
             Err(ValuesError::Load { .. } | ValuesError::NotKept(_)) if accepts_loss => {
-                merge.note_incomplete(index);
+                merge.record_incomplete(index);
                 read_selected(directory, true, filter).map_err(failed)?.0
             }
             intact => {

@@ -302,18 +302,18 @@ mod tests {
             waits_for: vec!["n2".into()],
             unavailable: 0.5,
         };
-        let told = words(&plan, 4096.0, &[], 3);
-        assert!(told.contains("n1 would receive 25.0% of the keys, about 1"), "{told}");
+        let reported = words(&plan, 4096.0, &[], 3);
+        assert!(reported.contains("n1 would receive 25.0% of the keys, about 1"), "{reported}");
         assert!(
-            told.contains("2 replicas instead of 3: fewer nodes than the replication factor remain"),
-            "{told}"
+            reported.contains("2 replicas instead of 3: fewer nodes than the replication factor remain"),
+            "{reported}"
         );
         let factor = factor_after(&["replicas".into(), "2".into()]).unwrap_or(3);
         assert!(!words(&plan, 4096.0, &[], factor).contains("fewer nodes"), "two replicas are wanted");
         assert_eq!(factor_after(&["leave".into(), "2".into()]), None);
         assert!(
-            told.contains("have their data back: n2") && told.contains("50.0% of the keys would be"),
-            "{told}"
+            reported.contains("have their data back: n2") && reported.contains("50.0% of the keys would be"),
+            "{reported}"
         );
     }
 }

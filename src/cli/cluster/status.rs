@@ -328,16 +328,16 @@ mod tests {
     fn a_delayed_rebalance_names_the_nodes_that_it_waits_for_and_the_command_that_starts_it() {
         let [alive, dead] = ["alive", "dead"].map(|liveness| move |name| node(name, "active", liveness));
         let unassigned = node("n4", "unassigned", "dead");
-        let told =
+        let reported =
             status(&cluster(&json!(null), &[alive("n1"), alive("n2"), dead("n3"), unassigned.clone()]));
-        assert!(told.contains("keys still have 3 replicas"), "{told}");
+        assert!(reported.contains("keys still have 3 replicas"), "{reported}");
         assert!(
-            told.contains("  n3 is dead: start it, or replace it") && !told.contains("  n4 is"),
-            "{told}"
+            reported.contains("  n3 is dead: start it, or replace it") && !reported.contains("  n4 is"),
+            "{reported}"
         );
-        assert!(told.contains("annulus cluster settings replication-factor 2 --force\n"), "{told}");
-        let told = status(&cluster(&json!(null), &[alive("n1"), alive("n2"), alive("n3"), unassigned]));
-        assert!(!told.contains("--force"), "keys are about to move: {told}");
+        assert!(reported.contains("annulus cluster settings replication-factor 2 --force\n"), "{reported}");
+        let reported = status(&cluster(&json!(null), &[alive("n1"), alive("n2"), alive("n3"), unassigned]));
+        assert!(!reported.contains("--force"), "keys are about to move: {reported}");
     }
 
     #[test]
@@ -352,13 +352,16 @@ mod tests {
                 node("n5", "active", "alive"),
             ],
         );
-        let told = pending(&cluster, cluster.rebalance.as_ref().expect("something moves"));
+        let reported = pending(&cluster, cluster.rebalance.as_ref().expect("something moves"));
         let start = |name| format!("start it, or replace it (annulus node --id {name} --join");
-        assert!(told.contains("  n1 receives its new keys\n"), "{told}");
-        assert!(told.contains(&format!("  n2 is dead: {}", start("n2"))), "{told}");
-        assert!(told.contains(&format!("n3, a source of these keys, is dead: {}", start("n3"))), "{told}");
-        assert!(told.contains("recover --accept-loss --confirm-stopped n3\n"), "{told}");
-        assert!(told.contains("to cancel: settings back\n"), "{told}");
-        assert!(!told.contains("n4") && !told.contains("n5"), "{told}");
+        assert!(reported.contains("  n1 receives its new keys\n"), "{reported}");
+        assert!(reported.contains(&format!("  n2 is dead: {}", start("n2"))), "{reported}");
+        assert!(
+            reported.contains(&format!("n3, a source of these keys, is dead: {}", start("n3"))),
+            "{reported}"
+        );
+        assert!(reported.contains("recover --accept-loss --confirm-stopped n3\n"), "{reported}");
+        assert!(reported.contains("to cancel: settings back\n"), "{reported}");
+        assert!(!reported.contains("n4") && !reported.contains("n5"), "{reported}");
     }
 }

@@ -66,7 +66,7 @@ pub(super) fn until(
     silence_max: Duration,
     mut pending: impl FnMut(&Survey) -> Result<Vec<String>, CliError>,
 ) -> Result<Vec<String>, CliError> {
-    let (started, mut answered, mut told) = (now(), now(), Vec::new());
+    let (started, mut answered, mut reported) = (now(), now(), Vec::new());
     loop {
         let reasons = match operator.survey() {
             Ok(survey) => {
@@ -79,10 +79,10 @@ pub(super) fn until(
         if reasons.is_empty() || now() - started >= target.timeout() || now() - answered >= silence_max {
             return Ok(reasons);
         }
-        if reasons != told && !target.json {
+        if reasons != reported && !target.json {
             note(&format!("waiting: {}", reasons.join("; ")));
         }
-        told = reasons;
+        reported = reasons;
         pause(WATCH_PERIOD);
     }
 }

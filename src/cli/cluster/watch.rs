@@ -33,7 +33,7 @@ pub(super) fn watch(target: &Target) -> Result<ExitCode, CliError> {
         pause(WATCH_PERIOD);
         match operator.survey() {
             Ok(survey) => {
-                tell_differences(target.json, &facts(&known), &facts(&survey))?;
+                report_differences(target.json, &facts(&known), &facts(&survey))?;
                 (known, answered) = (survey, now());
             }
             Err(unasked) if unasked.may_pass && now() - answered < 2 * target.timeout() => {}
@@ -71,7 +71,7 @@ fn facts(survey: &Survey) -> Facts<'_> {
     facts
 }
 
-fn tell_differences(as_json: bool, before: &Facts<'_>, after: &Facts<'_>) -> Result<(), CliError> {
+fn report_differences(as_json: bool, before: &Facts<'_>, after: &Facts<'_>) -> Result<(), CliError> {
     let gone = before.keys().filter(|fact| !after.contains_key(*fact));
     for fact in after.keys().chain(gone) {
         let (was, is) = (before.get(fact), after.get(fact));

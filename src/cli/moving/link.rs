@@ -37,7 +37,7 @@ struct Wire {
     client: CommandClient,
     stored: Option<(Arc<Reached>, Arc<BytesAhead>)>,
     /// The last acknowledgement, and its time.
-    told: Option<(u64, Instant)>,
+    reported: Option<(u64, Instant)>,
 }
 
 impl Wire {
@@ -50,9 +50,9 @@ impl Wire {
         // FAILOVER chooses a replica whose offset equals that of the source, and WAIT counts one that has at least as
         // much. No command is one byte long, so this process is counted truly and is never chosen.
         let offset = reached.offset.load(Ordering::Relaxed) + 1;
-        let is_due = |(told, at)| now() >= at + if told == offset { ACKNOWLEDGE_EVERY } else { TICK };
-        if self.told.is_none_or(is_due) {
-            self.told = Some((offset, now()));
+        let is_due = |(reported, at)| now() >= at + if reported == offset { ACKNOWLEDGE_EVERY } else { TICK };
+        if self.reported.is_none_or(is_due) {
+            self.reported = Some((offset, now()));
             self.client.send(&[["REPLCONF", "ACK", &offset.to_string()]])?;
         }
         Ok(())
@@ -101,7 +101,7 @@ impl Link {
         // Valkey sends expiring fields only to a replica of version 9. Other servers refuse that word.
         let greetings = ["REPLCONF capa eof capa psync2", "REPLCONF version 9.0.0"];
         session.call_all(&greetings.map(|line| line.split(' ').map(str::as_bytes).collect()))?;
-        let wire = Wire { client: session.client, stored: None, told: None };
+        let wire = Wire { client: session.client, stored: None, reported: None };
         let unknown = Position { id: "?".into(), ..Position::default() };
         let mut link = Self {
             input: BufReader::with_capacity(1 << 16, wire),

@@ -106,7 +106,7 @@ impl Server {
             return reached.into_iter().collect();
         }
         let mut session = self.connect()?;
-        // After a request about keys, the follower of a mirror passes the connection on to its primary.
+        // After a request about keys, the follower of a mirror proxies the connection to its primary.
         session.ask(&[b"SCAN", b"0", b"COUNT", b"1"])?;
         Ok(vec![(self.name.clone(), session.client)])
     }

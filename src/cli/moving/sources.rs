@@ -100,7 +100,7 @@ impl SourceShards {
             if differ(&shards, self.digest())? {
                 return Ok(true);
             }
-            if shards.iter().zip(&primaries).any(|(told, known)| told.node_id != known.node_id) {
+            if shards.iter().zip(&primaries).any(|(reported, known)| reported.node_id != known.node_id) {
                 return Err(CliError::NotDone(
                     "a shard of the source is failing over: repeat the command".into(),
                 ));

@@ -80,10 +80,10 @@ impl Baseline {
         let figures = figures_of(processes.into_iter());
         // A request that has begun earlier is not counted, and a blocked pop would take what the move writes.
         let is_idle = sum(&figures, "blocked_clients") + sum(&figures, "unfinished_commands") == 0;
-        let have_told = !figures.is_empty() && figures.iter().all(|it| it.get("evicted_keys").is_some());
+        let have_reported = !figures.is_empty() && figures.iter().all(|it| it.get("evicted_keys").is_some());
         Self {
             counts: digest_of(&figures).filter(|_| have_begun && is_idle),
-            evicted: have_told.then(|| sum(&figures, "evicted_keys")),
+            evicted: have_reported.then(|| sum(&figures, "evicted_keys")),
             own_writes: 0,
         }
     }

@@ -101,8 +101,8 @@ impl Options {
             ("--peer-listen", peer_listen, "--peer-advertise", &self.peer_advertise),
         ];
         errors.extend(addresses.into_iter().filter_map(|(listens, address, advertises, advertised)| {
-            let told = advertised.as_ref().map_or(Some(address.ip()), Endpoint::ip);
-            told.is_some_and(|ip| ip.is_unspecified()).then_some(OptionsError::NotAddressable {
+            let reported = advertised.as_ref().map_or(Some(address.ip()), Endpoint::ip);
+            reported.is_some_and(|ip| ip.is_unspecified()).then_some(OptionsError::NotAddressable {
                 listens,
                 address,
                 advertises,

@@ -67,7 +67,7 @@ pub(crate) struct Renewal {
 }
 
 impl Renewal {
-    /// Notes what the files contain. This must happen before the configuration is made, or a renewal in between would
+    /// Records what the files contain. This must happen before the configuration is made, or a renewal in between would
     /// be missed.
     pub(crate) fn new(options: &Options) -> Self {
         let Options { cluster_secret_file, tls_cert, tls_key, tls_ca, tls_client_ca, .. } = options;
@@ -106,7 +106,7 @@ impl Renewal {
     }
 
     /// Reads the files, and uses those that have changed and stayed so since the last call.
-    pub(crate) fn attend(&mut self) {
+    pub(crate) fn poll(&mut self) {
         for place in 0..self.watched.len() {
             let Watched { secret, paths, tried, seen } = &mut self.watched[place];
             let (secret, before) = (*secret, std::mem::replace(seen, contents(paths)));

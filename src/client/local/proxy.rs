@@ -71,7 +71,7 @@ fn spawn(run: impl FnOnce() + Send + 'static) -> io::Result<()> {
     thread::Builder::new().name("proxy".into()).spawn(run).map(drop)
 }
 
-/// Passes a connection on `to` an address, and adds `round_trip` to the way there and back. `count` gets the length of
+/// Proxies a connection `to` an address, and adds `round_trip` to the way there and back. `count` gets the length of
 /// each read in either direction.
 ///
 /// # Errors

@@ -31,20 +31,20 @@ pub(super) struct Blame {
 
 impl Blame {
     /// Records that a comparison of all parts begins.
-    pub(super) fn note_begun(&mut self, now: Timestamp) {
+    pub(super) fn record_begun(&mut self, now: Timestamp) {
         self.pass = (now, now);
         self.lacking.clear();
     }
 
     /// Records how many keys each replica has lacked in a part.
-    pub(super) fn note_lacking(&mut self, now: Timestamp, lacking: &BTreeMap<NodeNumber, u64>) {
+    pub(super) fn record_lacking(&mut self, now: Timestamp, lacking: &BTreeMap<NodeNumber, u64>) {
         self.pass.1 = now;
         lacking.iter().for_each(|(node, keys)| *self.lacking.entry(*node).or_default() += keys);
     }
 
     /// Records that a part could not be compared because of `culprits`. If those are most of its replicas, the fault
     /// is taken to be that of the node `own`, which drives the round: its links or its clock.
-    pub(super) fn note_failed(
+    pub(super) fn record_failed(
         &mut self,
         now: Timestamp,
         part: &RingPart,
@@ -64,7 +64,7 @@ impl Blame {
     }
 
     /// Records that all replicas of a part have the same cells.
-    pub(super) fn note_agreed(&mut self, part: &RingPart) {
+    pub(super) fn record_agreed(&mut self, part: &RingPart) {
         for node in &part.members {
             self.streaks.remove(&(*node, None));
             self.streaks.remove(&(*node, Some(part.span.first)));
@@ -101,9 +101,9 @@ mod tests {
     fn named(failed: &[u64], culprits: &[u16], others_agree: bool) -> Vec<u16> {
         let (mut blame, culprits) = (Blame::default(), culprits.iter().copied().map(NodeNumber).collect());
         for (second, first) in (0..).zip(failed) {
-            blame.note_failed(Timestamp(second * 1_000_000_000), &part(*first), NodeNumber(1), &culprits);
+            blame.record_failed(Timestamp(second * 1_000_000_000), &part(*first), NodeNumber(1), &culprits);
             if others_agree {
-                blame.note_agreed(&part(99));
+                blame.record_agreed(&part(99));
             }
         }
         blame.hindering().into_iter().map(|node| node.0).collect()
@@ -114,7 +114,7 @@ mod tests {
         let named = |seconds: u64, lacking: [u64; 2]| {
             let mut blame = Blame::default();
             let lacking = [2, 3].map(NodeNumber).into_iter().zip(lacking).collect();
-            blame.note_lacking(Timestamp(seconds * 1_000_000_000), &lacking);
+            blame.record_lacking(Timestamp(seconds * 1_000_000_000), &lacking);
             blame.hindering().into_iter().map(|node| node.0).collect::<Vec<_>>()
         };
         assert_eq!(named(3, [10, 900]), [3]);

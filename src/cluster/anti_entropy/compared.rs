@@ -66,15 +66,15 @@ impl Heard {
 pub(super) fn conclude_copy(step: CopyStep, heard: Heard, work: &mut PartWork) -> u64 {
     let Some(copying) = work.copies.last_mut() else { return 0 };
     match step {
-        CopyStep::Request | CopyStep::Response => copying.note_returned(heard.returned, &mut work.keys),
-        CopyStep::Store => copying.note_stored(),
+        CopyStep::Request | CopyStep::Response => copying.record_returned(heard.returned, &mut work.keys),
+        CopyStep::Store => copying.on_stored(),
     }
     work.copies.pop_if(|copying| copying.is_done());
     heard.digests.first().map_or(0, |stored| stored.cells.into())
 }
 
 /// Records what the answers to a step show about their set of replicas.
-pub(super) fn note(step: RangeStep, heard: &[(NodeNumber, Heard)], set: &mut ReplicaSet) {
+pub(super) fn record(step: RangeStep, heard: &[(NodeNumber, Heard)], set: &mut ReplicaSet) {
     set.compared_bytes += heard.iter().map(|(_, heard)| heard.bytes as u64).sum::<u64>();
     let RangeStep::Digest { span, bits: DIGEST_BITS, .. } = step else { return };
     let slices = heard.iter().map(|(_, heard)| heard.digests.len()).min().unwrap_or(0);
@@ -237,20 +237,20 @@ mod tests {
 
     #[test]
     fn replicas_agree_if_all_have_the_newest_or_have_collected_it() {
-        let told =
+        let reported =
             |cells: [Option<Summary>; 3], lowest: [u64; 3]| differs(&cells, &lowest.map(Stamp), Stamp(50));
         let (value, removed) = (cell(9, VALUE), cell(9, Kind::Tombstone));
-        assert!(!told([value, value, value], [0; 3]));
-        assert!(told([value, value, None], [0, 0, 9]), "a value is not collected");
-        assert!(told([value, value, cell(8, VALUE)], [0; 3]));
-        assert!(!told([removed, None, None], [0, 9, 20]));
-        assert!(told([removed, None, None], [0, 8, 20]), "it may hold an older value");
-        assert!(!told([cell(51, VALUE), value, None], [0; 3]), "the next round sees it");
+        assert!(!reported([value, value, value], [0; 3]));
+        assert!(reported([value, value, None], [0, 0, 9]), "a value is not collected");
+        assert!(reported([value, value, cell(8, VALUE)], [0; 3]));
+        assert!(!reported([removed, None, None], [0, 9, 20]));
+        assert!(reported([removed, None, None], [0, 8, 20]), "it may hold an older value");
+        assert!(!reported([cell(51, VALUE), value, None], [0; 3]), "the next round sees it");
         let newer = cell(51, Kind::Tombstone);
-        assert!(told([newer, removed, cell(8, VALUE)], [0; 3]), "the older value would return");
-        assert!(told([newer, removed, None], [0; 3]), "it may hold an older value");
-        assert!(!told([newer, removed, removed], [0; 3]));
-        assert!(!told([newer, None, None], [0; 3]));
+        assert!(reported([newer, removed, cell(8, VALUE)], [0; 3]), "the older value would return");
+        assert!(reported([newer, removed, None], [0; 3]), "it may hold an older value");
+        assert!(!reported([newer, removed, removed], [0; 3]));
+        assert!(!reported([newer, None, None], [0; 3]));
     }
 
     fn digests(sums: &[u64], cells: u32) -> Heard {
@@ -271,12 +271,12 @@ mod tests {
         let digest = |span, above, bits| RangeStep::Digest { span, above: Stamp(above), bits };
         assert_eq!(steps([digests(&[], 0), digests(&[], 0)], 7), (vec![digest(span, 3, 12)], false));
         assert_eq!(steps([digests(&[1, 2, 3, 4], 9), digests(&[1, 2, 3, 4], 9)], 3), (vec![], false));
-        let (told, _) = steps([digests(&[1, 2, 3], 9), digests(&[1, 7, 3, 4], 9)], 3);
-        assert_eq!(told, [digest(at(8, 9), 3, 12), RangeStep::List { span: at(6, 7), above: Stamp(3) }]);
-        let (told, _) = steps([digests(&[1, 2, 3, 4], 900), digests(&[1, 2, 3, 5], 900)], 3);
-        assert_eq!(told, [digest(at(8, 9), 3, 18)]);
-        let (told, _) = steps([digests(&[1, 2, 3, 4], 900), digests(&[5, 6, 7, 4], 100)], 3);
-        assert_eq!(told, [RangeStep::List { span: at(5, 9), above: Stamp(3) }], "one lacks many");
+        let (reported, _) = steps([digests(&[1, 2, 3], 9), digests(&[1, 7, 3, 4], 9)], 3);
+        assert_eq!(reported, [digest(at(8, 9), 3, 12), RangeStep::List { span: at(6, 7), above: Stamp(3) }]);
+        let (reported, _) = steps([digests(&[1, 2, 3, 4], 900), digests(&[1, 2, 3, 5], 900)], 3);
+        assert_eq!(reported, [digest(at(8, 9), 3, 18)]);
+        let (reported, _) = steps([digests(&[1, 2, 3, 4], 900), digests(&[5, 6, 7, 4], 100)], 3);
+        assert_eq!(reported, [RangeStep::List { span: at(5, 9), above: Stamp(3) }], "one lacks many");
         assert!(
             steps([digests(&[1], 1), digests(&[], 1)], 3).1,
             "a replica that answers nothing stops the round"

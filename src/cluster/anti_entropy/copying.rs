@@ -106,7 +106,7 @@ impl Copying {
 
     /// Uses the holder's response. The keys that it has passed over, because their values are long or have changed, are
     /// added to `single`.
-    pub(super) fn note_returned(&mut self, returned: Returned, single: &mut Vec<Box<[u8]>>) {
+    pub(super) fn record_returned(&mut self, returned: Returned, single: &mut Vec<Box<[u8]>>) {
         let mut cells = returned.cells.into_iter().peekable();
         let (mut matching, mut named) = (Vec::new(), std::mem::take(&mut self.named).into_iter());
         while let Some((key, cell)) = named.next() {
@@ -124,7 +124,7 @@ impl Copying {
     }
 
     /// Records that the receiver has answered.
-    pub(super) fn note_stored(&mut self) {
+    pub(super) fn on_stored(&mut self) {
         self.returned = None;
     }
 

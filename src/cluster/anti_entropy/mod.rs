@@ -190,7 +190,7 @@ impl AntiEntropy {
             let missed = std::mem::take(&mut self.missing);
             self.parts.sort_by_key(|part| !part.members.iter().any(|node| missed.contains(node)));
             self.pass = Some(Pass::new(old));
-            self.blame.note_begun(now);
+            self.blame.record_begun(now);
             self.sets = status::renewed(&self.sets, &self.parts);
         }
         while self.pass.as_mut().is_some_and(|pass| {
@@ -208,7 +208,7 @@ impl AntiEntropy {
             if !absent.is_empty() {
                 // A replica that recovers is judged by its progress.
                 let unreached = absent.iter().copied().filter(|node| view.in_quorum(*node)).collect();
-                self.blame.note_failed(now, part, view.own, &unreached);
+                self.blame.record_failed(now, part, view.own, &unreached);
                 self.missing.extend(absent);
                 self.counts.postponed += 1;
                 // Outcomes of its repairs do not concern the next part.

@@ -123,11 +123,11 @@ impl Pass {
                 Step::Range(RangeStep::Fence) => self.fenced.extend(heard.iter().map(|(node, _)| *node)),
                 Step::Range(RangeStep::Raise { .. }) => {
                     self.work.raised = true;
-                    set.note_agreed(now, part.span);
-                    blame.note_agreed(part);
+                    set.record_agreed(now, part.span);
+                    blame.record_agreed(part);
                 }
                 Step::Range(step @ (RangeStep::Digest { .. } | RangeStep::List { .. })) => {
-                    compared::note(step, &heard, set);
+                    compared::record(step, &heard, set);
                     conclude(step, heard, self.floor.stamp, view, &mut self.work);
                 }
             }
@@ -139,10 +139,10 @@ impl Pass {
             return self.work.repairing < REPAIRS_MAX && !self.work.keys.is_empty();
         }
         if self.work.failed {
-            blame.note_failed(now, part, view.own, &self.work.take_culprits());
+            blame.record_failed(now, part, view.own, &self.work.take_culprits());
         }
         if self.work.failed || self.work.raised {
-            blame.note_lacking(now, &self.work.lacking);
+            blame.record_lacking(now, &self.work.lacking);
             set.is_postponed |= self.work.failed;
             counts.postponed += u64::from(self.work.failed);
             self.leave_part(self.work.failed);

@@ -50,7 +50,7 @@ impl ReplicaSet {
     }
 
     /// Records that the replicas have the same cells in a part.
-    pub(super) fn note_agreed(&mut self, now: Timestamp, span: TokenSpan) {
+    pub(super) fn record_agreed(&mut self, now: Timestamp, span: TokenSpan) {
         self.agreed = (self.agreed.0 + 1, self.agreed.1 + share_of(span));
         if self.agreed.0 == self.parts {
             self.agreed_at = Some(now);
@@ -89,7 +89,7 @@ mod tests {
         set.sample = Sample { share: 0.125, lacking: [(node, 10)].into() };
         for (part, behind) in parts.iter().zip([40, 20]) {
             assert_eq!((set.behind().next(), set.agreed_at), (Some((node, behind)), None));
-            set.note_agreed(Timestamp(7), part.span);
+            set.record_agreed(Timestamp(7), part.span);
         }
         assert_eq!((set.behind().next(), set.agreed_at), (Some((node, 0)), Some(Timestamp(7))));
     }

@@ -52,7 +52,7 @@ pub struct ClusterClock {
 /// A reading of another node's clocks.
 #[derive(Clone, Copy, Debug)]
 struct Other {
-    told_at: Timestamp,
+    reported_at: Timestamp,
     machine: Between,
     /// The time that the node uses; `None` if it does not serve yet.
     in_use: Option<Between>,
@@ -146,23 +146,23 @@ impl ClusterClock {
         &mut self,
         node: NodeNumber,
         asked_at: Timestamp,
-        told: ClockReadings,
+        reported: ClockReadings,
         now: Timestamp,
     ) {
         let between = |time: WallTime| {
             let possible = time <= Stamp(u64::MAX).wall() && asked_at <= now;
             possible.then(|| Between { least_ms: ahead_ms(time, now), most_ms: ahead_ms(time, asked_at) + 1 })
         };
-        if let Some(machine) = between(told.machine) {
-            let in_use = told.in_use.and_then(between);
-            self.others.insert(node, Other { told_at: now, machine, in_use });
+        if let Some(machine) = between(reported.machine) {
+            let in_use = reported.in_use.and_then(between);
+            self.others.insert(node, Other { reported_at: now, machine, in_use });
         }
     }
 
     /// Forgets nodes that are gone, and old readings: monotonic clocks drift apart.
     pub fn forget(&mut self, now: Timestamp, is_node: impl Fn(NodeNumber) -> bool) {
         self.considered.retain(|node| is_node(*node));
-        self.others.retain(|node, other| is_node(*node) && now < other.told_at.after(CLOCK_KNOWN_MAX));
+        self.others.retain(|node, other| is_node(*node) && now < other.reported_at.after(CLOCK_KNOWN_MAX));
     }
 
     /// Whether there is a reading of the node's clocks.

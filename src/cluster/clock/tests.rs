@@ -26,7 +26,7 @@ impl World {
         let machines_ahead_ms = machines_ahead_ms.to_vec();
         let entered = vec![true; machines_ahead_ms.len()];
         let mut world = Self { clocks, machines_ahead_ms, entered, now_ms: 1000, ordered: WallTime(0) };
-        world.tell_all();
+        world.report_to_all();
         world
     }
 
@@ -45,10 +45,10 @@ impl World {
     }
 
     /// All nodes exchange their clocks; a round trip takes five milliseconds.
-    fn tell_all(&mut self) {
+    fn report_to_all(&mut self) {
         let asked_at = self.now();
         self.now_ms += 2;
-        let told: Vec<ClockReadings> = (0..self.clocks.len())
+        let reported: Vec<ClockReadings> = (0..self.clocks.len())
             .map(|node| {
                 let (now, machine) = (self.now(), self.machine(node));
                 let in_use = self.clocks[node].show(now, machine);
@@ -57,9 +57,9 @@ impl World {
             .collect();
         self.now_ms += 3;
         for node in 0..self.clocks.len() {
-            for (other, told) in told.iter().enumerate().filter(|(other, _)| *other != node) {
+            for (other, reported) in reported.iter().enumerate().filter(|(other, _)| *other != node) {
                 let now = self.now();
-                self.clocks[node].add_readings(number(other), asked_at, *told, now);
+                self.clocks[node].add_readings(number(other), asked_at, *reported, now);
             }
         }
     }
@@ -69,7 +69,7 @@ impl World {
         let mut wants = false;
         for _ in 0..seconds {
             self.now_ms += 995;
-            self.tell_all();
+            self.report_to_all();
             let active: Vec<_> =
                 (0..self.clocks.len()).map(|node| (node > 0).then(|| number(node))).collect();
             let now = self.now();
@@ -97,8 +97,11 @@ fn one_wrong_machine_moves_no_nodes_time_and_is_told() {
         let all = world.all_ahead_ms();
         // The first node follows its own machine until it has readings showing that the others' clocks did not jump.
         assert!(all.iter().all(|ahead_ms| ahead_ms.abs() <= 100), "{all:?}");
-        let told = world.clocks[1].compare(DRIFT);
-        assert!(matches!(told, Comparison::MachineWrong(by) if (by - ahead_ms).abs() < 10), "{told:?}");
+        let reported = world.clocks[1].compare(DRIFT);
+        assert!(
+            matches!(reported, Comparison::MachineWrong(by) if (by - ahead_ms).abs() < 10),
+            "{reported:?}"
+        );
         assert!((world.clocks[1].machine_ahead_ms() - ahead_ms).abs() <= 110);
         assert_eq!(world.clocks[0].compare(DRIFT), Comparison::Agree);
     }
@@ -140,11 +143,11 @@ fn machines_that_are_set_back_are_approached_slowly() {
 fn a_node_that_starts_uses_the_time_of_those_that_take_part() {
     let mut world = World::new(&[0, 0, 0]);
     world.machines_ahead_ms = vec![HOUR_MS; 3];
-    world.tell_all();
+    world.report_to_all();
     // The third node restarts, on a machine whose clock was corrected too.
     (world.clocks[2], world.entered[2]) = (ClusterClock::new(AGREED_FOR), false);
     assert_eq!(world.ahead_ms(2), HOUR_MS);
-    world.tell_all();
+    world.report_to_all();
     world.clocks[2].set();
     let (now, before) = (world.now(), WallTime(START_MS - 1000));
     assert!(!world.clocks[2].follow(now, before), "what its log has of a step before moves it no more");
@@ -158,7 +161,7 @@ fn nodes_that_all_start_use_the_time_of_most_machines() {
     for node in 0..3 {
         (world.clocks[node], world.entered[node]) = (ClusterClock::new(AGREED_FOR), false);
     }
-    world.tell_all();
+    world.report_to_all();
     world.clocks.iter_mut().for_each(ClusterClock::set);
     let all = world.all_ahead_ms();
     assert!(all.iter().all(|ahead_ms| ahead_ms.abs() < 10), "{all:?}");
@@ -168,7 +171,7 @@ fn nodes_that_all_start_use_the_time_of_most_machines() {
 fn a_node_that_stood_still_catches_up_at_once() {
     let mut world = World::new(&[0, 0, 0]);
     world.clocks[1].slewed.step(-20_000);
-    world.tell_all();
+    world.report_to_all();
     assert!(world.clocks[1].catch_up(DRIFT) && !world.clocks[0].catch_up(DRIFT));
     assert!(world.ahead_ms(1).abs() < 10);
 }
@@ -189,13 +192,13 @@ fn what_no_clock_shows_is_not_believed() {
     let mut clock = ClusterClock::new(AGREED_FOR);
     clock.show(Timestamp(1), WallTime(START_MS));
     for time in [u64::MAX, 1 << 63, 1 << 48] {
-        let told = ClockReadings { machine: WallTime(time), in_use: Some(WallTime(START_MS)) };
-        clock.add_readings(number(1), Timestamp(0), told, Timestamp(1));
+        let reported = ClockReadings { machine: WallTime(time), in_use: Some(WallTime(START_MS)) };
+        clock.add_readings(number(1), Timestamp(0), reported, Timestamp(1));
         assert!(!clock.knows(number(1)), "{time}");
     }
     // An answer to a request that will only be sent later.
-    let told = ClockReadings { machine: WallTime(START_MS), in_use: None };
-    clock.add_readings(number(1), Timestamp(2), told, Timestamp(1));
+    let reported = ClockReadings { machine: WallTime(START_MS), in_use: None };
+    clock.add_readings(number(1), Timestamp(2), reported, Timestamp(1));
     assert!(!clock.knows(number(1)));
 }
 
@@ -214,7 +217,7 @@ fn a_node_that_restarts_beside_one_wrong_clock_takes_the_right_time_or_waits() {
         for node in 0..2 {
             world.clocks[node].resume(WallTime(START_MS.saturating_add_signed(-stopped_ms)));
         }
-        world.tell_all();
+        world.report_to_all();
         for node in 0..2 {
             assert_eq!(world.clocks[node].is_undecided(), waits, "{wrong_ms}, {stopped_ms}");
             world.clocks[node].set();

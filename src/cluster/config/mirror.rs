@@ -49,10 +49,10 @@ pub const GATHER_MAX: Duration = Duration::from_millis(2_500);
 pub const STOP_HAND_OVER_MAX: Duration = Duration::from_secs(4);
 
 /// So many bytes of groups are read from the log ahead of the stream that needs them.
-pub const RECALLED_BYTES_MAX: usize = 4 << 20;
+pub const CATCH_UP_BYTES_MAX: usize = 4 << 20;
 
-/// How long the reader of the log pauses for that stream, or for the saver.
-pub const RECALL_PAUSE: Duration = Duration::from_millis(2);
+/// How long the reader of the log pauses for that stream, or for the log writer.
+pub const CATCH_UP_PAUSE: Duration = Duration::from_millis(2);
 
 /// A longer page travels in pieces of this size, and the message of a longer group shares its records.
 pub const PIECE_BYTES: usize = 1 << 20;

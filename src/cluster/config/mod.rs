@@ -10,7 +10,7 @@ pub mod coordinator;
 pub mod gossip;
 pub mod link;
 pub mod mirror;
-pub mod passing;
+pub mod proxy;
 pub mod streaming;
 pub mod topology;
 pub mod turn;

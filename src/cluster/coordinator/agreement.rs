@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use crate::coordinator::Coordinator;
 use crate::coordinator::ask::{Action, Ask, ClientTag};
-use crate::coordinator::claims::is_of_a_clock;
 use crate::coordinator::effects::{Effect, Effects};
 use crate::coordinator::env::{Common, Env};
 use crate::coordinator::operation::Operation;
 use crate::coordinator::proposer::{Proposers, Traces, Wanted};
 use crate::coordinator::replicas::Replicas;
+use crate::coordinator::reported_versions::is_of_a_clock;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, KeyHash, Level, NodeNumber, RequestContext, Stamp, Timestamp, Version};
 use annulus_protocol::message::failure::{Cause, Failure};

@@ -25,7 +25,7 @@ impl Default for ChangedKeys {
 
 impl ChangedKeys {
     #[inline]
-    pub(super) fn note(&mut self, hash: KeyHash, now: Timestamp) {
+    pub(super) fn record(&mut self, hash: KeyHash, now: Timestamp) {
         seeded_bug!(ChangedKeysForgotten => return);
         self.until = now.after(Duration::from_millis(PROMISE_HOLDS_OFF_MS));
         self.keys[hash.0 as usize % PLACES] = (hash, self.until);

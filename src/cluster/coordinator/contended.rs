@@ -27,7 +27,7 @@ pub(super) struct ContendedKeys {
 impl ContendedKeys {
     /// Records that the replicas have sent a request on to the proposer. A second one within `period` begins such a
     /// period of contention.
-    pub(super) fn note(&mut self, hash: KeyHash, now: Timestamp, period: Duration) {
+    pub(super) fn record(&mut self, hash: KeyHash, now: Timestamp, period: Duration) {
         let seen = &mut self.keys[hash.0 as usize % PLACES];
         let is_recent = now < seen.until;
         if !(is_recent && seen.is_contended) {
@@ -52,10 +52,10 @@ impl ContendedKeys {
 #[test]
 fn a_key_is_contended_for_one_period_after_its_second_request() {
     let (mut keys, period, hash) = (ContendedKeys::default(), Duration::from_nanos(10), KeyHash(1));
-    let told = [0, 20, 25, 30].map(|now| {
-        keys.note(hash, Timestamp(now), period);
+    let reported = [0, 20, 25, 30].map(|now| {
+        keys.record(hash, Timestamp(now), period);
         keys.has(hash, Timestamp(now))
     });
-    assert_eq!(told, [false, false, true, true]);
+    assert_eq!(reported, [false, false, true, true]);
     assert!(!keys.has(hash, Timestamp(35)) && !keys.has(KeyHash(1 + PLACES as u64), Timestamp(30)));
 }

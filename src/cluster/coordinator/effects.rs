@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use crate::coordinator::ask::ClientTag;
-pub use annulus_core::cells::change::{CellAction, ChangeInput, Evaluated, EvaluatedAside};
+pub use annulus_core::cells::change::{CellAction, ChangeInput, Evaluated, OffloadedEvaluation};
 use annulus_core::notification::KeyEvent;
 use annulus_core::types::{KeyHash, NodeNumber, Version, WallTime};
 use annulus_protocol::message::failure::{Cause, Failure};
@@ -165,7 +165,7 @@ pub trait Effects {
     }
 
     /// Tells that the operation goes on without a node that it has waited for. This is only for measurements.
-    fn note_late(&mut self, client: ClientTag, node: NodeNumber) {
+    fn on_late(&mut self, client: ClientTag, node: NodeNumber) {
         let _ = (client, node);
     }
 
@@ -241,7 +241,7 @@ pub trait Effects {
 
     /// Begins to evaluate a change that [`decide`](Self::decide) has found large. The result goes to
     /// `Coordinator::evaluated`, with this `operation`.
-    fn evaluate_aside(&mut self, operation: OperationId, input: &ChangeInput<'_>) {
+    fn evaluate_offloaded(&mut self, operation: OperationId, input: &ChangeInput<'_>) {
         let _ = (operation, input);
     }
 }

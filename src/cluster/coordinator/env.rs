@@ -159,7 +159,7 @@ impl<O> Env<'_, O> {
     }
 
     /// Records whether a round has kept its cell.
-    pub(super) fn note_decision(&mut self, keeps: bool) {
+    pub(super) fn record_decision(&mut self, keeps: bool) {
         *self.keeps = if keeps { KEEPS_MAX.min(*self.keeps + 1) } else { self.keeps.saturating_sub(1) };
     }
 

@@ -337,7 +337,7 @@ impl Forward {
             return self.lost(node, context, env);
         }
         if self.asked == Some(node) {
-            env.out.note_late(context.client(), node);
+            env.out.on_late(context.client(), node);
         }
         Step::Wait
     }
@@ -351,7 +351,7 @@ impl Forward {
         if self.asked != Some(node) {
             return Step::Wait;
         }
-        env.out.note_late(context.client(), node);
+        env.out.on_late(context.client(), node);
         if self.done {
             return self.ended(context, env);
         }
@@ -395,8 +395,8 @@ impl Forward {
 
 #[test]
 fn the_bound_of_deadline_extensions_is_checked() {
-    let told = [EXTENSIONS_MAX, EXTENSIONS_MAX + 1].map(|extensions| {
+    let reported = [EXTENSIONS_MAX, EXTENSIONS_MAX + 1].map(|extensions| {
         Forward { extensions, ..Forward::default() }.first_violation(&OperationContext::of_three())
     });
-    assert_eq!(told, [None, Some("the number of deadline extensions is bounded")]);
+    assert_eq!(reported, [None, Some("the number of deadline extensions is bounded")]);
 }

@@ -70,20 +70,20 @@ mod tests {
 
     #[test]
     fn each_coordinator_invariant_is_checked() {
-        let told = |change: fn(&mut Coordinator)| {
+        let reported = |change: fn(&mut Coordinator)| {
             let mut coordinator = coordinator();
             change(&mut coordinator);
             coordinator.first_violation().unwrap_or("nothing")
         };
-        let told = [
-            told(|coordinator| coordinator.common.config.operations_max = 0),
-            told(|coordinator| while coordinator.timers.pop_due(Timestamp(u64::MAX)).is_some() {}),
-            told(|coordinator| coordinator.spare.resize(1025, Vec::new())),
-            told(|coordinator| coordinator.share.worker = 1),
-            told(|coordinator| coordinator.common.view = Arc::new(view(2, 1, 10))),
+        let reported = [
+            reported(|coordinator| coordinator.common.config.operations_max = 0),
+            reported(|coordinator| while coordinator.timers.pop_due(Timestamp(u64::MAX)).is_some() {}),
+            reported(|coordinator| coordinator.spare.resize(1025, Vec::new())),
+            reported(|coordinator| coordinator.share.worker = 1),
+            reported(|coordinator| coordinator.common.view = Arc::new(view(2, 1, 10))),
         ];
         assert_eq!(
-            told,
+            reported,
             [
                 "the number of operations is bounded",
                 "each operation has a timer",

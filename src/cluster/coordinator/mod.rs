@@ -21,7 +21,6 @@ mod agreement;
 mod ask;
 mod changed;
 mod check;
-mod claims;
 mod contended;
 mod context;
 mod counts;
@@ -38,6 +37,7 @@ mod proposer;
 mod read;
 mod read_repair;
 mod replicas;
+mod reported_versions;
 mod share;
 mod shortcuts;
 mod timers;
@@ -65,10 +65,9 @@ use annulus_protocol::message::peer::{
 
 pub use ask::{Action, Ask, ClientTag};
 pub use counts::Counts;
-pub use effects::{CellAction, ChangeInput, Effect, Effects, Evaluated, EvaluatedAside, KeyReply};
+pub use effects::{CellAction, ChangeInput, Effect, Effects, Evaluated, KeyReply, OffloadedEvaluation};
 pub use share::Share;
 
-use claims::is_credible;
 use context::{Check, State};
 use env::{Common, Env};
 use operation::{Ended, Operation, Progress};
@@ -77,6 +76,7 @@ use proposer::{Proposers, Traces, Wanted};
 use read::Read;
 use read_repair::ReadRepairSampler;
 use replicas::Replicas;
+use reported_versions::is_credible;
 use timers::Timers;
 use unsent_reads::UnsentReads;
 
@@ -188,8 +188,8 @@ impl Coordinator {
 
     /// Records that a client of this worker changes a key by consensus.
     #[inline]
-    pub fn note_change(&mut self, hash: KeyHash) {
-        self.changed.note(hash, self.common.now);
+    pub fn on_change(&mut self, hash: KeyHash) {
+        self.changed.record(hash, self.common.now);
     }
 
     /// The present view of the ring.
@@ -377,11 +377,11 @@ impl Coordinator {
         self.with(slot, out, |operation, env| operation.answer(from, &answer.result, env));
     }
 
-    /// Handles the result of [`Effects::evaluate_aside`].
+    /// Handles the result of [`Effects::evaluate_offloaded`].
     pub fn evaluated<O: Effects>(
         &mut self,
         operation: OperationId,
-        result: Box<EvaluatedAside>,
+        result: Box<OffloadedEvaluation>,
         out: &mut O,
     ) {
         if let OperationId::Proposal { slot, round } = operation {
@@ -550,7 +550,7 @@ impl Coordinator {
                 self.common.counts.reads_confirmed += u64::from(ended == Ended::NeedsConsensus);
                 if !matches!(proposed, Proposed::Change(_)) {
                     let period = self.common.config.hedge_after * CONTENDED_FOR_HEDGES;
-                    self.contended.note(hash, self.common.now, period);
+                    self.contended.record(hash, self.common.now, period);
                 }
                 operation.announce_shareable(out);
                 let requester = None;

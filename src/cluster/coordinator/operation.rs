@@ -262,7 +262,7 @@ impl Operation {
             return Ok(());
         }
         if self.context.late.is_some_and(|late| late.contains(place)) && self.client().is_some() {
-            env.patience.note_answer(self.context.sent_at, env.now);
+            env.patience.record_answer(self.context.sent_at, env.now);
         }
         let step = match &mut self.state {
             State::Write(write) => write.answer(place, result, &mut self.context, env),
@@ -332,7 +332,7 @@ impl Operation {
         }
         // A write has asked all replicas, so it waits for the one that answers.
         if let (State::Read(_), Some(late)) = (&self.state, self.context.pending.iter().next()) {
-            env.out.note_late(self.context.client, self.context.replicas.node(late));
+            env.out.on_late(self.context.client, self.context.replicas.node(late));
         }
         self.no_answer(NoAnswer::Late, env)
     }
@@ -406,25 +406,25 @@ mod tests {
 
     #[test]
     fn each_operation_invariant_is_checked() {
-        let told = |change: fn(&mut Operation)| {
+        let reported = |change: fn(&mut Operation)| {
             let mut operation = under_way(State::Write(Write::new(Kind::Tombstone)));
             operation.check_invariants(3);
             change(&mut operation);
             operation.first_violation(3).unwrap_or("nothing")
         };
-        let told = [
-            told(|operation| operation.round = 1),
-            told(|operation| operation.context.parked.insert(0)),
-            told(|operation| operation.context.parked.insert(3)),
-            told(|operation| operation.context.key_bytes = 1),
-            told(|operation| {
+        let reported = [
+            reported(|operation| operation.round = 1),
+            reported(|operation| operation.context.parked.insert(0)),
+            reported(|operation| operation.context.parked.insert(3)),
+            reported(|operation| operation.context.key_bytes = 1),
+            reported(|operation| {
                 operation.context.buffer.push(1);
                 operation.context.long = Some(bytes::Bytes::new());
             }),
-            told(|operation| operation.context.reads_again = 5),
+            reported(|operation| operation.context.reads_again = 5),
         ];
         assert_eq!(
-            told,
+            reported,
             [
                 "answers are awaited only for the present round",
                 "a replica that will be asked again is not awaited",
@@ -438,7 +438,7 @@ mod tests {
 
     #[test]
     fn each_invariant_of_a_forwarded_operation_is_checked() {
-        let told = |traces, asks: bool, above| {
+        let reported = |traces, asks: bool, above| {
             let above = Version { stamp: Stamp(above), ..Version::default() };
             let proposed = Proposed::Write { content: Kind::Tombstone.with(b""), above };
             let (client, hash, deadline) = (ClientTag(0), KeyHash(0), Timestamp(1));
@@ -450,14 +450,14 @@ mod tests {
             operation.first_violation(3).unwrap_or("nothing")
         };
         let traces = |touched, existed| Traces { touched, existed };
-        let told = [
-            told(traces(true, true), false, 1),
-            told(traces(false, false), true, 0),
-            told(traces(false, true), false, 0),
-            told(traces(true, false), false, 0),
+        let reported = [
+            reported(traces(true, true), false, 1),
+            reported(traces(false, false), true, 0),
+            reported(traces(false, true), false, 0),
+            reported(traces(true, false), false, 0),
         ];
         assert_eq!(
-            told,
+            reported,
             [
                 "nothing",
                 "a forwarded operation asks no replica itself",

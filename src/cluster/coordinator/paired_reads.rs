@@ -184,7 +184,7 @@ impl Coordinator {
     /// Stops waiting for the other replica of the paired read in `slot`, because it is late.
     pub(super) fn hedge_paired<O: Effects>(&mut self, slot: usize, round: u32, out: &mut O) {
         if let Some(read) = self.paired_read(slot, round) {
-            out.note_late(read.client, read.with);
+            out.on_late(read.client, read.with);
             // Any other read is counted by the operation that it becomes.
             self.common.counts.operations_hedged += u64::from(read.expected.is_some());
             self.unpair(slot - FIRST_SLOT, None, out);

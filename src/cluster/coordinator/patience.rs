@@ -24,7 +24,7 @@ impl Patience {
     }
 
     /// Records an answer to a request that was sent at `asked_at`.
-    pub(super) fn note_answer(&mut self, asked_at: Timestamp, now: Timestamp) {
+    pub(super) fn record_answer(&mut self, asked_at: Timestamp, now: Timestamp) {
         let took_ns = now.nanos_since(asked_at);
         self.measured_at = now;
         if took_ns <= self.answer_ns {
@@ -51,12 +51,12 @@ impl Patience {
 fn the_wait_follows_slow_answers_and_hardly_one_stall() {
     let (ms, at) = (Duration::from_millis, |ms: u64| Timestamp(ms * 1_000_000));
     let mut patience = Patience::new(ms(10));
-    (0..1_000).for_each(|_| patience.note_answer(at(0), at(900)));
+    (0..1_000).for_each(|_| patience.record_answer(at(0), at(900)));
     assert_eq!(patience.at(at(900), ms(1_000)), ms(40), "all of these were under way at once");
-    patience.note_answer(at(900), at(970));
+    patience.record_answer(at(900), at(970));
     assert_eq!([1_000, 200].map(|timeout| patience.at(at(970), ms(timeout))), [ms(140), ms(50)]);
-    (0..200).for_each(|_| patience.note_answer(at(970), at(971)));
+    (0..200).for_each(|_| patience.record_answer(at(970), at(971)));
     assert_eq!(patience.at(at(971), ms(1_000)), ms(10));
-    patience.note_answer(at(971), at(990));
+    patience.record_answer(at(971), at(990));
     assert_eq!([1_000, 9_000].map(|now| patience.at(at(now), ms(1_000)) > ms(10)), [true, false]);
 }

@@ -61,7 +61,7 @@ impl Read {
     pub(super) fn knowing(place: usize, cell: Option<Summary>) -> Self {
         let mut read = Self::new(false);
         read.asked.insert(place);
-        read.note(place, cell);
+        read.record(place, cell);
         read
     }
 
@@ -102,7 +102,7 @@ impl Read {
         match *result {
             ReplicaResult::Cell(cell) => {
                 let summary = cell.as_ref().map(Cell::summary);
-                self.note(place, summary);
+                self.record(place, summary);
                 let rank = summary.map(|summary| summary.rank);
                 if let Some(Cell { content: Content::Value { value, .. }, .. }) = cell
                     && self.held < rank
@@ -111,7 +111,7 @@ impl Read {
                     self.held = rank;
                 }
             }
-            ReplicaResult::Summary(summary) => self.note(place, summary),
+            ReplicaResult::Summary(summary) => self.record(place, summary),
             ReplicaResult::Refused(refusal) => {
                 self.refusing.insert(place);
                 if matches!(refusal, ReplicaRefusal::Epoch(_)) {
@@ -150,7 +150,7 @@ impl Read {
         }
     }
 
-    fn note(&mut self, place: usize, summary: Option<Summary>) {
+    fn record(&mut self, place: usize, summary: Option<Summary>) {
         self.answered.insert(place);
         self.newest.add(place, summary);
     }
@@ -450,7 +450,7 @@ mod tests {
 
     #[test]
     fn each_read_invariant_is_checked() {
-        let told = |change: fn(&mut Read, &mut OperationContext)| {
+        let reported = |change: fn(&mut Read, &mut OperationContext)| {
             let (mut read, mut context) = (Read::new(false), OperationContext::of_three());
             (read.asked, read.whole) = (Set::first(2), Set::first(1));
             read.answered.insert(0);
@@ -459,17 +459,17 @@ mod tests {
             change(&mut read, &mut context);
             read.first_violation(&context).unwrap_or("nothing")
         };
-        let told = [
-            told(|read, _| read.asked.insert(3)),
-            told(|_, context| context.pending.insert(2)),
-            told(|read, _| read.refusing.insert(2)),
-            told(|read, _| read.whole.insert(2)),
-            told(|_, context| context.parked.insert(1)),
-            told(|read, _| (read.answered, read.held) = (Set::default(), Some(Rank::default()))),
-            told(|read, _| read.newest.holders.insert(1)),
+        let reported = [
+            reported(|read, _| read.asked.insert(3)),
+            reported(|_, context| context.pending.insert(2)),
+            reported(|read, _| read.refusing.insert(2)),
+            reported(|read, _| read.whole.insert(2)),
+            reported(|_, context| context.parked.insert(1)),
+            reported(|read, _| (read.answered, read.held) = (Set::default(), Some(Rank::default()))),
+            reported(|read, _| read.newest.holders.insert(1)),
         ];
         assert_eq!(
-            told,
+            reported,
             [
                 "only replicas of the key are asked",
                 "only replicas that were asked are awaited",

@@ -22,10 +22,13 @@ fn quorum_reads_see_what_was_done_before_and_never_go_back() {
     for seed in 0..600 {
         let mut world = World::new(seed, [0, 3, 12][seed as usize % 3]);
         world.run(60, Level::Quorum);
-        check(&world.told, seed);
-        done += world.told.iter().filter(|told| told.done.is_some()).count();
+        check(&world.reported, seed);
+        done += world.reported.iter().filter(|reported| reported.done.is_some()).count();
         if seed % 3 == 0 {
-            assert!(world.told.iter().all(|told| told.done.is_some()), "seed {seed}: nothing was lost");
+            assert!(
+                world.reported.iter().all(|reported| reported.done.is_some()),
+                "seed {seed}: nothing was lost"
+            );
         }
     }
     assert!(done > 30_000, "{done} of 36000 were done");
@@ -36,7 +39,7 @@ fn whoever_has_answered_all_has_nothing_under_way() {
     for seed in 0..50 {
         let mut world = World::new(seed, 8);
         world.run(40, Level::All);
-        check(&world.told, seed);
+        check(&world.reported, seed);
         while !world.is_quiet() {
             world.deliver();
         }
@@ -278,8 +281,8 @@ fn changes_that_wait_are_refused_beyond_their_bytes_whatever_their_number() {
 fn a_change_that_runs_out_of_time_while_it_waits_takes_no_room_afterwards() {
     let mut world = World::new(1, 0);
     let coordinator = &mut world.coordinators[0];
-    let mut told = 0;
-    let mut keep = |effect: Effect<'_>| told += usize::from(matches!(effect, Effect::Reply { .. }));
+    let mut reported = 0;
+    let mut keep = |effect: Effect<'_>| reported += usize::from(matches!(effect, Effect::Reply { .. }));
     for _ in 0..3 {
         let proposal = Proposal::example(0, Proposed::Change(&[0; 1000]));
         coordinator.propose(ClientTag(1), None, KeyHash(1), &proposal, &mut keep);
@@ -287,17 +290,17 @@ fn a_change_that_runs_out_of_time_while_it_waits_takes_no_room_afterwards() {
     assert_eq!((coordinator.under_way(), coordinator.proposed_bytes()), (3, 3000));
     coordinator.handle_timeout(Timestamp(2_000_000_000), &mut keep);
     assert_eq!((coordinator.under_way(), coordinator.proposed_bytes()), (0, 0));
-    assert_eq!(told, 3);
+    assert_eq!(reported, 3);
 }
 
 #[test]
 fn a_long_value_has_the_time_that_it_may_take_to_go_over() {
     let mut world = World::new(1, 0);
-    let (coordinator, told) = (&mut world.coordinators[0], std::cell::Cell::new(0));
+    let (coordinator, reported) = (&mut world.coordinators[0], std::cell::Cell::new(0));
     let mut keep = |effect: Effect<'_>| {
         if let Effect::Reply { outcome, .. } = effect {
             assert!(matches!(outcome, Err(Failure::Unknown(_))), "{outcome:?}");
-            told.set(told.get() + 1);
+            reported.set(reported.get() + 1);
         }
     };
     let put = Action::Put { value: &vec![0; 16 << 20], expires_at: None };
@@ -305,6 +308,6 @@ fn a_long_value_has_the_time_that_it_may_take_to_go_over() {
     coordinator.begin(Timestamp(0), &ask, &mut keep);
     for (ms, expected) in [(2_000, 0), (5_000, 0), (5_200, 1)] {
         coordinator.handle_timeout(Timestamp(ms * 1_000_000), &mut keep);
-        assert_eq!(told.get(), expected, "after {ms} ms");
+        assert_eq!(reported.get(), expected, "after {ms} ms");
     }
 }

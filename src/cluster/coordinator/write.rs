@@ -148,7 +148,7 @@ impl Write {
                     self.write_to_recovering(context, env);
                 }
             }
-            ReplicaResult::Superseded { by, what } => self.note_superseded(place, by, what),
+            ReplicaResult::Superseded { by, what } => self.record_superseded(place, by, what),
             ReplicaResult::Refused(refusal) if refusal.passes() => context.parked.insert(place),
             ReplicaResult::Refused(refusal) => {
                 self.refusal = Some(refusal);
@@ -197,7 +197,7 @@ impl Write {
         }
     }
 
-    fn note_superseded(&mut self, place: usize, by: Version, what: Supersession) {
+    fn record_superseded(&mut self, place: usize, by: Version, what: Supersession) {
         self.highest = self.highest.max(by.stamp);
         // The replica already holds this very version.
         self.touched |= what == Supersession::Held;
@@ -393,7 +393,7 @@ mod tests {
 
     #[test]
     fn each_write_invariant_is_checked() {
-        let told = |change: fn(&mut Write, &mut OperationContext)| {
+        let reported = |change: fn(&mut Write, &mut OperationContext)| {
             let (mut write, mut context) = (Write::new(Kind::Tombstone), OperationContext::of_three());
             write.version = Some(Version { stamp: Stamp(7), writer: WriterId(1) });
             (write.applied, write.touched) = (Set::default().with(0), true);
@@ -402,18 +402,18 @@ mod tests {
             change(&mut write, &mut context);
             write.first_violation(&context, 3).unwrap_or("nothing")
         };
-        let told = [
-            told(|write, _| write.superseded.insert(0)),
-            told(|write, _| write.held_back = Some(1)),
-            told(|_, context| context.parked.insert(3)),
-            told(|write, _| write.overtaken.insert(2)),
-            told(|write, _| write.touched = false),
-            told(|write, _| write.met_ballot = true),
-            told(|write, _| write.version = None),
-            told(|write, _| write.retries = 4),
+        let reported = [
+            reported(|write, _| write.superseded.insert(0)),
+            reported(|write, _| write.held_back = Some(1)),
+            reported(|_, context| context.parked.insert(3)),
+            reported(|write, _| write.overtaken.insert(2)),
+            reported(|write, _| write.touched = false),
+            reported(|write, _| write.met_ballot = true),
+            reported(|write, _| write.version = None),
+            reported(|write, _| write.retries = 4),
         ];
         assert_eq!(
-            told,
+            reported,
             [
                 "each replica has given one answer",
                 "a replica that answered is not asked again",

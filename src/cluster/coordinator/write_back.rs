@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn each_write_back_invariant_is_checked() {
-        let told = |change: fn(&mut WriteBack, &mut OperationContext)| {
+        let reported = |change: fn(&mut WriteBack, &mut OperationContext)| {
             let newest = Summary { rank: Rank::default(), kind: Kind::Tombstone };
             let (mut write_back, mut context) =
                 (WriteBack::new(newest, Set::first(1), Set::first(2)), OperationContext::of_three());
@@ -161,15 +161,15 @@ mod tests {
             change(&mut write_back, &mut context);
             write_back.first_violation(&context).unwrap_or("nothing")
         };
-        let told = [
-            told(|write_back, _| write_back.answered.insert(3)),
-            told(|_, context| context.pending.insert(2)),
-            told(|write_back, _| write_back.holders.insert(2)),
-            told(|write_back, _| write_back.holders.insert(1)),
-            told(|_, context| context.parked.insert(1)),
+        let reported = [
+            reported(|write_back, _| write_back.answered.insert(3)),
+            reported(|_, context| context.pending.insert(2)),
+            reported(|write_back, _| write_back.holders.insert(2)),
+            reported(|write_back, _| write_back.holders.insert(1)),
+            reported(|_, context| context.parked.insert(1)),
         ];
         assert_eq!(
-            told,
+            reported,
             [
                 "only replicas of the key are asked",
                 "only replicas that were asked are awaited",

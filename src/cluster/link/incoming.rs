@@ -79,7 +79,7 @@ impl Incoming {
     /// Bytes of allocated memory.
     #[inline]
     #[must_use]
-    pub fn held_bytes(&self) -> usize {
+    pub fn allocated_bytes(&self) -> usize {
         self.bytes.capacity() + self.assembly.bytes() + self.whole.as_ref().map_or(0, Bytes::len)
     }
 
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn each_invariant_of_incoming_messages_is_checked() {
-        let told = |change: fn(&mut Incoming)| {
+        let reported = |change: fn(&mut Incoming)| {
             let mut incoming = Incoming::default();
             let messages = [&8_u32.to_le_bytes()[..], &[1; 8], &8_u32.to_le_bytes()[..], &[2; 4]].concat();
             incoming.room().extend_from_slice(&messages);
@@ -224,22 +224,22 @@ mod tests {
             change(&mut incoming);
             incoming.first_violation().unwrap_or("nothing")
         };
-        let told = [
-            told(|_| {}),
-            told(|incoming| incoming.used = 9),
-            told(|incoming| incoming.bytes.extend([2; 4])),
-            told(|incoming| incoming.whole = Some(Bytes::new())),
-            told(|incoming| {
+        let reported = [
+            reported(|_| {}),
+            reported(|incoming| incoming.used = 9),
+            reported(|incoming| incoming.bytes.extend([2; 4])),
+            reported(|incoming| incoming.whole = Some(Bytes::new())),
+            reported(|incoming| {
                 let (limits, part) =
                     (FrameLimits::default(), [&chunk_head(100, 0, 10)[..], &[0; 10]].concat());
                 let Ok(Split::Frame(frame)) = split_frame(&part, &limits) else { panic!("it is one") };
                 assert_eq!(incoming.assembly.add(frame, &limits).unwrap(), None);
                 (incoming.whole, incoming.held_back) = (Some(Bytes::new()), true);
             }),
-            told(|incoming| *incoming = Incoming { held_back: true, ..Incoming::default() }),
+            reported(|incoming| *incoming = Incoming { held_back: true, ..Incoming::default() }),
         ];
         assert_eq!(
-            told,
+            reported,
             [
                 "nothing",
                 "no more bytes are used than were read",

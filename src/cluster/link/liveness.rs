@@ -37,35 +37,35 @@ impl LinkLiveness {
         is_in_doubt || now >= self.sent_at.after(HEARTBEAT_INTERVAL)
     }
 
-    /// Notes that a heartbeat was sent.
-    pub const fn note_called(&mut self) {
+    /// Records that a heartbeat was sent.
+    pub const fn record_called(&mut self) {
         self.has_called = true;
     }
 
-    /// Notes that messages were sent.
-    pub fn note_sent(&mut self, now: Timestamp) {
+    /// Records that messages were sent.
+    pub fn record_sent(&mut self, now: Timestamp) {
         self.sent_at = now;
     }
 
-    /// Notes that an answer is expected. Silence is measured from the first unanswered message.
+    /// Records that an answer is expected. Silence is measured from the first unanswered message.
     pub fn expect(&mut self, now: Timestamp) {
         self.silent_since.get_or_insert(now);
     }
 
-    /// Notes that the other end is receiving a long message, of which a socket holds only some parts.
-    pub fn note_taking(&mut self, now: Timestamp) {
+    /// Records that the other end is receiving a long message, of which a socket holds only some parts.
+    pub fn record_taking(&mut self, now: Timestamp) {
         self.silent_since = self.silent_since.map(|_| now);
     }
 
-    /// Notes that this end has not run for so long. Its messages may have left that much later, or the whole machine
+    /// Records that this end has not run for so long. Its messages may have left that much later, or the whole machine
     /// has stood still, and the other end with it.
-    pub fn note_pause(&mut self, pause: Duration) {
+    pub fn record_pause(&mut self, pause: Duration) {
         seeded_bug!(OwnPauseCountsAsSilence => return);
         self.silent_since = self.silent_since.map(|since| since.after(pause));
     }
 
-    /// Notes that something arrived.
-    pub fn note_received(&mut self) {
+    /// Records that something arrived.
+    pub fn record_received(&mut self) {
         (self.silent_since, self.has_called) = (None, false);
     }
 
@@ -101,9 +101,9 @@ mod tests {
         assert!(liveness.is_silent(late(start)), "asked again, it is silent all the same");
         assert!(liveness.is_silent_for(start.after(SILENCE_MAX), SILENCE_MAX / 2));
         assert!(!liveness.is_silent_for(start.after(SILENCE_MAX / 2), SILENCE_MAX / 2));
-        liveness.note_taking(late(start));
+        liveness.record_taking(late(start));
         assert!(!liveness.is_silent(late(start)) && liveness.is_silent(late(late(start))));
-        liveness.note_received();
+        liveness.record_received();
         assert!(!liveness.is_silent(late(late(start))));
     }
 }

@@ -6,20 +6,20 @@
 mod incoming;
 mod liveness;
 mod multiplexer;
+mod mux_link_lease;
 mod outgoing;
 mod postponed;
 mod relay;
 mod retry;
 mod staged;
 mod stall;
-mod trunk_lease;
 
 pub use incoming::{Incoming, ReceivedMessage};
 pub use liveness::LinkLiveness;
-pub use multiplexer::{Breach, CircuitEvent, Multiplexer};
+pub use multiplexer::{Breach, Multiplexer, MuxStreamEvent};
+pub use mux_link_lease::{GrantedLease, PrimaryLease};
 pub use outgoing::{Long, Outgoing, Taken};
 pub use postponed::{PostponedRead, PostponedReads};
-pub use relay::{Arrival, Backlog, StreamMark, StreamReceiver, StreamSender};
+pub use relay::{Arrival, Backlog, RelayOffset, StreamReceiver, StreamSender};
 pub use retry::Retry;
 pub use staged::Staged;
-pub use trunk_lease::{GrantedLease, HeldLease};

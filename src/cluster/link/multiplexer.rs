@@ -1,18 +1,18 @@
-//! The circuits of one end of a trunk: their unread bytes, their credit, and their turns at the shared output.
+//! The mux streams of one end of a mux link: their unread bytes, their credit, and their turns at the shared output.
 //!
-//! Invariants: a circuit's bytes arrive once and in order. No circuit has more unread bytes than its window, so the
-//! trunk is always read, and a client that reads nothing delays no other. The owner of a circuit that was refused a
-//! write is reported when it can go on, as by a poll.
+//! Invariants: a mux stream's bytes arrive once and in order. No mux stream has more unread bytes than its window, so
+//! the mux link is always read, and a client that reads nothing delays no other. The owner of a mux stream that was
+//! refused a write is reported when it can go on, as by a poll.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IoSlice};
 use std::mem;
 
-use crate::config::passing::{OVERTAKING_BYTES_MAX, SHORT_WRITE_BYTES_MAX, TRUNK_QUEUED_BYTES_HIGH};
+use crate::config::proxy::{MUX_LINK_QUEUED_BYTES_HIGH, OVERTAKING_BYTES_MAX, SHORT_WRITE_BYTES_MAX};
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_protocol::codec::trunk::{
-    CircuitFrame, CircuitId, HEAD_BYTES, PAYLOAD_BYTES_MAX, TrunkFrame, WINDOW_BYTES, data_head,
-    encode_trunk_frame,
+use annulus_protocol::codec::mux_link::{
+    HEAD_BYTES, MuxFrame, MuxStreamFrame, MuxStreamId, PAYLOAD_BYTES_MAX, WINDOW_BYTES, data_head,
+    encode_mux_frame,
 };
 use annulus_protocol::config::turn::ALL_WRITTEN_BYTES;
 
@@ -20,10 +20,10 @@ use annulus_protocol::config::turn::ALL_WRITTEN_BYTES;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Breach;
 
-/// Tells the owner of a circuit to attend to it.
+/// Tells the owner of a mux stream to poll it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct CircuitEvent {
-    /// The number with which the circuit was opened or accepted.
+pub struct MuxStreamEvent {
+    /// The number with which the mux stream was opened or accepted.
     pub owner: usize,
     /// Whether the other end sends no more.
     pub is_read_closed: bool,
@@ -47,90 +47,94 @@ struct State {
     owed: usize,
     /// Bytes that were sent, and for which this end has none.
     in_flight: usize,
-    /// Its place among the circuits that wait for room, until it has written.
+    /// Its place among the mux streams that wait for room, until it has written.
     rank: Option<u64>,
     other_end: OtherEnd,
 }
 
 impl State {
-    fn event(&self) -> CircuitEvent {
-        CircuitEvent { owner: self.owner, is_read_closed: self.other_end != OtherEnd::Open }
+    fn event(&self) -> MuxStreamEvent {
+        MuxStreamEvent { owner: self.owner, is_read_closed: self.other_end != OtherEnd::Open }
     }
 }
 
-/// One end of a trunk.
+/// One end of a mux link.
 #[derive(Default)]
 pub struct Multiplexer {
-    circuits: BTreeMap<CircuitId, State>,
-    last_id: CircuitId,
+    mux_streams: BTreeMap<MuxStreamId, State>,
+    last_id: MuxStreamId,
     /// Encoded frames, of which the first `sent` bytes are done with.
     output: Vec<u8>,
     sent: usize,
-    /// By their ranks, the owners of the circuits that await a turn, with the bytes that each would write.
+    /// By their ranks, the owners of the mux streams that await a turn, with the bytes that each would write.
     turns: BTreeMap<u64, (usize, usize)>,
     last_rank: u64,
-    /// The bytes of short writes that have passed those circuits since the output last had room.
+    /// The bytes of short writes that have passed those mux streams since the output last had room.
     overtaking_bytes: usize,
 }
 
-const EXISTS: &str = "a circuit exists until its owner closes it";
+const EXISTS: &str = "a mux stream exists until its owner closes it";
 
 impl Multiplexer {
-    /// Opens a circuit.
-    pub fn open(&mut self, owner: usize) -> CircuitId {
-        self.open_with(owner, TrunkFrame::Open)
+    /// Opens a mux stream.
+    pub fn open(&mut self, owner: usize) -> MuxStreamId {
+        self.open_with(owner, MuxFrame::Open)
     }
 
-    /// Opens a circuit with this kind of frame.
-    pub fn open_with(&mut self, owner: usize, frame: fn(CircuitId) -> TrunkFrame<'static>) -> CircuitId {
+    /// Opens a mux stream with this kind of frame.
+    pub fn open_with(&mut self, owner: usize, frame: fn(MuxStreamId) -> MuxFrame<'static>) -> MuxStreamId {
         let id = self.last_id + 1;
         self.accept(id, owner).expect("the id is new");
         self.send(&frame(id));
         id
     }
 
-    /// Adds a circuit that the other end has opened.
+    /// Adds a mux stream that the other end has opened.
     ///
     /// # Errors
     /// The id is not new.
-    pub fn accept(&mut self, id: CircuitId, owner: usize) -> Result<(), Breach> {
+    pub fn accept(&mut self, id: MuxStreamId, owner: usize) -> Result<(), Breach> {
         if id <= self.last_id {
             return Err(Breach);
         }
         self.last_id = id;
-        self.circuits.insert(id, State { owner, ..State::default() });
+        self.mux_streams.insert(id, State { owner, ..State::default() });
         Ok(())
     }
 
-    /// The owner of a circuit, unless this end has closed that.
+    /// The owner of a mux stream, unless this end has closed that.
     #[must_use]
-    pub fn owner(&self, id: CircuitId) -> Option<usize> {
-        self.circuits.get(&id).map(|state| state.owner)
+    pub fn owner(&self, id: MuxStreamId) -> Option<usize> {
+        self.mux_streams.get(&id).map(|state| state.owner)
     }
 
-    /// Whether it has no circuit.
+    /// Whether it has no mux stream.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.circuits.is_empty()
+        self.mux_streams.is_empty()
     }
 
     /// Queues a frame that needs no credit.
-    pub fn send(&mut self, frame: &TrunkFrame<'_>) {
-        encode_trunk_frame(frame, &mut self.output);
+    pub fn send(&mut self, frame: &MuxFrame<'_>) {
+        encode_mux_frame(frame, &mut self.output);
     }
 
-    /// Handles a frame. One for a circuit that this end has closed is dropped.
+    /// Handles a frame. One for a mux stream that this end has closed is dropped.
     ///
     /// # Errors
-    /// The frame breaks the rules of a circuit.
-    pub fn handle(&mut self, id: CircuitId, frame: CircuitFrame<'_>) -> Result<Option<CircuitEvent>, Breach> {
-        let Some(state) = self.circuits.get_mut(&id) else { return Ok(None) };
+    /// The frame breaks the rules of a mux stream.
+    pub fn handle(
+        &mut self,
+        id: MuxStreamId,
+        frame: MuxStreamFrame<'_>,
+    ) -> Result<Option<MuxStreamEvent>, Breach> {
+        let Some(state) = self.mux_streams.get_mut(&id) else { return Ok(None) };
         match (frame, state.other_end) {
-            (CircuitFrame::Data(bytes), OtherEnd::Open) => {
+            (MuxStreamFrame::Data(bytes), OtherEnd::Open) => {
                 state.inbox.drain(..mem::take(&mut state.read));
                 let length = state.inbox.len() + bytes.len();
                 let fits = length + state.owed <= WINDOW_BYTES;
-                seeded_bug!(CircuitWithoutWindow => let fits = true);
+                seeded_bug!(MuxStreamWithoutWindow => let fits = true);
                 if !fits {
                     return Err(Breach);
                 }
@@ -142,30 +146,30 @@ impl Multiplexer {
                 }
                 state.inbox.extend_from_slice(bytes);
             }
-            (CircuitFrame::Credit(bytes), _) => {
+            (MuxStreamFrame::Credit(bytes), _) => {
                 state.in_flight = state.in_flight.checked_sub(bytes as usize).ok_or(Breach)?;
             }
-            (CircuitFrame::Finish, OtherEnd::Open | OtherEnd::Finished) => {
+            (MuxStreamFrame::Finish, OtherEnd::Open | OtherEnd::Finished) => {
                 state.other_end = OtherEnd::Finished;
             }
-            (CircuitFrame::Close, _) => state.other_end = OtherEnd::Closed,
-            (CircuitFrame::Data(_) | CircuitFrame::Finish, _) => return Err(Breach),
+            (MuxStreamFrame::Close, _) => state.other_end = OtherEnd::Closed,
+            (MuxStreamFrame::Data(_) | MuxStreamFrame::Finish, _) => return Err(Breach),
         }
         Ok(Some(state.event()))
     }
 
-    /// Handles the end of the trunk. The bytes that have arrived can still be read.
-    pub fn handle_loss(&mut self) -> Vec<CircuitEvent> {
+    /// Handles the end of the mux link. The bytes that have arrived can still be read.
+    pub fn handle_loss(&mut self) -> Vec<MuxStreamEvent> {
         (self.output, self.sent) = (Vec::new(), 0);
-        self.circuits.values_mut().for_each(|state| state.other_end = OtherEnd::Closed);
-        self.circuits.values().map(State::event).collect()
+        self.mux_streams.values_mut().for_each(|state| state.other_end = OtherEnd::Closed);
+        self.mux_streams.values().map(State::event).collect()
     }
 
     /// Moves received bytes to `space`, and returns their number; 0 at their end.
     ///
     /// # Errors
     /// `WouldBlock` if none have arrived.
-    pub fn read(&mut self, id: CircuitId, space: &mut [u8]) -> io::Result<usize> {
+    pub fn read(&mut self, id: MuxStreamId, space: &mut [u8]) -> io::Result<usize> {
         self.consume(id, |state| {
             let count = space.len().min(state.inbox.len() - state.read);
             space[..count].copy_from_slice(&state.inbox[state.read..][..count]);
@@ -178,15 +182,15 @@ impl Multiplexer {
     ///
     /// # Errors
     /// As [`Self::read`].
-    pub fn take(&mut self, id: CircuitId) -> io::Result<Vec<u8>> {
+    pub fn take(&mut self, id: MuxStreamId) -> io::Result<Vec<u8>> {
         self.consume(id, |state| {
             state.inbox.drain(..mem::take(&mut state.read));
             (state.inbox.len(), mem::take(&mut state.inbox))
         })
     }
 
-    fn consume<R>(&mut self, id: CircuitId, read: impl FnOnce(&mut State) -> (usize, R)) -> io::Result<R> {
-        let state = self.circuits.get_mut(&id).expect(EXISTS);
+    fn consume<R>(&mut self, id: MuxStreamId, read: impl FnOnce(&mut State) -> (usize, R)) -> io::Result<R> {
+        let state = self.mux_streams.get_mut(&id).expect(EXISTS);
         let is_open = state.other_end == OtherEnd::Open;
         if state.inbox.is_empty() && is_open {
             return Err(ErrorKind::WouldBlock.into());
@@ -197,38 +201,38 @@ impl Multiplexer {
         }
         state.owed += count;
         if is_open && state.owed >= WINDOW_BYTES / 4 {
-            let credit = CircuitFrame::Credit(mem::take(&mut state.owed) as u32);
-            self.send(&TrunkFrame::Circuit(id, credit));
+            let credit = MuxStreamFrame::Credit(mem::take(&mut state.owed) as u32);
+            self.send(&MuxFrame::MuxStream(id, credit));
         }
         Ok(result)
     }
 
-    /// Queues as many bytes as the circuit has credit for, and returns their number. If that makes the output long, it
-    /// goes to `offer` at once, which returns how many bytes the socket has taken.
+    /// Queues as many bytes as the mux stream has credit for, and returns their number. If that makes the output long,
+    /// it goes to `offer` at once, which returns how many bytes the socket has taken.
     ///
     /// # Errors
     /// `WouldBlock` if it has no credit or awaits its turn, and `BrokenPipe` if the other end is gone.
     pub fn write(
         &mut self,
-        id: CircuitId,
+        id: MuxStreamId,
         slices: &[IoSlice<'_>],
         offer: impl FnOnce(&[IoSlice<'_>]) -> usize,
     ) -> io::Result<usize> {
-        let (queued, state) = (self.unsent().len(), self.circuits.get_mut(&id).expect(EXISTS));
+        let (queued, state) = (self.unsent().len(), self.mux_streams.get_mut(&id).expect(EXISTS));
         if state.other_end == OtherEnd::Closed {
             return Err(ErrorKind::BrokenPipe.into());
         }
         let credit = WINDOW_BYTES.saturating_sub(state.in_flight);
-        seeded_bug!(CircuitWithoutWindow => let credit = usize::MAX);
+        seeded_bug!(MuxStreamWithoutWindow => let credit = usize::MAX);
         let count = slices.iter().map(|slice| slice.len()).sum::<usize>().min(credit);
         if credit == 0 {
             return Err(ErrorKind::WouldBlock.into());
         }
         let has_turn = match state.rank {
             Some(rank) => {
-                !self.turns.contains_key(&rank) && queued < TRUNK_QUEUED_BYTES_HIGH + OVERTAKING_BYTES_MAX
+                !self.turns.contains_key(&rank) && queued < MUX_LINK_QUEUED_BYTES_HIGH + OVERTAKING_BYTES_MAX
             }
-            None => self.turns.is_empty() && queued < TRUNK_QUEUED_BYTES_HIGH,
+            None => self.turns.is_empty() && queued < MUX_LINK_QUEUED_BYTES_HIGH,
         };
         if !has_turn {
             let overtaking_bytes = self.overtaking_bytes + count + slices.len() * HEAD_BYTES;
@@ -250,7 +254,7 @@ impl Multiplexer {
             part.chunks(PAYLOAD_BYTES_MAX)
         });
         if queued + count < PAYLOAD_BYTES_MAX {
-            pieces.for_each(|piece| self.send(&TrunkFrame::Circuit(id, CircuitFrame::Data(piece))));
+            pieces.for_each(|piece| self.send(&MuxFrame::MuxStream(id, MuxStreamFrame::Data(piece))));
         } else {
             self.offer_frames(
                 &pieces.map(|piece| (data_head(id, piece.len()), piece)).collect::<Vec<_>>(),
@@ -279,25 +283,25 @@ impl Multiplexer {
     }
 
     /// Marks the end of this side's bytes.
-    pub fn finish(&mut self, id: CircuitId) {
-        if self.circuits.get(&id).expect(EXISTS).other_end != OtherEnd::Closed {
-            self.send(&TrunkFrame::Circuit(id, CircuitFrame::Finish));
+    pub fn finish(&mut self, id: MuxStreamId) {
+        if self.mux_streams.get(&id).expect(EXISTS).other_end != OtherEnd::Closed {
+            self.send(&MuxFrame::MuxStream(id, MuxStreamFrame::Finish));
         }
     }
 
-    /// Forgets a circuit. What it has written still arrives.
-    pub fn close(&mut self, id: CircuitId) {
-        let state = self.circuits.remove(&id).expect(EXISTS);
+    /// Forgets a mux stream. What it has written still arrives.
+    pub fn close(&mut self, id: MuxStreamId) {
+        let state = self.mux_streams.remove(&id).expect(EXISTS);
         state.rank.into_iter().for_each(|rank| _ = self.turns.remove(&rank));
         if state.other_end != OtherEnd::Closed {
-            self.send(&TrunkFrame::Circuit(id, CircuitFrame::Close));
+            self.send(&MuxFrame::MuxStream(id, MuxStreamFrame::Close));
         }
     }
 
-    /// The memory of a circuit's unread bytes.
+    /// The memory of a mux stream's unread bytes.
     #[must_use]
-    pub fn held_bytes(&self, id: CircuitId) -> usize {
-        self.circuits.get(&id).expect(EXISTS).inbox.capacity()
+    pub fn allocated_bytes(&self, id: MuxStreamId) -> usize {
+        self.mux_streams.get(&id).expect(EXISTS).inbox.capacity()
     }
 
     /// The bytes that wait for the socket.
@@ -311,14 +315,15 @@ impl Multiplexer {
         self.sent += count;
         if self.sent >= self.output.len() - self.sent {
             self.output.drain(..mem::take(&mut self.sent));
-            self.output.shrink_to(4 * TRUNK_QUEUED_BYTES_HIGH);
+            self.output.shrink_to(4 * MUX_LINK_QUEUED_BYTES_HIGH);
         }
     }
 
-    /// If the output has room, reports the circuits that have waited longest. They may have as many bytes as a worker
-    /// writes in a turn, since the socket may take them all. Those that find no room wait again, with their rank.
+    /// If the output has room, reports the mux streams that have waited longest. They may have as many bytes as a
+    /// worker writes in a turn, since the socket may take them all. Those that find no room wait again, with their
+    /// rank.
     pub fn poll_turns(&mut self, mut report: impl FnMut(usize)) {
-        if self.unsent().len() >= TRUNK_QUEUED_BYTES_HIGH {
+        if self.unsent().len() >= MUX_LINK_QUEUED_BYTES_HIGH {
             return;
         }
         let mut bytes = 0;
@@ -335,15 +340,15 @@ impl Multiplexer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_protocol::codec::trunk::decode_trunk_frame;
+    use annulus_protocol::codec::mux_link::decode_mux_frame;
 
-    /// Delivers all frames, and returns the owners that are reported. An accepted circuit's owner is its id.
+    /// Delivers all frames, and returns the owners that are reported. An accepted mux stream's owner is its id.
     fn deliver(from: &mut Multiplexer, to: &mut Multiplexer) -> Vec<usize> {
         let mut owners = Vec::new();
-        while let Some((frame, length)) = decode_trunk_frame(from.unsent()).unwrap() {
+        while let Some((frame, length)) = decode_mux_frame(from.unsent()).unwrap() {
             match frame {
-                TrunkFrame::Open(id) => to.accept(id, id as usize).unwrap(),
-                TrunkFrame::Circuit(id, frame) => {
+                MuxFrame::Open(id) => to.accept(id, id as usize).unwrap(),
+                MuxFrame::MuxStream(id, frame) => {
                     owners.extend(to.handle(id, frame).unwrap().map(|it| it.owner));
                 }
                 other => panic!("{other:?}"),
@@ -354,12 +359,12 @@ mod tests {
         owners
     }
 
-    fn write(end: &mut Multiplexer, id: CircuitId, bytes: &[u8]) -> Result<usize, ErrorKind> {
+    fn write(end: &mut Multiplexer, id: MuxStreamId, bytes: &[u8]) -> Result<usize, ErrorKind> {
         end.write(id, &[IoSlice::new(bytes)], |_| 0).map_err(|error| error.kind())
     }
 
     #[test]
-    fn a_circuit_that_is_not_read_stops_at_its_window_and_others_go_on() {
+    fn a_mux_stream_that_is_not_read_stops_at_its_window_and_others_go_on() {
         let [mut near, mut far] = <[Multiplexer; 2]>::default();
         let (slow, quick) = (near.open(7), near.open(8));
         let long: Vec<u8> = (0..2 * WINDOW_BYTES).map(|at| (at % 251) as u8).collect();
@@ -369,8 +374,8 @@ mod tests {
             (Err(ErrorKind::WouldBlock), Ok(1))
         );
         assert_eq!((deliver(&mut near, &mut far), far.take(quick).unwrap()), (vec![1, 2], b"y".to_vec()));
-        assert_eq!((far.held_bytes(slow), far.held_bytes(quick)), (WINDOW_BYTES, 0));
-        assert_eq!(far.handle(slow, CircuitFrame::Data(b"x")), Err(Breach));
+        assert_eq!((far.allocated_bytes(slow), far.allocated_bytes(quick)), (WINDOW_BYTES, 0));
+        assert_eq!(far.handle(slow, MuxStreamFrame::Data(b"x")), Err(Breach));
         let mut first = vec![0; 100_000];
         assert_eq!((far.read(slow, &mut first).unwrap(), deliver(&mut far, &mut near)), (100_000, vec![7]));
         assert_eq!(write(&mut near, slow, &long[WINDOW_BYTES..]), Ok(100_000));
@@ -382,9 +387,9 @@ mod tests {
     fn the_frames_are_the_same_wherever_the_socket_stops_taking_them() {
         let long: Vec<u8> = (0..70_000).map(|at| (at % 251) as u8).collect();
         let mut expected = Vec::new();
-        encode_trunk_frame(&TrunkFrame::Open(1), &mut expected);
+        encode_mux_frame(&MuxFrame::Open(1), &mut expected);
         for piece in long.chunks(PAYLOAD_BYTES_MAX) {
-            encode_trunk_frame(&TrunkFrame::Circuit(1, CircuitFrame::Data(piece)), &mut expected);
+            encode_mux_frame(&MuxFrame::MuxStream(1, MuxStreamFrame::Data(piece)), &mut expected);
         }
         for count in [0, 5, 13, 20, 26, 65_565, 70_039] {
             let (mut end, mut taken) = (Multiplexer::default(), Vec::<u8>::new());
@@ -418,7 +423,7 @@ mod tests {
     #[test]
     fn short_writes_overtake_a_long_one_only_so_far() {
         let (mut end, long) = (Multiplexer::default(), vec![0; WINDOW_BYTES]);
-        let ids: Vec<CircuitId> = (0..100).map(|owner| end.open(owner)).collect();
+        let ids: Vec<MuxStreamId> = (0..100).map(|owner| end.open(owner)).collect();
         assert_eq!([0, 1].map(|owner| write(&mut end, ids[owner], &long).is_ok()), [true, false]);
         let passed = ids[2..].iter().filter(|id| write(&mut end, **id, &long[..4_000]).is_ok()).count();
         assert_eq!(passed, OVERTAKING_BYTES_MAX / 4_000);
@@ -438,9 +443,9 @@ mod tests {
         near.close(closed);
         deliver(&mut near, &mut far);
         assert_eq!(ids.map(|id| write(&mut far, id, b"x")), [Ok(1), Err(ErrorKind::BrokenPipe), Ok(1)]);
-        assert_eq!(near.handle(closed, CircuitFrame::Data(b"late")), Ok(None));
+        assert_eq!(near.handle(closed, MuxStreamFrame::Data(b"late")), Ok(None));
         assert_eq!(
-            (far.accept(lost, 0), far.handle(finished, CircuitFrame::Data(b"x"))),
+            (far.accept(lost, 0), far.handle(finished, MuxStreamFrame::Data(b"x"))),
             (Err(Breach), Err(Breach))
         );
         assert_eq!(far.handle_loss().len(), 3);

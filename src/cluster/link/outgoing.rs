@@ -147,7 +147,7 @@ impl Outgoing {
 
     /// Bytes of allocated memory for short messages, and of queued long messages.
     #[inline]
-    pub fn held_bytes(&self) -> usize {
+    pub fn allocated_bytes(&self) -> usize {
         self.short.capacity() + self.long_bytes
     }
 
@@ -202,7 +202,7 @@ impl Outgoing {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(count) => {
                     taken.bytes += count;
-                    taken.long_bytes += self.note_taken(count);
+                    taken.long_bytes += self.record_taken(count);
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     taken.has_room = false;
@@ -248,7 +248,7 @@ impl Outgoing {
     }
 
     /// Records that the socket has accepted `count` bytes; returns how many of them belong to a long message.
-    fn note_taken(&mut self, count: usize) -> usize {
+    fn record_taken(&mut self, count: usize) -> usize {
         let Some(chunk) = &mut self.chunk else {
             self.taken += count;
             return 0;
@@ -378,7 +378,7 @@ mod tests {
 
     #[test]
     fn each_invariant_of_outgoing_messages_is_checked() {
-        let told = |change: fn(&mut Outgoing)| {
+        let reported = |change: fn(&mut Outgoing)| {
             let mut outgoing = Outgoing::default();
             outgoing.short().extend_from_slice(&frame(2, 20));
             outgoing.push(long(1, 1, 40, 3 * CHUNK_BYTES));
@@ -386,17 +386,17 @@ mod tests {
             change(&mut outgoing);
             outgoing.first_violation().unwrap_or("nothing")
         };
-        let told = [
-            told(|_| {}),
-            told(|outgoing| outgoing.taken = 1),
-            told(|outgoing| outgoing.sent = 4 * CHUNK_BYTES),
-            told(|outgoing| outgoing.long_bytes = 0),
-            told(|outgoing| *outgoing = Outgoing { long_bytes: 1, ..Outgoing::default() }),
-            told(|outgoing| outgoing.sent = 0),
-            told(|outgoing| outgoing.chunk.as_mut().unwrap().taken = CHUNK_HEAD_BYTES + CHUNK_BYTES),
+        let reported = [
+            reported(|_| {}),
+            reported(|outgoing| outgoing.taken = 1),
+            reported(|outgoing| outgoing.sent = 4 * CHUNK_BYTES),
+            reported(|outgoing| outgoing.long_bytes = 0),
+            reported(|outgoing| *outgoing = Outgoing { long_bytes: 1, ..Outgoing::default() }),
+            reported(|outgoing| outgoing.sent = 0),
+            reported(|outgoing| outgoing.chunk.as_mut().unwrap().taken = CHUNK_HEAD_BYTES + CHUNK_BYTES),
         ];
         assert_eq!(
-            told,
+            reported,
             [
                 "nothing",
                 "no more bytes are taken than were written",
@@ -442,6 +442,6 @@ mod tests {
         while outgoing.waiting_bytes() > 0 {
             outgoing.write_to(&mut socket).unwrap();
         }
-        assert_eq!((read(&socket.taken).len(), outgoing.held_bytes()), (1, outgoing.short().capacity()));
+        assert_eq!((read(&socket.taken).len(), outgoing.allocated_bytes()), (1, outgoing.short().capacity()));
     }
 }

@@ -27,7 +27,7 @@ impl PostponedRead {
         ReplicaRequest { remaining_ms, key: &self.key, ..self.head }
     }
 
-    fn held_bytes(&self) -> usize {
+    fn allocated_bytes(&self) -> usize {
         size_of::<Self>() + size_of::<OperationId>() + self.key.len()
     }
 }
@@ -37,7 +37,7 @@ impl PostponedRead {
 pub struct PostponedReads {
     queue: VecDeque<PostponedRead>,
     operations: HashSet<OperationId>,
-    held_bytes: usize,
+    allocated_bytes: usize,
 }
 
 impl PostponedReads {
@@ -51,21 +51,21 @@ impl PostponedReads {
     /// Bytes of memory that they take.
     #[inline]
     #[must_use]
-    pub const fn held_bytes(&self) -> usize {
-        self.held_bytes
+    pub const fn allocated_bytes(&self) -> usize {
+        self.allocated_bytes
     }
 
     /// Postpones a read; returns `false` if there is no room for it.
     pub fn add(&mut self, now: Timestamp, request: &ReplicaRequest<'_>) -> bool {
         let ReplicaRequest { operation, remaining_ms, key, .. } = *request;
-        if self.held_bytes >= POSTPONED_BYTES_MAX {
+        if self.allocated_bytes >= POSTPONED_BYTES_MAX {
             return self.operations.contains(&operation);
         }
         if self.operations.insert(operation) {
             let deadline = now.after(Duration::from_millis(remaining_ms.into()));
             let head = ReplicaRequest { key: &[], task: ReplicaTask::Read, ..*request };
             let read = PostponedRead { head, key: key.into(), deadline };
-            self.held_bytes += read.held_bytes();
+            self.allocated_bytes += read.allocated_bytes();
             self.queue.push_back(read);
         }
         true
@@ -76,7 +76,7 @@ impl PostponedReads {
         loop {
             let read = self.queue.pop_front()?;
             self.operations.remove(&read.head.operation);
-            self.held_bytes -= read.held_bytes();
+            self.allocated_bytes -= read.allocated_bytes();
             if self.is_empty() {
                 // Frees the capacity.
                 *self = Self::default();
@@ -104,7 +104,7 @@ mod tests {
             assert!(reads.add(Timestamp(0), &request));
         }
         assert_eq!(reads.take(later).expect("one has time").request(later), read(2, 30, b"twice"));
-        assert!(reads.take(later).is_none() && reads.held_bytes() == 0);
+        assert!(reads.take(later).is_none() && reads.allocated_bytes() == 0);
     }
 
     #[test]

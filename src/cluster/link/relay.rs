@@ -72,14 +72,14 @@ impl Backlog {
 
 /// A position among the subscriptions that a stream tells.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct StreamMark {
+pub struct RelayOffset {
     stream: u64,
     counts: u64,
 }
 
 /// What a stream tells of a name.
 #[derive(Debug)]
-enum Told {
+enum Reported {
     Subscribers(Subscription, u32),
     /// Whether the worker follows the changes of the keys that begin with it.
     Follows(bool),
@@ -90,7 +90,7 @@ enum Told {
 pub struct StreamSender {
     id: StreamId,
     /// Numbers of subscribers and prefixes that were not sent yet, their memory, and how many were ever added.
-    counts: VecDeque<(Bytes, Told)>,
+    counts: VecDeque<(Bytes, Reported)>,
     counts_bytes: usize,
     counts_total: u64,
     /// Batches of notices about blocked clients that were not sent yet, and their length.
@@ -126,19 +126,19 @@ impl StreamSender {
     }
 
     /// Queues the present number of subscribers to a channel or pattern.
-    pub fn tell(&mut self, kind: Subscription, name: &Bytes, subscribers: u32) {
-        self.queue(name, Told::Subscribers(kind, subscribers));
+    pub fn set_subscribers(&mut self, kind: Subscription, name: &Bytes, subscribers: u32) {
+        self.queue(name, Reported::Subscribers(kind, subscribers));
     }
 
     /// Queues whether the worker follows the changes of keys with a prefix.
     pub fn follow(&mut self, prefix: &Bytes, follows: bool) {
-        self.queue(prefix, Told::Follows(follows));
+        self.queue(prefix, Reported::Follows(follows));
     }
 
-    fn queue(&mut self, name: &Bytes, told: Told) {
+    fn queue(&mut self, name: &Bytes, reported: Reported) {
         self.counts_bytes += SUBSCRIPTION_BYTES + name.len();
         self.counts_total += 1;
-        self.counts.push_back((name.clone(), told));
+        self.counts.push_back((name.clone(), reported));
     }
 
     /// The number of the stream among those of its worker.
@@ -163,13 +163,13 @@ impl StreamSender {
 
     /// The position behind all numbers that were queued.
     #[must_use]
-    pub const fn mark(&self) -> StreamMark {
-        StreamMark { stream: self.id.number, counts: self.counts_total }
+    pub const fn mark(&self) -> RelayOffset {
+        RelayOffset { stream: self.id.number, counts: self.counts_total }
     }
 
     /// Whether the other node has yet to confirm numbers before a mark of this stream.
     #[must_use]
-    pub const fn awaits(&self, mark: StreamMark) -> bool {
+    pub const fn awaits(&self, mark: RelayOffset) -> bool {
         mark.stream == self.id.number && self.confirmed.counts < mark.counts
     }
 
@@ -199,11 +199,13 @@ impl StreamSender {
                 return;
             } else if self.sent_bytes == 0 {
                 encode_relayed(&Relayed::Open(self.id), out);
-            } else if let Some((name, told)) = self.counts.pop_front() {
+            } else if let Some((name, reported)) = self.counts.pop_front() {
                 self.counts_bytes -= SUBSCRIPTION_BYTES + name.len();
-                let relayed = match told {
-                    Told::Subscribers(kind, subscribers) => Relayed::Count { kind, name: &name, subscribers },
-                    Told::Follows(follows) => Relayed::Follow { prefix: &name, follows },
+                let relayed = match reported {
+                    Reported::Subscribers(kind, subscribers) => {
+                        Relayed::Count { kind, name: &name, subscribers }
+                    }
+                    Reported::Follows(follows) => Relayed::Follow { prefix: &name, follows },
                 };
                 encode_relayed(&relayed, out);
             } else if let Some(batch) = self.notices.pop_front() {
@@ -383,7 +385,7 @@ mod tests {
         carry(&mut sender, &mut receiver);
         assert_eq!(receiver.receipt(false), None, "an unused stream sends nothing");
         for _ in 0..2 {
-            sender.tell(Subscription::Channel, &Bytes::new(), 1);
+            sender.set_subscribers(Subscription::Channel, &Bytes::new(), 1);
             assert!(carry(&mut sender, &mut receiver).is_empty());
             let receipt = receiver.receipt(true).unwrap();
             sender.confirm(Receipt { stream: 1, ..receipt });

@@ -64,9 +64,9 @@ mod tests {
 
     #[test]
     fn the_bounds_of_the_pause_are_checked() {
-        let told = [RETRY_PAUSE_MIN, RETRY_PAUSE_MIN / 2, RETRY_PAUSE_MAX * 2];
+        let reported = [RETRY_PAUSE_MIN, RETRY_PAUSE_MIN / 2, RETRY_PAUSE_MAX * 2];
         assert_eq!(
-            told.map(|next| Retry { next }.first_violation()),
+            reported.map(|next| Retry { next }.first_violation()),
             [
                 None,
                 Some("the pause before a retry has a minimum"),

@@ -36,9 +36,9 @@ impl Connectivity {
         }
     }
 
-    /// Notes which live nodes this node does not reach at present. Returns the report to be sent to all others, if one
-    /// is due.
-    pub fn note(&mut self, now: Timestamp, missed: &[NodeNumber]) -> Option<&[NodeNumber]> {
+    /// Records which live nodes this node does not reach at present. Returns the report to be sent to all others, if
+    /// one is due.
+    pub fn record(&mut self, now: Timestamp, missed: &[NodeNumber]) -> Option<&[NodeNumber]> {
         self.missed.retain(|node, _| missed.contains(node));
         for &node in missed {
             self.missed.entry(node).or_insert(now);
@@ -88,7 +88,7 @@ mod tests {
         let mut connectivity = Connectivity::new(own);
         let start = Timestamp(7);
         let mut told = |after: Duration, missed: &[NodeNumber]| {
-            connectivity.note(start.after(after), missed).map(<[NodeNumber]>::to_vec)
+            connectivity.record(start.after(after), missed).map(<[NodeNumber]>::to_vec)
         };
         assert_eq!(told(Duration::ZERO, &[missed]), None);
         assert_eq!(told(MISSED_MIN / 2, &[missed]), None);
@@ -108,10 +108,10 @@ mod tests {
         connectivity.handle(start, missed, vec![from]);
         let exists = |node| node != gone;
         assert_eq!(connectivity.apart(exists), Apart::from([(from, missed)]));
-        connectivity.note(start, &[missed]);
-        connectivity.note(start.after(MISSED_MIN), &[missed]);
+        connectivity.record(start, &[missed]);
+        connectivity.record(start.after(MISSED_MIN), &[missed]);
         assert_eq!(connectivity.apart(exists), Apart::from([(own, missed), (from, missed)]));
-        connectivity.note(start.after(REPORT_VALID), &[missed]);
+        connectivity.record(start.after(REPORT_VALID), &[missed]);
         assert_eq!(connectivity.apart(exists), Apart::from([(own, missed)]));
     }
 }

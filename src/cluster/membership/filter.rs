@@ -66,10 +66,10 @@ impl Filter {
         };
         let (head, mut kept) = (&bytes[..bytes.len() - rest.len()], Vec::new());
         let mut considered = 0_u16;
-        let told = match rest.split_first_chunk::<2>() {
-            Some((&told, members)) => {
+        let reported = match rest.split_first_chunk::<2>() {
+            Some((&reported, members)) => {
                 rest = members;
-                u16::from_be_bytes(told)
+                u16::from_be_bytes(reported)
             }
             None if rest.is_empty() => 0,
             None => return Err(NoGossip),
@@ -77,7 +77,7 @@ impl Filter {
         let known = header.src.node == self.from
             && may_be(Mention::Sender(&header.src))
             && about.is_none_or(|one| one == self.own || may_be(Mention::Other(&one)));
-        for _ in 0..told {
+        for _ in 0..reported {
             let before = rest;
             let member = codec.decode_member(&mut rest).map_err(|_| NoGossip)?;
             let heeds = known
@@ -99,7 +99,7 @@ impl Filter {
         if !known || deaf {
             return Ok(None);
         }
-        if considered == told {
+        if considered == reported {
             return Ok(Some(Cow::Borrowed(bytes)));
         }
         Ok(Some(Cow::Owned([head, &considered.to_be_bytes(), &kept].concat())))

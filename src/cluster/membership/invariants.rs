@@ -30,7 +30,10 @@ where
                 suspected(|held, present| held.of.incarnation == present.incarnation),
                 "a suspicion is of the present incarnation",
             ),
-            (suspected(|_, present| present.told != Some(Liveness::Dead)), "a dead node is not suspected"),
+            (
+                suspected(|_, present| present.reported != Some(Liveness::Dead)),
+                "a dead node is not suspected"
+            ),
         ])
     }
 }
@@ -74,7 +77,7 @@ mod tests {
     #[test]
     fn each_membership_invariant_is_checked() {
         let peer = |node| Peer::new(NodeNumber(node), Incarnation(node.into()));
-        let told = |change: fn(&mut Membership<Mute>, Suspicion)| {
+        let reported = |change: fn(&mut Membership<Mute>, Suspicion)| {
             let now = Timestamp(1);
             let mut machine = Membership::new(peer(1), MembershipConfig::default(), Mute, 1, now);
             let mut out = Vec::new();
@@ -86,18 +89,18 @@ mod tests {
             machine.first_violation().expect("something does not hold")
         };
         let rules = [
-            told(|machine, _| {
+            reported(|machine, _| {
                 let present = machine.present[&NodeNumber(3)];
                 machine.present.insert(NodeNumber(1), present);
             }),
-            told(|machine, _| _ = machine.present.remove(&NodeNumber(2))),
-            told(|machine, suspicion| _ = machine.suspicions.insert(NodeNumber(3), suspicion)),
-            told(|machine, suspicion| {
+            reported(|machine, _| _ = machine.present.remove(&NodeNumber(2))),
+            reported(|machine, suspicion| _ = machine.suspicions.insert(NodeNumber(3), suspicion)),
+            reported(|machine, suspicion| {
                 let of = Peer { incarnation: Incarnation(9), ..suspicion.of };
                 machine.suspicions.insert(NodeNumber(2), Suspicion { of, ..suspicion });
             }),
-            told(|machine, _| {
-                machine.present.get_mut(&NodeNumber(2)).expect("it is there").told = Some(Liveness::Dead);
+            reported(|machine, _| {
+                machine.present.get_mut(&NodeNumber(2)).expect("it is there").reported = Some(Liveness::Dead);
             }),
         ];
         let mut different = rules.to_vec();

@@ -102,7 +102,7 @@ pub enum Liveness {
 struct Present {
     incarnation: Incarnation,
     /// The liveness that was last reported; `None` before the first report.
-    told: Option<Liveness>,
+    reported: Option<Liveness>,
     /// Limits how often the node may renew its identity.
     renewals: RateLimit,
 }
@@ -187,7 +187,7 @@ where
 
     /// The liveness of each other node of the topology, in the order of their numbers.
     pub fn livenesses(&self) -> impl Iterator<Item = (NodeNumber, Liveness)> {
-        self.present.iter().filter_map(|(&node, present)| Some((node, present.told?)))
+        self.present.iter().filter_map(|(&node, present)| Some((node, present.reported?)))
     }
 
     /// Timers, suspicions and updates that are stored: bounded by the number of nodes.
@@ -306,9 +306,9 @@ where
             if known.is_some_and(|known| known.incarnation >= peer.incarnation) {
                 continue;
             }
-            let told = known.and_then(|known| known.told);
+            let reported = known.and_then(|known| known.reported);
             let renewals = RateLimit::new(RENEWALS_MAX, RENEWAL_INTERVAL, now);
-            self.present.insert(peer.node, Present { incarnation: peer.incarnation, told, renewals });
+            self.present.insert(peer.node, Present { incarnation: peer.incarnation, reported, renewals });
             let alive = std::iter::once(Member::alive(peer));
             self.run(now, out, |foca, runtime| foca.apply_many(alive, false, runtime));
             // The node may have renewed its identity in this incarnation, and then accepts only this message.
@@ -423,7 +423,7 @@ where
     }
 
     fn verdict_at(&self, suspicion: &Suspicion) -> Timestamp {
-        let considered = self.present.values().filter(|one| one.told != Some(Liveness::Dead)).count();
+        let considered = self.present.values().filter(|one| one.reported != Some(Liveness::Dead)).count();
         let factor = self.local_health.factor(self.suspicions.len(), considered);
         suspicion.since.after(self.settings.suspicion * factor)
     }
@@ -464,8 +464,8 @@ where
                 State::Suspect => Liveness::Suspected,
                 State::Down => Liveness::Dead,
             };
-            if present.told != Some(liveness) {
-                present.told = Some(liveness);
+            if present.reported != Some(liveness) {
+                present.reported = Some(liveness);
                 changed.push((node, liveness));
             }
         }

@@ -47,7 +47,7 @@ pub struct Signs {
 
 impl Signs {
     /// Records a message that has just arrived.
-    pub fn note(&mut self, heartbeat: &MirrorHeartbeat, now: Timestamp) {
+    pub fn record(&mut self, heartbeat: &MirrorHeartbeat, now: Timestamp) {
         self.heard_at = now;
         if heartbeat.is_busy {
             self.busy_at = now;
@@ -80,20 +80,20 @@ pub struct Contact {
     /// When the stream last advanced, and when it last did so or was excused.
     advanced_at: Timestamp,
     heard_at: Timestamp,
-    attended_at: Timestamp,
+    polled_at: Timestamp,
 }
 
 impl Contact {
     /// The contact with a member that is looked for from now on.
     #[must_use]
     pub const fn new(now: Timestamp) -> Self {
-        Self { advanced_at: now, heard_at: now, attended_at: now }
+        Self { advanced_at: now, heard_at: now, polled_at: now }
     }
 
     /// Begins a turn. The time in which this end took none is no silence: it has sent nothing that could be answered,
     /// and the whole machine may have stood still.
-    pub fn attend(&mut self, signs: Signs, now: Timestamp) {
-        let late_ns = now.nanos_since(std::mem::replace(&mut self.attended_at, now).after(TURN_GAP_MAX));
+    pub fn poll(&mut self, signs: Signs, now: Timestamp) {
+        let late_ns = now.nanos_since(std::mem::replace(&mut self.polled_at, now).after(TURN_GAP_MAX));
         seeded_bug!(OwnDelayIsSilence => let late_ns = 0);
         for at in [&mut self.advanced_at, &mut self.heard_at] {
             *at = Timestamp(at.0 + late_ns).min(now);
@@ -105,7 +105,7 @@ impl Contact {
     }
 
     /// Records that the stream has advanced at this time.
-    pub fn note_advance(&mut self, at: Timestamp) {
+    pub fn record_advance(&mut self, at: Timestamp) {
         (self.advanced_at, self.heard_at) = (self.advanced_at.max(at), self.heard_at.max(at));
     }
 
@@ -126,8 +126,8 @@ mod tests {
         for (is_busy, heard_ms) in [(false, 0), (true, 20_000)] {
             let (mut contact, mut signs) = (Contact::new(at(0)), Signs::default());
             for ms in (0..30_000).step_by(50) {
-                signs.note(&MirrorHeartbeat { is_busy, ..MirrorHeartbeat::default() }, at(ms));
-                contact.attend(signs, at(ms));
+                signs.record(&MirrorHeartbeat { is_busy, ..MirrorHeartbeat::default() }, at(ms));
+                contact.poll(signs, at(ms));
             }
             assert_eq!(contact.silent_at(Duration::ZERO), at(heard_ms));
         }
@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn an_own_pause_is_no_silence_of_the_other_end() {
         let mut contact = Contact::new(at(0));
-        contact.attend(Signs::default(), at(9_000));
+        contact.poll(Signs::default(), at(9_000));
         assert_eq!(contact.silent_at(Duration::ZERO), at(8_900));
     }
 
@@ -146,7 +146,7 @@ mod tests {
         for (ms, is_unfit, counts) in
             [(0, true, false), (1, true, false), (500, true, true), (550, false, false)]
         {
-            signs.note(&MirrorHeartbeat { is_unfit, ..MirrorHeartbeat::default() }, at(ms));
+            signs.record(&MirrorHeartbeat { is_unfit, ..MirrorHeartbeat::default() }, at(ms));
             assert_eq!(
                 [500, 501].map(|later| signs.has_resigned(at(0), timeouts, at(ms + later))),
                 [counts, false]

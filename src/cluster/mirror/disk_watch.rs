@@ -28,10 +28,10 @@ impl DiskWatch {
     /// Returns whether the disk hangs. It has `saved` that group. If later ones wait, it is `writing` so many bytes.
     pub fn judge(&mut self, saved: u64, writing: Option<u64>, now: Timestamp) -> bool {
         seeded_bug!(HangingDiskIgnored => return false);
-        self.contact.attend(Signs::default(), now);
+        self.contact.poll(Signs::default(), now);
         let has_advanced = std::mem::replace(&mut self.saved, saved) != saved;
         if has_advanced || writing.is_none() {
-            self.contact.note_advance(now);
+            self.contact.record_advance(now);
         }
         self.bytes = [writing.unwrap_or(0), self.bytes[usize::from(!has_advanced)]];
         let allowance = Duration::from_secs((self.bytes[0] + self.bytes[1]) / DISK_BYTES_PER_SECOND_MIN);

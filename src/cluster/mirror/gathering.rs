@@ -1,6 +1,6 @@
 //! The wait of a new primary for the sessions that the last one has handed back.
 //!
-//! Invariant: it ends when every worker of every live node has passed on its sessions, or after a bounded time. The
+//! Invariant: it ends when every worker of every live node has proxied its sessions, or after a bounded time. The
 //! primary runs nothing before, so no subscriber misses a message, and no waiter loses its rank.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,12 +29,12 @@ impl Gathering {
     }
 
     /// Records that a session has arrived, so that many of them on a busy node are not cut off.
-    pub fn note_arrival(&mut self, now: Timestamp) {
+    pub fn record_arrival(&mut self, now: Timestamp) {
         self.until = now.after(GATHER_SILENCE).clamp(self.until, self.began_at.after(GATHER_MAX));
     }
 
     /// Records that the sessions of one of a node's workers are back.
-    pub fn note(&mut self, term: u64, node: NodeNumber, (worker, workers): (u16, u16)) {
+    pub fn record(&mut self, term: u64, node: NodeNumber, (worker, workers): (u16, u16)) {
         if term == self.term {
             let (answered, all) = self.answers.entry(node).or_default();
             answered.insert(worker);
@@ -54,18 +54,18 @@ impl Gathering {
 fn a_node_is_awaited_until_each_of_its_workers_has_answered_for_the_term() {
     let (mut gathering, node) = (Gathering::new(7, Timestamp(0)), NodeNumber(1));
     for (term, worker) in [(7, 0), (7, 0), (6, 1)] {
-        gathering.note(term, node, (worker, 2));
+        gathering.record(term, node, (worker, 2));
         assert!(gathering.awaits(node));
     }
-    gathering.note(7, node, (1, 2));
+    gathering.record(7, node, (1, 2));
     assert!(!gathering.awaits(node) && gathering.awaits(NodeNumber(2)));
 }
 
 #[test]
 fn arrivals_extend_the_wait_up_to_a_bound() {
     let mut gathering = Gathering::new(7, Timestamp(0));
-    gathering.note_arrival(Timestamp(5));
+    gathering.record_arrival(Timestamp(5));
     assert_eq!(gathering.until, Timestamp(5).after(GATHER_SILENCE));
-    gathering.note_arrival(Timestamp(0).after(GATHER_MAX));
+    gathering.record_arrival(Timestamp(0).after(GATHER_MAX));
     assert_eq!(gathering.until, Timestamp(0).after(GATHER_MAX));
 }

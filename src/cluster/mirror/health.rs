@@ -82,13 +82,15 @@ impl PrimaryHealth {
         for &node in members.iter().filter(|node| **node != self.own) {
             let FollowerNews { stream, signs } = news_of(node);
             let contact = self.contacts.entry(node).or_insert(Contact::new(now));
-            contact.attend(signs, now);
-            let (is_unfit, is_whole) =
-                (signs.is_unfit(timeouts, now), stream.is_some_and(|(it, _)| it.standing == Standing::Whole));
+            contact.poll(signs, now);
+            let (is_unfit, is_whole) = (
+                signs.is_unfit(timeouts, now),
+                stream.is_some_and(|(it, _)| it.standing == Standing::InSync),
+            );
             // A copy that cannot be saved leads to no commit.
             let stream = stream.filter(|(state, _)| is_whole || !state.is_full && !is_unfit);
             seeded_bug!(CopyIsSilence => let stream = stream.filter(|_| is_whole));
-            stream.into_iter().for_each(|(_, at)| contact.note_advance(at));
+            stream.into_iter().for_each(|(_, at)| contact.record_advance(at));
             let is_useful = !is_unfit && now < contact.silent_at(timeouts.resignation);
             let is_ahead = stream.zip(hangs_after).is_some_and(|((it, _), own)| it.saves && it.held > own);
             alive += usize::from(now < contact.silent_at(timeouts.isolation));
@@ -119,7 +121,7 @@ mod tests {
     use annulus_protocol::codec::mirror::Beat;
 
     const WHOLE: FollowerState = FollowerState {
-        standing: Standing::Whole,
+        standing: Standing::InSync,
         held: 9,
         beat: Beat { sent: at(0), time: annulus_core::types::WallTime(0) },
         saves: true,
@@ -137,7 +139,7 @@ mod tests {
         let (mut health, members) = (PrimaryHealth::new(NodeNumber(5)), (1..=5).map(NodeNumber).collect());
         let (mut signs, mut first) = (Signs::default(), [None; 3]);
         for ms in (0..9_000).step_by(50) {
-            signs.note(&MirrorHeartbeat { is_unfit, ..MirrorHeartbeat::default() }, at(ms));
+            signs.record(&MirrorHeartbeat { is_unfit, ..MirrorHeartbeat::default() }, at(ms));
             let news = |node: NodeNumber| FollowerNews {
                 stream: (node.0 <= heard).then_some((state, at(ms))),
                 signs,
@@ -158,7 +160,7 @@ mod tests {
     #[test]
     fn a_primary_needs_a_majority_whose_streams_and_disks_advance() {
         let (copies, cut_off) =
-            (FollowerState { standing: Standing::Forgetful, ..WHOLE }, [Some(1_000), Some(3_000), None]);
+            (FollowerState { standing: Standing::Recovering, ..WHOLE }, [Some(1_000), Some(3_000), None]);
         assert_eq!(verdicts(2, WHOLE, false, None), [None; 3]);
         assert_eq!(verdicts(2, copies, false, None), [None; 3]);
         assert_eq!(verdicts(1, WHOLE, false, None), cut_off);

@@ -60,7 +60,7 @@ impl Heartbeats {
     }
 
     /// Records a complete turn of the thread `mirror`.
-    pub const fn note_turn(&mut self, began_at: Timestamp, is_whole: bool, is_unfit: bool) {
+    pub const fn on_turn(&mut self, began_at: Timestamp, is_whole: bool, is_unfit: bool) {
         (self.turned_at, self.is_whole, self.is_unfit) = (began_at, is_whole, is_unfit);
     }
 
@@ -109,7 +109,7 @@ impl Heartbeats {
         now: Timestamp,
     ) -> Option<MirrorHeartbeat> {
         self.follows(heartbeat.term, from).then(|| {
-            self.signs.entry(from).or_default().note(heartbeat, now);
+            self.signs.entry(from).or_default().record(heartbeat, now);
             self.message(heartbeat.term, heartbeat.beat.filter(|_| self.is_whole), now)
         })
     }
@@ -119,9 +119,9 @@ impl Heartbeats {
         if let Duty::Leads(grants) = &mut self.duty
             && answer.term == self.term
         {
-            self.signs.entry(from).or_default().note(answer, now);
+            self.signs.entry(from).or_default().record(answer, now);
             seeded_bug!(LeaseOnlyFromStreams => return);
-            answer.beat.into_iter().for_each(|beat| grants.note_answer(from, beat));
+            answer.beat.into_iter().for_each(|beat| grants.record_answer(from, beat));
         }
     }
 
@@ -147,7 +147,7 @@ fn only_a_whole_follower_of_the_term_grants_a_lease_also_while_both_are_busy() {
     assert_eq!(follower.handle_heartbeat(three, &heartbeat, now), None);
     assert_eq!(follower.handle_heartbeat(one, &MirrorHeartbeat { term: 6, ..heartbeat }, now), None);
     for (is_whole, term, until_ms) in [(false, 7, 0), (true, 6, 0), (true, 7, 1_250)] {
-        follower.note_turn(at(0), is_whole, false);
+        follower.on_turn(at(0), is_whole, false);
         let answer = follower.handle_heartbeat(one, &heartbeat, now).unwrap();
         primary.handle_answer(two, &MirrorHeartbeat { term, ..answer }, now);
         assert_eq!((heartbeat.is_busy, answer.is_busy, primary.lease().until), (true, true, at(until_ms)));

@@ -72,7 +72,7 @@ impl Grants {
     }
 
     /// Records the answer of a whole node, unless it names a heartbeat that was not sent yet.
-    pub fn note_answer(&mut self, node: NodeNumber, beat: Beat) {
+    pub fn record_answer(&mut self, node: NodeNumber, beat: Beat) {
         seeded_bug!(LeaseFromAnswer => let beat = self.latest());
         if beat.sent <= self.latest().sent {
             let answered = self.answered.entry(node).or_default();
@@ -104,7 +104,7 @@ fn the_lease_of_an_open_term_counts_from_the_latest_heartbeat_that_most_members_
     }
     // One answer is overtaken, one is made up, and one is from a node without a seat.
     for (node, ms) in [(2, 30), (3, 20), (3, 10), (4, 99), (6, 30)] {
-        grants.note_answer(NodeNumber(node), beat(ms));
+        grants.record_answer(NodeNumber(node), beat(ms));
     }
     assert_eq!(grants.lease(), Lease::default());
     grants.open();

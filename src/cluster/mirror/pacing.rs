@@ -24,12 +24,12 @@ pub struct Pacing {
 
 impl Pacing {
     /// Records that a group was made.
-    pub fn note_made(&mut self, group: u64, now: Timestamp) {
+    pub fn record_made(&mut self, group: u64, now: Timestamp) {
         self.timed.get_or_insert((group, now));
     }
 
     /// Records a commit.
-    pub fn note_committed(&mut self, group: u64, now: Timestamp) {
+    pub fn record_committed(&mut self, group: u64, now: Timestamp) {
         let timed = self.timed.take_if(|(timed, _)| *timed <= group);
         if timed.is_some_and(|(_, made_at)| now < made_at.after(NEAR_ROUND_TRIP)) {
             self.near_until = now.after(BEAT_INTERVAL);
@@ -72,15 +72,15 @@ fn only_quick_commits_delay_anything_and_only_for_a_moment() {
     let mut pacing = Pacing::default();
     for (group, round_trip_us, is_paced) in [(1, 1_000, false), (2, 50, true)] {
         let made_at = 100_000 * group;
-        pacing.note_made(2 * group, at(made_at));
-        pacing.note_committed(2 * group, at(made_at + round_trip_us));
+        pacing.record_made(2 * group, at(made_at));
+        pacing.record_committed(2 * group, at(made_at + round_trip_us));
         assert!(!pacing.defers(at(made_at + round_trip_us)), "nothing is in flight");
-        pacing.note_made(2 * group + 1, at(made_at + 2_000));
+        pacing.record_made(2 * group + 1, at(made_at + 2_000));
         assert_eq!([2_010, 4_000].map(|us| pacing.defers(at(made_at + us))), [is_paced, false]);
         assert!(pacing.flushes(2 * group, false, at(made_at + 2_000)));
         assert_eq!(pacing.flushes(2 * group + 1, false, at(made_at + 2_500)), !is_paced);
         assert!(pacing.flushes(2 * group + 1, true, at(made_at + 3_000)), "the commit is late");
-        pacing.note_committed(2 * group + 1, at(made_at + 4_000));
+        pacing.record_committed(2 * group + 1, at(made_at + 4_000));
         assert!(pacing.flushes(2 * group + 1, false, at(made_at + 8_000)) && pacing.flush_at().is_none());
     }
 }

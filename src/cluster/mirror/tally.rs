@@ -51,8 +51,8 @@ impl Tally {
 
     /// Records the state of a follower, unless it names a group after the primary's `last`. Returns the heartbeat that
     /// it answers, if that is news and counts.
-    pub fn note(&mut self, node: NodeNumber, state: FollowerState, last: u64) -> Option<Beat> {
-        let counts = state.standing == Standing::Whole;
+    pub fn record(&mut self, node: NodeNumber, state: FollowerState, last: u64) -> Option<Beat> {
+        let counts = state.standing == Standing::InSync;
         seeded_bug!(WitnessCounts => let counts = true);
         if !counts || state.held > last {
             return None;
@@ -163,13 +163,13 @@ fn a_majority_of_whole_members_commits_once_it_holds_a_group_of_the_term() {
         memory_bytes_max: Some(held),
     };
     assert_eq!(
-        [9, 9, 13].map(|held| tally.note(NodeNumber(2), state(Standing::Whole, held), 12)),
+        [9, 9, 13].map(|held| tally.record(NodeNumber(2), state(Standing::InSync, held), 12)),
         [Some(beat(9)), None, None]
     );
-    assert_eq!(tally.note(NodeNumber(3), state(Standing::Forgetful, 12), 12), None);
-    tally.note(NodeNumber(4), state(Standing::Whole, 12), 12);
+    assert_eq!(tally.record(NodeNumber(3), state(Standing::Recovering, 12), 12), None);
+    tally.record(NodeNumber(4), state(Standing::InSync, 12), 12);
     assert_eq!(tally.commit(12, 12), None);
-    tally.note(NodeNumber(3), state(Standing::Whole, 12), 12);
+    tally.record(NodeNumber(3), state(Standing::InSync, 12), 12);
     assert_eq!([0, 11, 12, 11].map(|own| tally.commit(own, 12)), [None, Some(11), Some(12), Some(12)]);
     assert_eq!((tally.held_by_all(12), tally.memory_bytes_max()), (9, Some(9)));
     assert!(annulus_core::invariant::violated(|| _ = tally.commit(11, 11)).contains("has made"));
@@ -182,14 +182,14 @@ fn the_member_whose_answer_completes_a_group_was_waited_for() {
         tally.forget_progress();
         for &(node, held) in answers {
             let state = FollowerState {
-                standing: Standing::Whole,
+                standing: Standing::InSync,
                 held,
                 beat: Beat::default(),
                 saves: true,
                 is_full: false,
                 memory_bytes_max: None,
             };
-            tally.note(NodeNumber(node), state, 20);
+            tally.record(NodeNumber(node), state, 20);
         }
         tally.last_to_hold(group).0
     };

@@ -24,7 +24,7 @@ pub(super) struct ElectionGrace {
 impl ElectionGrace {
     /// Records that the node runs at `now`, and should have run at `due`. Earlier delays are halved after each
     /// interval.
-    pub(super) fn note(&mut self, now: Timestamp, due: Timestamp) {
+    pub(super) fn record(&mut self, now: Timestamp, due: Timestamp) {
         let late_ticks = now.nanos_since(due) / TICK.as_nanos() as u64;
         let intervals = now.nanos_since(self.at) / ELECTION_GRACE_HALVED_AFTER.as_nanos() as u64;
         let left = self.late_ticks.checked_shr(intervals as u32).unwrap_or(0);
@@ -77,7 +77,7 @@ mod tests {
         let at = |intervals: u32| Timestamp(0).after(hour + ELECTION_GRACE_HALVED_AFTER * intervals);
         let mut note = |intervals: u32, late_ticks: u64| {
             let now = at(intervals);
-            election_grace.note(now, Timestamp(now.0 - late_ticks * TICK.as_nanos() as u64));
+            election_grace.record(now, Timestamp(now.0 - late_ticks * TICK.as_nanos() as u64));
             passing(election_grace)
         };
         assert_eq!(note(0, 100), 200);

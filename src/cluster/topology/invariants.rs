@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn each_log_invariant_is_checked() {
-        let told = |change: fn(&mut TopologyLog, &mut Before)| {
+        let reported = |change: fn(&mut TopologyLog, &mut Before)| {
             let mut log = founded();
             let leadership = log.leadership;
             let mut before = Before { applied: log.applied(), epoch: log.topology().epoch, leadership };
@@ -75,15 +75,15 @@ mod tests {
             log.first_violation(&before).expect("something does not hold")
         };
         let rules = [
-            told(|_, before| before.applied += 1),
-            told(|_, before| before.epoch.0 += 1),
-            told(|_, before| before.leadership.term += 1),
-            told(|log, _| log.raft.raft.raft_log.committed = 0),
-            told(|log, _| {
+            reported(|_, before| before.applied += 1),
+            reported(|_, before| before.epoch.0 += 1),
+            reported(|_, before| before.leadership.term += 1),
+            reported(|log, _| log.raft.raft.raft_log.committed = 0),
+            reported(|log, _| {
                 let voter_set = &mut log.raft.mut_store().applied.voter_set;
                 voter_set.learners.clone_from(&voter_set.voters);
             }),
-            told(|log, _| log.leadership.leader = None),
+            reported(|log, _| log.leadership.leader = None),
         ];
         let mut different = rules.to_vec();
         different.sort_unstable();

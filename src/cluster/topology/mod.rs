@@ -180,7 +180,7 @@ impl TopologyLog {
 
     /// Handles a message of another node.
     pub fn handle(&mut self, now: Timestamp, message: &Message, out: &mut Vec<RaftEffect>) {
-        self.election_grace.note(now, self.due);
+        self.election_grace.record(now, self.due);
         self.count_time_before(now);
         let judged = plausible::judge(message, &self.raft, self.own);
         if let Err(reason) = judged.and_then(|()| self.term_limit.admit(now, message, &self.raft.raft)) {
@@ -311,7 +311,7 @@ impl TopologyLog {
     /// waiting. The delay therefore does not count toward an election.
     pub fn handle_timeout(&mut self, now: Timestamp, out: &mut Vec<RaftEffect>) {
         let tick_ns = TICK.as_nanos() as u64;
-        self.election_grace.note(now, self.due);
+        self.election_grace.record(now, self.due);
         let counts_until = self.due.0.saturating_add(LATE_TICKS_MAX * tick_ns).min(now.0);
         let ticks = counts_until.saturating_sub(self.counted.0) / tick_ns;
         let late = counts_until < now.0;

@@ -130,23 +130,23 @@ mod tests {
     #[test]
     fn each_term_limit_invariant_is_checked() {
         let (own, other) = (NodeNumber(1), NodeNumber(2));
-        let told = |change: &dyn Fn(&mut TermLimit)| {
+        let reported = |change: &dyn Fn(&mut TermLimit)| {
             let mut limit = TermLimit::new(Timestamp(1));
             limit.drawn.insert(other, (3, [0; TICKET_BYTES]));
             limit.held.insert(other, (3, vec![0; TICKET_BYTES]));
             change(&mut limit);
             limit.first_violation(own).unwrap_or("nothing")
         };
-        let told = [
-            told(&|_| {}),
-            told(&|limit| _ = limit.drawn.insert(own, (3, [0; TICKET_BYTES]))),
-            told(&|limit| _ = limit.held.insert(own, (3, vec![0; TICKET_BYTES]))),
-            told(&|limit| _ = limit.held.insert(other, (3, Vec::new()))),
-            told(&|limit| _ = limit.drawn.insert(other, (0, [0; TICKET_BYTES]))),
-            told(&|limit| _ = limit.held.insert(other, (0, vec![0; TICKET_BYTES]))),
+        let reported = [
+            reported(&|_| {}),
+            reported(&|limit| _ = limit.drawn.insert(own, (3, [0; TICKET_BYTES]))),
+            reported(&|limit| _ = limit.held.insert(own, (3, vec![0; TICKET_BYTES]))),
+            reported(&|limit| _ = limit.held.insert(other, (3, Vec::new()))),
+            reported(&|limit| _ = limit.drawn.insert(other, (0, [0; TICKET_BYTES]))),
+            reported(&|limit| _ = limit.held.insert(other, (0, vec![0; TICKET_BYTES]))),
         ];
         assert_eq!(
-            told,
+            reported,
             [
                 "nothing",
                 "this node issues no ticket to itself",

@@ -15,10 +15,10 @@ pub const READER_BYTES: usize = 48;
 pub const COMMAND_KEYS_MAX: usize = 10_000;
 
 /// Memory of the invalidations that wait for one client …
-pub const HELD_BYTES_MAX: usize = 1 << 20;
+pub const ALLOCATED_BYTES_MAX: usize = 1 << 20;
 
 /// … and for all clients of a worker.
-pub const WORKER_HELD_BYTES_MAX: usize = 32 << 20;
+pub const WORKER_ALLOCATED_BYTES_MAX: usize = 32 << 20;
 
 /// Unsent bytes of a connection above which its invalidations wait.
 pub const UNREAD_BYTES_HIGH: usize = 1 << 20;

@@ -44,22 +44,22 @@ pub(crate) fn hpexpireat(call: &mut Call<'_>) -> Result<(), CommandError> {
 
 /// HTTL key FIELDS count field [field ...]
 pub(crate) fn httl(call: &mut Call<'_>) -> Result<(), CommandError> {
-    tell(call, Scale::SECONDS)
+    reply_with_time(call, Scale::SECONDS)
 }
 
 /// HPTTL key FIELDS count field [field ...]
 pub(crate) fn hpttl(call: &mut Call<'_>) -> Result<(), CommandError> {
-    tell(call, Scale::MILLISECONDS)
+    reply_with_time(call, Scale::MILLISECONDS)
 }
 
 /// HEXPIRETIME key FIELDS count field [field ...]
 pub(crate) fn hexpiretime(call: &mut Call<'_>) -> Result<(), CommandError> {
-    tell(call, Scale::AT_SECONDS)
+    reply_with_time(call, Scale::AT_SECONDS)
 }
 
 /// HPEXPIRETIME key FIELDS count field [field ...]
 pub(crate) fn hpexpiretime(call: &mut Call<'_>) -> Result<(), CommandError> {
-    tell(call, Scale::AT_MILLISECONDS)
+    reply_with_time(call, Scale::AT_MILLISECONDS)
 }
 
 fn exists(hash: Collection<'_>, field: &[u8]) -> CollectionResult<bool> {
@@ -113,7 +113,7 @@ fn expire(call: &mut Call<'_>, scale: Scale) -> Result<(), CommandError> {
 }
 
 /// Valkey accepts any word in the place of FIELDS, here and in HPERSIST.
-fn tell(call: &mut Call<'_>, scale: Scale) -> Result<(), CommandError> {
+fn reply_with_time(call: &mut Call<'_>, scale: Scale) -> Result<(), CommandError> {
     let Call { arguments, keys, out, now, .. } = call;
     let named = options::counted(arguments, 2, 1)?.ok_or(CommandError::Syntax)?;
     let hash = keys.read(&arguments[1], ValueType::Hash)?;

@@ -67,7 +67,7 @@ pub fn with_field_times(
             times::replace(&mut hash, field, Some(at), Some(change(at)))
         })?;
         hash.finish()?;
-        Ok(is_changed.then(|| std::mem::take(Draft::new(value, &mut edits).whole_mut())))
+        Ok(is_changed.then(|| std::mem::take(Draft::new(value, &mut edits).contiguous_mut())))
     };
     times::are_in(value_type, value).then(edit)?.ok()?
 }

@@ -138,35 +138,35 @@ pub(crate) fn pexpiretime<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'
 
 /// The subcommands of OBJECT and MEMORY.
 #[derive(Clone, Copy)]
-enum Asked {
+enum Subcommand {
     Help,
     Read(Read),
     Node(MemoryTask),
     Usage,
 }
 
-const OBJECT: Subcommands<Asked> = Subcommands::new(
+const OBJECT: Subcommands<Subcommand> = Subcommands::new(
     "object",
     &[
-        ("encoding", 3..=3, Asked::Read(Read::Encoding)),
-        ("freq", 3..=3, Asked::Read(Read::Frequency)),
-        ("help", 2..=2, Asked::Help),
-        ("idletime", 3..=3, Asked::Read(Read::IdleTime)),
-        ("refcount", 3..=3, Asked::Read(Read::References)),
+        ("encoding", 3..=3, Subcommand::Read(Read::Encoding)),
+        ("freq", 3..=3, Subcommand::Read(Read::Frequency)),
+        ("help", 2..=2, Subcommand::Help),
+        ("idletime", 3..=3, Subcommand::Read(Read::IdleTime)),
+        ("refcount", 3..=3, Subcommand::Read(Read::References)),
     ],
 );
 
 pub(crate) const OBJECT_ARITIES: &dyn Arities = &OBJECT;
 
-const MEMORY: Subcommands<Asked> = Subcommands::new(
+const MEMORY: Subcommands<Subcommand> = Subcommands::new(
     "memory",
     &[
-        ("doctor", 2..=2, Asked::Node(MemoryTask::Advice)),
-        ("help", 2..=2, Asked::Help),
-        ("malloc-stats", 2..=2, Asked::Node(MemoryTask::Allocator)),
-        ("purge", 2..=2, Asked::Node(MemoryTask::Purge)),
-        ("stats", 2..=2, Asked::Node(MemoryTask::Figures)),
-        ("usage", 3..=usize::MAX, Asked::Usage),
+        ("doctor", 2..=2, Subcommand::Node(MemoryTask::Advice)),
+        ("help", 2..=2, Subcommand::Help),
+        ("malloc-stats", 2..=2, Subcommand::Node(MemoryTask::Allocator)),
+        ("purge", 2..=2, Subcommand::Node(MemoryTask::Purge)),
+        ("stats", 2..=2, Subcommand::Node(MemoryTask::Figures)),
+        ("usage", 3..=usize::MAX, Subcommand::Usage),
     ],
 );
 
@@ -175,22 +175,22 @@ pub(crate) const MEMORY_ARITIES: &dyn Arities = &MEMORY;
 /// OBJECT ENCODING | REFCOUNT | IDLETIME | FREQ key, OBJECT HELP
 pub(crate) fn object<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
     match OBJECT.choose(arguments)? {
-        Asked::Read(read) => Ok(Command::Read { key: word(arguments, 2), read }),
-        Asked::Help | Asked::Node(_) | Asked::Usage => Ok(Command::Help(OBJECT_HELP)),
+        Subcommand::Read(read) => Ok(Command::Read { key: word(arguments, 2), read }),
+        Subcommand::Help | Subcommand::Node(_) | Subcommand::Usage => Ok(Command::Help(OBJECT_HELP)),
     }
 }
 
 /// Whether a command is MEMORY with a subcommand about the node.
 pub fn is_memory_task(name: &str, arguments: &Arguments<'_>) -> bool {
-    name == "memory" && matches!(MEMORY.choose(arguments), Ok(Asked::Node(_)))
+    name == "memory" && matches!(MEMORY.choose(arguments), Ok(Subcommand::Node(_)))
 }
 
 /// MEMORY USAGE key [SAMPLES count], MEMORY STATS | DOCTOR | PURGE | MALLOC-STATS | HELP
 pub(crate) fn memory<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
     match MEMORY.choose(arguments)? {
-        Asked::Help => return Ok(Command::Help(MEMORY_HELP)),
-        Asked::Node(task) => return Ok(Command::Memory(task)),
-        Asked::Read(_) | Asked::Usage => {}
+        Subcommand::Help => return Ok(Command::Help(MEMORY_HELP)),
+        Subcommand::Node(task) => return Ok(Command::Memory(task)),
+        Subcommand::Read(_) | Subcommand::Usage => {}
     }
     match (arguments.get(3), arguments.get(4)) {
         (None, _) => {}

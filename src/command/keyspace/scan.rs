@@ -160,7 +160,7 @@ impl KeyPage {
         self.next = 0;
     }
 
-    fn held_bytes(&self) -> usize {
+    fn allocated_bytes(&self) -> usize {
         self.bytes.capacity() + self.ends.capacity() * size_of::<usize>()
     }
 }
@@ -274,9 +274,9 @@ impl KeyFilter {
         Progress::Done
     }
 
-    fn held_bytes(&self) -> usize {
+    fn allocated_bytes(&self) -> usize {
         self.pattern.as_ref().map_or(0, |pattern| pattern.len())
-            + self.compiled.as_ref().map_or(0, Pattern::held_bytes)
+            + self.compiled.as_ref().map_or(0, Pattern::allocated_bytes)
     }
 }
 
@@ -395,8 +395,8 @@ impl Listing {
     }
 
     /// Bytes of allocated memory.
-    pub fn held_bytes(&self) -> usize {
-        self.found.names.held_bytes() + self.page.held_bytes() + self.filter.held_bytes()
+    pub fn allocated_bytes(&self) -> usize {
+        self.found.names.allocated_bytes() + self.page.allocated_bytes() + self.filter.allocated_bytes()
     }
 }
 
@@ -408,7 +408,7 @@ mod tests {
 
     const RESP: Option<Dialect> = Some(Dialect::Resp(RespVersion::Two));
 
-    fn told(mut listing: Listing) -> String {
+    fn reported(mut listing: Listing) -> String {
         assert_eq!(listing.resume(&mut Budget::new(STEPS)), Ok(Needs::Nothing));
         let (head, keys) = listing.into_answer();
         String::from_utf8([head, keys].concat()).unwrap()
@@ -423,14 +423,14 @@ mod tests {
             assert!(page.add(key, ValueType::String));
         }
         page.end_page(9, 2);
-        assert_eq!(told(page), "*2\r\n$1\r\n9\r\n*1\r\n$2\r\nab\r\n");
+        assert_eq!(reported(page), "*2\r\n$1\r\n9\r\n*1\r\n$2\r\nab\r\n");
         let mut all = Listing::of_all(RESP, KeyFilter::default(), 100);
         for (key, next) in [(&b"a"[..], 5), (b"b", 0)] {
             assert_eq!(all.resume(budget), Ok(Needs::Keys(if next == 0 { 5 } else { 0 })));
             all.add(key, ValueType::String);
             all.end_page(next, 1);
         }
-        assert_eq!(told(all), "*2\r\n$1\r\na\r\n$1\r\nb\r\n");
+        assert_eq!(reported(all), "*2\r\n$1\r\na\r\n$1\r\nb\r\n");
     }
 
     #[test]

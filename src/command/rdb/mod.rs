@@ -131,7 +131,7 @@ impl Decoder {
             };
             building.read(kind, &mut input)?;
             building.editor.finish()?;
-            std::mem::take(Draft::new(&[], &mut edits).whole_mut())
+            std::mem::take(Draft::new(&[], &mut edits).contiguous_mut())
         };
         match input.rest {
             [] if value.len() > bytes_max => Err(ValueError::TooLarge),

@@ -22,20 +22,20 @@ use annulus_value::collection::Collection;
 const COUNT_DEFAULT: usize = 10;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Asked {
+enum Subcommand {
     Stream,
     Groups,
     Consumers,
     Help,
 }
 
-const SUBCOMMANDS: Subcommands<Asked> = Subcommands::new(
+const SUBCOMMANDS: Subcommands<Subcommand> = Subcommands::new(
     "xinfo",
     &[
-        ("stream", 3..=usize::MAX, Asked::Stream),
-        ("groups", 3..=3, Asked::Groups),
-        ("consumers", 4..=4, Asked::Consumers),
-        ("help", 2..=2, Asked::Help),
+        ("stream", 3..=usize::MAX, Subcommand::Stream),
+        ("groups", 3..=3, Subcommand::Groups),
+        ("consumers", 4..=4, Subcommand::Consumers),
+        ("help", 2..=2, Subcommand::Help),
     ],
 );
 
@@ -61,7 +61,7 @@ const HELP: &[&str] = &[
 pub(crate) fn xinfo(call: &mut Call<'_>) -> Result<(), CommandError> {
     let (arguments, out) = (call.arguments, &mut call.out);
     let asked = SUBCOMMANDS.choose(&arguments)?;
-    if asked == Asked::Help {
+    if asked == Subcommand::Help {
         reply::lines(out.bytes, HELP);
         return Ok(());
     }
@@ -72,8 +72,8 @@ pub(crate) fn xinfo(call: &mut Call<'_>) -> Result<(), CommandError> {
     let stream = Stream::open(collection)?;
     let is = |at: usize, name: &str| arguments[at].eq_ignore_ascii_case(name.as_bytes());
     match (asked, arguments.len()) {
-        (Asked::Groups, _) => reply_groups(&stream, out),
-        (Asked::Consumers, _) => {
+        (Subcommand::Groups, _) => reply_groups(&stream, out),
+        (Subcommand::Consumers, _) => {
             let group = Group::find(collection, &arguments[3])?;
             reply_consumers(
                 collection,

@@ -17,7 +17,7 @@ use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::collection::{Collection, Editor};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Asked {
+enum Subcommand {
     Create,
     SetId,
     Destroy,
@@ -26,15 +26,15 @@ enum Asked {
     Help,
 }
 
-const SUBCOMMANDS: Subcommands<Asked> = Subcommands::new(
+const SUBCOMMANDS: Subcommands<Subcommand> = Subcommands::new(
     "xgroup",
     &[
-        ("create", 5..=usize::MAX, Asked::Create),
-        ("setid", 5..=usize::MAX, Asked::SetId),
-        ("destroy", 4..=4, Asked::Destroy),
-        ("createconsumer", 5..=5, Asked::CreateConsumer),
-        ("delconsumer", 5..=5, Asked::RemoveConsumer),
-        ("help", 2..=2, Asked::Help),
+        ("create", 5..=usize::MAX, Subcommand::Create),
+        ("setid", 5..=usize::MAX, Subcommand::SetId),
+        ("destroy", 4..=4, Subcommand::Destroy),
+        ("createconsumer", 5..=5, Subcommand::CreateConsumer),
+        ("delconsumer", 5..=5, Subcommand::RemoveConsumer),
+        ("help", 2..=2, Subcommand::Help),
     ],
 );
 
@@ -69,10 +69,10 @@ struct Options {
 }
 
 impl Options {
-    fn parse(arguments: Arguments<'_>, asked: Asked) -> Result<Self, CommandError> {
+    fn parse(arguments: Arguments<'_>, asked: Subcommand) -> Result<Self, CommandError> {
         let (mut options, mut words) = (Self::default(), arguments.iter_from(5, 1));
         while let Some(option) = words.next() {
-            if asked == Asked::Create && option.eq_ignore_ascii_case(b"mkstream") {
+            if asked == Subcommand::Create && option.eq_ignore_ascii_case(b"mkstream") {
                 options.creates_stream = true;
                 continue;
             }
@@ -93,7 +93,7 @@ fn syntax(arguments: Arguments<'_>) -> CommandError {
 pub(crate) fn xgroup(call: &mut Call<'_>) -> Result<(), CommandError> {
     let arguments = call.arguments;
     let asked = SUBCOMMANDS.choose(&arguments)?;
-    if asked == Asked::Help {
+    if asked == Subcommand::Help {
         reply::lines(call.out.bytes, HELP);
         return Ok(());
     }
@@ -107,22 +107,24 @@ pub(crate) fn xgroup(call: &mut Call<'_>) -> Result<(), CommandError> {
             ));
         }
         Ok(match (asked, Group::find(editor.read(), name)?) {
-            (Asked::Create, found) => create(editor, arguments, found.is_some(), &options).map(|()| None)?,
-            (Asked::Destroy, None) => Some(0),
+            (Subcommand::Create, found) => create(editor, arguments, found.is_some(), &options).map(|()| None)?,
+            (Subcommand::Destroy, None) => Some(0),
             (_, None) => return Err(no_group(key, name)),
-            (Asked::SetId, Some(group)) => set_id(editor, arguments, group, &options).map(|()| None)?,
-            (Asked::Destroy, Some(group)) => group.destroy(editor, name).map(|()| Some(1))?,
-            (Asked::CreateConsumer, Some(group)) => Some(create_consumer(editor, group, &arguments[4], call.now)?),
+            (Subcommand::SetId, Some(group)) => set_id(editor, arguments, group, &options).map(|()| None)?,
+            (Subcommand::Destroy, Some(group)) => group.destroy(editor, name).map(|()| Some(1))?,
+            (Subcommand::CreateConsumer, Some(group)) => Some(create_consumer(editor, group, &arguments[4], call.now)?),
             (_, Some(group)) => Some(group.remove_consumer(editor, &arguments[4])?),
         })
     })?;
     let events = call.keys.events();
     match asked {
-        Asked::Create => events.add_if_changed(key, KeyEvent::XgroupCreate),
-        Asked::SetId => events.add(key, KeyEvent::XgroupSetid),
-        Asked::Destroy => events.add_if_changed(key, KeyEvent::XgroupDestroy),
-        Asked::CreateConsumer => events.add_if_changed(key, KeyEvent::XgroupCreateconsumer),
-        Asked::RemoveConsumer | Asked::Help => events.add_if_changed(key, KeyEvent::XgroupDelconsumer),
+        Subcommand::Create => events.add_if_changed(key, KeyEvent::XgroupCreate),
+        Subcommand::SetId => events.add(key, KeyEvent::XgroupSetid),
+        Subcommand::Destroy => events.add_if_changed(key, KeyEvent::XgroupDestroy),
+        Subcommand::CreateConsumer => events.add_if_changed(key, KeyEvent::XgroupCreateconsumer),
+        Subcommand::RemoveConsumer | Subcommand::Help => {
+            events.add_if_changed(key, KeyEvent::XgroupDelconsumer)
+        }
     }
     match count {
         Some(count) => call.out.count(count),

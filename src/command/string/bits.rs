@@ -295,7 +295,7 @@ mod tests {
         }
         assert_eq!(made.len(), 0);
         let (mutation, was) = set_bit(None, 7, true, 1, &mut byte, &mut made).unwrap();
-        let value = NewValue::Held(&Bytes::from_static(b"\x01"));
+        let value = NewValue::Shared(&Bytes::from_static(b"\x01"));
         assert_eq!((mutation, was), (Mutation::string(value, None), false));
     }
 }

@@ -244,7 +244,7 @@ impl Selector {
         {
             return Err(error);
         }
-        self.note_rule(name, allowed);
+        self.record_rule(name, allowed);
         Ok(())
     }
 
@@ -272,7 +272,7 @@ impl Selector {
     }
 
     /// Records a rule in place of earlier ones that it overrides.
-    fn note_rule(&mut self, name: &str, allowed: bool) {
+    fn record_rule(&mut self, name: &str, allowed: bool) {
         let overridden = |earlier: &str| {
             earlier[1..].strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
         };

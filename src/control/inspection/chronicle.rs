@@ -25,10 +25,10 @@ pub(super) struct Chronicle {
 }
 
 impl Chronicle {
-    pub(super) fn attend(&mut self, core: &Core, now: Timestamp) {
+    pub(super) fn poll(&mut self, core: &Core, now: Timestamp) {
         self.compare(core, now);
         for (kind, text) in core.cluster.events.history().take_new() {
-            core.shared.traces.note(now..now, kind, text);
+            core.shared.traces.record(now..now, kind, text);
         }
     }
 

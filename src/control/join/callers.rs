@@ -56,7 +56,7 @@ impl Heard {
     }
 
     /// Records a member of an existing cluster.
-    pub(super) fn note_member(&mut self, member: Member) {
+    pub(super) fn record_member(&mut self, member: Member) {
         if self.members.len() < usize::from(NODES_MAX) {
             self.members.insert(member.address, member);
         }
@@ -94,7 +94,7 @@ impl Callers<'_> {
         let (theirs, extension) = read_handshake(stream)?;
         let addresses: Vec<NodeAddress> = decode_addresses(&extension).collect();
         if let Some(member) = Member::calling(&theirs, &addresses, self.own) {
-            self.heard().note_member(member);
+            self.heard().record_member(member);
         } else if theirs.purpose == Purpose::Join {
             let (mut heard, id) = (self.heard(), theirs.process_id.0.get());
             if heard.askers.len() < usize::from(NODES_MAX) || heard.askers.contains_key(&id) {

@@ -74,12 +74,12 @@ pub struct Evaluated {
     /// The events of the key, which are announced if the round succeeds.
     pub events: Vec<KeyEvent>,
     /// Before an evaluation: what a helper has made of this very change, if it is [large](CellAction::Large).
-    pub aside: Option<Box<EvaluatedAside>>,
+    pub offloaded: Option<Box<OffloadedEvaluation>>,
 }
 
 /// The result of a large change.
 #[derive(Debug)]
-pub struct EvaluatedAside {
+pub struct OffloadedEvaluation {
     /// The version of the live cell on which it was evaluated, if there was one. It is of no use for any other.
     pub base: Option<Version>,
     /// What it does to that cell.
@@ -109,10 +109,10 @@ impl Evaluated {
     }
 
     /// Replaces its edits by the value that they make of their `base`.
-    pub fn make_whole(&mut self, base: &[u8]) {
+    pub fn make_contiguous(&mut self, base: &[u8]) {
         if std::mem::take(&mut self.is_edited) {
             let spare = std::mem::take(&mut self.value);
-            let whole = std::mem::replace(Draft::new(base, &mut self.edits).whole_mut(), spare);
+            let whole = std::mem::replace(Draft::new(base, &mut self.edits).contiguous_mut(), spare);
             self.set_value(whole);
         }
     }
@@ -146,7 +146,7 @@ impl Evaluated {
     /// Bytes that were written for the new value.
     pub fn made_bytes(&self) -> usize {
         let whole_bytes = self.long.as_ref().map_or(self.value.len(), Bytes::len);
-        if self.is_edited { self.edits.held_bytes() } else { whole_bytes }
+        if self.is_edited { self.edits.allocated_bytes() } else { whole_bytes }
     }
 }
 
@@ -162,6 +162,6 @@ pub enum CellAction {
         /// Whether the change asks for the next lock.
         locks: bool,
     },
-    /// The change takes too long for a worker, and must be evaluated aside.
+    /// The change takes too long for a worker, and must be evaluated on a helper.
     Large,
 }

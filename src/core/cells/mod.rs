@@ -5,8 +5,8 @@
 pub mod cell;
 pub mod change;
 pub mod lock;
+pub mod patch_chain;
 pub mod ranges;
-pub mod series;
 
 use crate::cells::cell::{Cell, Rank, Room, Summary, Supersession};
 use crate::cells::ranges::{CollectionFloor, SliceDigest};
@@ -74,7 +74,7 @@ pub trait Cells {
     ) -> Result<Accepted, Full>;
 
     /// Promises the version of `cell` like [`prepare`](Self::prepare). If the present cell is a value of version
-    /// `base`, applies the series of patches that `cell` has for a value, and stores the result like
+    /// `base`, applies the chain of patches that `cell` has for a value, and stores the result like
     /// [`accept`](Self::accept).
     ///
     /// # Errors
@@ -88,7 +88,7 @@ pub trait Cells {
     ) -> Result<Accepted, Full>;
 
     /// Stores a cell that a majority holds if it ranks above the present one and the collection floor, whatever was
-    /// promised. With a `base` it has a series of patches for a value, and needs a present value of that version.
+    /// promised. With a `base` it has a chain of patches for a value, and needs a present value of that version.
     ///
     /// # Errors
     /// [`Full`] if there is not enough memory; then nothing was changed.

@@ -4,7 +4,7 @@ use crate::types::{Stamp, Token, WallTime};
 
 /// What the sender of a `Fetch` holds of some neighbouring tokens, which begin after those of the span before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct HeldSpan {
+pub struct SpanDigest {
     /// The last of the tokens.
     pub last: Token,
     /// The sum of the hashes of the cells; 0 without any.

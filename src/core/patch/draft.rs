@@ -68,7 +68,7 @@ impl Edits {
     /// Bytes that they hold.
     #[must_use]
     #[inline]
-    pub const fn held_bytes(&self) -> usize {
+    pub const fn allocated_bytes(&self) -> usize {
         self.buffer.len() + self.tail.len()
     }
 
@@ -383,7 +383,7 @@ impl<'a> Draft<'a> {
 
     /// The whole value for changing. This copies what it still has of its base.
     #[inline]
-    pub fn whole_mut(&mut self) -> &mut Vec<u8> {
+    pub fn contiguous_mut(&mut self) -> &mut Vec<u8> {
         self.is_touched = true;
         self.keep_at_most(0);
         &mut self.edits.tail
@@ -421,7 +421,7 @@ mod tests {
                 let offset = random.usize(..model.len() + 20) / grain * grain;
                 let bytes = random.usize(..=1 << (seed % 7));
                 match random.u8(..20) {
-                    0 => assert_eq!(*draft.whole_mut(), model),
+                    0 => assert_eq!(*draft.contiguous_mut(), model),
                     1 | 2 => {
                         draft.resize(offset);
                         model.resize(offset, 0);
@@ -459,7 +459,7 @@ mod tests {
         let mut draft = Draft::new(&base, &mut edits);
         (0..=255).for_each(|round| draft.write(usize::from(round % 2) * 400, &[round; 600]));
         assert_eq!(*draft.view().whole(), [&[254; 400][..], &[255; 600]].concat());
-        assert!(edits.held_bytes() <= 3 * base.len());
+        assert!(edits.allocated_bytes() <= 3 * base.len());
     }
 
     #[test]

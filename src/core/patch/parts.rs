@@ -9,7 +9,7 @@ use super::recent::Recent;
 
 const ZONE_BYTES: usize = if cfg!(test) { 16 } else { 1024 };
 
-/// Number of chains for the first parts. It is a power of two, and more than a series of commands needs.
+/// Number of chains for the first parts. It is a power of two, and more than a command batch of commands needs.
 const CHAINS_MIN: usize = if cfg!(test) { 4 } else { 1024 };
 
 /// A zone with more parts than this is crowded.

@@ -1,5 +1,5 @@
-//! The ranges of a value that were last taken for changing. A series of commands asks for the same few pages again and
-//! again, and finds them here without a search of the parts.
+//! The ranges of a value that were last taken for changing. A command batch of commands asks for the same few pages
+//! again and again, and finds them here without a search of the parts.
 //!
 //! Invariant: each range lies within one part. Its owner forgets a range before that part shrinks or moves.
 

@@ -15,8 +15,8 @@ pub const HELD_KEYS_MAX: usize = 8 << 10;
 /// The commit of a large program that has used more keys than this locks all shards.
 pub const KEYS_BEFORE_ALL_SHARDS: usize = 64;
 
-/// Memory that each key of a claim takes, in bytes.
-pub const CLAIMED_KEY_BYTES: usize = 16;
+/// Memory that each key of a read set takes, in bytes.
+pub const READ_SET_KEY_BYTES: usize = 16;
 
 /// After so many passes a standalone node locks all shards.
 pub const PASSES_BEFORE_ALL_SHARDS: usize = 3;

@@ -63,7 +63,7 @@ impl Publishing {
             let change = version.map(|version| (shared.store.hash(key), version));
             let publication = Publication { change, ..Publication::new(&self.channel, content, false) };
             if shared.has_all_keys() {
-                shared.store.journal().note_all_seen();
+                shared.store.journal().record_all_seen();
                 seeded_bug!(EventSentBeforeSaved => shared.store.journal().take_awaited());
                 self.reached.extend(&route.workers);
             }

@@ -69,12 +69,12 @@ pub const BATCH_TIME_ON_WORKER_MAX: Duration = Duration::from_millis(2);
 /// … and after this one they are divided among several attempts.
 pub const BATCH_TIME_MAX: Duration = Duration::from_millis(100);
 
-/// An attempt or a series that takes too long is divided into so many parts. One by one, each of its programs would
-/// pay the round trips of a transaction.
+/// An attempt or a command batch that takes too long is divided into so many parts. One by one, each of its programs
+/// would pay the round trips of a transaction.
 pub const SLOW_GROUP_PARTS: usize = 4;
 
 /// No further attempt of a worker begins while those in progress have declared so many keys.
-pub const CLAIMED_KEYS_MAX: usize = 4096;
+pub const DECLARED_KEYS_MAX: usize = 4096;
 
 /// Each of the first conflicts of a program adds so many hundredths of the operation timeout to its attempts, which
 /// raises their rank.
@@ -106,8 +106,8 @@ pub const NOTES_OF_CONFLICT_MAX: usize = 16;
 /// So many names are tried for a key that is to have a certain proposer.
 pub const CANDIDATES_MAX: u64 = 256;
 
-/// Commands of a series run one by one if their transaction would fetch more bytes than this.
-pub const FETCHED_FOR_SERIES_BYTES_MAX: usize = 4 << 20;
+/// Commands of a command batch run one by one if their transaction would fetch more bytes than this.
+pub const FETCHED_FOR_COMMAND_BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum number of steps of one attempt that are under way.
 pub const STEPS_MAX: usize = 1024;
@@ -119,7 +119,7 @@ pub const RESOLVE_PAUSE: Duration = Duration::from_millis(200);
 pub const SENT_VALUE_BYTES_MAX: usize = 2 << 10;
 
 /// Maximum number of a connection's scripts that share a program, …
-pub const SERIES_SCRIPTS_MAX: usize = 64;
+pub const BATCHED_SCRIPTS_MAX: usize = 64;
 /// … and the time after which they are divided, so that other clients need not wait for all of them. A single
 /// script leaves a shared attempt after the same time.
-pub const SERIES_TIME_MAX: Duration = Duration::from_millis(20);
+pub const COMMAND_BATCH_TIME_MAX: Duration = Duration::from_millis(20);

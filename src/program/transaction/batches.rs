@@ -6,17 +6,17 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use crate::config::program::{ATTEMPTS_MAX, BATCH_KEYS_MAX, CLAIMED_KEYS_MAX};
+use crate::config::program::{ATTEMPTS_MAX, BATCH_KEYS_MAX, DECLARED_KEYS_MAX};
 use crate::transaction::job::Job;
 use annulus_core::types::{KeyHash, Timestamp};
 
 /// The keys that an attempt has declared.
-pub(super) struct Claim(Vec<KeyHash>);
+pub(super) struct DeclaredKeys(Vec<KeyHash>);
 
 #[derive(Default)]
 pub(super) struct Batches {
     waiting: VecDeque<Job>,
-    claimed: HashSet<KeyHash>,
+    declared: HashSet<KeyHash>,
     attempts: usize,
     /// When a waiting program may be able to begin.
     next_at: Option<Timestamp>,
@@ -49,9 +49,9 @@ impl Batches {
     }
 
     /// Frees the keys of an attempt that has ended, or has sent its last steps.
-    pub(super) fn release(&mut self, claim: &Claim) {
-        for key in &claim.0 {
-            self.claimed.remove(key);
+    pub(super) fn release(&mut self, declaration: &DeclaredKeys) {
+        for key in &declaration.0 {
+            self.declared.remove(key);
         }
         self.attempts -= 1;
         self.next_at = (!self.waiting.is_empty()).then(Timestamp::default);
@@ -66,7 +66,7 @@ impl Batches {
     }
 
     /// Takes the programs that can begin now, in batches.
-    pub(super) fn form(&mut self, now: Timestamp) -> Vec<(Vec<Job>, Claim)> {
+    pub(super) fn form(&mut self, now: Timestamp) -> Vec<(Vec<Job>, DeclaredKeys)> {
         if self.next_at.take_if(|at| *at <= now).is_none() {
             return Vec::new();
         }
@@ -76,7 +76,7 @@ impl Batches {
         for mut job in std::mem::take(&mut self.waiting) {
             let place = self.place_for(&job, &forming, &owners).filter(|_| job.not_before <= now);
             if place.is_none() {
-                let is_taken = |key: &&KeyHash| self.claimed.contains(*key) || owners.contains_key(*key);
+                let is_taken = |key: &&KeyHash| self.declared.contains(*key) || owners.contains_key(*key);
                 job.met = job.met.or_else(|| job.declared.iter().find(is_taken).copied());
             }
             job.met_until = now;
@@ -99,8 +99,8 @@ impl Batches {
             forming[place].jobs.push(job);
         }
         self.attempts += forming.len();
-        self.claimed.extend(forming.iter().flat_map(|batch| &batch.keys));
-        forming.into_iter().map(|batch| (batch.jobs, Claim(batch.keys))).collect()
+        self.declared.extend(forming.iter().flat_map(|batch| &batch.keys));
+        forming.into_iter().map(|batch| (batch.jobs, DeclaredKeys(batch.keys))).collect()
     }
 
     /// The batch that a program joins, which may be a new one after the last; `None` if it must wait.
@@ -113,7 +113,7 @@ impl Batches {
         let (mut related, mut new_keys) = (None, 0);
         for key in &job.declared {
             match owners.get(key) {
-                _ if self.claimed.contains(key) => return None,
+                _ if self.declared.contains(key) => return None,
                 None => new_keys += 1,
                 Some(owner) if *related.get_or_insert((*owner)?) == (*owner)? => {}
                 Some(_) => return None,
@@ -125,7 +125,7 @@ impl Batches {
         // Nothing is known of the keys of a program that declares none.
         let is_open = |batch: &Forming| new_keys > 0 && !batch.keys.is_empty() && batch.takes(job, new_keys);
         let has_room = self.attempts + forming.len() < ATTEMPTS_MAX
-            && self.claimed.len() + owners.len() < CLAIMED_KEYS_MAX;
+            && self.declared.len() + owners.len() < DECLARED_KEYS_MAX;
         let new = (has_room || self.attempts + forming.len() == 0).then_some(forming.len());
         forming.iter().rposition(is_open).or(new)
     }

@@ -17,7 +17,7 @@ use annulus_command::Reply;
 use annulus_command::codec::{ChangeReply, encode_reply};
 use annulus_command::collections::compact;
 use annulus_core::cell_size::cell_bytes;
-use annulus_core::cells::change::{CellAction, ChangeInput, Evaluated, EvaluatedAside};
+use annulus_core::cells::change::{CellAction, ChangeInput, Evaluated, OffloadedEvaluation};
 use annulus_core::cells::lock::{AttemptId, LOCK_BYTES, Lock};
 use annulus_core::config::VALUE_BYTES_MAX_BOUND;
 use annulus_core::notification::KeyEvent;
@@ -50,11 +50,11 @@ pub trait Proposing: Environment {
     fn changed_at(&self, key: &[u8]) -> ProgramTime;
 
     /// Records the `time` of a program that changes a key at the local time `wall`.
-    fn note_change(&self, key: &[u8], time: ProgramTime, wall: WallTime);
+    fn on_change(&self, key: &[u8], time: ProgramTime, wall: WallTime);
 
-    /// Tells the waiters of a key what a step does to it. If the step is a program, that is given, and whether it is a
-    /// blocking command that has found nothing.
-    fn tell_waiters(&mut self, key: &[u8], action: CellAction, ran: Option<(&Program, bool)>);
+    /// Notifies the waiters of a key what a step does to it. If the step is a program, that is given, and whether it is
+    /// a blocking command that has found nothing.
+    fn notify_waiters(&mut self, key: &[u8], action: CellAction, ran: Option<(&Program, bool)>);
 }
 
 /// The lock of the cell on which a change is evaluated. A lock ends its round, so it is never among edits.
@@ -78,9 +78,9 @@ pub fn decide<N: Proposing>(
     node: &mut N,
     evaluated: &mut Evaluated,
 ) -> CellAction {
-    let aside = evaluated.aside.take().filter(|aside| {
+    let offloaded = evaluated.offloaded.take().filter(|offloaded| {
         seeded_bug!(LargeResultOfAnotherCell => return true);
-        aside.base == input.current.map(|cell| cell.version)
+        offloaded.base == input.current.map(|cell| cell.version)
     });
     let mut deciding = Deciding { input, present: found(input.current, input.edits), node, evaluated };
     let Some((step, tail)) = Step::decode(input.change) else { return deciding.keep(&Answer::Impossible) };
@@ -106,15 +106,15 @@ pub fn decide<N: Proposing>(
             deciding.keep(&Answer::Held(lock.attempt))
         }
         (Step::Fetch { .. }, None) => deciding.read(Some(usize::MAX)),
-        (Step::Run(shipped), None) => deciding.run(&shipped, None, evaluator, aside),
-        (Step::Try(blocking, shipped), None) => deciding.run(&shipped, Some(blocking), evaluator, aside),
+        (Step::Run(shipped), None) => deciding.run(&shipped, None, evaluator, offloaded),
+        (Step::Try(blocking, shipped), None) => deciding.run(&shipped, Some(blocking), evaluator, offloaded),
         (Step::Read { wants_value, .. }, None) => {
             let bytes_max = SENT_VALUE_BYTES_MAX;
             deciding.read(wants_value.then_some(bytes_max))
         }
         (Step::Lock { attempt, watched, .. }, None) => deciding.lock(attempt, watched),
         (Step::Release { attempt, new }, lock) => {
-            deciding.node.note_change(input.key, tail.time, input.wall);
+            deciding.node.on_change(input.key, tail.time, input.wall);
             deciding.release(lock.filter(|lock| lock.attempt == attempt), new)
         }
         (Step::Commit { attempt, record, grows }, _) => deciding.commit(attempt, record.0, grows),
@@ -130,11 +130,11 @@ pub fn decide<N: Proposing>(
 }
 
 /// Evaluates a step that [`decide`] has found large, however long that takes, and tells no waiters.
-pub fn decide_aside<N: Proposing>(
+pub fn decide_offloaded<N: Proposing>(
     input: &ChangeInput<'_>,
     evaluator: &mut Evaluator,
     node: &mut N,
-) -> EvaluatedAside {
+) -> OffloadedEvaluation {
     let (shipped, blocking) = match Step::decode(input.change) {
         Some((Step::Run(shipped), _)) => (shipped, None),
         Some((Step::Try(blocking, shipped), _)) => (shipped, Some(blocking)),
@@ -145,11 +145,11 @@ pub fn decide_aside<N: Proposing>(
         Deciding { input, present: found(input.current, input.edits), node, evaluated: &mut evaluated };
     let (action, is_blocked) = deciding.evaluate(&mut program, shipped.sources.is_empty(), evaluator);
     // The proposer would send no patch of such edits.
-    if evaluated.edits.held_bytes() > evaluated.edits.value_bytes() / 2 {
-        evaluated.make_whole(input.view().parts().0);
+    if evaluated.edits.allocated_bytes() > evaluated.edits.value_bytes() / 2 {
+        evaluated.make_contiguous(input.view().parts().0);
     }
     evaluated.ends_round = true;
-    EvaluatedAside { base: input.current.map(|cell| cell.version), action, is_blocked, evaluated }
+    OffloadedEvaluation { base: input.current.map(|cell| cell.version), action, is_blocked, evaluated }
 }
 
 struct Deciding<'d, N> {
@@ -294,7 +294,7 @@ impl<N: Proposing> Deciding<'_, N> {
         Answer::Released(Some(seen)).encode(&mut self.evaluated.reply);
         self.use_reserve();
         if new.is_some() {
-            self.node.tell_waiters(self.input.key, CellAction::Store(kind), None);
+            self.node.notify_waiters(self.input.key, CellAction::Store(kind), None);
         }
         if self.node.announces() {
             self.evaluated.events = Step::events_in(self.input.change);
@@ -332,7 +332,7 @@ impl<N: Proposing> Deciding<'_, N> {
         shipped: &ShippedProgram<'_>,
         blocking: Option<Try>,
         evaluator: &mut Evaluator,
-        aside: Option<Box<EvaluatedAside>>,
+        offloaded: Option<Box<OffloadedEvaluation>>,
     ) -> CellAction {
         if shipped.watched.is_some_and(|watched| !watched.lasts_until(&self.seen())) {
             return self.keep(&Answer::Ran(Outcome::aborted(shipped.setting.resp)));
@@ -343,15 +343,15 @@ impl<N: Proposing> Deciding<'_, N> {
             return self.keep(&Answer::NeedsMore);
         }
         shipped.keep_scripts(self.node);
-        let (action, is_blocked) = match aside {
-            Some(aside) => {
-                *self.evaluated = aside.evaluated;
-                (aside.action, aside.is_blocked)
+        let (action, is_blocked) = match offloaded {
+            Some(offloaded) => {
+                *self.evaluated = offloaded.evaluated;
+                (offloaded.action, offloaded.is_blocked)
             }
             None => self.evaluate(&mut program, shipped.sources.is_empty(), evaluator),
         };
         if action != CellAction::Large {
-            self.node.tell_waiters(self.input.key, action, Some((&program, is_blocked)));
+            self.node.notify_waiters(self.input.key, action, Some((&program, is_blocked)));
         }
         action
     }
@@ -387,7 +387,7 @@ impl<N: Proposing> Deciding<'_, N> {
                 });
                 let kept = self.keep(&Answer::of(outcome));
                 writes.first().map_or(kept, |written| {
-                    self.node.note_change(self.input.key, time, self.input.wall);
+                    self.node.on_change(self.input.key, time, self.input.wall);
                     CellAction::Store(self.take_over(written.new_value()))
                 })
             }

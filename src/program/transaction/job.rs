@@ -199,13 +199,13 @@ impl Job {
         Some(KeyHash::of(script?.get(1)?, 0))
     }
 
-    /// Whether it is a series of commands that could each run at the proposer of its key.
+    /// Whether it is a command batch of commands that could each run at the proposer of its key.
     pub(super) fn is_divisible(&self) -> bool {
         let is_simple = |arguments: Arguments<'_>| {
             let spec = arguments.get(0).and_then(find).map(entry);
             spec.is_none_or(|spec| !spec.runs_script() && spec.key_places(&arguments).len() <= 1)
         };
-        self.program.is_series() && self.program.commands.iter().all(is_simple)
+        self.program.is_command_batch() && self.program.commands.iter().all(is_simple)
     }
 
     /// Whether none of its commands can change a key.

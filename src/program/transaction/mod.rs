@@ -68,7 +68,7 @@ enum Task {
     /// A program that waits for the listing with this name.
     Listing(Job, Vec<u8>),
     /// The place of an attempt that a helper has.
-    Aside,
+    Offloaded,
 }
 
 /// An attempt whose program is large. None of its steps is under way.
@@ -85,7 +85,7 @@ impl LargeAttempt {
         environment: &mut dyn Environment,
         local: &dyn LocalCells,
     ) {
-        self.attempt.evaluate_aside(evaluator, environment, local);
+        self.attempt.evaluate_offloaded(evaluator, environment, local);
     }
 }
 
@@ -207,7 +207,7 @@ impl Transactions {
             Some(Task::Shipped(shipped)) => shipped.answer(answer, tail),
             Some(Task::Attempt(attempt)) => attempt.answer(key, answer, tail),
             Some(Task::Resolution(resolution)) => resolution.answer(answer),
-            Some(Task::Listing(..) | Task::Aside) | None => return,
+            Some(Task::Listing(..) | Task::Offloaded) | None => return,
         }
         if self.ready.last() != Some(&slot) {
             self.ready.push(slot);
@@ -263,8 +263,8 @@ impl Transactions {
             if !self.ready.is_empty() {
                 return;
             }
-            for (jobs, claim) in self.batches.form(surroundings.now) {
-                self.start(Task::Attempt(Box::new(Attempt::claiming(jobs, claim))));
+            for (jobs, declaration) in self.batches.form(surroundings.now) {
+                self.start(Task::Attempt(Box::new(Attempt::declaring(jobs, declaration))));
             }
         }
     }
@@ -275,15 +275,15 @@ impl Transactions {
             Some(Task::Shipped(shipped)) => shipped.advance(task, surroundings, sink),
             Some(Task::Attempt(attempt)) => attempt.advance(task, surroundings, sink),
             Some(Task::Resolution(resolution)) => resolution.advance(task, sink),
-            Some(Task::Listing(..) | Task::Aside) | None => return,
+            Some(Task::Listing(..) | Task::Offloaded) | None => return,
         };
         if let Task::Attempt(attempt) = &mut self.tasks[slot]
             && (progress == Progress::Ended || attempt.has_sent_all())
         {
-            attempt.claim.take().into_iter().for_each(|claim| self.batches.release(&claim));
+            attempt.declaration.take().into_iter().for_each(|declaration| self.batches.release(&declaration));
         }
-        if progress == Progress::Aside
-            && let Task::Attempt(attempt) = std::mem::replace(&mut self.tasks[slot], Task::Aside)
+        if progress == Progress::Offloaded
+            && let Task::Attempt(attempt) = std::mem::replace(&mut self.tasks[slot], Task::Offloaded)
         {
             self.large.push(LargeAttempt { task: slot, attempt });
         }

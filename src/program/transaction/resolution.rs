@@ -30,7 +30,7 @@ impl Resolution {
     }
 
     pub(super) fn answer(&mut self, answer: Result<Answer<'_>, Failure>) {
-        self.window.note_answer();
+        self.window.record_answer();
         let attempt = self.attempt;
         match (self.has_record, answer) {
             (None, Ok(Answer::Record(None))) => {

@@ -65,6 +65,6 @@ impl Sink {
 pub(super) enum Progress {
     Waits,
     /// It is an attempt whose program is large, and goes on when a helper has evaluated that.
-    Aside,
+    Offloaded,
     Ended,
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::step::{Step, Value};
 use super::*;
-use crate::evaluate::{Asked, ProgramLimits};
+use crate::evaluate::{Invocation, ProgramLimits};
 use crate::overlay::WriteLimit;
 use crate::rights::{Caller, Refused};
 use crate::script::{Script, Sha};
@@ -106,7 +106,7 @@ impl Environment for Empty {
         true
     }
 
-    fn forbidden(&mut self, _: &Caller, _: Asked<'_>) -> Option<Forbidden> {
+    fn forbidden(&mut self, _: &Caller, _: Invocation<'_>) -> Option<Forbidden> {
         None
     }
 

@@ -49,7 +49,7 @@ impl Window {
         self.unsent.is_empty()
     }
 
-    pub(super) fn note_answer(&mut self) {
+    pub(super) fn record_answer(&mut self) {
         assert_invariants(first_violation!([(self.under_way > 0, "each step gets one answer")]));
         self.under_way -= 1;
     }

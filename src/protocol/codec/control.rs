@@ -67,7 +67,7 @@ control_messages! {
     83 ValueFound(id) { copy: found, value_type: kind } Postcard,
     84 TlsAt { 0: address } Postcard,
     85 AskMember(id) { question: asked } Postcard,
-    86 MemberAnswers(id) { answer: told } Postcard,
+    86 MemberAnswers(id) { answer: reported } Postcard,
 }
 
 /// Decodes a frame.

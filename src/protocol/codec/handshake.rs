@@ -40,10 +40,10 @@ pub enum Purpose {
     Join,
     /// The connecting node follows the other one, which is the primary of a mirror.
     Follow,
-    /// The connecting node passes the connection of a client on to the primary of a mirror.
+    /// The connecting node proxies the connection of a client to the primary of a mirror.
     Pass,
-    /// The connecting node passes the clients of one of its workers on to the primary of a mirror.
-    Trunk,
+    /// The connecting node proxies the clients of one of its workers to the primary of a mirror.
+    MuxLink,
     /// The connecting node answers the heartbeats of the other one, which is the primary of a mirror.
     Heartbeats,
     /// Accepts the link.
@@ -91,7 +91,7 @@ mod purpose {
     pub(super) const CERTIFICATE: u8 = 8;
     pub(super) const FOLLOW: u8 = 9;
     pub(super) const PASS: u8 = 10;
-    pub(super) const TRUNK: u8 = 11;
+    pub(super) const MUX_LINK: u8 = 11;
     pub(super) const HEARTBEATS: u8 = 12;
 }
 
@@ -107,7 +107,7 @@ pub fn encode_handshake(handshake: &Handshake) -> [u8; HANDSHAKE_BYTES] {
         Purpose::Join => purpose::JOIN,
         Purpose::Follow => purpose::FOLLOW,
         Purpose::Pass => purpose::PASS,
-        Purpose::Trunk => purpose::TRUNK,
+        Purpose::MuxLink => purpose::MUX_LINK,
         Purpose::Heartbeats => purpose::HEARTBEATS,
         Purpose::Welcome => purpose::WELCOME,
         Purpose::Refused(LinkRefusal::Version) => purpose::VERSION,
@@ -161,7 +161,7 @@ pub fn decode_handshake(bytes: &[u8; HANDSHAKE_BYTES]) -> Result<Handshake, Prot
         purpose::JOIN => Purpose::Join,
         purpose::FOLLOW => Purpose::Follow,
         purpose::PASS => Purpose::Pass,
-        purpose::TRUNK => Purpose::Trunk,
+        purpose::MUX_LINK => Purpose::MuxLink,
         purpose::HEARTBEATS => Purpose::Heartbeats,
         purpose::WELCOME => Purpose::Welcome,
         purpose::VERSION => Purpose::Refused(LinkRefusal::Version),
@@ -200,7 +200,7 @@ mod tests {
             Purpose::Join,
             Purpose::Follow,
             Purpose::Pass,
-            Purpose::Trunk,
+            Purpose::MuxLink,
             Purpose::Heartbeats,
             Purpose::Welcome,
         ];

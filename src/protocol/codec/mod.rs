@@ -33,18 +33,18 @@ pub mod metadata;
 #[cfg(feature = "node")]
 pub mod mirror;
 #[cfg(feature = "node")]
-pub mod page;
+pub mod mux_link;
 #[cfg(feature = "node")]
-pub mod passed_session;
+pub mod page;
 #[cfg(feature = "node")]
 pub mod peer;
 pub mod preamble;
 #[cfg(feature = "node")]
+pub mod proxied_session;
+#[cfg(feature = "node")]
 pub mod range_copy;
 #[cfg(feature = "node")]
 pub mod resp;
-#[cfg(feature = "node")]
-pub mod trunk;
 
 use crate::message::{Refusal, RequestId};
 pub use annulus_core::encoding::error::{Fault, Field};

@@ -10,9 +10,9 @@ use super::peer_head::put_head;
 use super::{Fault, Field, FrameLimits};
 use crate::config::anti_entropy::{DIGEST_BITS, DIGEST_BITS_MAX, SLICES_MAX};
 use crate::message::peer::{
-    Cell, CollectionFloor, Fetch, HeldSpan, List, OperationId, RangeRequest, RangeStep, SliceDigest,
+    Cell, CollectionFloor, Fetch, List, OperationId, RangeRequest, RangeStep, SliceDigest, SpanDigest,
 };
-use annulus_core::config::streaming::HELD_SPANS_MAX;
+use annulus_core::config::streaming::SPAN_DIGESTS_MAX;
 use annulus_core::encoding::cell::{keyed_cell, put_keyed_cell};
 use annulus_core::encoding::codec::{Malformed, Reader};
 use annulus_core::space::Space;
@@ -73,14 +73,14 @@ impl<'a> EncodedCells<'a> {
 
 /// What the sender of a [`Fetch`] holds, still encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct HeldSpans<'a>(&'a [u8]);
+pub struct SpanDigests<'a>(&'a [u8]);
 
-impl<'a> HeldSpans<'a> {
+impl<'a> SpanDigests<'a> {
     /// Checks that they are few, and follow each other from the token `from` on.
     fn decode(bytes: &'a [u8], from: Token) -> Result<Self, Malformed> {
         let ends = || Self(bytes).iter().map(|span| span.last);
         let is_valid = matches!(bytes.len() % 16, 0 | VERSION_BYTES)
-            && bytes.len() / 16 <= HELD_SPANS_MAX
+            && bytes.len() / 16 <= SPAN_DIGESTS_MAX
             && ends().all(|last| last >= from)
             && ends().is_sorted_by(|one, next| one < next);
         if is_valid { Ok(Self(bytes)) } else { Err(Malformed::new(Field::End, Fault::Misplaced)) }
@@ -96,8 +96,8 @@ impl<'a> HeldSpans<'a> {
     }
 
     /// The spans, in the order of their tokens.
-    pub fn iter(self) -> impl Iterator<Item = HeldSpan> {
-        let span = |[last, digest]: &[[u8; 8]; 2]| HeldSpan {
+    pub fn iter(self) -> impl Iterator<Item = SpanDigest> {
+        let span = |[last, digest]: &[[u8; 8]; 2]| SpanDigest {
             last: Token(u64::from_le_bytes(*last)),
             digest: u64::from_le_bytes(*digest),
         };
@@ -106,14 +106,14 @@ impl<'a> HeldSpans<'a> {
 }
 
 /// Appends a frame with `fetch` to `out`.
-pub fn encode_fetch(fetch: &Fetch, held: impl IntoIterator<Item = HeldSpan>, out: &mut Vec<u8>) {
+pub fn encode_fetch(fetch: &Fetch, held: impl IntoIterator<Item = SpanDigest>, out: &mut Vec<u8>) {
     encode_fetch_beside(fetch, held, None, out);
 }
 
-/// The same for a sender that holds a [`busy`](HeldSpans::busy) value.
+/// The same for a sender that holds a [`busy`](SpanDigests::busy) value.
 pub fn encode_fetch_beside(
     fetch: &Fetch,
-    held: impl IntoIterator<Item = HeldSpan>,
+    held: impl IntoIterator<Item = SpanDigest>,
     busy: Option<Version>,
     out: &mut Vec<u8>,
 ) {
@@ -227,7 +227,7 @@ pub(super) fn decode<'a>(
         let from = Token(from);
         return Ok(PeerMessage::Fetch(
             Fetch { operation, epoch, from },
-            HeldSpans::decode(reader.rest(), from)?,
+            SpanDigests::decode(reader.rest(), from)?,
         ));
     }
     let space = Space::database(detail.into()).ok_or(Malformed::new(Field::Header, Fault::Undefined))?;

@@ -16,9 +16,9 @@ use crate::codec::cell_parts::{cell, put_rank, put_room, put_summary, rank, room
 use crate::codec::peer_head::{NO_OPERATION, kind, put_head};
 use crate::message::Refusal;
 use crate::message::peer::{
-    Cell, Content, Fetch, LastAcceptance, List, OperationId, Promise, Proposal, ProposalOutcome,
+    Cell, Content, Fetch, LastAcceptance, List, OperationId, PatchChain, Promise, Proposal, ProposalOutcome,
     RangeRequest, Relayed, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask,
-    Series, Supersession,
+    Supersession,
 };
 use annulus_core::encoding::cell::{content, content_of};
 use annulus_core::encoding::codec::{Malformed, Reader, version_bytes, wire_length};
@@ -35,7 +35,7 @@ pub enum PeerMessage<'a> {
     /// A proposer's last accept request, sent to the coordinator of the operation.
     LastAcceptance(OperationId, LastAcceptance<'a>),
     /// A recovering node's request for a page of cells.
-    Fetch(Fetch, page::HeldSpans<'a>),
+    Fetch(Fetch, page::SpanDigests<'a>),
     /// A request for a page of keys.
     List(List),
     /// A page of cells for a recovering node.
@@ -157,10 +157,11 @@ pub fn decode_peer<'a>(frame: Frame<'a>, limits: &FrameLimits) -> Result<PeerMes
     })
 }
 
-/// Checks that a cell has a series of patches in the place of its value, and that none makes a value that is too long.
+/// Checks that a cell has a chain of patches in the place of its value, and that none makes a value that is too long.
 fn patched<'a>(cell: Cell<'a>, limits: &FrameLimits) -> Result<Cell<'a>, Malformed> {
-    let series = Series::decode(cell.value()).ok_or(Malformed::new(Field::Value, Fault::Undefined))?;
-    let fits = series.patches().all(|patch| patch.new_bytes() <= limits.value_bytes_max as usize);
+    let patch_chain =
+        PatchChain::decode(cell.value()).ok_or(Malformed::new(Field::Value, Fault::Undefined))?;
+    let fits = patch_chain.patches().all(|patch| patch.new_bytes() <= limits.value_bytes_max as usize);
     if fits { Ok(cell) } else { Err(Malformed::new(Field::Value, Fault::TooLarge)) }
 }
 
@@ -204,7 +205,7 @@ fn decode<'a>(body: &'a [u8], limits: &FrameLimits) -> Result<PeerMessage<'a>, M
             let acknowledgement = Acknowledgement::decode(detail == 1, operation, reader)?;
             Ok(PeerMessage::Acknowledgement(acknowledgement))
         }
-        kind::CELL..=kind::REFUSED | kind::ACCEPTED | kind::TOLD | kind::PROMISED => {
+        kind::CELL..=kind::REFUSED | kind::ACCEPTED | kind::REPORTED | kind::PROMISED => {
             let result = decode_answer(kind, detail, reader, limits)?;
             Ok(PeerMessage::ReplicaResponse(ReplicaResponse { operation, result }))
         }
@@ -348,7 +349,7 @@ pub fn encode_answer(answer: &ReplicaResponse<'_>, out: &mut Vec<u8>) {
         }
         ReplicaResult::Accepted { promises_next } => head(kind::ACCEPTED, u8::from(promises_next), out),
         ReplicaResult::Proposal(told) => {
-            head(kind::TOLD, number_of_told(&told), out);
+            head(kind::REPORTED, number_of_reported(&told), out);
             match told {
                 ProposalOutcome::Done(reply) => out.extend_from_slice(reply),
                 ProposalOutcome::Extended { remaining_ms } => {
@@ -368,7 +369,7 @@ pub fn encode_answer(answer: &ReplicaResponse<'_>, out: &mut Vec<u8>) {
 }
 
 /// The number of a proposal's outcome.
-const fn number_of_told(told: &ProposalOutcome<'_>) -> u8 {
+const fn number_of_reported(told: &ProposalOutcome<'_>) -> u8 {
     match told {
         ProposalOutcome::Done(_) => told::DONE,
         ProposalOutcome::Unknown => told::UNKNOWN,
@@ -394,20 +395,20 @@ fn decode_answer<'a>(
     if kind == kind::PROMISED {
         return promise(detail, reader, limits).map(ReplicaResult::Promised);
     }
-    if (kind, detail) == (kind::TOLD, told::DONE) {
+    if (kind, detail) == (kind::REPORTED, told::DONE) {
         return Ok(ReplicaResult::Proposal(ProposalOutcome::Done(reader.rest())));
     }
     let refused = |reason| ReplicaResult::Proposal(ProposalOutcome::Refused(reason));
     let result = match (kind, detail) {
         (kind::ACCEPTED, 0 | 1) => ReplicaResult::Accepted { promises_next: detail == 1 },
-        (kind::TOLD, told::UNKNOWN) => ReplicaResult::Proposal(ProposalOutcome::Unknown),
-        (kind::TOLD, told::EXTENDED) => {
+        (kind::REPORTED, told::UNKNOWN) => ReplicaResult::Proposal(ProposalOutcome::Unknown),
+        (kind::REPORTED, told::EXTENDED) => {
             ReplicaResult::Proposal(ProposalOutcome::Extended { remaining_ms: reader.u16(Field::Operands)? })
         }
-        (kind::TOLD, told::UNAVAILABLE) => refused(Refusal::Unavailable),
-        (kind::TOLD, told::OVERLOADED) => refused(Refusal::Overloaded),
-        (kind::TOLD, told::OUT_OF_MEMORY) => refused(Refusal::OutOfMemory),
-        (kind::TOLD, told::DEAD_CELLS) => refused(Refusal::DeadCells),
+        (kind::REPORTED, told::UNAVAILABLE) => refused(Refusal::Unavailable),
+        (kind::REPORTED, told::OVERLOADED) => refused(Refusal::Overloaded),
+        (kind::REPORTED, told::OUT_OF_MEMORY) => refused(Refusal::OutOfMemory),
+        (kind::REPORTED, told::DEAD_CELLS) => refused(Refusal::DeadCells),
         (kind::SUMMARY, _) => ReplicaResult::Summary(summary(detail, &mut reader)?),
         (kind::APPLIED, 0 | 1) => ReplicaResult::Applied { existed: detail == 1 },
         (kind::SUPERSEDED, _) => {
@@ -534,7 +535,7 @@ mod tests {
         let requests = steps.into_iter().map(move |step| {
             PeerMessage::RangeRequest(RangeRequest { operation: OPERATION, epoch: Epoch(3), floor, step })
         });
-        requests.chain([PeerMessage::Fetch(fetch, page::HeldSpans::default()), PeerMessage::List(list)])
+        requests.chain([PeerMessage::Fetch(fetch, page::SpanDigests::default()), PeerMessage::List(list)])
     }
 
     fn messages() -> Vec<PeerMessage<'static>> {

@@ -31,7 +31,7 @@ pub(super) mod kind {
     pub(crate) const HEARTBEAT_RESPONSE: u8 = 21;
     pub(crate) const GOODBYE: u8 = 52;
     pub(crate) const ACCEPTED: u8 = 22;
-    pub(crate) const TOLD: u8 = 23;
+    pub(crate) const REPORTED: u8 = 23;
     pub(crate) const PROMISED: u8 = 26;
     pub(crate) const LAST_ACCEPTANCE: u8 = 27;
     /// In both directions.

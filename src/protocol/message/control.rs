@@ -191,7 +191,7 @@ pub struct SlowEntry {
 impl SlowEntry {
     /// Bytes of memory that it takes.
     #[must_use]
-    pub fn held_bytes(&self) -> usize {
+    pub fn allocated_bytes(&self) -> usize {
         let arguments = self.arguments.iter().map(|argument| size_of::<Vec<u8>>() + argument.capacity());
         size_of::<Self>() + arguments.sum::<usize>() + self.client_name.len()
     }

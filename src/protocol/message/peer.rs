@@ -11,11 +11,11 @@ mod results;
 
 use crate::message::Refusal;
 pub use annulus_core::cells::cell::{Cell, Content, Kind, Rank, Room, Summary, Supersession};
-pub use annulus_core::cells::ranges::HeldSpan;
+pub use annulus_core::cells::ranges::SpanDigest;
 use annulus_core::space::Space;
 use annulus_core::types::{Epoch, NodeNumber, Stamp, Token, Version};
 
-pub use annulus_core::cells::series::Series;
+pub use annulus_core::cells::patch_chain::PatchChain;
 pub use anti_entropy::{CollectionFloor, RangeRequest, RangeStep, SliceDigest};
 pub use relay::{Publication, Receipt, Relayed, StreamId, Subscription};
 
@@ -151,7 +151,7 @@ pub enum ReplicaTask<'a> {
     Patch {
         /// The version of the base.
         base: Version,
-        /// The cell, with a [`Series`] of patches in the place of its value.
+        /// The cell, with a [`PatchChain`] of patches in the place of its value.
         cell: Cell<'a>,
         /// The next ballot, to be promised with the acceptance.
         next: Option<Version>,
@@ -159,7 +159,7 @@ pub enum ReplicaTask<'a> {
     /// Store a cell that a majority holds, whatever was promised, and return the one that is present afterwards without
     /// its value.
     CatchUp {
-        /// If there is one, the cell has a [`Series`] of patches of this version in the place of its value.
+        /// If there is one, the cell has a [`PatchChain`] of patches of this version in the place of its value.
         base: Option<Version>,
         /// The cell.
         cell: Cell<'a>,
@@ -288,7 +288,7 @@ impl<'a> ReplicaTask<'a> {
 
     /// Whether the answer describes the present cell.
     #[must_use]
-    pub const fn tells_cell(&self) -> bool {
+    pub const fn returns_cell(&self) -> bool {
         match self {
             Self::Read | Self::ReadWhole | Self::ReadVersion | Self::Prepare { .. } => true,
             Self::Patch { .. } | Self::CatchUp { .. } | Self::AcceptOver { .. } | Self::Offer { .. } => true,

@@ -38,7 +38,7 @@ pub struct Head {
 pub enum TraceRecord {
     /// Something happened on the connection with this id.
     Connection(u64, ConnectionStep),
-    /// The worker with this index could not attend to its connections during this time.
+    /// The worker with this index could not poll its connections during this time.
     Worker(usize, Range<Timestamp>, WorkerAbsence),
     /// Something happened to the node or its cluster; the text is a sentence.
     Event(Range<Timestamp>, EventKind, String),
@@ -102,7 +102,7 @@ pub enum ConnectionStep {
     },
 }
 
-/// Why a worker did not attend to its connections.
+/// Why a worker did not poll its connections.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum WorkerAbsence {
     /// Its thread did not run: it was stopped, preempted or blocked.

@@ -19,9 +19,9 @@ pub struct ErrorCodes {
 }
 
 impl ErrorCodes {
-    /// Notes the reply to an error that was counted under this kind.
+    /// Records the reply to an error that was counted under this kind.
     #[cold]
-    pub fn note(&mut self, kind: ErrorKind, reply: &[u8]) {
+    pub fn record(&mut self, kind: ErrorKind, reply: &[u8]) {
         let word = reply.strip_prefix(b"-").and_then(|text| text.split(u8::is_ascii_whitespace).next());
         let is_own =
             |word: &&[u8]| (1..=CODE_BYTES_MAX).contains(&word.len()) && *word != kind.code().as_bytes();

@@ -115,7 +115,7 @@ pub struct Operation {
 
 /// Requests of one operation whose replies wait for the disk together.
 #[derive(Clone, Copy, Debug)]
-pub struct HeldRequests {
+pub struct PendingRequests {
     /// The index under which the operation is counted.
     pub operation: u16,
     /// Number of requests.
@@ -382,7 +382,7 @@ impl Recorder {
     #[cold]
     pub fn error_reply(&mut self, kind: ErrorKind, operation: Option<u16>, reply: &[u8]) {
         self.error(kind, operation);
-        self.codes.note(kind, reply);
+        self.codes.record(kind, reply);
     }
 
     /// Ends a turn: records `elapsed_ns` as the latency of its requests.
@@ -404,7 +404,7 @@ impl Recorder {
     }
 
     /// Records that the requests which were counted so far in this turn do not wait for the disk.
-    pub fn note_sent(&mut self) {
+    pub fn record_sent(&mut self) {
         for operation in &self.touched {
             let entry = &mut self.operations[usize::from(*operation)];
             entry.sent = (entry.pending, entry.pending_at_one);
@@ -412,20 +412,24 @@ impl Recorder {
     }
 
     /// Takes the requests out of the turn that were counted since: their latency ends when the disk has their changes.
-    pub fn take_held(&mut self, mut held: impl FnMut(HeldRequests)) {
+    pub fn take_held(&mut self, mut held: impl FnMut(PendingRequests)) {
         self.touched.retain(|&operation| {
             let entry = &mut self.operations[usize::from(operation)];
             let (count, at_one) = (entry.pending - entry.sent.0, entry.pending_at_one - entry.sent.1);
             (entry.pending, entry.pending_at_one) = entry.sent;
             if count > 0 {
-                held(HeldRequests { operation, count, at_one });
+                held(PendingRequests { operation, count, at_one });
             }
             entry.pending > 0
         });
     }
 
     /// Records the latency of such requests.
-    pub fn record_held(&mut self, HeldRequests { operation, count, at_one }: HeldRequests, timing: &Timing) {
+    pub fn record_pending(
+        &mut self,
+        PendingRequests { operation, count, at_one }: PendingRequests,
+        timing: &Timing,
+    ) {
         let without_level = u64::from(count.saturating_sub(at_one));
         if without_level > 0 {
             self.record_many(operation, None, timing, without_level);
@@ -530,7 +534,7 @@ mod tests {
     fn only_the_requests_that_waited_for_the_disk_get_its_time() {
         let (mut recorder, mut held) = (Recorder::new(2), Vec::new());
         recorder.count(0);
-        recorder.note_sent();
+        recorder.record_sent();
         [0, 1, 1].into_iter().for_each(|operation| recorder.count(operation));
         recorder.take_held(|requests| held.push(requests));
         recorder.count(1);
@@ -542,7 +546,7 @@ mod tests {
             disk_ns: 6_000_000,
             flush_ns: 0,
         };
-        held.into_iter().for_each(|requests| recorder.record_held(requests, &timing));
+        held.into_iter().for_each(|requests| recorder.record_pending(requests, &timing));
         for (operation, waited) in recorder.operations().iter().zip([1, 2]) {
             let stages = operation.stages_without_level();
             let counts = Vec::from_iter(stages.iter().map(|(name, it)| (*name, it.count())));

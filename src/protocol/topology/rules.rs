@@ -399,7 +399,7 @@ impl Topology {
         };
         let lost = node.state == NodeState::Recovering;
         if !is_converted {
-            self.note_predecessor(number);
+            self.record_predecessor(number);
         }
         self.nodes.insert(number, node);
         holder.iter().for_each(|(before, _)| self.rejoin_mirror(*before, number));

@@ -58,7 +58,7 @@ impl Input {
 
     /// Bytes of memory that it takes.
     #[inline]
-    pub fn held_bytes(&self) -> usize {
+    pub fn allocated_bytes(&self) -> usize {
         self.touched
     }
 

@@ -18,7 +18,7 @@ pub fn client_name(address: Option<SocketAddr>) -> String {
 #[derive(Default)]
 pub struct LimitedLog {
     second: u64,
-    told: u32,
+    reported: u32,
     left_out: u64,
 }
 
@@ -65,13 +65,13 @@ impl LimitedLog {
     pub fn admit(&mut self, now: Timestamp) -> Option<u64> {
         let second = now.0 / 1_000_000_000;
         if second != self.second {
-            (self.second, self.told) = (second, 0);
+            (self.second, self.reported) = (second, 0);
         }
-        if self.told >= LOG_LINES_A_SECOND_MAX {
+        if self.reported >= LOG_LINES_A_SECOND_MAX {
             self.left_out += 1;
             return None;
         }
-        self.told += 1;
+        self.reported += 1;
         Some(std::mem::take(&mut self.left_out))
     }
 }
@@ -84,8 +84,8 @@ mod tests {
     fn so_many_a_second_are_told_and_the_others_counted() {
         let mut limited_log = LimitedLog::default();
         let at = |ms: u64| Timestamp(ms * 1_000_000);
-        let told = (0..100).filter(|_| limited_log.admit(at(500)).is_some()).count();
-        assert_eq!(told, LOG_LINES_A_SECOND_MAX as usize);
+        let reported = (0..100).filter(|_| limited_log.admit(at(500)).is_some()).count();
+        assert_eq!(reported, LOG_LINES_A_SECOND_MAX as usize);
         assert_eq!(limited_log.admit(at(999)), None);
         assert_eq!(limited_log.admit(at(1_000)), Some(101 - u64::from(LOG_LINES_A_SECOND_MAX)));
         assert_eq!(limited_log.admit(at(1_000)), Some(0));

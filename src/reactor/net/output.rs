@@ -50,7 +50,7 @@ impl Held {
         match self {
             Self::Cell(cell) => Some(cell.value().len().div_ceil(cell.references() as usize)),
             Self::Bytes(_) => None,
-            Self::Unread(unread) => Some(unread.held_bytes()),
+            Self::Unread(unread) => Some(unread.allocated_bytes()),
         }
     }
 }
@@ -138,7 +138,7 @@ impl Output {
     }
 
     /// Removes and returns what was appended since the mark; none of it may have been written.
-    pub fn split_off(&mut self, mark: Mark) -> Self {
+    pub fn split_off(&mut self, mark: OutputOffset) -> Self {
         let mut rest = Self { bytes: self.bytes.split_off(mark.bytes), ..Self::default() };
         for shared in self.shared.split_off(mark.shared) {
             let bytes = shared.value.len();
@@ -152,12 +152,12 @@ impl Output {
 
     /// Marks the present end, for [`Output::rewind`].
     #[inline]
-    pub fn mark(&self) -> Mark {
-        Mark { bytes: self.bytes.len(), shared: self.shared.len() }
+    pub fn mark(&self) -> OutputOffset {
+        OutputOffset { bytes: self.bytes.len(), shared: self.shared.len() }
     }
 
     /// Removes what was appended since the mark; none of it may have been written.
-    pub fn rewind(&mut self, mark: Mark) {
+    pub fn rewind(&mut self, mark: OutputOffset) {
         self.bytes.truncate(mark.bytes);
         for dropped in self.shared.drain(mark.shared..) {
             self.shared_bytes -= dropped.value.len();
@@ -191,7 +191,7 @@ impl Output {
     }
 
     /// Whether none of the held bytes may be written yet.
-    pub(crate) const fn is_all_held(&self) -> bool {
+    pub(crate) const fn is_all_pending(&self) -> bool {
         self.free_bytes == 0
     }
 
@@ -202,7 +202,7 @@ impl Output {
 
     /// Memory that it takes: its own, and its share of long values. The share is computed when a value is appended, and
     /// by `charge_anew`.
-    pub fn held_bytes(&self) -> usize {
+    pub fn allocated_bytes(&self) -> usize {
         self.bytes.capacity() + self.shared.capacity() * size_of::<Shared>() + self.charged_bytes
     }
 
@@ -378,7 +378,7 @@ impl Output {
 
 /// A position in an output.
 #[derive(Clone, Copy)]
-pub struct Mark {
+pub struct OutputOffset {
     bytes: usize,
     shared: usize,
 }
@@ -393,7 +393,7 @@ mod tests {
     use annulus_value::mutation::{Mutation, NewValue};
 
     #[test]
-    fn each_held_reply_leaves_with_its_own_group() {
+    fn each_pending_reply_leaves_with_its_own_group() {
         let (mut output, mut sent) = (Output::default(), Vec::new());
         for (reply, group) in [("a", 1), ("bb", 1), ("", 2), ("ccc", 3), ("d", 4)] {
             output.bytes().extend_from_slice(reply.as_bytes());

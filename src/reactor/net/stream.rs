@@ -34,7 +34,7 @@ impl Layers {
             Some(tls) => tls.read(socket, space),
             None => read_plain(socket, space),
         };
-        self.tap.iter_mut().for_each(|tap| tap.note_read(&read));
+        self.tap.iter_mut().for_each(|tap| tap.record_read(&read));
         read
     }
 
@@ -153,8 +153,8 @@ impl Stream {
 
     /// Memory held by the buffers, in bytes.
     #[inline]
-    pub fn held_bytes(&self) -> usize {
-        self.tls().map_or(0, Tls::held_bytes)
+    pub fn allocated_bytes(&self) -> usize {
+        self.tls().map_or(0, Tls::allocated_bytes)
     }
 
     /// Frees unused capacity.

@@ -50,12 +50,12 @@ impl Tap {
         self.recording.add(&TraceRecord::Connection(self.connection, step));
     }
 
-    /// Notes that the socket is readable, possibly `since` this time.
-    pub fn note_readable(&mut self, since: Timestamp) {
+    /// Records that the socket is readable, possibly `since` this time.
+    pub fn record_readable(&mut self, since: Timestamp) {
         self.unseen_since.get_or_insert(since);
     }
 
-    pub fn note_read(&mut self, read: &io::Result<Read>) {
+    pub fn record_read(&mut self, read: &io::Result<Read>) {
         let since = self.unseen_since.take();
         let Ok(Read { bytes: count @ 1.., is_full }) = *read else { return };
         let (at, bytes) = (self.clock.now(), self.read_bytes..self.read_bytes + count as u64);

@@ -158,7 +158,7 @@ impl Tls {
     }
 
     /// Memory held by the buffers, in bytes.
-    pub(super) fn held_bytes(&self) -> usize {
+    pub(super) fn allocated_bytes(&self) -> usize {
         let Buffers { incoming, pending, outgoing, unread, .. } = &self.buffers;
         incoming.capacity() + pending.capacity() + outgoing.capacity() + unread.capacity()
     }

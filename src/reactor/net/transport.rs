@@ -1,4 +1,4 @@
-//! What carries the bytes of a client: a socket of its own, or a circuit within a link that several share.
+//! What carries the bytes of a client: a socket of its own, or a mux stream within a link that several share.
 //!
 //! Invariant: both behave as a non-blocking socket, so a worker serves all clients alike.
 
@@ -21,7 +21,7 @@ pub trait VirtualSocket {
     fn finish(&self);
 
     /// The memory of its buffers.
-    fn held_bytes(&self) -> usize;
+    fn allocated_bytes(&self) -> usize;
 
     /// The descriptor of the socket that carries it.
     fn descriptor(&self) -> i32;
@@ -32,7 +32,7 @@ pub trait VirtualSocket {
 /// The methods are those of [`Stream`].
 pub enum Transport<C> {
     Socket(Stream),
-    Circuit(Box<C>),
+    MuxStream(Box<C>),
 }
 
 impl<C: VirtualSocket> Transport<C> {
@@ -45,21 +45,21 @@ impl<C: VirtualSocket> Transport<C> {
     pub fn tap(&mut self) -> Option<&mut Tap> {
         match self {
             Self::Socket(stream) => stream.tap(),
-            Self::Circuit(circuit) => circuit.tap().as_deref_mut(),
+            Self::MuxStream(mux_stream) => mux_stream.tap().as_deref_mut(),
         }
     }
 
     pub fn set_tap(&mut self, tap: Option<Tap>) {
         match self {
             Self::Socket(stream) => stream.set_tap(tap),
-            Self::Circuit(circuit) => *circuit.tap() = tap.map(Box::new),
+            Self::MuxStream(mux_stream) => *mux_stream.tap() = tap.map(Box::new),
         }
     }
 
     pub fn descriptor(&self) -> i32 {
         match self {
             Self::Socket(stream) => stream.descriptor(),
-            Self::Circuit(circuit) => circuit.descriptor(),
+            Self::MuxStream(mux_stream) => mux_stream.descriptor(),
         }
     }
 
@@ -90,10 +90,10 @@ impl<C: VirtualSocket> Transport<C> {
     }
 
     #[inline]
-    pub fn held_bytes(&self) -> usize {
+    pub fn allocated_bytes(&self) -> usize {
         match self {
-            Self::Socket(stream) => stream.held_bytes(),
-            Self::Circuit(circuit) => circuit.held_bytes(),
+            Self::Socket(stream) => stream.allocated_bytes(),
+            Self::MuxStream(mux_stream) => mux_stream.allocated_bytes(),
         }
     }
 
@@ -101,7 +101,7 @@ impl<C: VirtualSocket> Transport<C> {
     pub(crate) fn read(&mut self, space: &mut [u8]) -> io::Result<Read> {
         match self {
             Self::Socket(stream) => stream.read(space),
-            Self::Circuit(circuit) => circuit.read(space),
+            Self::MuxStream(mux_stream) => mux_stream.read(space),
         }
     }
 
@@ -125,7 +125,7 @@ impl<C: VirtualSocket> Transport<C> {
     pub fn shut_down(&mut self) -> io::Result<()> {
         match self {
             Self::Socket(stream) => stream.shut_down()?,
-            Self::Circuit(circuit) => circuit.finish(),
+            Self::MuxStream(mux_stream) => mux_stream.finish(),
         }
         Ok(())
     }
@@ -136,7 +136,7 @@ impl<C: VirtualSocket> Write for Transport<C> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::Socket(stream) => stream.write(bytes),
-            Self::Circuit(circuit) => circuit.write(&[IoSlice::new(bytes)]),
+            Self::MuxStream(mux_stream) => mux_stream.write(&[IoSlice::new(bytes)]),
         }
     }
 
@@ -144,7 +144,7 @@ impl<C: VirtualSocket> Write for Transport<C> {
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match self {
             Self::Socket(stream) => stream.write_vectored(slices),
-            Self::Circuit(circuit) => circuit.write(slices),
+            Self::MuxStream(mux_stream) => mux_stream.write(slices),
         }
     }
 

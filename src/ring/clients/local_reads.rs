@@ -1,12 +1,13 @@
-//! Evaluates the reads at the front of a series on the local replica, after another replica has confirmed their cells.
+//! Evaluates the reads at the front of a command batch on the local replica, after another replica has confirmed their
+//! cells.
 //!
 //! Invariant: the local replica holds each cell before the other replica is asked, and still when the read is
 //! evaluated. So a majority held that cell, and nothing newer, at the moment at which the other replica answered. All
 //! reads that begin together ask the same node, which answers in order, so they take effect in the order in which they
 //! were sent. If the cell of a read is not confirmed, this read and the later ones go to their proposers.
 
-use crate::clients::series::{CommandSeries, FEW_ALIKE, SeriesCommand};
-use crate::config::program::{SERIES_ACROSS_KEYS_MIN, SERIES_REPLY_BYTES_MAX};
+use crate::clients::command_batch::{BatchedCommand, CommandBatch, FEW_ALIKE};
+use crate::config::program::{COMMAND_BATCH_ACROSS_KEYS_MIN, COMMAND_BATCH_REPLY_BYTES_MAX};
 use crate::coordinating::operations::Operations;
 use crate::operation::key_operation::KeyOperation;
 use crate::operation::reply_to::KeptReply;
@@ -20,7 +21,7 @@ use annulus_program::transaction::decide::OneKey;
 use annulus_protocol::message::peer::{Cell, Rank};
 use annulus_store::Store;
 
-/// The comparisons of one series that are in progress.
+/// The comparisons of one command batches that are in progress.
 #[derive(Default)]
 pub(super) struct LocalReads {
     /// Number of those that have not ended.
@@ -29,7 +30,7 @@ pub(super) struct LocalReads {
     confirmed: usize,
 }
 
-impl CommandSeries {
+impl CommandBatch {
     /// Begins to compare the keys of the reads at the front; returns whether it has.
     pub(super) fn begin_local_reads(
         &mut self,
@@ -38,16 +39,17 @@ impl CommandSeries {
         store: &Store,
     ) -> bool {
         let Operations { coordinator, outbox, .. } = operations;
-        let first = self.commands.front().and_then(SeriesCommand::read_key).filter(|_| self.unconfirmed == 0);
+        let first =
+            self.commands.front().and_then(BatchedCommand::read_key).filter(|_| self.unconfirmed == 0);
         let Some(with) = first.and_then(|(_, hash)| coordinator.partner_for(hash)) else { return false };
-        let keys = self.commands.iter().map_while(SeriesCommand::read_key);
+        let keys = self.commands.iter().map_while(BatchedCommand::read_key);
         let count = keys.take_while(|(_, hash)| coordinator.is_partner(with, *hash)).count();
         // In a cluster with many nodes few keys in a row have the same replicas, and a transaction is faster.
         let reads = self.commands.iter().take_while(|command| command.reads).count();
-        if reads >= SERIES_ACROSS_KEYS_MIN && count < FEW_ALIKE {
+        if reads >= COMMAND_BATCH_ACROSS_KEYS_MIN && count < FEW_ALIKE {
             return false;
         }
-        let keys = self.commands.iter().take(count).filter_map(SeriesCommand::read_key);
+        let keys = self.commands.iter().take(count).filter_map(BatchedCommand::read_key);
         store.prefetch_cells(keys.map(|(_, hash)| hash));
         self.local_reads = LocalReads { missing: 0, confirmed: 0 };
         for place in 0..count {
@@ -78,8 +80,8 @@ impl CommandSeries {
         self.running > 0
     }
 
-    /// Notes the outcome of the comparison for the command at `place`; returns whether it was the last one.
-    pub(super) fn note_compared(&mut self, place: usize, agrees: bool) -> bool {
+    /// Records the outcome of the comparison for the command at `place`; returns whether it was the last one.
+    pub(super) fn record_compared(&mut self, place: usize, agrees: bool) -> bool {
         if !agrees {
             self.local_reads.confirmed = self.local_reads.confirmed.min(place);
         }
@@ -97,7 +99,7 @@ impl CommandSeries {
     ) {
         let (running, mut bytes) = (std::mem::take(&mut self.running), 0);
         for place in 0..running {
-            if place > 0 && (bytes > SERIES_REPLY_BYTES_MAX || is_late()) {
+            if place > 0 && (bytes > COMMAND_BATCH_REPLY_BYTES_MAX || is_late()) {
                 return;
             }
             let confirmed = self.commands.front_mut().filter(|_| place < self.local_reads.confirmed);
@@ -113,7 +115,7 @@ impl CommandSeries {
 }
 
 /// The reply to a read, unless the local cell has changed or the read is large.
-fn evaluate(command: &mut SeriesCommand, operations: &mut Operations, store: &Store) -> Option<Vec<u8>> {
+fn evaluate(command: &mut BatchedCommand, operations: &mut Operations, store: &Store) -> Option<Vec<u8>> {
     let (setting, wall) = (&mut command.program.setting, WallTime(operations.outbox.turn.wall_ms));
     // It may have waited long, behind a write with a later time.
     setting.now = setting.now.max(wall);

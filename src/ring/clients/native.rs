@@ -89,7 +89,7 @@ fn begin_batch(
     }
     for (number, id, reply) in known {
         // It was counted when it was refused, and was never in progress.
-        pending_replies.note_begun(sequence, 0);
+        pending_replies.record_begun(sequence, 0);
         let reply = PartReply { reply, short: &[], dialect: Dialect::Native(id) };
         pending_replies.accept(sequence, number, reply, usize::MAX, client.out);
     }

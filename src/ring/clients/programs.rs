@@ -1,6 +1,6 @@
 //! Starts clients' programs in a cluster, and carries out what their transactions ask for.
 //!
-//! Invariant: a program begins when all earlier requests of its connection are answered, or joins their series.
+//! Invariant: a program begins when all earlier requests of its connection are answered, or joins their command batch.
 //! [`Transactions`] decides; this file connects it with the coordinator, the scans and the replies.
 
 use std::time::Duration;
@@ -8,12 +8,12 @@ use std::time::Duration;
 use slab::Slab;
 
 use super::visitors::RingPlacement;
+use crate::clients::command_batch::{BatchedCommand, CommandBatches};
 use crate::clients::requests::{Dispatch, Dispatcher};
 use crate::clients::scans::ClusterScans;
-use crate::clients::series::{AllSeries, SeriesCommand};
 use crate::clients::visitors::Visitors;
 use crate::config::program::{
-    EVALUATED_SCRIPT_BYTES_MAX, EVALUATED_SCRIPT_LIFETIME, EVALUATED_SCRIPT_SHARE, SERIES_COMMANDS_MAX,
+    BATCHED_COMMANDS_MAX, EVALUATED_SCRIPT_BYTES_MAX, EVALUATED_SCRIPT_LIFETIME, EVALUATED_SCRIPT_SHARE,
 };
 use crate::coordinating::evaluation::OwnCells;
 use crate::coordinating::operations::Operations;
@@ -59,10 +59,10 @@ const TURN_MAX: Duration = Duration::from_millis(2);
 enum Form {
     Command,
     /// As a command that may share its program with others of its connection.
-    InSeries,
+    InCommandBatch,
     /// Between MULTI and EXEC.
     Block,
-    BlockInSeries,
+    BlockInCommandBatch,
 }
 
 /// The result of a try, with the session and the `since` of its waiter.
@@ -88,7 +88,7 @@ pub(crate) struct Programs {
     /// Number of scans in progress for programs.
     listings: usize,
     offered: Offered,
-    pub(super) series: AllSeries,
+    pub(super) command_batch: CommandBatches,
     /// When the locks of the local replica may be looked at again.
     pub(crate) next_look: Timestamp,
 }
@@ -102,13 +102,13 @@ impl Dispatcher<'_, '_> {
         given: Given,
     ) -> Dispatch {
         match command {
-            ProgramCommand::Eval { .. } => self.begin_in_series(arguments, given),
+            ProgramCommand::Eval { .. } => self.begin_in_command_batch(arguments, given),
             ProgramCommand::Script if concerns_cells(arguments) => self.begin_alone(arguments, given),
             ProgramCommand::Function if concerns_libraries(arguments) => self.begin_alone(arguments, given),
-            ProgramCommand::Multi if self.is_in_series() && !given.explicit => Dispatch::Local,
+            ProgramCommand::Multi if self.is_in_command_batch() && !given.explicit => Dispatch::Local,
             ProgramCommand::Exec if obstacle(self.client.session).is_ok() && self.block_may_join() => {
-                let obstacle = self.obstacle_to_series();
-                obstacle.map_or_else(|| self.begin_exec(given, Form::BlockInSeries), Dispatch::Deferred)
+                let obstacle = self.obstacle_to_command_batch();
+                obstacle.map_or_else(|| self.begin_exec(given, Form::BlockInCommandBatch), Dispatch::Deferred)
             }
             _ if self.waits_for_all() => Dispatch::AFTER_ALL,
             ProgramCommand::Exec if obstacle(self.client.session).is_ok() => {
@@ -124,9 +124,9 @@ impl Dispatcher<'_, '_> {
         self.begin_unless(self.waits_for_all().then_some(Until::Empty), Form::Command, arguments, given)
     }
 
-    /// Starts one command in the series of its connection.
-    pub(super) fn begin_in_series(&mut self, arguments: &Arguments<'_>, given: Given) -> Dispatch {
-        self.begin_unless(self.obstacle_to_series(), Form::InSeries, arguments, given)
+    /// Starts one command in the command batch of its connection.
+    pub(super) fn begin_in_command_batch(&mut self, arguments: &Arguments<'_>, given: Given) -> Dispatch {
+        self.begin_unless(self.obstacle_to_command_batch(), Form::InCommandBatch, arguments, given)
     }
 
     fn begin_unless(
@@ -188,8 +188,8 @@ impl Dispatcher<'_, '_> {
         form: Form,
         silent: bool,
     ) -> Result<(), CommandError> {
-        let is_block = matches!(form, Form::Block | Form::BlockInSeries);
-        let is_series = matches!(form, Form::InSeries | Form::BlockInSeries);
+        let is_block = matches!(form, Form::Block | Form::BlockInCommandBatch);
+        let is_command_batch = matches!(form, Form::InCommandBatch | Form::BlockInCommandBatch);
         program.setting.durable |= given.context.durable;
         prepare(&mut program, self.worker, self.client.session, is_block);
         program.setting.level = given.context.level;
@@ -198,7 +198,7 @@ impl Dispatcher<'_, '_> {
         let mut reply_to = self.add_exclusive(given, first, program.commands.bytes(), silent);
         reply_to.level = Some(Level::Linearizable);
         let pending = self.client.pending_replies.get_or_insert_default();
-        (pending.is_series, pending.expected) = (is_series, pending.expected.saturating_sub(1));
+        (pending.is_command_batch, pending.expected) = (is_command_batch, pending.expected.saturating_sub(1));
         let (shared, spec) = (&self.worker.shared, entry(CommandId(given.operation)));
         let runs_script =
             |command: Arguments<'_>| command.get(0).and_then(find).is_some_and(|id| entry(id).runs_script());
@@ -206,13 +206,13 @@ impl Dispatcher<'_, '_> {
         if is_script {
             self.programs.offered.spread_scripts(&program, self.operations, shared);
         }
-        if is_series {
+        if is_command_batch {
             let key = only_key(&program).map(|key| (shared.store.hash(&key), key));
             key.iter().for_each(|(hash, _)| shared.store.prefetch_slot(*hash));
             let reads = spec.flags.has(Flags::READONLY) && !is_script;
-            let (rank, group_max) = (None, SERIES_COMMANDS_MAX);
-            let command = SeriesCommand { program, reply_to, key, reads, is_script, rank, group_max };
-            self.programs.series.add(command);
+            let (rank, group_max) = (None, BATCHED_COMMANDS_MAX);
+            let command = BatchedCommand { program, reply_to, key, reads, is_script, rank, group_max };
+            self.programs.command_batch.add(command);
         } else {
             self.programs.begin(program, reply_to, self.operations, shared);
         }
@@ -312,13 +312,13 @@ impl Programs {
         self.last_number = Some(Version { writer, ..self.last_number.unwrap_or_default() });
     }
 
-    /// Whether [`attend`](Self::attend) has something to do.
+    /// Whether [`attend`](Self::poll) has something to do.
     #[inline]
     pub(crate) fn is_ready(&self, operations: &Operations, now: Timestamp) -> bool {
         !operations.outbox.step_answers.is_empty()
             || !operations.outbox.visits.is_empty()
             || !operations.outbox.compared.is_empty()
-            || self.series.is_due()
+            || self.command_batch.is_due()
             || self.transactions.is_ready(now)
             || self.has_listing(operations)
     }
@@ -401,7 +401,7 @@ impl Programs {
     }
 
     /// Passes the answers of this turn to the transactions, and carries out their next steps.
-    pub(crate) fn attend(
+    pub(crate) fn poll(
         &mut self,
         operations: &mut Operations,
         scans: &mut ClusterScans,
@@ -416,14 +416,16 @@ impl Programs {
         self.take_listings(operations);
         self.take_visits(operations, shared);
         let until = clock.now().after(TURN_MAX);
-        for (program, reply_to) in self.series.begin_due(operations, &shared.store, || clock.now() > until) {
+        for (program, reply_to) in
+            self.command_batch.begin_due(operations, &shared.store, || clock.now() > until)
+        {
             self.begin(program, reply_to, operations, shared);
         }
         self.with(operations, shared, |transactions, surroundings| {
             transactions.advance(surroundings, || clock.now() > until);
         });
         for attempt in self.transactions.take_large() {
-            operations.outbox.evaluation.put_attempt_aside(attempt, clock);
+            operations.outbox.evaluation.offload_attempt(attempt, clock);
         }
         self.carry_out(operations, scans, shared);
     }
@@ -480,7 +482,7 @@ impl Programs {
                 }
                 transaction::Output::Reply { tag, result } => {
                     let outbox = &mut operations.outbox;
-                    self.series.end(self.clients.remove(tag.0), result, |reply_to, result| {
+                    self.command_batch.end(self.clients.remove(tag.0), result, |reply_to, result| {
                         outbox.replies.finish(reply_to, KeptReply::Program(Box::new(result)), &outbox.turn);
                     });
                 }

@@ -3,7 +3,7 @@
 //! Invariant: a request is started, runs on this worker, or waits for earlier ones. Parts of a request with many keys
 //! may start later (`multi_key`).
 
-use crate::clients::lane::Outlook;
+use crate::clients::batching::Outlook;
 use crate::clients::programs::Programs;
 use crate::clients::scans::ClusterScans;
 use crate::config::coordinator::KEYS_BESIDE_OTHERS_MAX;
@@ -124,7 +124,7 @@ impl Dispatcher<'_, '_> {
             {
                 Err(error.into())
             }
-            Subject::Collection(_) => return self.begin_in_series(arguments, given),
+            Subject::Collection(_) => return self.begin_in_command_batch(arguments, given),
             Subject::Keys(parser) => {
                 parse(parser, &words.in_space(space, spec, arguments), &self.worker.bounds(space))
             }
@@ -132,7 +132,7 @@ impl Dispatcher<'_, '_> {
             Subject::Node(_) | Subject::AtLevel => return self.begin_other(),
         };
         let started = parsed.and_then(|command| match command {
-            Command::MultiKey { .. } => Ok(self.begin_in_series(arguments, given)),
+            Command::MultiKey { .. } => Ok(self.begin_in_command_batch(arguments, given)),
             Command::Read { key, read: Read::Frequency }
                 if self.worker.shared.store.cache().evictor().evicts() =>
             {
@@ -145,10 +145,10 @@ impl Dispatcher<'_, '_> {
                 self.begin_plain(Command::Read { key, read }, arguments, given)
             }
             Command::Read { read, .. } if read.looks_into_collections() => {
-                Ok(self.begin_in_series(arguments, given))
+                Ok(self.begin_in_command_batch(arguments, given))
             }
             Command::PerKey { keys, .. } if self.is_atomic(spec, arguments, keys, given) => {
-                Ok(self.begin_in_series(arguments, given))
+                Ok(self.begin_in_command_batch(arguments, given))
             }
             command => self.begin_plain(command, arguments, given),
         });
@@ -199,9 +199,9 @@ impl Dispatcher<'_, '_> {
             if pending_replies.is_exclusive() {
                 return Dispatch::AFTER_ALL;
             }
-            pending_replies.note_repetition();
+            pending_replies.record_repetition();
             if !operations.combines(&owner, &part) {
-                operations.note_waiting(&owner, &part);
+                operations.record_waiting(&owner, &part);
                 return Dispatch::Deferred(Until::Free(hash));
             }
         }
@@ -293,7 +293,7 @@ impl Dispatcher<'_, '_> {
             (0..hashes.len()).filter(|number| pending_replies.concerns(hashes[*number])).collect();
         let is_exclusive = pending_replies.is_exclusive();
         if !in_use.is_empty() && !is_exclusive {
-            pending_replies.note_repetition();
+            pending_replies.record_repetition();
         }
         if let Some(number) =
             in_use.iter().find(|it| is_exclusive || !operations.combines(&owner, &part(**it)))
@@ -348,7 +348,7 @@ impl Dispatcher<'_, '_> {
         let pending_replies = self.client.pending_replies.get_or_insert_default();
         let sequence = pending_replies.add(&[], Combine::One, 1, silent);
         pending_replies.note_about(about);
-        pending_replies.note_begun(sequence, bytes);
+        pending_replies.record_begun(sequence, bytes);
         ReplyTo::new(self.owner(), sequence, given.operation, given.dialect)
     }
 

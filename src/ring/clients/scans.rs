@@ -250,7 +250,8 @@ impl ClusterScans {
     /// Bytes held by each scan, with its client.
     pub(crate) fn held(&self) -> Vec<(ConnectionId, usize)> {
         let held = |task: &Task| {
-            let bytes = if let Purpose::List(listing) = &task.purpose { listing.held_bytes() } else { 0 };
+            let bytes =
+                if let Purpose::List(listing) = &task.purpose { listing.allocated_bytes() } else { 0 };
             (task.reply_to.client, bytes)
         };
         self.tasks.iter().map(|(_, task)| held(task)).collect()

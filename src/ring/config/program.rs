@@ -23,29 +23,29 @@ pub const VISITOR_BYTES_MAX: usize = 16 << 20;
 /// The pause between two looks for overdue locks is at least this for each lock of the node.
 pub const LOOK_PAUSE_PER_LOCK: Duration = Duration::from_micros(20);
 
-/// Maximum number of requests in the series of a connection, and the bytes from which no further one is added.
-pub const SERIES_REQUESTS_MAX: usize = 2 * SERIES_COMMANDS_MAX;
-/// See [`SERIES_REQUESTS_MAX`].
-pub const SERIES_BYTES_MAX: usize = 256 << 10;
+/// Maximum number of requests in the command batch of a connection, and the bytes from which no further one is added.
+pub const BATCHED_REQUESTS_MAX: usize = 2 * BATCHED_COMMANDS_MAX;
+/// See [`BATCHED_REQUESTS_MAX`].
+pub const COMMAND_BATCH_BYTES_MAX: usize = 256 << 10;
 
 /// Maximum number of them that share a program.
-pub const SERIES_COMMANDS_MAX: usize = 512;
+pub const BATCHED_COMMANDS_MAX: usize = 512;
 
 /// A longer command of a string, or a longer message, runs by itself.
 pub const JOINING_REQUEST_BYTES_MAX: usize = 16 << 10;
 
-/// Such requests join a series if, among so many that follow, …
+/// Such requests join a command batch if, among so many that follow, …
 pub const OUTLOOK_REQUESTS_MAX: usize = 256;
 /// … at least so many would have to wait for an earlier one, …
 pub const STALLS_MIN: u32 = 8;
 /// … and at least one in so many.
 pub const STALL_EVERY_MAX: u32 = 3;
 
-/// Bytes of replies after which the further reads of a series wait for the next round trip.
-pub const SERIES_REPLY_BYTES_MAX: usize = 1 << 20;
+/// Bytes of replies after which the further reads of a command batch wait for the next round trip.
+pub const COMMAND_BATCH_REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// The requests of a series run as one transaction if they change their key as often as the worker has series, within
-/// these bounds.
-pub const SERIES_ACROSS_KEYS_LEAST: usize = 6;
-/// See [`SERIES_ACROSS_KEYS_LEAST`].
-pub const SERIES_ACROSS_KEYS_MIN: usize = 32;
+/// The requests of a command batch run as one transaction if they change their key as often as the worker has batches,
+/// within these bounds.
+pub const COMMAND_BATCH_ACROSS_KEYS_LEAST: usize = 6;
+/// See [`COMMAND_BATCH_ACROSS_KEYS_LEAST`].
+pub const COMMAND_BATCH_ACROSS_KEYS_MIN: usize = 32;

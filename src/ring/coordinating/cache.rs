@@ -228,7 +228,7 @@ impl Cache {
         fits
     }
 
-    /// Notes the state of the store, and the evictions that have ended. This worker has `under_way` operations,
+    /// Records the state of the store, and the evictions that have ended. This worker has `under_way` operations,
     /// and a tombstone lives for more than `grace`.
     #[inline]
     pub(crate) fn observe(
@@ -258,7 +258,7 @@ impl Cache {
             self.evicted_bytes -= bytes;
             match removed {
                 Some(true) => {
-                    store.cache().evictor().note_evicted();
+                    store.cache().evictor().record_evicted();
                     evicted_bytes += bytes;
                 }
                 Some(false) => {}

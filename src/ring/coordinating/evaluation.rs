@@ -9,18 +9,18 @@ use bytes::Bytes;
 use crate::config::program::TIME_MAX_TENTHS;
 use annulus_cluster::view::RoutingView;
 use annulus_command::config::program::TIME_MAX_IN_CLUSTER;
-use annulus_core::cells::change::{ChangeInput, EvaluatedAside};
+use annulus_core::cells::change::{ChangeInput, OffloadedEvaluation};
 use annulus_core::cells::lock::Lock;
 use annulus_core::types::{Epoch, KeyHash, WallTime};
 use annulus_execute::config::program::STEPS_ON_WORKER_MAX;
 use annulus_execute::environment::Node;
 use annulus_machine::clock::Clock;
 use annulus_program::evaluate::Evaluator;
-use annulus_program::transaction::decide::decide_aside;
+use annulus_program::transaction::decide::decide_offloaded;
 use annulus_program::transaction::{LargeAttempt, LocalCells, LocalValue};
 use annulus_protocol::message::peer::OperationId;
 use annulus_shared::Shared;
-use annulus_shared::offload::Aside;
+use annulus_shared::offload::Offloaded;
 use annulus_shared::waiters::notices::Notices;
 use annulus_store::Store;
 use annulus_value::mutation::Current;
@@ -28,7 +28,7 @@ use annulus_value::mutation::Current;
 /// What a helper has evaluated.
 pub(crate) enum Returned {
     /// The change of a proposer.
-    Change(OperationId, Box<EvaluatedAside>),
+    Change(OperationId, Box<OffloadedEvaluation>),
     /// An attempt, and how long that took.
     Attempt(LargeAttempt, Duration),
 }
@@ -46,7 +46,7 @@ pub(crate) struct Evaluation {
     pub(crate) notices: Notices,
     pub(super) worker: usize,
     /// What helpers evaluate for this worker.
-    aside: Vec<Aside<Returned>>,
+    offloaded: Vec<Offloaded<Returned>>,
 }
 
 impl Evaluation {
@@ -80,13 +80,13 @@ impl Evaluation {
         (&mut self.evaluator, node)
     }
 
-    fn put_aside(
+    fn offload(
         &mut self,
         job: impl FnOnce(&mut Evaluator, &mut Node<'_>, &Store) -> Returned + Send + 'static,
     ) {
         let &mut Self { request_bytes_max, epochs, worker, .. } = self;
         let &(ref shared, clock) = self.node.as_ref().expect("the worker has started");
-        self.aside.push(shared.run_aside(worker, move |shared| {
+        self.offloaded.push(shared.run_offloaded(worker, move |shared| {
             let time_max = shared.settings.program_time_max().min(TIME_MAX_IN_CLUSTER);
             let mut node = Node::new(shared, clock, Some(request_bytes_max), time_max);
             node.epochs = epochs;
@@ -95,36 +95,36 @@ impl Evaluation {
     }
 
     /// Has a helper evaluate the first change of a round. `value` has the bytes of its cell.
-    pub(crate) fn put_change_aside(&mut self, operation: OperationId, input: &ChangeInput<'_>, value: Bytes) {
+    pub(crate) fn offload_change(&mut self, operation: OperationId, input: &ChangeInput<'_>, value: Bytes) {
         let (key, change, cell) =
             (input.key.to_vec(), input.change.to_vec(), input.current.map(|it| it.summary()));
         let ChangeInput { version, wall, known, .. } = *input;
-        self.put_aside(move |evaluator, node, _| {
+        self.offload(move |evaluator, node, _| {
             let current = cell.map(|cell| cell.with(&value));
             let input =
                 ChangeInput { key: &key, change: &change, current, edits: None, version, wall, known };
-            Returned::Change(operation, Box::new(decide_aside(&input, evaluator, node)))
+            Returned::Change(operation, Box::new(decide_offloaded(&input, evaluator, node)))
         });
     }
 
     /// Has a helper evaluate an attempt.
-    pub(crate) fn put_attempt_aside(&mut self, mut attempt: LargeAttempt, clock: Clock) {
+    pub(crate) fn offload_attempt(&mut self, mut attempt: LargeAttempt, clock: Clock) {
         let begun = clock.now();
-        self.put_aside(move |evaluator, node, store| {
+        self.offload(move |evaluator, node, store| {
             attempt.evaluate(evaluator, node, &OwnCells(store));
             Returned::Attempt(attempt, Duration::from_nanos(clock.now().nanos_since(begun)))
         });
     }
 
     /// Number of programs that are at helpers, or wait for one.
-    pub(crate) const fn count_aside(&self) -> usize {
-        self.aside.len()
+    pub(crate) const fn count_offloaded(&self) -> usize {
+        self.offloaded.len()
     }
 
     /// Takes what the helpers have finished.
     pub(crate) fn take_returned(&mut self) -> Vec<Returned> {
         let mut returned = Vec::new();
-        self.aside.retain(|aside| aside.take().map(|one| returned.push(one)).is_none());
+        self.offloaded.retain(|offloaded| offloaded.take().map(|one| returned.push(one)).is_none());
         returned
     }
 }

@@ -41,7 +41,7 @@ impl LocalReplica<'_> {
         self.take_proposals(operations, &mut proposals);
         operations.outbox.turn.now = time.now();
         let local_ns = operations.outbox.turn.now.nanos_since(begun);
-        operations.outbox.note_local(before, local_ns);
+        operations.outbox.on_local(before, local_ns);
         proposals
     }
 
@@ -140,7 +140,7 @@ impl LocalReplica<'_> {
             outbox.turn.forget_shareable();
         }
         outbox.served.extend(coordinator.client_of(request.operation));
-        let (mut long, mut told) = (Bytes::new(), None);
+        let (mut long, mut reported) = (Bytes::new(), None);
         // The value is copied, because the shard is locked and nothing may be sent meanwhile.
         let keep = |answer: &ReplicaResponse<'_>, found: Shareable<'_>| {
             short.clear();
@@ -148,10 +148,10 @@ impl LocalReplica<'_> {
                 value if value.len() < LONG_VALUE_BYTES_MIN => short.extend_from_slice(value),
                 value => long = found.share(value),
             }
-            told = Some(answer.result.with_value(&[]));
+            reported = Some(answer.result.with_value(&[]));
         };
         serve_request(request, shareable, *self, view, keep);
-        let Some(result) = told else { return };
+        let Some(result) = reported else { return };
         if !long.is_empty() {
             outbox.announce_shareable(&long);
         }

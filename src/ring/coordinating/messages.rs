@@ -151,7 +151,7 @@ impl Messages {
 
     /// Records which long messages a link has sent completely, and how many bytes are left.
     #[inline]
-    pub(crate) fn note_sent(&mut self, node: NodeNumber, sent: &[OperationId], waiting_bytes: usize) {
+    pub(crate) fn record_sent(&mut self, node: NodeNumber, sent: &[OperationId], waiting_bytes: usize) {
         self.waiting_bytes[usize::from(node.0)] = waiting_bytes;
         if !sent.is_empty() {
             self.unsent.retain(|(to, operation)| *to != node || !sent.contains(operation));
@@ -216,7 +216,7 @@ mod tests {
                 && !messages.is_in_transfer(NodeNumber(0), operation(0))
         );
         assert!(!messages.is_in_transfer(to, operation(last)));
-        messages.note_sent(to, &[operation(0)], BYTES);
+        messages.record_sent(to, &[operation(0)], BYTES);
         assert!(!messages.is_in_transfer(to, operation(0)) && messages.is_in_transfer(to, operation(1)));
     }
 }

@@ -120,8 +120,8 @@ impl Operations {
     }
 
     /// Handles a node that does not answer, or does again. Others propose in the place of a silent node.
-    pub(crate) fn note_silence(&mut self, node: NodeNumber, silent: bool, cluster: &ClusterHandle) {
-        cluster.note_silence(node, self.index, silent);
+    pub(crate) fn record_silence(&mut self, node: NodeNumber, silent: bool, cluster: &ClusterHandle) {
+        cluster.record_silence(node, self.index, silent);
         self.view.set_silent(node, silent);
         self.adopt_view();
         if silent {
@@ -130,7 +130,7 @@ impl Operations {
     }
 
     /// Handles a node that stops. It takes part in no new operation or round, but still answers those in progress.
-    pub(crate) fn note_goodbye(&mut self, node: NodeNumber) {
+    pub(crate) fn record_goodbye(&mut self, node: NodeNumber) {
         if !self.parting.contains(&node) {
             self.parting.push(node);
         }
@@ -196,9 +196,9 @@ impl Operations {
         }
     }
 
-    /// Notes that a part waits for earlier requests about its key. Plain writes before a change would probably meet
+    /// Records that a part waits for earlier requests about its key. Plain writes before a change would probably meet
     /// its last ballot, and then take a round each, whereas changes share their rounds.
-    pub(crate) fn note_waiting(&mut self, owner: &Owner, part: &Part<'_>) {
+    pub(crate) fn record_waiting(&mut self, owner: &Owner, part: &Part<'_>) {
         if let KeyOperation::Change { .. } = part.key_operation
             && let Some(place) = self.combined.place_of(owner.client.session, part)
         {
@@ -292,7 +292,7 @@ impl Operations {
         key_operation: &KeyOperation<'_>,
     ) {
         if let KeyOperation::Change { .. } = key_operation {
-            self.coordinator.note_change(hash);
+            self.coordinator.on_change(hash);
         }
         let action = match key_operation {
             KeyOperation::Read(_) => Action::Get,
@@ -332,7 +332,7 @@ impl Operations {
         if shared.store.listeners().announcements().are_on() {
             self.give_to_proposer(&owner, &mut part);
         }
-        pending_replies.note_begun(sequence, part.bytes());
+        pending_replies.record_begun(sequence, part.bytes());
         let reply_to = ReplyTo {
             recipient: Recipient::Part(part.number),
             level: Some(part.key_operation.level(part.context.level)),
@@ -446,7 +446,7 @@ impl Operations {
                     }
                 }
             }
-            Forwarded::Told { ticket } => self.forwarding.forget(*ticket),
+            Forwarded::Reported { ticket } => self.forwarding.forget(*ticket),
             Forwarded::Accepted(node, answer) => self.coordinator.answer(*node, answer, &mut self.outbox),
             Forwarded::Outcome { ticket, answer: frame, value } => {
                 let Some(answer) = self.decode_answer(frame, value) else {
@@ -565,9 +565,9 @@ impl Operations {
             }
         }
         self.outbox
-            .told
+            .reported
             .drain(..)
-            .for_each(|(index, ticket)| self.forwarding.push(index, Forwarded::Told { ticket }));
+            .for_each(|(index, ticket)| self.forwarding.push(index, Forwarded::Reported { ticket }));
         inbound_links.send_answers(now);
         self.send_forwarded(shared);
     }

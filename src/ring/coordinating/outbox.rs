@@ -49,7 +49,7 @@ pub(crate) struct Outbox {
     /// Answers to proposals of other nodes and workers. Only one with a long value has that outside its frame.
     pub(crate) answers: Vec<(Destination, Long)>,
     /// The workers and tickets of proposals that need no answer.
-    pub(crate) told: Vec<(usize, usize)>,
+    pub(crate) reported: Vec<(usize, usize)>,
     /// Maximum length of a value.
     value_bytes_max: usize,
     /// Ended operations of the worker itself, and whether each has removed its key; `None` if it has failed.
@@ -58,7 +58,7 @@ pub(crate) struct Outbox {
     pub(crate) step_answers: Vec<(Ticket, Result<Bytes, Failure>)>,
     /// The programs that have come to this worker as their home.
     pub(crate) visits: Vec<(Waiting, OwnedProposal)>,
-    /// The outcomes of comparisons: the session, the place in its series, and whether the replicas agree.
+    /// The outcomes of comparisons: the session, the place in its command batch, and whether the replicas agree.
     pub(crate) compared: Vec<(u64, usize, bool)>,
     pub(crate) evaluation: Evaluation,
     /// The events of the rounds that have succeeded, until the worker publishes them.
@@ -85,7 +85,7 @@ impl Outbox {
     /// Whether there is something to send.
     pub(crate) fn has_more(&self) -> bool {
         !self.answers.is_empty()
-            || !self.told.is_empty()
+            || !self.reported.is_empty()
             || !self.replies.finished.is_empty()
             || !self.ended.is_empty()
             || !self.step_answers.is_empty()
@@ -199,7 +199,7 @@ impl Outbox {
     }
 
     /// Records the time that the local replica took for the operations since reply number `before`.
-    pub(crate) fn note_local(&mut self, before: usize, local_ns: u64) {
+    pub(crate) fn on_local(&mut self, before: usize, local_ns: u64) {
         for finished in &mut self.replies.finished[before..] {
             finished.reply_to.local_ns += local_ns;
             finished.decided = self.turn.now;
@@ -244,7 +244,7 @@ impl Effects for Outbox {
                 if let Waiting::Requester(requester) = self.waiting.remove(client.0 as usize)
                     && let Destination::Worker { index, ticket, .. } = requester.destination
                 {
-                    self.told.push((index, ticket));
+                    self.reported.push((index, ticket));
                 }
                 return;
             }
@@ -319,7 +319,7 @@ impl Effects for Outbox {
         }
     }
 
-    fn note_late(&mut self, client: ClientTag, node: NodeNumber) {
+    fn on_late(&mut self, client: ClientTag, node: NodeNumber) {
         self.for_each_part(client, |reply_to| _ = reply_to.awaited.get_or_insert(node));
     }
 
@@ -403,7 +403,7 @@ impl Effects for Outbox {
         };
         let read_bytes = if evaluated.has_read_all { input.view().len() } else { 0 };
         let bytes = read_bytes + evaluated.made_bytes() + evaluated.reply.len();
-        self.turn.note_work(if bytes >= LONG_VALUE_BYTES_MIN { bytes } else { 0 });
+        self.turn.record_work(if bytes >= LONG_VALUE_BYTES_MIN { bytes } else { 0 });
         action
     }
 
@@ -411,10 +411,10 @@ impl Effects for Outbox {
         self.evaluation.store().is_none_or(|store| store.replica().takes_writes())
     }
 
-    fn evaluate_aside(&mut self, operation: OperationId, input: &ChangeInput<'_>) {
+    fn evaluate_offloaded(&mut self, operation: OperationId, input: &ChangeInput<'_>) {
         // The abandoned evaluation has taken as long as a copy of so many bytes.
-        self.turn.note_work(STEPS_ON_WORKER_MAX as usize * BYTES_PER_STEP);
-        self.evaluation.put_change_aside(operation, input, self.turn.share(input.view().parts().0));
+        self.turn.record_work(STEPS_ON_WORKER_MAX as usize * BYTES_PER_STEP);
+        self.evaluation.offload_change(operation, input, self.turn.share(input.view().parts().0));
     }
 }
 

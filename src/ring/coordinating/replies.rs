@@ -71,9 +71,9 @@ impl Replies {
                 kind: Kind::Value { expires_at, value_type },
             }) => Some(Current { version: rank.version, expires_at, value: &[], value_type }),
             coordinator::KeyReply::Written { version } => {
-                let tells_version = reply_to.operation == SETV;
+                let returns_version = reply_to.operation == SETV;
                 let reply =
-                    if tells_version { versions::setv_reply(Reply::Done, version) } else { Reply::Done };
+                    if returns_version { versions::setv_reply(Reply::Done, version) } else { Reply::Done };
                 return self.write_reply(reply_to, reply, version, None, None, turn);
             }
             coordinator::KeyReply::Removed { existed } => {
@@ -92,7 +92,7 @@ impl Replies {
         let is_absent = current.is_none() && matches!(reply_to.dialect, Dialect::Native(_));
         let read = reply_to.read.filter(|_| !is_absent).unwrap_or(Read::Value);
         if read.looks_at_all() {
-            turn.note_work(current.map_or(0, |current| current.value.len()));
+            turn.record_work(current.map_or(0, |current| current.value.len()));
         }
         let reply = read.evaluate(current, WallTime(turn.wall_ms));
         let (version, expires_at) = current.map(|it| (it.version, it.expires_at)).unwrap_or_default();

@@ -23,7 +23,7 @@ pub(crate) struct Turn {
 impl Turn {
     /// Records work on a long value.
     #[inline]
-    pub(crate) fn note_work(&mut self, bytes: usize) {
+    pub(crate) fn record_work(&mut self, bytes: usize) {
         self.worked_bytes += bytes;
     }
 

@@ -23,7 +23,7 @@ impl RingWorker {
     #[inline]
     fn report_buffers(&self, uncounted_bytes: usize) {
         let proposed = self.operations.coordinator.proposed_bytes();
-        let held = self.links.held_bytes() + self.inbound_links.held_bytes() + proposed;
+        let held = self.links.allocated_bytes() + self.inbound_links.allocated_bytes() + proposed;
         self.cluster.link_buffers.report(self.index as usize, held.saturating_sub(uncounted_bytes));
     }
 
@@ -59,13 +59,13 @@ impl RingWorker {
                 continue;
             }
             let why = LinkError::Greatest { held, limit: self.cluster.link_buffers.bytes_max() };
-            self.cluster.events.note(ClusterEvent::LinkCut);
+            self.cluster.events.record(ClusterEvent::LinkCut);
             if inbound.1 >= own.1 {
                 self.inbound_links.close(now, inbound.0, &why);
             } else if let Some(link) = self.links.get_mut(own.0)
                 && link.lose(now, &why) == LinkEvent::Lost
             {
-                self.note_link_events(vec![(own.0, LinkEvent::Lost)]);
+                self.record_link_events(vec![(own.0, LinkEvent::Lost)]);
             }
         }
     }

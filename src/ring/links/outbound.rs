@@ -129,8 +129,8 @@ impl Listeners<'_> {
             // This only shows that the node is alive.
             PeerMessage::Heartbeat(Heartbeat::Response) => {}
             PeerMessage::Heartbeat(Heartbeat::Goodbye) => {
-                self.operations.note_goodbye(node);
-                self.cluster.note_goodbye(node);
+                self.operations.record_goodbye(node);
+                self.cluster.record_goodbye(node);
             }
             PeerMessage::Page(page) => {
                 self.pages += 1;
@@ -211,7 +211,7 @@ impl Links {
     }
 
     /// Reads and handles messages, and notes which nodes do not answer.
-    pub(crate) fn attend(
+    pub(crate) fn poll(
         &mut self,
         now: Timestamp,
         registry: &Registry,
@@ -226,7 +226,7 @@ impl Links {
                 false => Err(LinkRefusal::Node),
             };
             let introduce = || encode_handshake(&cluster.own).to_vec();
-            let change = link.attend(now, registry, &cluster.identity, introduce, expects);
+            let change = link.poll(now, registry, &cluster.identity, introduce, expects);
             let understood = match link.wire() {
                 None => Ok(()),
                 Some(wire) => {
@@ -259,7 +259,7 @@ impl Links {
         }
         let longest = listeners.operations.coordinator.unanswered_max();
         while let Some((node, silent)) = self.changed_silence(now, longest, &listeners.operations.view) {
-            listeners.operations.note_silence(node, silent, listeners.cluster);
+            listeners.operations.record_silence(node, silent, listeners.cluster);
         }
     }
 
@@ -280,7 +280,7 @@ impl Links {
             match link.wire() {
                 Some(wire) => {
                     let sent = std::mem::take(&mut wire.outgoing().finished);
-                    outbox.messages.note_sent(node, &sent, wire.waiting_bytes());
+                    outbox.messages.record_sent(node, &sent, wire.waiting_bytes());
                 }
                 None => outbox.messages.forget_node(node),
             }
@@ -291,11 +291,11 @@ impl Links {
     /// Bytes of memory in their buffers, including values that wait to be sent. A value that waits on several links
     /// counts for each.
     #[inline]
-    pub(crate) fn held_bytes(&self) -> usize {
-        self.0.iter().flatten().map(Link::held_bytes).sum()
+    pub(crate) fn allocated_bytes(&self) -> usize {
+        self.0.iter().flatten().map(Link::allocated_bytes).sum()
     }
 
-    /// Bytes that [`held_bytes`](Self::held_bytes) counts more than once.
+    /// Bytes that [`allocated_bytes`](Self::allocated_bytes) counts more than once.
     #[cold]
     pub(crate) fn repeated_bytes(&mut self) -> usize {
         let wires = self.iter_mut().filter_map(Link::wire);
@@ -315,7 +315,7 @@ impl Links {
     pub(crate) fn greatest(&self) -> Option<(NodeNumber, usize)> {
         let links = self.0.iter().enumerate();
         let links = links.filter_map(|(number, link)| Some((NodeNumber(number as u16), link.as_ref()?)));
-        links.map(|(node, link)| (node, link.held_bytes())).max_by_key(|(_, bytes)| *bytes)
+        links.map(|(node, link)| (node, link.allocated_bytes())).max_by_key(|(_, bytes)| *bytes)
     }
 }
 
@@ -333,17 +333,17 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let connected = || TcpStream::from_std(std::net::TcpStream::connect(address).unwrap());
         let mut links = Links((0..2).map(|_| Some(Link::over(connected()))).collect());
-        let (before, value) = (links.held_bytes(), Bytes::from(vec![0; BYTES]));
+        let (before, value) = (links.allocated_bytes(), Bytes::from(vec![0; BYTES]));
         let operation = OperationId::Operation { slot: 1, round: 1 };
         for link in links.iter_mut() {
             let long = Long { operation, frame: vec![0; 20], value: value.clone() };
             link.wire().unwrap().outgoing().push(long);
         }
-        assert!(links.held_bytes() - before >= 2 * BYTES);
+        assert!(links.allocated_bytes() - before >= 2 * BYTES);
         assert_eq!(links.repeated_bytes(), BYTES);
         assert_eq!(links.drop_last(NodeNumber(0)), Some(operation));
         assert_eq!(links.drop_last(NodeNumber(0)), None);
-        assert!((BYTES..BYTES + 1000).contains(&(links.held_bytes() - before)));
+        assert!((BYTES..BYTES + 1000).contains(&(links.allocated_bytes() - before)));
         assert_eq!((links.repeated_bytes(), links.greatest().unwrap().0), (0, NodeNumber(1)));
     }
 }

@@ -59,7 +59,7 @@ impl RingWorker {
         for (node, is_up) in self.relay.link_changes.drain(..) {
             channels.set_reached(node, || self.cluster.links(node) > 0);
             if let Some(ended) = worker.publishing.streams.remove(&node) {
-                channels.note_dropped(ended.unconfirmed_messages());
+                channels.on_dropped(ended.unconfirmed_messages());
             }
             if is_up {
                 self.relay.begun += 1;
@@ -107,7 +107,7 @@ impl RingWorker {
             staged.clear();
             changes.extend((change != LinkEvent::None).then_some((node, change)));
         }
-        self.note_link_events(changes);
+        self.record_link_events(changes);
         let pauses = !self.relay.receivers.is_empty() && worker.shared.channels.is_congested();
         for (carrier, receiver) in &mut self.relay.receivers {
             if let Some(receipt) = receiver.receipt(pauses) {

@@ -61,14 +61,14 @@ impl Part<'_> {
         match self.key_operation {
             KeyOperation::Change { is_combinable, .. } => is_combinable,
             KeyOperation::Write(Action::Put { value, .. }) => {
-                value.len() <= COMBINED_VALUE_BYTES_MAX && !self.tells_version()
+                value.len() <= COMBINED_VALUE_BYTES_MAX && !self.returns_version()
             }
             KeyOperation::Write(_) | KeyOperation::Read(_) => false,
         }
     }
 
     #[inline]
-    const fn tells_version(&self) -> bool {
+    const fn returns_version(&self) -> bool {
         self.operation == SETV || matches!(self.dialect, Dialect::Native(_))
     }
 
@@ -79,7 +79,7 @@ impl Part<'_> {
             KeyOperation::Write(Action::Remove) => Update::REMOVE,
             _ => return,
         };
-        let (change, is_combinable) = (encode(&update, self.tells_version()), self.is_combinable());
+        let (change, is_combinable) = (encode(&update, self.returns_version()), self.is_combinable());
         self.key_operation = KeyOperation::Change { change, reads: false, is_combinable };
     }
 

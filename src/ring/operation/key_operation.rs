@@ -48,7 +48,7 @@ impl<'a> KeyOperation<'a> {
             }
             // Consensus is right for every update.
             _ => {
-                let returns_version = matches!(dialect, Dialect::Native(_)) || update.tells_version();
+                let returns_version = matches!(dialect, Dialect::Native(_)) || update.returns_version();
                 let change = encode(&update.for_proposer(), returns_version);
                 Self::Change {
                     change,

@@ -217,11 +217,11 @@ impl KeptRequest {
     }
 
     /// Bytes of memory that they take.
-    pub(crate) fn held_bytes(&self) -> usize {
+    pub(crate) fn allocated_bytes(&self) -> usize {
         const SLOT_BYTES: usize = size_of::<(KeyHash, usize)>() + 1;
         match &self.parts {
             KeptParts::Keys(parts, words) => {
-                words.held_bytes() + parts.changed.places.capacity() * SLOT_BYTES
+                words.allocated_bytes() + parts.changed.places.capacity() * SLOT_BYTES
             }
             KeptParts::Batch(_, frames) => frames.len(),
         }

@@ -44,9 +44,9 @@ pub struct PendingReplies {
     window: Window,
     /// The key or pattern of each request, truncated for the slow log.
     about: VecDeque<u8>,
-    /// Whether all requests belong to a series, which further ones may join.
-    pub(crate) is_series: bool,
-    /// Number of the next requests that join the series even if they could run by themselves.
+    /// Whether all requests belong to a command batch, which further ones may join.
+    pub(crate) is_command_batch: bool,
+    /// Number of the next requests that join the command batch even if they could run by themselves.
     pub(crate) expected: u32,
 }
 
@@ -124,7 +124,7 @@ impl PendingReplies {
     }
 
     /// Records that a request has named a key that was in use.
-    pub(crate) const fn note_repetition(&mut self) {
+    pub(crate) const fn record_repetition(&mut self) {
         self.since_repetition = 0;
     }
 
@@ -154,7 +154,7 @@ impl PendingReplies {
     /// Adds a request with `parts` parts; returns its sequence number. Without `keys` it may concern any key.
     #[inline]
     pub(crate) fn add(&mut self, keys: &[KeyHash], combine: Combine, parts: u32, silent: bool) -> u64 {
-        self.is_series = false;
+        self.is_command_batch = false;
         keys.iter().for_each(|hash| self.keys.push_back(hash.0));
         self.unbounded += usize::from(keys.is_empty());
         self.since_repetition = self.since_repetition.saturating_add(1);
@@ -179,12 +179,12 @@ impl PendingReplies {
 
     /// Adds the reply to a request that has run at once, behind those in progress.
     pub fn add_reply(&mut self, reply: Vec<u8>) {
-        let is_series = self.is_series;
+        let is_command_batch = self.is_command_batch;
         self.add(&[], Combine::One, 0, false);
         let (last, reply) = (self.awaited.back_mut().expect("it was added"), KeptReply::Resp(reply));
-        last.reply_bytes = size_of::<PendingReply>() + reply.held_bytes();
+        last.reply_bytes = size_of::<PendingReply>() + reply.allocated_bytes();
         last.parts.push(Some((Dialect::Resp(RespVersion::Two), reply)));
-        (self.is_series, self.reply_bytes) = (is_series, self.reply_bytes + last.reply_bytes);
+        (self.is_command_batch, self.reply_bytes) = (is_command_batch, self.reply_bytes + last.reply_bytes);
     }
 
     /// The sequence number of the next request.
@@ -208,8 +208,8 @@ impl PendingReplies {
     }
 
     /// Bytes of memory that the requests take.
-    pub fn held_bytes(&self) -> usize {
-        self.request_bytes + self.reply_bytes + self.kept.as_ref().map_or(0, |kept| kept.held_bytes())
+    pub fn allocated_bytes(&self) -> usize {
+        self.request_bytes + self.reply_bytes + self.kept.as_ref().map_or(0, |kept| kept.allocated_bytes())
     }
 
     /// Whether there are parts that were not started.
@@ -231,7 +231,7 @@ impl PendingReplies {
     }
 
     /// Records that a part of a request was started; `bytes` are kept for it.
-    pub(crate) fn note_begun(&mut self, sequence: u64, bytes: usize) {
+    pub(crate) fn record_begun(&mut self, sequence: u64, bytes: usize) {
         self.under_way += 1;
         self.request_bytes += bytes;
         let place = sequence.checked_sub(self.first).and_then(|place| self.awaited.get_mut(place as usize));
@@ -262,7 +262,7 @@ impl PendingReplies {
     ) -> Option<OperationResult> {
         let result = reply.reply.result();
         if result.is_ok() {
-            self.window.note_reply(reply.short.len() + reply.reply.held_bytes());
+            self.window.record_reply(reply.short.len() + reply.reply.allocated_bytes());
         }
         let place = sequence.checked_sub(self.first)? as usize;
         let awaited = self.awaited.get_mut(place)?;
@@ -350,7 +350,7 @@ impl PendingReply {
             (_, other) => reply = other,
         }
         reply.keep(short);
-        self.reply_bytes += reply.held_bytes();
+        self.reply_bytes += reply.allocated_bytes();
         if self.parts.len() <= part {
             self.parts.resize_with(part + 1, || None);
         }
@@ -472,11 +472,17 @@ mod tests {
             sequence
         });
         let cut = format!("{}... (172 more bytes)", &long[..128]);
-        let told =
+        let reported =
             |pending_replies: &PendingReplies| sequences.map(|sequence| pending_replies.about(sequence));
-        assert_eq!(told(&pending_replies), ["one", &cut, "", "four"].map(|about| about.as_bytes().to_vec()));
+        assert_eq!(
+            reported(&pending_replies),
+            ["one", &cut, "", "four"].map(|about| about.as_bytes().to_vec())
+        );
         pending_replies.accept(sequences[0], 0, plain(Reply::Done), MAX, &mut out);
-        assert_eq!(told(&pending_replies)[1..], [&cut, "", "four"].map(|about| about.as_bytes().to_vec()));
+        assert_eq!(
+            reported(&pending_replies)[1..],
+            [&cut, "", "four"].map(|about| about.as_bytes().to_vec())
+        );
     }
 
     #[test]
@@ -503,13 +509,13 @@ mod tests {
         for part in [2, 0] {
             pending_replies.accept(sequence, part, long_value(&long, RESP), usize::MAX, &mut out);
         }
-        assert!(pending_replies.held_bytes() > 2 << 20 && out.waiting_bytes() == 0);
+        assert!(pending_replies.allocated_bytes() > 2 << 20 && out.waiting_bytes() == 0);
         pending_replies.accept(sequence, 1, value("y"), usize::MAX, &mut out);
         assert!(out.held().all(|value| value == long.as_ptr()) && out.shared_bytes() == 2 << 20);
-        let mut told = Vec::new();
-        out.write_to(&mut told, usize::MAX).unwrap();
+        let mut reported = Vec::new();
+        out.write_to(&mut reported, usize::MAX).unwrap();
         let value = [&b"$1048576\r\n"[..], &long, b"\r\n"].concat();
-        assert!(told == [&b"*3\r\n"[..], &value, b"$1\r\ny\r\n", &value].concat());
+        assert!(reported == [&b"*3\r\n"[..], &value, b"$1\r\ny\r\n", &value].concat());
     }
 
     #[test]
@@ -521,7 +527,7 @@ mod tests {
         let dialect = Dialect::Native(RequestId(1));
         for part in 0..count {
             pending_replies.accept(sequence, part, long_value(&long, dialect), usize::MAX, &mut out);
-            assert!(pending_replies.held_bytes() <= 5 << 20);
+            assert!(pending_replies.allocated_bytes() <= 5 << 20);
         }
         assert!(out.shared_bytes() == 3 << 20 && out.held().all(|value| value == long.as_ptr()));
     }
@@ -535,9 +541,9 @@ mod tests {
             let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
             let sequence = pending_replies.add(&[], combine, parts.len() as u32, false);
             let mut result = None;
-            for (part, told) in (0..).zip(parts.to_vec()) {
+            for (part, reported) in (0..).zip(parts.to_vec()) {
                 let failed = |failure| KeptReply::Failed(CommandError::Replicas(failure));
-                let reply = told.map_or_else(failed, |reply| plain(reply).reply);
+                let reply = reported.map_or_else(failed, |reply| plain(reply).reply);
                 let reply = PartReply { reply, short: &[], dialect: RESP };
                 result = pending_replies.accept(sequence, part, reply, usize::MAX, &mut out);
             }
@@ -556,8 +562,8 @@ mod tests {
         let (put, remove) = (Combine::Each(PerKey::Put), Combine::Each(PerKey::Remove));
         for combine in [put, remove] {
             for done in [ok, removed] {
-                let told = whole(combine, &[done(), overloaded(), done()]);
-                assert_eq!(told, (text(2, 1, 0, &refused), UNKNOWN));
+                let reported = whole(combine, &[done(), overloaded(), done()]);
+                assert_eq!(reported, (text(2, 1, 0, &refused), UNKNOWN));
                 assert_eq!(whole(combine, &[done(), timeout()]), (text(1, 0, 1, &unknown), UNKNOWN));
             }
             assert_eq!(whole(combine, &[timeout(), overloaded()]), (text(0, 1, 1, &refused), UNKNOWN));
@@ -567,8 +573,8 @@ mod tests {
         assert_eq!(whole(remove, &[removed(), removed()]), (":2\r\n".into(), DONE));
         // An error would look like one of the values.
         for reads in [PerKey::Count, PerKey::Get] {
-            let told = whole(Combine::Each(reads), &[removed(), overloaded(), removed()]);
-            assert_eq!(told, (format!("-{refused}\r\n"), REFUSED));
+            let reported = whole(Combine::Each(reads), &[removed(), overloaded(), removed()]);
+            assert_eq!(reported, (format!("-{refused}\r\n"), REFUSED));
         }
     }
 
@@ -576,16 +582,16 @@ mod tests {
     fn what_is_kept_is_counted_and_a_reply_that_is_too_long_is_given_up() {
         let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
         let sequence = pending_replies.add(&[], Combine::Each(PerKey::Get), 3, false);
-        (0..3).for_each(|_| pending_replies.note_begun(sequence, 10));
+        (0..3).for_each(|_| pending_replies.record_begun(sequence, 10));
         let until = Until::Empty;
         assert_eq!((pending_replies.under_way(), pending_replies.request_bytes()), (3, 30));
         pending_replies.accept(sequence, 1, value(&"x".repeat(100)), 300, &mut out);
-        assert!(pending_replies.held_bytes() >= 130 && !pending_replies.has_reached(until));
+        assert!(pending_replies.allocated_bytes() >= 130 && !pending_replies.has_reached(until));
         pending_replies.accept(sequence, 0, value(&"x".repeat(100)), 300, &mut out);
-        assert_eq!(pending_replies.held_bytes(), 30, "what it will not tell is not kept");
+        assert_eq!(pending_replies.allocated_bytes(), 30, "what it will not tell is not kept");
         pending_replies.accept(sequence, 2, value(&"x".repeat(100)), 300, &mut out);
         assert!(out.bytes().starts_with(b"-ERR"));
-        assert_eq!((pending_replies.under_way(), pending_replies.held_bytes()), (0, 0));
+        assert_eq!((pending_replies.under_way(), pending_replies.allocated_bytes()), (0, 0));
         assert!(pending_replies.has_reached(until));
     }
 
@@ -594,7 +600,7 @@ mod tests {
         let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
         let begin = |pending_replies: &mut PendingReplies, key: u64| {
             let sequence = pending_replies.add(&[KeyHash(key)], Combine::One, 1, false);
-            pending_replies.note_begun(sequence, 10);
+            pending_replies.record_begun(sequence, 10);
             sequence
         };
         let one = begin(&mut pending_replies, 1);

@@ -164,11 +164,11 @@ impl KeptReply {
     }
 
     /// Bytes of memory that it takes.
-    pub(crate) fn held_bytes(&self) -> usize {
+    pub(crate) fn allocated_bytes(&self) -> usize {
         let beside = match self {
             Self::Value { held, .. } => held.as_ref().map_or(0, Bytes::len),
             Self::Versioned { value, .. } => value.len(),
-            Self::Keys(listing) => listing.held_bytes(),
+            Self::Keys(listing) => listing.allocated_bytes(),
             Self::Resp(reply) => reply.len(),
             Self::Plain { .. } | Self::Program(_) | Self::Failed(_) => 0,
         };

@@ -40,7 +40,7 @@ pub(crate) enum Waiting {
     Requester(ProposalRequester),
     /// Nobody, as when replicas are compared after the reply to a read.
     Nobody,
-    /// The command at this place in the series of a session, whose local cell is to be confirmed.
+    /// The command at this place in the command batch of a session, whose local cell is to be confirmed.
     LocalRead { session: u64, place: usize },
     /// A program of this worker, which has made a step.
     Step(Ticket),

@@ -26,7 +26,7 @@ impl Window {
 
     /// Records the size of a reply.
     #[inline]
-    pub(crate) const fn note_reply(&mut self, bytes: usize) {
+    pub(crate) const fn record_reply(&mut self, bytes: usize) {
         self.reply_bytes = (self.reply_bytes * 7 + bytes) / 8;
     }
 }

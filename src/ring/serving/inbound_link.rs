@@ -31,8 +31,8 @@ use annulus_protocol::codec::handshake::{Handshake, Purpose};
 use annulus_protocol::codec::peer::{Heartbeat, PeerMessage, decode_peer, encode_heartbeat, encode_relayed};
 use annulus_protocol::codec::range_copy::CopyStep;
 use annulus_protocol::message::peer::{
-    CollectionFloor, Fetch, HeldSpan, OperationId, ReplicaRefusal, ReplicaRequest, ReplicaResponse,
-    ReplicaResult, ReplicaTask,
+    CollectionFloor, Fetch, OperationId, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult,
+    ReplicaTask, SpanDigest,
 };
 use annulus_shared::cluster::ClusterHandle;
 use annulus_store::{Journal, Shareable, Store};
@@ -79,7 +79,7 @@ pub(crate) struct Said {
     /// Proposals.
     pub(crate) proposals: Vec<OwnedProposal>,
     /// The latest request for a page.
-    pub(crate) fetch: Option<(Fetch, Vec<HeldSpan>, Option<Version>)>,
+    pub(crate) fetch: Option<(Fetch, Vec<SpanDigest>, Option<Version>)>,
     /// Answers of the other node's replica to last acceptances.
     pub(crate) answers: Vec<ReplicaResponse<'static>>,
     /// Frames of the stream for subscribers.
@@ -115,8 +115,8 @@ impl InboundLink {
     }
 
     /// Records an I/O event.
-    pub(crate) fn note(&mut self, event: &Event) {
-        self.wire.note(event);
+    pub(crate) fn on_event(&mut self, event: &Event) {
+        self.wire.on_event(event);
     }
 
     pub(crate) fn has_more(&self) -> bool {
@@ -156,8 +156,8 @@ impl InboundLink {
     /// Charges its buffers to the `total` of all links, in place of what they took before.
     #[inline]
     pub(crate) fn charge(&mut self, total: &mut usize) {
-        let held_bytes = self.wire.held_bytes() + self.postponed.held_bytes();
-        *total = *total + held_bytes - std::mem::replace(&mut self.charged_bytes, held_bytes);
+        let allocated_bytes = self.wire.allocated_bytes() + self.postponed.allocated_bytes();
+        *total = *total + allocated_bytes - std::mem::replace(&mut self.charged_bytes, allocated_bytes);
     }
 
     /// Bytes of the longest message in its buffers.
@@ -224,7 +224,7 @@ impl InboundLink {
     ///
     /// # Errors
     /// The link must be closed.
-    pub(crate) fn attend(
+    pub(crate) fn poll(
         &mut self,
         host: &Host<'_>,
         said: &mut Said,

@@ -47,13 +47,13 @@ pub(crate) struct InboundLinks {
     has_said_goodbye: bool,
     inbound_links: Slab<InboundLink>,
     /// Bytes charged for all of them.
-    held_bytes: usize,
+    allocated_bytes: usize,
     /// Number of links that were ever accepted.
     seen: u64,
     /// Links with work.
     queued: Vec<usize>,
     /// Links with new answers to send.
-    told: Vec<usize>,
+    reported: Vec<usize>,
     /// Links with answers that wait until changes are saved.
     unsaved: Vec<usize>,
     limited_log: LimitedLog,
@@ -85,10 +85,10 @@ impl InboundLinks {
             accepting: false,
             has_said_goodbye: false,
             inbound_links: Slab::new(),
-            held_bytes: 0,
+            allocated_bytes: 0,
             seen: 0,
             queued: Vec::new(),
-            told: Vec::new(),
+            reported: Vec::new(),
             unsaved: Vec::new(),
             limited_log: LimitedLog::default(),
             replica_requests: ReplicaRequests::default(),
@@ -104,14 +104,14 @@ impl InboundLinks {
         registry.register(&mut self.listener, PEER_LISTENER, Interest::READABLE)
     }
 
-    pub(crate) fn note_listener(&mut self) {
+    pub(crate) fn record_listener(&mut self) {
         self.accepting = true;
     }
 
     /// Records an I/O event of the link in a slot.
-    pub(crate) fn note(&mut self, slot: usize, event: &Event) {
+    pub(crate) fn on_event(&mut self, slot: usize, event: &Event) {
         let Some(inbound_link) = self.inbound_links.get_mut(slot) else { return };
-        inbound_link.note(event);
+        inbound_link.on_event(event);
         if !inbound_link.queued {
             inbound_link.queued = true;
             self.queued.push(slot);
@@ -163,7 +163,7 @@ impl InboundLinks {
     }
 
     /// Serves the links with work.
-    pub(crate) fn attend(
+    pub(crate) fn poll(
         &mut self,
         now: Timestamp,
         host: &Host<'_>,
@@ -180,13 +180,13 @@ impl InboundLinks {
             }
             inbound_link.queued = false;
             let (before, serial, mut said) = (inbound_link.node(), inbound_link.serial, Said::default());
-            let attended = inbound_link.attend(host, &mut said, &mut self.replica_requests);
+            let polled = inbound_link.poll(host, &mut said, &mut self.replica_requests);
             received.newcomers.extend(inbound_link.node().filter(|_| before.is_none()));
             if inbound_link.has_unsaved() && !self.unsaved.contains(&slot) {
                 self.unsaved.push(slot);
             }
-            if !said.proposals.is_empty() && !self.told.contains(&slot) {
-                self.told.push(slot);
+            if !said.proposals.is_empty() && !self.reported.contains(&slot) {
+                self.reported.push(slot);
             }
             if let Some(node) = inbound_link.node() {
                 let destination = Destination::InboundLink { node, slot, serial };
@@ -199,8 +199,8 @@ impl InboundLinks {
                     received.relayed.push((Carrier { serial, slot, node }, said.relayed));
                 }
             }
-            inbound_link.charge(&mut self.held_bytes);
-            match attended {
+            inbound_link.charge(&mut self.allocated_bytes);
+            match polled {
                 Ok(Welcome::Stays) if inbound_link.has_more() => {
                     inbound_link.queued = true;
                     self.queued.push(slot);
@@ -245,11 +245,11 @@ impl InboundLinks {
 
     /// Queues the answers whose changes are saved; [`Self::send_answers`] sends them.
     pub(crate) fn release(&mut self, journal: &Journal) {
-        let Self { inbound_links, unsaved, told, .. } = self;
+        let Self { inbound_links, unsaved, reported, .. } = self;
         unsaved.retain(|&slot| {
             let Some(inbound_link) = inbound_links.get_mut(slot) else { return false };
-            if inbound_link.release(journal) && !told.contains(&slot) {
-                told.push(slot);
+            if inbound_link.release(journal) && !reported.contains(&slot) {
+                reported.push(slot);
             }
             inbound_link.has_unsaved()
         });
@@ -266,8 +266,8 @@ impl InboundLinks {
             if !self.unsaved.contains(&slot) {
                 self.unsaved.push(slot);
             }
-        } else if !self.told.contains(&slot) {
-            self.told.push(slot);
+        } else if !self.reported.contains(&slot) {
+            self.reported.push(slot);
         }
     }
 
@@ -277,8 +277,8 @@ impl InboundLinks {
             return;
         };
         inbound_link.add_outcome(outcome);
-        if !self.told.contains(&slot) {
-            self.told.push(slot);
+        if !self.reported.contains(&slot) {
+            self.reported.push(slot);
         }
     }
 
@@ -322,17 +322,17 @@ impl InboundLinks {
     /// Queues any number of short frames for a link that exists.
     pub(crate) fn send_frames(&mut self, slot: usize, frames: &[u8]) {
         self.inbound_links[slot].outgoing().short().extend_from_slice(frames);
-        if !frames.is_empty() && !self.told.contains(&slot) {
-            self.told.push(slot);
+        if !frames.is_empty() && !self.reported.contains(&slot) {
+            self.reported.push(slot);
         }
     }
 
     /// Sends the queued answers: one write per link and turn.
     pub(crate) fn send_answers(&mut self, now: Timestamp) {
-        while let Some(slot) = self.told.pop() {
+        while let Some(slot) = self.reported.pop() {
             let Some(inbound_link) = self.inbound_links.get_mut(slot) else { continue };
             let sent = inbound_link.send();
-            inbound_link.charge(&mut self.held_bytes);
+            inbound_link.charge(&mut self.allocated_bytes);
             if inbound_link.has_more() && !inbound_link.queued {
                 inbound_link.queued = true;
                 self.queued.push(slot);
@@ -345,8 +345,8 @@ impl InboundLinks {
 
     /// Bytes of memory in the buffers of all links.
     #[inline]
-    pub(crate) const fn held_bytes(&self) -> usize {
-        self.held_bytes
+    pub(crate) const fn allocated_bytes(&self) -> usize {
+        self.allocated_bytes
     }
 
     /// Bytes of the longest message in their buffers.
@@ -360,7 +360,7 @@ impl InboundLinks {
     pub(crate) fn give_back(&mut self) {
         for (_, inbound_link) in &mut self.inbound_links {
             inbound_link.give_back();
-            inbound_link.charge(&mut self.held_bytes);
+            inbound_link.charge(&mut self.allocated_bytes);
         }
     }
 
@@ -393,7 +393,7 @@ impl InboundLinks {
 
     fn remove(&mut self, slot: usize) -> InboundLink {
         let inbound_link = self.inbound_links.remove(slot);
-        self.held_bytes -= inbound_link.charged_bytes;
+        self.allocated_bytes -= inbound_link.charged_bytes;
         self.has_closed_any = true;
         inbound_link
     }

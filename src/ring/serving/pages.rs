@@ -23,7 +23,7 @@ use annulus_machine::clock::Clock;
 use annulus_protocol::codec::page::PageWriter;
 use annulus_protocol::codec::peer::encode_answer;
 use annulus_protocol::message::peer::{
-    Fetch, HeldSpan, List, ReplicaRefusal, ReplicaResponse, ReplicaResult, Summary,
+    Fetch, List, ReplicaRefusal, ReplicaResponse, ReplicaResult, SpanDigest, Summary,
 };
 use annulus_shared::cluster::ClusterHandle;
 use annulus_store::Store;
@@ -34,7 +34,7 @@ pub(crate) struct WantedPage {
     pub(crate) slot: usize,
     pub(crate) serial: u64,
     pub(crate) fetch: Fetch,
-    pub(crate) held: Vec<HeldSpan>,
+    pub(crate) held: Vec<SpanDigest>,
     pub(crate) busy: Option<Version>,
 }
 

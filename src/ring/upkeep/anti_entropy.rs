@@ -112,7 +112,7 @@ impl Rounds {
     }
 
     /// Records that a replica may have missed writes until now.
-    pub(crate) const fn note_return(&mut self, now: Timestamp) {
+    pub(crate) const fn record_return(&mut self, now: Timestamp) {
         self.returned_at = Some(now);
     }
 
@@ -129,7 +129,7 @@ impl Rounds {
     }
 
     /// Continues, if it is time to or something has arrived. Returns how long it took, in nanoseconds.
-    pub(crate) fn attend(&mut self, context: &RoundContext<'_>, operations: &mut Operations) -> u64 {
+    pub(crate) fn poll(&mut self, context: &RoundContext<'_>, operations: &mut Operations) -> u64 {
         let Some(machine) = &mut self.machine else { return 0 };
         operations.outbox.ended.retain(|(operation, outcome)| {
             let OwnOperation::Repair { round } = *operation else { return true };

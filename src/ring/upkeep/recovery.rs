@@ -104,7 +104,7 @@ impl Recovering {
             return;
         }
         if self.leftovers.is_some() {
-            return self.doubted.iter_mut().for_each(|doubted| doubted.note_answered(from));
+            return self.doubted.iter_mut().for_each(|doubted| doubted.record_answered(from));
         }
         let now = clock.now();
         let mut lowering = self.doubted.as_mut().filter(|doubted| doubted.doubt.is_ahead_since.is_some());
@@ -114,7 +114,7 @@ impl Recovering {
         let latest = latest.filter(|_| lowering.is_none());
         if lowering.is_none() && is_beyond_clocks(page, wall) {
             // The page will be requested again, so this node continues when the clocks are corrected.
-            cluster.events.note(ClusterEvent::StampRejected);
+            cluster.events.record(ClusterEvent::StampRejected);
             let ahead_s = page.latest.0.saturating_sub(wall.0) / 1000;
             let line = format!(
                 "rejected a page of node {}: its versions or its clock bound are {ahead_s} s ahead of this node's \
@@ -147,9 +147,9 @@ impl Recovering {
         self.worked_ns += worked_ns;
         let next_at = cluster.background.spent(Job::Receive, merged_at, worked_ns);
         self.machine.page(next_at, from, &MergedPage { operation, next, latest });
-        cluster.events.note(ClusterEvent::PageMerged);
+        cluster.events.record(ClusterEvent::PageMerged);
         cluster.events.add(ClusterEvent::ByteMoved, page.cells.bytes());
-        cluster.events.note_recovery(self.cells, self.machine.share(), now.nanos_since(self.since));
+        cluster.events.record_recovery(self.cells, self.machine.share(), now.nanos_since(self.since));
     }
 }
 
@@ -197,7 +197,7 @@ impl Recoveries {
             // It may lack cells below the floors that it has.
             store.replica().forget_floors();
             cluster.has_leftovers.store(true, Ordering::SeqCst);
-            cluster.events.note_recovery(0, 0.0, 0);
+            cluster.events.record_recovery(0, 0.0, 0);
             Recovering {
                 machine: Recovery::new(PAGE_TIMEOUT).salvaging(store.journal().is_on()),
                 receiving,
@@ -245,7 +245,7 @@ impl Recoveries {
     }
 
     /// Continues, if it is time to.
-    pub(crate) fn attend(
+    pub(crate) fn poll(
         &mut self,
         now: Timestamp,
         operations: &mut Operations,
@@ -257,7 +257,7 @@ impl Recoveries {
             self.fetch(now, operations, cluster, store);
             // Without other replicas, nothing is missing from the beginning.
             if begins {
-                self.report_if_whole(operations, cluster, store);
+                self.report_if_complete(operations, cluster, store);
             }
         }
     }
@@ -271,7 +271,7 @@ impl Recoveries {
         store: &Store,
     ) {
         self.fetch(now, operations, cluster, store);
-        self.report_if_whole(operations, cluster, store);
+        self.report_if_complete(operations, cluster, store);
     }
 
     /// Handles a broken link.
@@ -301,7 +301,7 @@ impl Recoveries {
             if recovering.leftovers.is_some() {
                 return;
             }
-            cluster.note_cleaned(recovering.receiving);
+            cluster.record_cleaned(recovering.receiving);
         }
         if recovering.paused {
             return;
@@ -316,13 +316,13 @@ impl Recoveries {
             let busy =
                 if is_doubted { Some(Version::default()) } else { store.bulk().version_at(fetch.from) };
             let busy = busy.filter(|_| view.protocol >= ProtocolVersions::V20);
-            let held = store.bulk().held_spans(fetch.from, |token| view.sends(node, view.own, token));
+            let held = store.bulk().span_digests(fetch.from, |token| view.sends(node, view.own, token));
             cluster.events.add(ClusterEvent::ByteMoved, size_of_val(held.as_slice()));
             encode_fetch_beside(&fetch, held, busy, outbox.messages.staged[usize::from(node.0)].urgent());
         });
     }
 
-    fn report_if_whole(&mut self, operations: &Operations, cluster: &ClusterHandle, store: &Store) {
+    fn report_if_complete(&mut self, operations: &Operations, cluster: &ClusterHandle, store: &Store) {
         let recovering = self.present.as_mut().filter(|recovering| recovering.leftovers.is_none());
         let Some(Recovering { machine, receiving, cells, doubted, .. }) = recovering else { return };
         let (view, wall) = (&operations.view, WallTime(operations.outbox.turn.wall_ms));
@@ -338,7 +338,7 @@ impl Recoveries {
             }
             if machine.is_open() {
                 tracing::info!("received all missing keys (cells={cells})");
-                cluster.events.note_recovery(*cells, 1.0, 0);
+                cluster.events.record_recovery(*cells, 1.0, 0);
             }
             let whole = Whole { latest, receiving: *receiving, epoch: view.epoch, complete };
             // If the control thread's mailbox is full, the report is repeated after the next change.
@@ -361,18 +361,18 @@ mod tests {
     fn a_page_is_rejected_if_a_version_or_what_is_told_is_beyond_the_bound() {
         let (wall, bound) = (WallTime(1_000_000), WallTime(1_000_000).after(CLOCK_AHEAD_MAX));
         let operation = OperationId::Operation { slot: 1, round: 1 };
-        for (version, told, rejected) in
+        for (version, reported, rejected) in
             [(bound.0, 0, false), (0, bound.0, false), (bound.0 + 1, 0, true), (0, bound.0 + 1, true)]
         {
             let (mut bytes, content) = (Vec::new(), Content::Tombstone);
             let mut page = PageWriter::begin(operation, &mut bytes);
             let version = Version { stamp: Stamp::at(WallTime(version)), writer: WriterId(1) };
             page.push(b"key", &Cell { version, content });
-            page.finish(None, WallTime(told));
+            page.finish(None, WallTime(reported));
             let Some((PeerMessage::Page(page), _)) = next_message(&bytes, &FrameLimits::default()) else {
                 panic!("it is a page")
             };
-            assert_eq!(is_beyond_clocks(&page, wall), rejected, "{version:?} {told}");
+            assert_eq!(is_beyond_clocks(&page, wall), rejected, "{version:?} {reported}");
         }
     }
 }

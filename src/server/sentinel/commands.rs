@@ -255,7 +255,7 @@ impl SentinelSession {
 
 /// The subcommands of SENTINEL.
 #[derive(Clone, Copy)]
-enum Asked {
+enum Subcommand {
     Address,
     Help,
     Id,
@@ -267,17 +267,17 @@ enum Asked {
 }
 
 /// The subcommand of a request that has the right number of arguments.
-fn asked(arguments: &Arguments<'_>) -> Result<Asked, SentinelError> {
+fn asked(arguments: &Arguments<'_>) -> Result<Subcommand, SentinelError> {
     let given = small_letters(&arguments[1]);
     let (asked, words) = match given.as_str() {
-        "ckquorum" => (Asked::Quorum, 3),
-        "get-master-addr-by-name" | "get-primary-addr-by-name" => (Asked::Address, 3),
-        "help" => (Asked::Help, 2),
-        "master" | "primary" => (Asked::Master, 3),
-        "masters" | "primaries" => (Asked::Masters, 2),
-        "myid" => (Asked::Id, 2),
-        "replicas" | "slaves" => (Asked::Replicas, 3),
-        "sentinels" => (Asked::Sentinels, 3),
+        "ckquorum" => (Subcommand::Quorum, 3),
+        "get-master-addr-by-name" | "get-primary-addr-by-name" => (Subcommand::Address, 3),
+        "help" => (Subcommand::Help, 2),
+        "master" | "primary" => (Subcommand::Master, 3),
+        "masters" | "primaries" => (Subcommand::Masters, 2),
+        "myid" => (Subcommand::Id, 2),
+        "replicas" | "slaves" => (Subcommand::Replicas, 3),
+        "sentinels" => (Subcommand::Sentinels, 3),
         control if CONTROLS.contains(&control) => return Err(SentinelError::NotOffered),
         _ => return Err(CommandError::name(WrongWord::Subcommand("sentinel"), &arguments[1]).into()),
     };
@@ -290,7 +290,7 @@ fn asked(arguments: &Arguments<'_>) -> Result<Asked, SentinelError> {
 /// Whether a request is for the address of this service's master, and this node names none.
 fn asks_for_unknown_address(facts: &Facts<'_>, arguments: &Arguments<'_>) -> bool {
     facts.service.is_err()
-        && matches!(asked(arguments), Ok(Asked::Address))
+        && matches!(asked(arguments), Ok(Subcommand::Address))
         && arguments[2] == *facts.name.as_bytes()
 }
 
@@ -304,26 +304,26 @@ fn sentinel(
     let mut write = |said: Reply<'_>| write_resp(&said, version, out);
     let describe_master = |service: &Service| service.describe_master(facts.name, facts.sentinels.len());
     match (asked(arguments)?, facts.service) {
-        (Asked::Address, Ok(Service { master, .. })) if !is_other_name => {
+        (Subcommand::Address, Ok(Service { master, .. })) if !is_other_name => {
             let address = [master.address.host(), &master.address.port().to_string()].map(Reply::text);
             write(Reply::array(address));
         }
-        (Asked::Address, _) if version == RespVersion::Two => out.extend_from_slice(b"*-1\r\n"),
-        (Asked::Address, _) => write(Reply::Nil),
+        (Subcommand::Address, _) if version == RespVersion::Two => out.extend_from_slice(b"*-1\r\n"),
+        (Subcommand::Address, _) => write(Reply::Nil),
         _ if is_other_name => return Err(SentinelError::OtherName),
-        (Asked::Help, _) => reply::lines(out, HELP),
-        (Asked::Id, _) => write(Reply::text(facts.id)),
-        (Asked::Master, Ok(service)) => write(describe_master(service)),
-        (Asked::Master, Err(reason)) => return Err(SentinelError::NoMaster(reason)),
-        (Asked::Masters, known) => write(Reply::array(known.map(describe_master))),
-        (Asked::Quorum, Ok(Service { quorum, .. })) => {
+        (Subcommand::Help, _) => reply::lines(out, HELP),
+        (Subcommand::Id, _) => write(Reply::text(facts.id)),
+        (Subcommand::Master, Ok(service)) => write(describe_master(service)),
+        (Subcommand::Master, Err(reason)) => return Err(SentinelError::NoMaster(reason)),
+        (Subcommand::Masters, known) => write(Reply::array(known.map(describe_master))),
+        (Subcommand::Quorum, Ok(Service { quorum, .. })) => {
             let reached = "Quorum and failover authorization can be reached";
             reply::simple(out, &format!("OK {} usable Sentinels. {reached}", quorum.usable));
         }
-        (Asked::Quorum, Err(reason)) => return Err(SentinelError::NoQuorum(reason)),
-        (Asked::Replicas, Ok(service)) => write(service.describe_replicas()),
-        (Asked::Replicas, Err(_)) => write(Reply::array([])),
-        (Asked::Sentinels, _) => {
+        (Subcommand::Quorum, Err(reason)) => return Err(SentinelError::NoQuorum(reason)),
+        (Subcommand::Replicas, Ok(service)) => write(service.describe_replicas()),
+        (Subcommand::Replicas, Err(_)) => write(Reply::array([])),
+        (Subcommand::Sentinels, _) => {
             write(Reply::array(facts.sentinels.iter().map(Server::describe_as_sentinel)));
         }
     }

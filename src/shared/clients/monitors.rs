@@ -47,7 +47,7 @@ pub struct Monitors {
     all: RwLock<Vec<Arc<Monitor>>>,
     /// Their number, for a look in each turn.
     count: AtomicUsize,
-    /// On a follower, the number of trunks on which the primary has said that it has a monitor.
+    /// On a follower, the number of mux links on which the primary has said that it has a monitor.
     pub relays: AtomicUsize,
     dropped: AtomicU64,
 }

@@ -36,7 +36,7 @@ pub struct Survey(#[expect(dead_code, reason = "only its count is read")] Arc<()
 #[derive(Default)]
 struct Place {
     load: AtomicCell<u64>,
-    told_at: AtomicCell<Timestamp>,
+    reported_at: AtomicCell<Timestamp>,
     arrivals: Mutex<Vec<Arrival>>,
 }
 
@@ -50,9 +50,9 @@ impl Moves {
         Self { places: (0..workers).map(|_| CachePadded::default()).collect(), surveys: Arc::default() }
     }
 
-    pub fn tell_load(&self, worker: usize, load: u64, now: Timestamp) {
+    pub fn report_load(&self, worker: usize, load: u64, now: Timestamp) {
         self.places[worker].load.store(load);
-        self.places[worker].told_at.store(now);
+        self.places[worker].reported_at.store(now);
     }
 
     /// Counts a load that is about to arrive, so that other workers do not choose the same one.
@@ -62,7 +62,7 @@ impl Moves {
 
     /// The lowest load of the other workers that run, and whose that is.
     pub fn least_loaded(&self, own: usize, now: Timestamp) -> Option<(u64, usize)> {
-        let runs = |place: &Place| now <= place.told_at.load().after(LOAD_AGE_MAX);
+        let runs = |place: &Place| now <= place.reported_at.load().after(LOAD_AGE_MAX);
         let others = self.places.iter().enumerate().filter(|(worker, place)| *worker != own && runs(place));
         others.map(|(worker, place)| (place.load.load(), worker)).min()
     }

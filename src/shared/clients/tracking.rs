@@ -12,7 +12,7 @@ use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 
 use crate::clients::moves::Survey;
-use annulus_command::config::tracking::HELD_BYTES_MAX;
+use annulus_command::config::tracking::ALLOCATED_BYTES_MAX;
 use annulus_store::config::tracking::NAME_BYTES;
 use annulus_store::{Changes, Store};
 
@@ -28,7 +28,7 @@ pub struct Invalidations {
 
 impl Invalidations {
     pub fn add(&mut self, name: &Bytes) {
-        if self.bytes > HELD_BYTES_MAX {
+        if self.bytes > ALLOCATED_BYTES_MAX {
             self.add_everything();
         } else if !self.is_everything && self.names.insert(name.clone()) {
             self.bytes += NAME_BYTES + name.len();

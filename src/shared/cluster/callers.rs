@@ -82,19 +82,19 @@ pub fn detach(wire: Wire, registry: &Registry) -> Result<Stream, LinkError> {
     Ok(stream)
 }
 
-/// Gives a trunk or a single client to the worker with the fewest. If its mailbox is full, the connection ends.
+/// Gives a mux link or a single client to the worker with the fewest. If its mailbox is full, the connection ends.
 pub fn give_to_worker(shared: &Shared, stream: Stream, theirs: &Handshake) {
-    let Shared { clients: Clients { loads, .. }, mailboxes, trunk_places, .. } = shared;
-    if theirs.purpose == Purpose::Trunk {
-        let (worker, place) = trunk_places.choose(theirs.node, mailboxes.len());
+    let Shared { clients: Clients { loads, .. }, mailboxes, mux_link_places, .. } = shared;
+    if theirs.purpose == Purpose::MuxLink {
+        let (worker, place) = mux_link_places.choose(theirs.node, mailboxes.len());
         return drop(
             mailboxes[worker]
-                .send(ToWorker::Layout(ToLayout::ServeTrunk(Box::new((stream, *theirs)), place))),
+                .send(ToWorker::Layout(ToLayout::ServeMuxLink(Box::new((stream, *theirs)), place))),
         );
     }
     let least = (0..loads.len()).min_by_key(|worker| loads[*worker].load(Ordering::Relaxed)).unwrap_or(0);
     loads[least].fetch_add(1, Ordering::Relaxed);
-    if mailboxes[least].send(ToWorker::Layout(ToLayout::ServePassed(Box::new(stream)))).is_err() {
+    if mailboxes[least].send(ToWorker::Layout(ToLayout::ServeProxied(Box::new(stream)))).is_err() {
         loads[least].fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -69,7 +69,7 @@ pub struct ClusterEvents {
 }
 
 impl ClusterEvents {
-    pub fn note(&self, event: ClusterEvent) {
+    pub fn record(&self, event: ClusterEvent) {
         self.add(event, 1);
     }
 
@@ -83,7 +83,7 @@ impl ClusterEvents {
     }
 
     /// Records the progress of a recovery: the number of cells, the share of the data, and the time that it took.
-    pub fn note_recovery(&self, cells: u64, share: f64, took_ns: u64) {
+    pub fn record_recovery(&self, cells: u64, share: f64, took_ns: u64) {
         let left_ns = took_ns as f64 * (1.0 - share) / share.max(0.001);
         self.recovery_left_s.store((left_ns / 1e9).ceil() as u64, Ordering::Relaxed);
         self.recovery_cells.store(cells, Ordering::Relaxed);

@@ -36,7 +36,7 @@ impl OtherPorts {
     }
 
     /// Records what another node has told.
-    pub fn note(&self, topology: &Topology, node: NodeNumber, address: Endpoint) {
+    pub fn record(&self, topology: &Topology, node: NodeNumber, address: Endpoint) {
         let mut others = self.lock();
         others.retain(|other, _| topology.nodes.contains_key(other));
         others.extend(topology.nodes.get(&node).map(|present| (node, (present.process_id, address))));

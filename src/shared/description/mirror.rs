@@ -61,7 +61,7 @@ pub(super) fn own_state(cluster: &ClusterHandle, mirror: &MirrorHandle) -> &'sta
         Some(_) if !snapshot.admitted => "starting",
         Some(node) if node.state != NodeState::Active => "unassigned",
         Some(_) if status.is_ready => "active",
-        Some(_) if status.standing == Standing::Whole => "waiting",
+        Some(_) if status.standing == Standing::InSync => "waiting",
         Some(_) => "recovering",
     }
 }

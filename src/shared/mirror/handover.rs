@@ -1,8 +1,8 @@
-//! The queue through which the saver of a mirror's member gets its groups.
+//! The queue through which the log writer of a mirror's member gets its groups.
 //!
 //! Invariant: only the thread that numbers the groups of the mirror takes them from the journal, so each group on disk
-//! ends at a position and names it. The saver gets consecutive groups from the moment at which it has begun. The
-//! journal records changes while the node is the primary, or while the saver takes groups.
+//! ends at a position and names it. The log writer gets consecutive groups from the moment at which it has begun. The
+//! journal records changes while the node is the primary, or while the log writer takes groups.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -13,14 +13,14 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_store::config::store::DOMAINS;
 use annulus_store::{Journal, Records};
 
-/// What the saver does with the files that it has left.
+/// What the log writer does with the files that it has left.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum LeftFiles {
     /// It replaces them by a snapshot of the store.
     #[default]
     Replace,
     /// The same, but they stay for the operator, because they may have writes that the store lacks.
-    KeepAside,
+    Quarantine,
     /// It keeps them, and writes nothing.
     Keep,
     /// It loads them into the store, which is empty.
@@ -30,7 +30,7 @@ pub enum LeftFiles {
 #[derive(Default)]
 struct State {
     is_primary: bool,
-    /// Whether the saver has a log that the next group continues.
+    /// Whether the log writer has a log that the next group continues.
     is_taking: bool,
     left_files: LeftFiles,
     /// Whether the next process would still load the files that were left.
@@ -40,11 +40,11 @@ struct State {
     saved: u64,
     queue: VecDeque<(u64, Records)>,
     queued_bytes: usize,
-    /// The bytes that the saver has taken and not saved yet.
+    /// The bytes that the log writer has taken and not saved yet.
     taken_bytes: u64,
     /// The last groups of the files that were loaded, until they are taken.
     loaded: Option<GroupBacklog>,
-    /// Where the saver writes its log.
+    /// Where the log writer writes its log.
     directory: PathBuf,
 }
 
@@ -74,8 +74,8 @@ impl Handover {
         state.switch_journal(journal);
     }
 
-    /// Takes the next group from the journal into `records`, and gives the saver what `to_save` makes of them. Returns
-    /// its number in the journal; `None` if nothing has changed.
+    /// Takes the next group from the journal into `records`, and gives the log writer what `to_save` makes of them.
+    /// Returns its number in the journal; `None` if nothing has changed.
     pub fn cut(
         &self,
         journal: &Journal,
@@ -99,7 +99,7 @@ impl Handover {
         if state.is_taking { state.saved } else { state.last }
     }
 
-    /// The last group that is saved and, if later ones wait, the bytes of those that the saver has taken.
+    /// The last group that is saved and, if later ones wait, the bytes of those that the log writer has taken.
     pub fn progress(&self) -> (u64, Option<u64>) {
         let state = self.lock();
         (state.saved, (state.is_taking && state.saved < state.last).then_some(state.taken_bytes))
@@ -127,7 +127,7 @@ impl Handover {
         self.lock().is_taking
     }
 
-    /// Has the saver leave its files as they are, because the store is about to be replaced.
+    /// Has the log writer leave its files as they are, because the store is about to be replaced.
     pub fn leave_files(&self, journal: &Journal) {
         // A running snapshot now waits for a group that it never gets, so it cannot end with cells of the new store.
         journal.begin_group();
@@ -143,7 +143,7 @@ impl Handover {
     }
 
     /// Records that those files were replaced, or set aside.
-    pub fn note_left_files_gone(&self) {
+    pub fn record_left_files_gone(&self) {
         self.lock().has_left_files = false;
     }
 
@@ -155,7 +155,8 @@ impl Handover {
         self.lock().left_files = left_files;
     }
 
-    /// Has the saver take the groups after those of files that it has loaded, which end with `group` and `backlog`.
+    /// Has the log writer take the groups after those of files that it has loaded, which end with `group` and
+    /// `backlog`.
     pub fn continue_loaded(&self, group: u64, backlog: GroupBacklog, journal: &Journal) {
         let mut state = self.lock();
         journal.take(&mut std::array::from_fn(|_| Records::default()));
@@ -165,7 +166,7 @@ impl Handover {
     }
 
     /// Records that the files could not be loaded, so the store continues no group.
-    pub fn note_nothing_loaded(&self) {
+    pub fn record_nothing_loaded(&self) {
         let mut state = self.lock();
         (state.left_files, state.loaded) = (LeftFiles::Keep, Some(GroupBacklog::default()));
     }
@@ -175,8 +176,8 @@ impl Handover {
         self.lock().loaded.take()
     }
 
-    /// Has the saver take the next groups for new files, unless the store is being replaced; returns the last group
-    /// before them.
+    /// Has the log writer take the next groups for new files, unless the store is being replaced; returns the last
+    /// group before them.
     pub fn begin_taking(&self, journal: &Journal) -> Option<u64> {
         let mut state = self.lock();
         if matches!(state.left_files, LeftFiles::Keep | LeftFiles::Load) {
@@ -191,7 +192,7 @@ impl Handover {
         self.lock().stop_taking(journal);
     }
 
-    /// The next group for the saver.
+    /// The next group for the log writer.
     pub fn take(&self) -> Option<(u64, Records)> {
         let mut state = self.lock();
         let (number, records) = state.queue.pop_front()?;

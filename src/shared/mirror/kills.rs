@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::session::client_filter::ClientFilter;
-use annulus_cluster::config::passing::{KILL_KEPT_FOR, KILLS_KEPT_MAX};
+use annulus_cluster::config::proxy::{KILL_KEPT_FOR, KILLS_KEPT_MAX};
 use annulus_core::types::Timestamp;
 
 /// One command.
@@ -22,7 +22,7 @@ pub struct Kill {
     pub is_own: bool,
     /// How many connections each worker has closed, or for an own kill its followers.
     pub closed: Box<[AtomicU64]>,
-    /// The workers that have not sent it yet, and the trunks whose answers are awaited.
+    /// The workers that have not sent it yet, and the mux links whose answers are awaited.
     pub outstanding: AtomicUsize,
 }
 

@@ -1,6 +1,6 @@
-//! A CLIENT LIST that waits for the connections which the followers of a mirror have not passed on.
+//! A CLIENT LIST that waits for the connections which the followers of a mirror have not proxied.
 //!
-//! Invariant: the workers and trunks that still owe lines hold the question, so it ends when the last one drops it.
+//! Invariant: the workers and mux links that still owe lines hold the question, so it ends when the last one drops it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -40,7 +40,7 @@ impl AwaitedListing {
         self.question.strong_count() == 0 || now >= self.until
     }
 
-    /// The lines of the followers among this node's `own`, by their ids. A client that was passed on meanwhile has
+    /// The lines of the followers among this node's `own`, by their ids. A client that was proxied meanwhile has
     /// only its own line.
     pub fn merged_with(&self, own: &[u8]) -> String {
         let (others, own) =

@@ -14,7 +14,7 @@ pub struct SnapshotRequests {
 }
 
 impl SnapshotRequests {
-    /// Adds a request, and returns its number. The caller wakes the saver.
+    /// Adds a request, and returns its number. The caller wakes the log writer.
     pub fn ask(&self) -> u64 {
         self.asked.fetch_add(1, Ordering::SeqCst) + 1
     }
@@ -28,7 +28,7 @@ impl SnapshotRequests {
     }
 
     /// Records the end of a snapshot that has begun after the request `last`.
-    pub fn note_ended(&self, last: u64, is_written: bool) {
+    pub fn record_ended(&self, last: u64, is_written: bool) {
         if is_written {
             self.written.store(last, Ordering::SeqCst);
         }

@@ -1,7 +1,7 @@
 //! The queue of whatever waits until a group of changes is saved: replies to clients, and answers of the replica.
 //!
 //! Invariant: nothing leaves before its group is saved, and everything leaves in the order in which it came. What comes
-//! after a later group therefore waits for that group too. The owner of a queue asks the saver to wake it.
+//! after a later group therefore waits for that group too. The owner of a queue asks the log writer to wake it.
 
 use std::collections::VecDeque;
 

@@ -11,7 +11,7 @@ pub mod letters;
 pub(crate) mod login;
 pub mod monitor;
 pub mod moved;
-pub mod passed;
+pub mod proxied;
 pub mod readiness;
 pub mod tracking;
 pub mod transaction;
@@ -33,7 +33,7 @@ use annulus_command::users::actions::Action;
 use annulus_core::space::Space;
 use annulus_core::types::{Level, RequestContext, Timestamp};
 use annulus_program::rights::Origin;
-use annulus_protocol::codec::passed_session::Switches;
+use annulus_protocol::codec::proxied_session::Switches;
 use annulus_protocol::codec::resp::RespVersion;
 use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::scheduler::TaskId;
@@ -112,8 +112,8 @@ pub struct Session {
     database: Space,
     /// How often the number of its requests in a turn is halved, because some were parsed for the wrong database.
     pub parse_backoff: u8,
-    /// In how many turns in a row its next series has found a shard taken.
-    pub series_tries: u8,
+    /// In how many turns in a row its next command batch has found a shard locked.
+    pub command_batch_tries: u8,
     pub details: ClientDetails,
     pub login: SessionLogin,
     pub channels: SessionChannels,
@@ -161,7 +161,7 @@ impl Session {
             has_own_level: false,
             database: Space::DEFAULT,
             parse_backoff: 0,
-            series_tries: 0,
+            command_batch_tries: 0,
             details: ClientDetails { connected_at, descriptor: -1, ..ClientDetails::default() },
             login: SessionLogin::new(trusted),
             channels: SessionChannels::default(),
@@ -281,7 +281,7 @@ impl Session {
         self.set_stage(Stage::None);
     }
 
-    /// Notes that a command was refused. If commands are being queued, none of them will run.
+    /// Records that a command was refused. If commands are being queued, none of them will run.
     pub fn doom_transaction(&mut self) {
         if let Some(transaction) = self.transaction.as_mut().filter(|_| self.stage == Stage::Queuing) {
             transaction.is_broken = true;
@@ -414,7 +414,7 @@ impl SessionState for Session {
     }
 
     #[inline]
-    fn held_bytes(&self) -> usize {
-        self.transaction.as_ref().map_or(0, |transaction| transaction.held_bytes())
+    fn allocated_bytes(&self) -> usize {
+        self.transaction.as_ref().map_or(0, |transaction| transaction.allocated_bytes())
     }
 }

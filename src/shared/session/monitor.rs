@@ -28,7 +28,7 @@ pub struct Monitoring {
 impl Monitoring {
     /// Forgets the queued commands, unless this outcome of EXEC says that they have run.
     #[inline]
-    pub fn note_exec(&mut self, outcome: Option<&Outcome>) {
+    pub fn record_exec(&mut self, outcome: Option<&Outcome>) {
         if let Some(transaction) = &mut self.transaction
             && !outcome.is_some_and(|it| it.reply.starts_with(b"*") && !it.reply.starts_with(b"*-"))
         {

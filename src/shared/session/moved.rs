@@ -32,7 +32,7 @@ type OwnedWords = Vec<Word>;
 pub struct MovedSession {
     /// What a follower sends of any session.
     #[serde(serialize_with = "owned_whole", deserialize_with = "owned_bytes")]
-    pub passed: Vec<u8>,
+    pub proxied: Vec<u8>,
     /// The term in which it has run its last request; `None` if it has run none on a primary.
     pub term: Option<u64>,
     age: Duration,
@@ -145,13 +145,13 @@ impl Session {
     }
 
     /// The part of the message that the session itself knows. It must be between two commands.
-    pub fn to_moved(&self, passed: Vec<u8>, now: Timestamp) -> MovedSession {
+    pub fn to_moved(&self, proxied: Vec<u8>, now: Timestamp) -> MovedSession {
         let words = |commands: &Commands| commands.iter().map(|command| words_of(&command)).collect();
         let queued = self.transaction.as_ref().filter(|_| self.stage == Stage::Queuing);
         let has_watches = self.transaction.as_ref().is_some_and(|it| !it.watched.is_empty());
         seeded_bug!(MovedWatchHolds => let has_watches = false);
         MovedSession {
-            passed,
+            proxied,
             age: self.details.age(now),
             last_command: self.details.command.map(|id| entry(id).name.to_owned()),
             is_logged_out: !self.is_authenticated(),
@@ -178,7 +178,7 @@ impl Session {
         }
     }
 
-    /// Takes that part over, after [`Self::continue_passed`].
+    /// Takes that part over, after [`Self::continue_proxied`].
     pub fn continue_moved(&mut self, moved: &mut MovedSession, now: Timestamp) {
         self.details.set_age(moved.age, now);
         self.details.command = moved.last_command.as_ref().and_then(|name| find(name.as_bytes()));
@@ -211,7 +211,7 @@ fn a_message_has_these_bytes_and_is_decoded_only_when_it_is_complete() {
     let left = Some(Duration::from_secs(5));
     let words = ["BLPOP", "k", "9"].map(|word| Word(word.into())).into();
     let wait = Some(MovedWait { words, level: None, durable: false, since: 3, left, is_silent: false });
-    let mut session = MovedSession { passed: vec![9], term: Some(7), wait, ..MovedSession::default() };
+    let mut session = MovedSession { proxied: vec![9], term: Some(7), wait, ..MovedSession::default() };
     session.subscriptions[1].push(b"p*".to_vec());
     session.pass_time(Duration::from_secs(2));
     let bytes = session.encode(b"GET");

@@ -181,7 +181,7 @@ impl Transaction {
     }
 
     /// Bytes of memory that it takes.
-    pub fn held_bytes(&self) -> usize {
+    pub fn allocated_bytes(&self) -> usize {
         self.program.commands.bytes()
             + self.own_commands.bytes()
             + self.watched_bytes

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::Shared;
 use crate::session::Session;
-use annulus_command::counted::{operation_name, tells_secrets};
+use annulus_command::counted::{operation_name, reveals_secrets};
 use annulus_command::spec::COMMANDS;
 use annulus_command::words::Words;
 use annulus_core::types::Timestamp;
@@ -28,7 +28,7 @@ impl Shared {
         sender: Option<(&Session, Option<SocketAddr>)>,
     ) -> Culprit {
         let name = sender.map(|(session, _)| &session.details.name).filter(|name| !name.is_empty());
-        let key = first_key(operation, words).filter(|_| !tells_secrets(operation));
+        let key = first_key(operation, words).filter(|_| !reveals_secrets(operation));
         Culprit {
             work: Work::Command,
             command: Some(operation_name(operation.into()).into()),

@@ -19,7 +19,7 @@ use annulus_protocol::message::control::SlowEntry;
 #[derive(Default)]
 pub struct SlowLog {
     entries: VecDeque<SlowEntry>,
-    held_bytes: usize,
+    allocated_bytes: usize,
     /// Number of entries that were ever added, and of those that [`take_new`](Self::take_new) has returned.
     added: u64,
     taken: u64,
@@ -28,13 +28,13 @@ pub struct SlowLog {
 impl SlowLog {
     /// Adds an entry, and drops the oldest ones beyond `entries_max` or the limit of bytes.
     pub fn add(&mut self, mut entry: SlowEntry, entries_max: usize) {
-        while entry.held_bytes() > SLOW_ENTRY_BYTES_MAX && entry.arguments.pop().is_some() {}
-        self.held_bytes += entry.held_bytes();
+        while entry.allocated_bytes() > SLOW_ENTRY_BYTES_MAX && entry.arguments.pop().is_some() {}
+        self.allocated_bytes += entry.allocated_bytes();
         self.entries.push_back(entry);
         self.added += 1;
-        while self.entries.len() > entries_max || self.held_bytes > SLOW_LOG_BYTES_MAX {
+        while self.entries.len() > entries_max || self.allocated_bytes > SLOW_LOG_BYTES_MAX {
             let Some(oldest) = self.entries.pop_front() else { return };
-            self.held_bytes -= oldest.held_bytes();
+            self.allocated_bytes -= oldest.allocated_bytes();
         }
     }
 
@@ -50,10 +50,10 @@ impl SlowLog {
         let first = self.added - self.entries.len() as u64;
         for number in numbers.start.max(first)..numbers.end {
             let entry = &mut self.entries[(number - first) as usize];
-            self.held_bytes -= entry.held_bytes();
+            self.allocated_bytes -= entry.allocated_bytes();
             entry.duration_us += wait_us;
             entry.arguments.push(note(wait_us));
-            self.held_bytes += entry.held_bytes();
+            self.allocated_bytes += entry.allocated_bytes();
         }
     }
 
@@ -65,7 +65,7 @@ impl SlowLog {
     /// Removes the entries with ids below `first`, and returns the others.
     pub fn entries_from(&mut self, first: u64) -> Vec<SlowEntry> {
         self.entries.drain(..self.entries.partition_point(|entry| entry.id < first));
-        self.held_bytes = self.entries.iter().map(SlowEntry::held_bytes).sum();
+        self.allocated_bytes = self.entries.iter().map(SlowEntry::allocated_bytes).sum();
         self.entries.iter().cloned().collect()
     }
 }
@@ -136,21 +136,21 @@ mod tests {
         let mut log = SlowLog::default();
         for id in 0..100_000 {
             log.add(entry(id, 32, 150), usize::MAX);
-            assert!(log.held_bytes <= SLOW_LOG_BYTES_MAX);
+            assert!(log.allocated_bytes <= SLOW_LOG_BYTES_MAX);
         }
-        let held: usize = log.entries.iter().map(SlowEntry::held_bytes).sum();
-        assert_eq!(held, log.held_bytes);
+        let held: usize = log.entries.iter().map(SlowEntry::allocated_bytes).sum();
+        assert_eq!(held, log.allocated_bytes);
         assert!(held > SLOW_LOG_BYTES_MAX - SLOW_ENTRY_BYTES_MAX, "{held}");
         assert_eq!(log.entries.back().map(|entry| entry.id), Some(99_999));
         log.add(entry(1, 1, 1), 1);
         assert_eq!(log.entries.len(), 1);
-        assert_eq!((log.entries_from(2).len(), log.held_bytes), (0, 0));
+        assert_eq!((log.entries_from(2).len(), log.allocated_bytes), (0, 0));
     }
 
     #[test]
     fn an_entry_that_would_be_too_large_loses_arguments() {
         let mut log = SlowLog::default();
         log.add(entry(1, 1000, 1000), usize::MAX);
-        assert!(log.held_bytes <= SLOW_ENTRY_BYTES_MAX && !log.entries[0].arguments.is_empty());
+        assert!(log.allocated_bytes <= SLOW_ENTRY_BYTES_MAX && !log.entries[0].arguments.is_empty());
     }
 }

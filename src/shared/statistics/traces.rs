@@ -59,7 +59,7 @@ impl Traces {
     }
 
     /// Tells the readers of an event.
-    pub fn note(&self, time: Range<Timestamp>, kind: EventKind, text: &str) {
+    pub fn record(&self, time: Range<Timestamp>, kind: EventKind, text: &str) {
         self.add(|| TraceRecord::Event(time, kind, text.to_owned()));
     }
 

@@ -32,7 +32,7 @@ impl Turns {
     }
 
     /// Records that a worker turns. Its housekeeping calls this.
-    pub fn note(&self, worker: usize) {
+    pub fn record(&self, worker: usize) {
         self.workers[worker].count.fetch_add(1, Ordering::Relaxed);
     }
 

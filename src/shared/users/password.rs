@@ -127,11 +127,11 @@ impl WrongPasswords {
         now: Timestamp,
         is_right: impl FnOnce() -> bool,
     ) -> Result<(), Timestamp> {
-        if !self.bars(address, now) && is_right() { Ok(()) } else { Err(self.note(address, now)) }
+        if !self.bars(address, now) && is_right() { Ok(()) } else { Err(self.record(address, now)) }
     }
 
     /// Records a wrong password; returns when the error is due.
-    fn note(&self, address: Option<SocketAddr>, now: Timestamp) -> Timestamp {
+    fn record(&self, address: Option<SocketAddr>, now: Timestamp) -> Timestamp {
         let mut due = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if due.len() >= WRONG_PASSWORD_ADDRESSES_MAX {
             due.retain(|_, at| *at > now);
@@ -209,19 +209,19 @@ mod tests {
         for guess in 1..=20_u32 {
             assert!(!wrong.bars(attacker, now), "{guess}");
             let other_port = address(&format!("10.0.0.1:{guess}"));
-            assert_eq!(wrong.note(other_port, now), now.after(WRONG_PASSWORD_DELAY * guess));
+            assert_eq!(wrong.record(other_port, now), now.after(WRONG_PASSWORD_DELAY * guess));
         }
         assert!(wrong.bars(attacker, now));
         assert!(!wrong.bars(address("10.0.0.2:1000"), now));
-        assert_eq!(wrong.note(address("10.0.0.2:1000"), now), now.after(WRONG_PASSWORD_DELAY));
+        assert_eq!(wrong.record(address("10.0.0.2:1000"), now), now.after(WRONG_PASSWORD_DELAY));
         let later = now.after(WRONG_PASSWORD_DELAY);
         assert!(!wrong.bars(attacker, later), "one of them has been answered");
-        (0..100).for_each(|_| _ = wrong.note(address("127.0.0.1:1"), now));
+        (0..100).for_each(|_| _ = wrong.record(address("127.0.0.1:1"), now));
         assert!(!wrong.bars(address("127.0.0.1:2"), now), "the operator is let try");
         assert!(!wrong.bars(address("[::ffff:127.0.0.1]:2"), now));
-        (0..100).for_each(|_| _ = wrong.note(None, now));
+        (0..100).for_each(|_| _ = wrong.record(None, now));
         assert!(!wrong.bars(None, now), "so is the operator at the Unix socket");
-        (0..100).for_each(|_| _ = wrong.note(address("[2001:db8::1]:1"), now));
+        (0..100).for_each(|_| _ = wrong.record(address("[2001:db8::1]:1"), now));
         assert!(wrong.bars(address("[2001:db8::2]:1"), now), "another address of the same host");
     }
 
@@ -231,11 +231,11 @@ mod tests {
         let (attacker, now) = (address("10.0.0.1:1000"), Timestamp(1_000_000_000));
         let looked_at = (0..300).filter(|_| {
             let mut looked = false;
-            let told = wrong.look_at(attacker, now, || {
+            let reported = wrong.look_at(attacker, now, || {
                 looked = true;
                 false
             });
-            assert!(told.is_err());
+            assert!(reported.is_err());
             looked
         });
         assert_eq!(looked_at.count(), 20);
@@ -248,7 +248,7 @@ mod tests {
         let wrong = WrongPasswords::default();
         for host in 0..2 * WRONG_PASSWORD_ADDRESSES_MAX as u32 {
             let address = SocketAddr::from((std::net::Ipv4Addr::from(0x0a00_0000 + host), 1));
-            wrong.note(Some(address), Timestamp(u64::from(host)));
+            wrong.record(Some(address), Timestamp(u64::from(host)));
         }
         assert_eq!(wrong.0.lock().unwrap().len(), WRONG_PASSWORD_ADDRESSES_MAX);
     }

@@ -386,7 +386,7 @@ impl UserRegistry {
     /// Records a refusal for ACL LOG, and logs it. Equal ones in a short time are one entry. `client` describes the
     /// connection.
     #[cold]
-    pub fn note_refusal(
+    pub fn record_refusal(
         &self,
         now: Timestamp,
         updated: WallTime,
@@ -422,10 +422,10 @@ impl UserRegistry {
     }
 
     /// Records refusals of a program whose connection is not at hand.
-    pub fn note_without_client(&self, clock: Clock, refusals: &[Refused]) {
+    pub fn record_without_client(&self, clock: Clock, refusals: &[Refused]) {
         for refused in refusals {
             let client = format!("id=0 fd=-1 user={}", refused.user);
-            self.note_refusal(clock.now(), clock.wall(), refused.into(), None, &client);
+            self.record_refusal(clock.now(), clock.wall(), refused.into(), None, &client);
         }
     }
 
@@ -469,7 +469,7 @@ impl UserRegistry {
     }
 
     /// Logs a login.
-    pub fn note_login(&self, now: Timestamp, user: &str, peer: Option<SocketAddr>) {
+    pub fn record_login(&self, now: Timestamp, user: &str, peer: Option<SocketAddr>) {
         self.audit(now, &Audit { category: "login", user, peer, what: "", outcome: "granted" });
     }
 
@@ -630,7 +630,7 @@ mod tests {
         let registry = UserRegistry::new(UserTable::default(), true, None);
         let refuse = |user: &str, (reason, object): (&'static str, &[u8])| {
             let refusal = Refusal { user, origin: Origin::Client, reason, object, count: 1 };
-            registry.note_refusal(Timestamp(1), WallTime(1), refusal, None, "");
+            registry.record_refusal(Timestamp(1), WallTime(1), refusal, None, "");
         };
         (0..3).for_each(|key: u8| refuse("a", ("key", &[key])));
         (0..1000).for_each(|name| refuse(&name.to_string(), ("auth", b"AUTH")));

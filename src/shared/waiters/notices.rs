@@ -81,11 +81,17 @@ impl Notices {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_command::blocking::Lane;
+    use annulus_command::blocking::WaitQueue;
 
     #[test]
     fn each_notice_has_its_bytes_and_a_cut_one_is_dropped() {
-        let waiter = Waiter { lane: Lane::Group(9), since: 300, node: NodeNumber(1), worker: 2, session: 4 };
+        let waiter = Waiter {
+            wait_queue: WaitQueue::Group(9),
+            since: 300,
+            node: NodeNumber(1),
+            worker: 2,
+            session: 4,
+        };
         let (key, version, to, mut notices) =
             (Blob(b"k"), Version::default(), (NodeNumber(1), 2), Notices::default());
         notices.add(to, &Notice::Wake { key, waiter, version });

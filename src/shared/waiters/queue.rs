@@ -1,13 +1,13 @@
 //! The waiters of one key, and which of them are woken.
 //!
-//! Invariant: in a lane whose waiters compete, only the first one is woken. The next one is woken when that one has
-//! taken its share and left something, or is gone, so they are served in their order and no push wakes a crowd.
+//! Invariant: in a wait queue whose waiters compete, only the first one is woken. The next one is woken when that one
+//! has taken its share and left something, or is gone, so they are served in their order and no push wakes a crowd.
 
 use std::collections::VecDeque;
 
 use super::notices::{Notice, Notices};
 use crate::config::blocking::LEASE;
-use annulus_command::blocking::Lane;
+use annulus_command::blocking::WaitQueue;
 use annulus_core::types::{Timestamp, ValueType, Version};
 use annulus_program::transaction::step::Blob;
 use annulus_program::waiter::Waiter;
@@ -51,7 +51,7 @@ pub(super) struct Waking<'a> {
     pub(super) notices: &'a mut Notices,
 }
 
-/// The waiters of a key, by their lanes and then by their ages.
+/// The waiters of a key, by their wait queues and then by their ages.
 #[derive(Default)]
 pub(super) struct Queue(VecDeque<Entry>);
 
@@ -94,53 +94,58 @@ impl Queue {
     /// wake-up is passed on.
     pub(super) fn remove(&mut self, waiter: Waiter, waking: &mut Waking<'_>) -> Option<WakeLock> {
         let entry = self.0.remove(self.0.binary_search_by_key(&waiter, |entry| entry.waiter).ok()?)?;
-        let passes_on = match waiter.lane {
-            Lane::Stream => false,
-            Lane::Group(_) => entry.state != State::Asleep,
-            Lane::List | Lane::SortedSet => entry.state == State::WokenAgain,
+        let passes_on = match waiter.wait_queue {
+            WaitQueue::Stream => false,
+            WaitQueue::Group(_) => entry.state != State::Asleep,
+            WaitQueue::List | WaitQueue::SortedSet => entry.state == State::WokenAgain,
         };
         if passes_on {
-            self.wake_lane(waiter.lane, waking);
+            self.wake_wait_queue(waiter.wait_queue, waking);
         }
         entry.lock
     }
 
-    /// Wakes the first waiter of a lane, or all readers of the stream.
-    pub(super) fn wake_lane(&mut self, lane: Lane, waking: &mut Waking<'_>) {
-        self.wake(Version::default(), waking, |entry| entry.waiter.lane == lane);
+    /// Wakes the first waiter of a wait queue, or all readers of the stream.
+    pub(super) fn wake_wait_queue(&mut self, wait_queue: WaitQueue, waking: &mut Waking<'_>) {
+        self.wake(Version::default(), waking, |entry| entry.waiter.wait_queue == wait_queue);
     }
 
     /// Wakes those for whom a change may have brought something. It has left a value of this type, and `adds` says
     /// whether a stream may have got more to read. A list or a sorted set that exists always has an element.
-    pub(super) fn note_change(&mut self, value_type: Option<ValueType>, adds: bool, waking: &mut Waking<'_>) {
+    pub(super) fn on_change(&mut self, value_type: Option<ValueType>, adds: bool, waking: &mut Waking<'_>) {
         if adds || value_type != Some(ValueType::Stream) {
-            self.wake(Version::default(), waking, |entry| entry.waiter.lane.suits(value_type));
+            self.wake(Version::default(), waking, |entry| entry.waiter.wait_queue.suits(value_type));
         }
     }
 
     /// Wakes those who have not been woken for the stored value, which has this type and version.
-    pub(super) fn note_stored(&mut self, stored: Option<(ValueType, Version)>, waking: &mut Waking<'_>) {
+    pub(super) fn on_stored(&mut self, stored: Option<(ValueType, Version)>, waking: &mut Waking<'_>) {
         let (value_type, version) = stored.unzip();
         self.wake(version.unwrap_or_default(), waking, |entry| {
-            entry.waiter.lane.suits(value_type) && version.is_none_or(|version| version > entry.seen)
+            entry.waiter.wait_queue.suits(value_type) && version.is_none_or(|version| version > entry.seen)
         });
     }
 
     /// Removes the waiters whose leases have ended, and passes their wake-ups on.
     pub(super) fn expire(&mut self, now: Timestamp, waking: &mut Waking<'_>) {
-        let mut lanes = Vec::new();
+        let mut wait_queues = Vec::new();
         self.0.retain(|entry| {
-            if entry.until <= now && entry.state != State::Asleep && entry.waiter.lane != Lane::Stream {
-                lanes.push(entry.waiter.lane);
+            if entry.until <= now
+                && entry.state != State::Asleep
+                && entry.waiter.wait_queue != WaitQueue::Stream
+            {
+                wait_queues.push(entry.waiter.wait_queue);
             }
             entry.until > now
         });
-        if !lanes.is_empty() {
-            self.wake(Version::default(), waking, |entry| lanes.binary_search(&entry.waiter.lane).is_ok());
+        if !wait_queues.is_empty() {
+            self.wake(Version::default(), waking, |entry| {
+                wait_queues.binary_search(&entry.waiter.wait_queue).is_ok()
+            });
         }
     }
 
-    /// Wakes the first waiter of each lane and all readers of the stream, as far as they are `due`.
+    /// Wakes the first waiter of each wait queue and all readers of the stream, as far as they are `due`.
     fn wake(&mut self, version: Version, waking: &mut Waking<'_>, is_due: impl Fn(&Entry) -> bool) {
         let mut place = 0;
         while let Some(entry) = self.0.get_mut(place) {
@@ -150,9 +155,9 @@ impl Queue {
             } else if is_due(entry) {
                 entry.state = State::WokenAgain;
             }
-            place = match waiter.lane {
-                Lane::Stream => place + 1,
-                lane => self.0.partition_point(|entry| entry.waiter.lane <= lane),
+            place = match waiter.wait_queue {
+                WaitQueue::Stream => place + 1,
+                wait_queue => self.0.partition_point(|entry| entry.waiter.wait_queue <= wait_queue),
             };
         }
     }
@@ -163,8 +168,8 @@ mod tests {
     use super::*;
     use annulus_core::types::{NodeNumber, Stamp};
 
-    fn waiter(lane: Lane, since: u64) -> Waiter {
-        Waiter { lane, since, node: NodeNumber(0), worker: 0, session: since }
+    fn waiter(wait_queue: WaitQueue, since: u64) -> Waiter {
+        Waiter { wait_queue, since, node: NodeNumber(0), worker: 0, session: since }
     }
 
     /// The ages of the waiters that `act` wakes.
@@ -179,29 +184,37 @@ mod tests {
     #[test]
     fn one_waiter_of_a_list_is_woken_at_a_time_and_passes_on_what_it_does_not_use() {
         let (mut queue, list) = (Queue::default(), Some(ValueType::List));
-        for (lane, since) in [(Lane::List, 3), (Lane::SortedSet, 1), (Lane::List, 2), (Lane::List, 4)] {
-            queue.keep(waiter(lane, since), Version::default(), Timestamp(since));
+        for (wait_queue, since) in
+            [(WaitQueue::List, 3), (WaitQueue::SortedSet, 1), (WaitQueue::List, 2), (WaitQueue::List, 4)]
+        {
+            queue.keep(waiter(wait_queue, since), Version::default(), Timestamp(since));
         }
-        assert_eq!(woken(|waking| queue.note_change(list, true, waking)), [2]);
-        assert_eq!(woken(|waking| queue.note_change(list, true, waking)), [0; 0]);
-        assert_eq!(woken(|waking| drop(queue.remove(waiter(Lane::List, 2), waking))), [3]);
+        assert_eq!(woken(|waking| queue.on_change(list, true, waking)), [2]);
+        assert_eq!(woken(|waking| queue.on_change(list, true, waking)), [0; 0]);
+        assert_eq!(woken(|waking| drop(queue.remove(waiter(WaitQueue::List, 2), waking))), [3]);
         assert_eq!(woken(|waking| queue.expire(Timestamp(3).after(LEASE), waking)), [4]);
         let version = Version { stamp: Stamp(7), ..Version::default() };
         for (seen, expected) in [(version, &[][..]), (Version::default(), &[4])] {
-            queue.keep(waiter(Lane::List, 4), seen, Timestamp(9));
-            assert_eq!(woken(|waking| queue.note_stored(Some((ValueType::List, version)), waking)), expected);
+            queue.keep(waiter(WaitQueue::List, 4), seen, Timestamp(9));
+            assert_eq!(woken(|waking| queue.on_stored(Some((ValueType::List, version)), waking)), expected);
         }
     }
 
     #[test]
     fn a_new_entry_wakes_all_readers_and_one_consumer_of_each_group() {
         let (mut queue, stream) = (Queue::default(), Some(ValueType::Stream));
-        let lanes = [Lane::Stream, Lane::Stream, Lane::Group(1), Lane::Group(1), Lane::Group(2)];
-        (1..)
-            .zip(lanes)
-            .for_each(|(since, lane)| _ = queue.keep(waiter(lane, since), Version::default(), Timestamp(0)));
-        assert_eq!(woken(|waking| queue.note_change(stream, false, waking)), [0; 0]);
-        assert_eq!(woken(|waking| queue.note_change(stream, true, waking)), [1, 2, 3, 5]);
-        assert_eq!(woken(|waking| drop(queue.remove(waiter(Lane::Group(1), 3), waking))), [4]);
+        let wait_queues = [
+            WaitQueue::Stream,
+            WaitQueue::Stream,
+            WaitQueue::Group(1),
+            WaitQueue::Group(1),
+            WaitQueue::Group(2),
+        ];
+        (1..).zip(wait_queues).for_each(|(since, wait_queue)| {
+            _ = queue.keep(waiter(wait_queue, since), Version::default(), Timestamp(0))
+        });
+        assert_eq!(woken(|waking| queue.on_change(stream, false, waking)), [0; 0]);
+        assert_eq!(woken(|waking| queue.on_change(stream, true, waking)), [1, 2, 3, 5]);
+        assert_eq!(woken(|waking| drop(queue.remove(waiter(WaitQueue::Group(1), 3), waking))), [4]);
     }
 }

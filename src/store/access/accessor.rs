@@ -161,7 +161,7 @@ impl<'s, R: Rules> Accessor<'s, R> {
     ///
     /// # Errors
     /// After the inner error, the effect needs memory beyond the limit, and nothing was changed. The outer error may
-    /// follow the call of `decide`, if a full cache finds the shards taken from which it would evict. Even a caller
+    /// follow the call of `decide`, if a full cache finds the shards locked from which it would evict. Even a caller
     /// that sleeps gets it then, but room was made for its next try.
     #[inline(always)]
     pub fn update<'v, T>(
@@ -247,7 +247,7 @@ impl<'s, R: Rules> Accessor<'s, R> {
     /// the others leave the account of values at once, so that the next write finds room.
     pub fn flush(mut self, spaces: Spaces, now: WallTime) -> Result<Garbage, WouldBlock> {
         let Store { table, memory, .. } = self.store;
-        table.note_issued(Stamp::last_of(WallTime(now.0.saturating_sub(1))));
+        table.record_issued(Stamp::last_of(WallTime(now.0.saturating_sub(1))));
         let locked = table.lock_all(table.every_shard(), Access::Exclusive, self.lock_mode)?;
         self.without_rules().check_keyspace()?;
         self.rules.on_flush(spaces);
@@ -309,7 +309,7 @@ impl<'s> Accessor<'s> {
             .conflicting_with_scans()
             .filter(|_| self.precedence == Precedence::Normal)
         {
-            Some(claim) => Err(WouldBlock::Claim(claim)),
+            Some(read_set) => Err(WouldBlock::ReadSet(read_set)),
             None => Ok(()),
         }
     }
@@ -448,7 +448,7 @@ impl<'s> Accessor<'s> {
     }
 }
 
-/// Tells the rules if a decision about a locked cell ends a collection, and returns that decision.
+/// Notifies the rules if a decision about a locked cell ends a collection, and returns that decision.
 #[inline(always)]
 pub(crate) fn follow<'v, T>(
     rules: &mut impl Rules,
@@ -484,7 +484,7 @@ fn check_table(
         Precedence::Ahead => Ok(()),
         Precedence::Normal if writes && locks.is_owned(hash) => Err(WouldBlock::Owned(hash)),
         Precedence::Normal => {
-            store.read_sets().conflicting(hash, key, writes).map(WouldBlock::Claim).map_or(Ok(()), Err)
+            store.read_sets().conflicting(hash, key, writes).map(WouldBlock::ReadSet).map_or(Ok(()), Err)
         }
     }
 }

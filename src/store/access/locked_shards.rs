@@ -7,7 +7,7 @@ use crate::cache::evict::Unstored;
 use crate::cell::Cell;
 use crate::memory::Exchange;
 use crate::observe::flags::Observers;
-use crate::table::{Access, LockMode, Locked, ShardTaken, slept};
+use crate::table::{Access, LockMode, Locked, ShardWouldBlock, slept};
 use crate::{HybridClock, LiveCell, OutOfMemory, Scanner, Store, Updated, is_long, live};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::patch::{Difference, View};
@@ -26,8 +26,8 @@ pub struct LockedShards<'s> {
 pub struct Entitlement {
     /// Their share of the reserve.
     pub share: Portion,
-    /// Whether [`Cache::make_room`](crate::Cache::make_room) has evicted keys for them. They are then stored even if others have taken
-    /// that room.
+    /// Whether [`Cache::make_room`](crate::cache::pressure::Cache::make_room) has evicted keys for them. They are then stored even if
+    /// others have taken that room.
     pub has_made_room: bool,
 }
 
@@ -40,14 +40,14 @@ impl Store {
     /// Locks the shards of these hashes. A cache counts that as a use of their keys.
     ///
     /// # Errors
-    /// [`ShardTaken`], here and below. No shard is locked then.
+    /// [`ShardWouldBlock`], here and below. No shard is locked then.
     #[inline]
     pub fn try_lock_shards(
         &self,
         hashes: impl Iterator<Item = KeyHash> + Clone,
         access: Access,
         lock_mode: LockMode,
-    ) -> Result<LockedShards<'_>, ShardTaken> {
+    ) -> Result<LockedShards<'_>, ShardWouldBlock> {
         let locked = self.table.lock_all(hashes.clone(), access, lock_mode)?;
         if self.table.has(Observers::USES) {
             hashes.for_each(|hash| locked.count_use(hash));
@@ -73,12 +73,12 @@ impl Store {
     /// Locks all shards.
     ///
     /// # Errors
-    /// [`ShardTaken`].
+    /// [`ShardWouldBlock`].
     pub fn lock_all_shards(
         &self,
         access: Access,
         lock_mode: LockMode,
-    ) -> Result<LockedShards<'_>, ShardTaken> {
+    ) -> Result<LockedShards<'_>, ShardWouldBlock> {
         Ok(self.holding(self.table.lock_all(self.table.every_shard(), access, lock_mode)?))
     }
 }
@@ -111,8 +111,8 @@ impl LockedShards<'_> {
     /// Locks the shard of a further key, which is not locked yet.
     ///
     /// # Errors
-    /// [`ShardTaken`]. The other shards stay locked.
-    pub fn add(&mut self, hash: KeyHash) -> Result<(), ShardTaken> {
+    /// [`ShardWouldBlock`]. The other shards stay locked.
+    pub fn add(&mut self, hash: KeyHash) -> Result<(), ShardWouldBlock> {
         self.locked.add(hash)?;
         if self.store.table.has(Observers::USES) {
             self.locked.count_use(hash);
@@ -163,16 +163,16 @@ impl LockedShards<'_> {
             let version = clock.issue_above(entry.last_stamp());
             let Some(new @ &Edited { ref edits, expires_at, value_type, .. }) = new else {
                 if store.table.has(Observers::ALL) {
-                    entry.tell_of_fleeting_key(key);
+                    entry.notify_of_fleeting_key(key);
                 }
                 store.remove(entry, version.stamp);
                 continue;
             };
-            store.table.note_issued(version.stamp);
+            store.table.record_issued(version.stamp);
             if let Some(value) = edits.whole()
                 && entry.overwrite((version, expires_at), value_type, (0, value))
             {
-                entry.note_fields(value_type, value);
+                entry.record_fields(value_type, value);
                 entry.record_change();
                 continue;
             }
@@ -181,7 +181,7 @@ impl LockedShards<'_> {
             prepaid -= Exchange::new(entry.cell(), bytes, false, grows).values_bytes();
             if let Some(value) = new.shared_value() {
                 let cell = Cell::holding(version, expires_at, key, value.clone());
-                entry.note_fields(value_type, value);
+                entry.record_fields(value_type, value);
                 store.put_cell(entry, cell.of_type(value_type), grows);
                 continue;
             }
@@ -202,7 +202,7 @@ impl LockedShards<'_> {
                 }
                 value => Cell::new(version, expires_at, key, &[], &value),
             };
-            entry.note_fields(value_type, cell.value());
+            entry.record_fields(value_type, cell.value());
             store.put_cell(entry, cell.of_type(value_type), grows);
         }
         // The growth of tables was only estimated, and removed cells have released their memory by themselves.
@@ -233,7 +233,7 @@ impl LockedShards<'_> {
     }
 
     /// Charges the growth of writes that store something. A cache makes room in the shards that are free. If that
-    /// fails, its caller must unlock these and [make room](crate::Cache::try_make_room), which has the last word.
+    /// fails, its caller must unlock these and [make room](crate::cache::pressure::Cache::try_make_room), which has the last word.
     #[inline]
     pub fn charge(&self, bytes: i64, entitlement: Entitlement) -> Result<(), OutOfMemory> {
         let charged = self.store.journal().check_space().and_then(|()| self.store.memory.charge(bytes));

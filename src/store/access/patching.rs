@@ -7,7 +7,7 @@
 
 use crate::cache::evict::Unstored;
 use crate::cell::Cell;
-use crate::cell::segments::{HeldValue, changes_value, resize};
+use crate::cell::segments::{ExternalValue, changes_value, resize};
 use crate::memory::Exchange;
 use crate::table::entry::Entry;
 use crate::table::writer::Exclusive;
@@ -66,9 +66,9 @@ impl Store {
             (cell.version(), cell.value().len() > INLINE_VALUE_BYTES_MAX && !cell.is_sealed());
         let stays_whole = is_long_string
             && !changes_value(patch, cell.value().len())
-            && !cell.held_value().is_some_and(HeldValue::has_readers);
+            && !cell.external_value().is_some_and(ExternalValue::has_readers);
         if stays_whole {
-            let (new, copied_bytes) = match cell.held_value() {
+            let (new, copied_bytes) = match cell.external_value() {
                 Some(value) => (Cell::taking_over(version, expires_at, cell.key(), value.twin()), 0),
                 None => (Cell::new(version, expires_at, cell.key(), &[], cell.value()), cell.value().len()),
             };
@@ -82,7 +82,8 @@ impl Store {
         let taken = entry.take_patched(patch);
         let cell = entry.cell().expect("a patch has a base");
         let (copied_bytes, value) = taken.unwrap_or_else(|| {
-            if let Some(held) = cell.held_value().filter(|held| !changes_value(patch, held.bytes().len())) {
+            if let Some(held) = cell.external_value().filter(|held| !changes_value(patch, held.bytes().len()))
+            {
                 return (0, held.bytes().clone().into());
             }
             let kept = &cell.value()[..cell.value().len().min(patch.new_bytes())];
@@ -90,7 +91,7 @@ impl Store {
             copy.extend_from_slice(kept);
             resize(&mut copy, patch.new_bytes());
             patch.overwrite(&mut copy);
-            (kept.len(), HeldValue::edited(copy))
+            (kept.len(), ExternalValue::edited(copy))
         });
         let new = match is_long(value.bytes()) {
             true => Cell::taking_over(version, expires_at, cell.key(), value),

@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use crate::cell::Cell;
-use crate::config::capture::{HELD_BYTES_LEAST, HELD_SHARE};
+use crate::config::capture::{ALLOCATED_BYTES_LEAST, HELD_SHARE};
 use crate::observe::capture::{Capture, CaptureKind, Captures, Names, Overrun, Owed, ShardState, lock, put};
-use crate::observe::claims::{read, write};
 use crate::observe::flags::Observers;
+use crate::observe::read_sets::{read, write};
 use crate::table::shard::Shard;
-use crate::table::{LockMode, ShardTaken, Table, slept};
+use crate::table::{LockMode, ShardWouldBlock, Table, slept};
 use crate::{CellPage, Store};
 use annulus_core::config::capture::CAPTURES_MAX;
 use annulus_core::encoding::record::Record;
@@ -44,10 +44,10 @@ impl Owed {
 impl Captures {
     /// Gives up the largest of `all` captures if the node holds too much.
     fn keep_to_bound(&self, all: &[Arc<Capture>]) {
-        let bytes_max = all.last().map_or(usize::MAX, |newest| newest.held_bytes_max);
+        let bytes_max = all.last().map_or(usize::MAX, |newest| newest.allocated_bytes_max);
         // What the allocator wastes takes the same room in a container. It may cost half of the bound.
         let excess_bytes = self.excess_bytes.load(Ordering::Relaxed).min(bytes_max / 2);
-        let bytes_max = (bytes_max - excess_bytes).max(HELD_BYTES_LEAST);
+        let bytes_max = (bytes_max - excess_bytes).max(ALLOCATED_BYTES_LEAST);
         if self.of_others.total_bytes() <= bytes_max {
             return;
         }
@@ -71,28 +71,28 @@ impl Table {
         self.captures.keep_to_bound(&all);
     }
 
-    /// Tells the captures that a key may change, while its shard is locked exclusively.
+    /// Notifies the captures that a key may change, while its shard is locked exclusively.
     #[cold]
     pub(crate) fn keep_for_captures(&self, index: usize, key: &[u8], cell: Option<&Cell>) {
         self.each_capture(|capture| capture.keep(index, key, cell));
     }
 
-    /// Tells the captures of a change, under the same lock. A cell that `is_lost` to expiry or eviction was not kept
+    /// Notifies the captures of a change, under the same lock. A cell that `is_lost` to expiry or eviction was not kept
     /// before, and in a ring its loss is no change of its key.
     #[cold]
-    pub(crate) fn tell_captures_of_change(&self, cell: &Cell, is_lost: bool) {
+    pub(crate) fn notify_captures_of_change(&self, cell: &Cell, is_lost: bool) {
         let index = self.shard_of(KeyHash::of(cell.key(), self.seed).token());
         self.each_capture(|capture| {
             if is_lost {
                 capture.keep(index, cell.key(), Some(cell));
             }
             if !is_lost || capture.kind != CaptureKind::Names {
-                capture.note_changed(index, cell.key());
+                capture.record_changed(index, cell.key());
             }
         });
     }
 
-    /// Tells them that these spaces are about to be emptied, while all shards are locked.
+    /// Notifies them that these spaces are about to be emptied, while all shards are locked.
     pub(crate) fn keep_flushed<'s>(
         &self,
         shards: &(impl Iterator<Item = &'s Shard> + Clone),
@@ -121,12 +121,21 @@ pub struct CaptureAccess<'s> {
     pub(crate) store: &'s Store,
 }
 
+impl Store {
+    /// The captures of this store, which read it as it was at one moment.
+    #[inline(always)]
+    #[must_use]
+    pub const fn captures(&self) -> CaptureAccess<'_> {
+        CaptureAccess { store: self }
+    }
+}
+
 impl<'s> CaptureAccess<'s> {
     /// Adds a capture that has not begun a pass; `None` if there are too many.
     #[must_use]
     pub fn add(self, kind: CaptureKind) -> Option<Arc<Capture>> {
         self.end_dropped();
-        let share = |bytes_max| (bytes_max as usize / HELD_SHARE).max(HELD_BYTES_LEAST);
+        let share = |bytes_max| (bytes_max as usize / HELD_SHARE).max(ALLOCATED_BYTES_LEAST);
         let capture = Arc::new(Capture {
             kind,
             shards: (0..self.store.table.shards()).map(|_| Mutex::default()).collect(),
@@ -135,7 +144,7 @@ impl<'s> CaptureAccess<'s> {
             saved: Mutex::default(),
             unsent: Mutex::default(),
             account: self.store.table.captures.of_others.sibling(),
-            held_bytes_max: self.store.memory().bytes_max().map_or(usize::MAX, share),
+            allocated_bytes_max: self.store.memory().bytes_max().map_or(usize::MAX, share),
             is_overrun: AtomicBool::new(false),
         });
         let mut all = write(&self.store.table.captures.all);
@@ -209,14 +218,14 @@ impl<'s> CaptureAccess<'s> {
     /// Like [`begin_pass`](Self::begin_pass), with this lock mode for the shards.
     ///
     /// # Errors
-    /// [`ShardTaken`].
+    /// [`ShardWouldBlock`].
     pub fn try_begin_pass<R>(
         self,
         capture: &Capture,
         is_first: bool,
         lock_mode: LockMode,
         at_moment: impl FnOnce() -> R,
-    ) -> Result<R, ShardTaken> {
+    ) -> Result<R, ShardWouldBlock> {
         let _locked = self.store.read_all_shards(lock_mode)?;
         let spaces = Spaces::from_bits(capture.flushed.swap(0, Ordering::SeqCst));
         if !is_first && !spaces.is_empty() {
@@ -237,13 +246,13 @@ impl<'s> CaptureAccess<'s> {
         }
         capture.next_shard.store(0, Ordering::Relaxed);
         if capture.kind != CaptureKind::Names {
-            self.store.journal().note_all_seen();
+            self.store.journal().record_all_seen();
         }
         Ok(at_moment())
     }
 
     /// The next records of the pass, and whether they are its last: a page that writers have saved, and about
-    /// `bytes_max` bytes of the store. It ends early at a shard that is taken, and may then be empty.
+    /// `bytes_max` bytes of the store. It ends early at a shard that is locked, and may then be empty.
     ///
     /// # Errors
     /// [`Overrun`].

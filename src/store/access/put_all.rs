@@ -49,7 +49,7 @@ impl<R: Rules> Accessor<'_, R> {
                 self.rules.on_collection_end((hash, key), Some(ValueType::String));
             }
             let version = clock.issue_above(entry.last_stamp());
-            store.table.note_issued(version.stamp);
+            store.table.record_issued(version.stamp);
             if entry.overwrite((version, None), ValueType::String, (0, value)) {
                 entry.record_change();
                 continue;

@@ -4,7 +4,7 @@
 //! no other lock of the store.
 
 use crate::observe::flags::Observers;
-use crate::table::{Access, LockMode, Locked, ShardTaken};
+use crate::table::{Access, LockMode, Locked, ShardWouldBlock};
 use crate::{CellCounts, LiveCell, Scanner, Store, live};
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, WallTime};
@@ -20,12 +20,12 @@ impl Store {
     /// Locks the shards of these hashes for reading, at the store's [time](Self::time).
     ///
     /// # Errors
-    /// [`ShardTaken`].
+    /// [`ShardWouldBlock`].
     pub fn read_shards(
         &self,
         hashes: impl Iterator<Item = KeyHash>,
         lock_mode: LockMode,
-    ) -> Result<ReadShards<'_>, ShardTaken> {
+    ) -> Result<ReadShards<'_>, ShardWouldBlock> {
         let locked = self.table.lock_all(hashes, Access::Shared, lock_mode)?;
         Ok(ReadShards { store: self, locked, now: self.time() })
     }
@@ -33,8 +33,8 @@ impl Store {
     /// Locks all shards for reading.
     ///
     /// # Errors
-    /// [`ShardTaken`].
-    pub fn read_all_shards(&self, lock_mode: LockMode) -> Result<ReadShards<'_>, ShardTaken> {
+    /// [`ShardWouldBlock`].
+    pub fn read_all_shards(&self, lock_mode: LockMode) -> Result<ReadShards<'_>, ShardWouldBlock> {
         self.read_shards(self.table.every_shard(), lock_mode)
     }
 
@@ -42,22 +42,22 @@ impl Store {
     /// only if other threads change that number all the time, or are in the middle of a commit.
     ///
     /// # Errors
-    /// [`ShardTaken`].
-    pub fn count_at_once(&self, space: Space, lock_mode: LockMode) -> Result<usize, ShardTaken> {
+    /// [`ShardWouldBlock`].
+    pub fn count_at_once(&self, space: Space, lock_mode: LockMode) -> Result<usize, ShardWouldBlock> {
         // Without a lock, a large program could otherwise commit before it has learnt of this read.
         self.read_sets().on_scan(None);
         let Some(count) = self.table.notes.spaces.steady_values(space) else {
-            return self.read_all_shards(lock_mode).map(|_locked| self.counts_told(space).cells);
+            return self.read_all_shards(lock_mode).map(|_locked| self.counts_for_client(space).cells);
         };
-        self.journal().note_all_seen();
+        self.journal().record_all_seen();
         Ok(count)
     }
 
     /// The numbers of cells for a client, whose reply then waits until every change that they include is saved.
     #[must_use]
-    pub fn counts_told(&self, spaces: impl Into<Spaces>) -> CellCounts {
+    pub fn counts_for_client(&self, spaces: impl Into<Spaces>) -> CellCounts {
         let counts = self.counts(spaces);
-        self.journal().note_all_seen();
+        self.journal().record_all_seen();
         self.read_sets().on_scan(None);
         counts
     }

@@ -8,7 +8,7 @@ use crate::cell::Cell;
 use crate::cell::peer_cell::describe;
 use crate::config::store::SHARDS_PER_PAGE;
 use crate::config::work::PASSED_OVER_MAX;
-use crate::table::{Access, HeldShards, LockMode};
+use crate::table::{Access, LockMode, ShardGuards};
 use crate::{LiveCell, Store, is_live};
 use annulus_core::cells::cell::Cell as PeerCell;
 use annulus_core::space::{IMPORT_KEY, Spaces};
@@ -26,7 +26,7 @@ pub struct ScannedPage {
     pub visited: usize,
     /// Number of cells and shards that were skipped.
     pub passed_over: usize,
-    /// Whether it has ended before a shard that is taken. Then `next` is 0 only if that is the first shard.
+    /// Whether it has ended before a shard that is locked. Then `next` is 0 only if that is the first shard.
     pub is_hindered: bool,
 }
 
@@ -59,7 +59,7 @@ impl Around {
 #[derive(Clone, Copy)]
 pub struct Scanner<'s> {
     store: &'s Store,
-    held: Option<&'s dyn HeldShards>,
+    held: Option<&'s dyn ShardGuards>,
     lock_mode: LockMode,
 }
 
@@ -115,7 +115,7 @@ impl Store {
 
 impl<'s> Scanner<'s> {
     /// A scanner for a thread that has locked all shards.
-    pub(crate) fn holding(store: &'s Store, held: &'s dyn HeldShards) -> Self {
+    pub(crate) fn holding(store: &'s Store, held: &'s dyn ShardGuards) -> Self {
         Self { store, held: Some(held), lock_mode: LockMode::Sleeps }
     }
 
@@ -190,7 +190,7 @@ impl<'s> Scanner<'s> {
             }
         }
         // What was skipped counts too: its removal may not be saved yet.
-        self.store.journal().note_all_seen();
+        self.store.journal().record_all_seen();
         if page.next == CURSOR_END { ScannedPage { next: 0, ..page } } else { page }
     }
 
@@ -258,7 +258,7 @@ impl<'s> Scanner<'s> {
         else {
             return (ScannedPage { next: cursor, visited: 0, passed_over: 0, is_hindered: true }, false);
         };
-        let held = own.as_ref().map(|own| own as &dyn HeldShards).or(self.held);
+        let held = own.as_ref().map(|own| own as &dyn ShardGuards).or(self.held);
         let cells_seen = table.for_each_in(shard, held, spaces, |cells| {
             let mut places: Vec<_> = cells
                 .filter(|&(token, cell)| token.0 >> CURSOR_SHIFT >= cursor && wants(token, &cell))

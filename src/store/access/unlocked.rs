@@ -1,16 +1,16 @@
 //! Reads keys for clients, without a lock where that is possible.
 //!
 //! Invariant: a read takes the lock only for a long value that is edited, for a cell that has expired, while a program
-//! bars readers or may have an exclusive claim on the key, while a woken client has locked the key, and just after a
+//! bars readers or may have an exclusive read set on the key, while a woken client has locked the key, and just after a
 //! listener was switched on. An expired cell needs it because a writer with an earlier time may be about to prolong its
 //! life. Several keys were as they were [read](ReadStamps::read) at one moment if all are unchanged afterwards.
 
 use crate::cell::copying::{CellCopy, CopySpace};
 use crate::cell::{Cell, CellRef};
 use crate::lock_free::grace::{is_simulated, pin};
-use crate::lock_free::undo::Look;
+use crate::lock_free::undo::Sequence;
 use crate::table::unlocked::Seen;
-use crate::table::{LockMode, ShardTaken, slept};
+use crate::table::{LockMode, ShardWouldBlock, slept};
 use crate::{LiveCell, Need, Pinned, Store, is_live};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Version, WallTime};
@@ -18,7 +18,7 @@ use annulus_core::types::{KeyHash, Version, WallTime};
 /// What a read without a lock has found of a key.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadStamp {
-    look: Look,
+    sequence: Sequence,
     /// Its version, or the number of removals in its shard if it is absent.
     state: Result<Version, u32>,
 }
@@ -43,7 +43,7 @@ impl ReadStamps {
         (now, need): (WallTime, Need),
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> Option<R> {
-        let (result, read_stamp) = store.sight(key, (now, need), || true, read)?;
+        let (result, read_stamp) = store.read_stamped(key, (now, need), || true, read)?;
         self.0.push(read_stamp);
         Some(result)
     }
@@ -105,7 +105,7 @@ impl Store {
     /// Does what [`get_prefetched`](Self::get_prefetched) does, with any need and lock mode.
     ///
     /// # Errors
-    /// [`ShardTaken`].
+    /// [`ShardWouldBlock`].
     #[inline(always)]
     pub fn try_get<R>(
         &self,
@@ -113,7 +113,7 @@ impl Store {
         (now, need): (WallTime, Need),
         lock_mode: LockMode,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
-    ) -> Result<R, ShardTaken> {
+    ) -> Result<R, ShardWouldBlock> {
         self.table.before_lock(lock_mode)?;
         self.read_unlocked_or(key, (now, need), read, |read| self.read_locked(key, now, lock_mode, read))
     }
@@ -142,7 +142,7 @@ impl Store {
         now: WallTime,
         lock_mode: LockMode,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
-    ) -> Result<R, ShardTaken> {
+    ) -> Result<R, ShardWouldBlock> {
         self.table.read_counted(key, lock_mode, |cell| {
             read(cell.filter(|cell| self.is_live_now(cell, now)).map(|cell| LiveCell(cell.lend())))
         })
@@ -163,7 +163,7 @@ impl Store {
     /// Passes the key's live cell to `read`, which runs without a lock and without a pin. Returns `None` instead if
     /// the read needs the lock, or if `accept` returns `false` at a moment at which the key is as it was found.
     #[inline(always)]
-    pub fn sight<R>(
+    pub fn read_stamped<R>(
         &self,
         key: (KeyHash, &[u8]),
         (now, need): (WallTime, Need),
@@ -173,17 +173,17 @@ impl Store {
         self.table.let_others_run();
         let mut space = CopySpace::uninit();
         let mut copy = CellCopy::new(&mut space);
-        let (seen, look) = self.table.read_unlocked(key, (&mut copy, need), accept)?;
-        let read_stamp = ReadStamp { look, state: state_of(seen) };
+        let (seen, sequence) = self.table.read_unlocked(key, (&mut copy, need), accept)?;
+        let read_stamp = ReadStamp { sequence, state: state_of(seen) };
         self.is_live_or_absent(seen, now).then(|| (read(seen.ok().map(LiveCell)), read_stamp))
     }
 
-    /// Whether a key has surely been as it was sighted ever since, apart from its expiry.
+    /// Whether a key has surely been as it was at its read stamp ever since, apart from its expiry.
     #[inline]
     #[must_use]
     pub fn is_unchanged(&self, (hash, key): (KeyHash, &[u8]), read_stamp: ReadStamp) -> bool {
         self.table.let_others_run();
-        self.table.is_as_at(hash, read_stamp.look) || self.has_state((hash, key), read_stamp.state)
+        self.table.is_as_at(hash, read_stamp.sequence) || self.has_state((hash, key), read_stamp.state)
     }
 
     #[inline(never)]

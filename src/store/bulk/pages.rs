@@ -8,12 +8,12 @@ use crate::cell::peer_cell::describe;
 use crate::cell::{Cell, CellRef};
 use crate::config::recovery::PAGE_BYTES;
 use crate::config::store::SHARDS_PER_PAGE;
-use crate::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, PAGE_CELLS_MAX};
+use crate::config::streaming::{DIGESTED_CELLS_MAX, DIGESTED_SPAN_BYTES, PAGE_CELLS_MAX};
 use crate::replica::compare::hash_of;
 use crate::{CellPage, Store};
 use annulus_core::cells::cell::Cell as PeerCell;
-use annulus_core::cells::ranges::HeldSpan;
-use annulus_core::config::streaming::HELD_SPANS_MAX;
+use annulus_core::cells::ranges::SpanDigest;
+use annulus_core::config::streaming::SPAN_DIGESTS_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, ValueType, Version};
@@ -30,6 +30,15 @@ fn and_cell(digest: u64, token: Token, cell: &Cell) -> u64 {
 #[derive(Clone, Copy)]
 pub struct BulkReader<'s> {
     pub(crate) store: &'s Store,
+}
+
+impl Store {
+    /// Reads many cells of this store, for snapshots, copies and comparisons.
+    #[inline(always)]
+    #[must_use]
+    pub const fn bulk(&self) -> BulkReader<'_> {
+        BulkReader { store: self }
+    }
 }
 
 impl BulkReader<'_> {
@@ -106,7 +115,7 @@ impl BulkReader<'_> {
     pub fn stream_missing(
         self,
         from: Token,
-        held: &[HeldSpan],
+        held: &[SpanDigest],
         wants: impl Fn(Token) -> bool,
         mut visit: impl FnMut(&[u8], PeerCell<'_>) -> bool,
     ) -> Option<Token> {
@@ -142,7 +151,7 @@ impl BulkReader<'_> {
         let mut cells = Vec::new();
         self.in_order(
             (token, token),
-            HELD_CELLS_MAX,
+            DIGESTED_CELLS_MAX,
             |it| it == token,
             |_, cell| {
                 cells.push(cell.version());
@@ -153,19 +162,19 @@ impl BulkReader<'_> {
     }
 
     /// Digests of the next cells from `from` on whose tokens are wanted, for [`Self::stream_missing`] on another node.
-    pub fn held_spans(self, from: Token, wants: impl Fn(Token) -> bool) -> Vec<HeldSpan> {
-        let (mut spans, mut bytes) = (Vec::<HeldSpan>::new(), 0);
-        let last = self.in_order((from, LAST), HELD_CELLS_MAX, wants, |token, cell| {
-            let open = spans.pop_if(|span| bytes < HELD_SPAN_BYTES || span.last == token);
+    pub fn span_digests(self, from: Token, wants: impl Fn(Token) -> bool) -> Vec<SpanDigest> {
+        let (mut spans, mut bytes) = (Vec::<SpanDigest>::new(), 0);
+        let last = self.in_order((from, LAST), DIGESTED_CELLS_MAX, wants, |token, cell| {
+            let open = spans.pop_if(|span| bytes < DIGESTED_SPAN_BYTES || span.last == token);
             bytes = open.map_or(0, |_| bytes) + cell.key().len() + describe(cell).value().len();
-            spans.push(HeldSpan {
+            spans.push(SpanDigest {
                 last: token,
                 digest: and_cell(open.map_or(0, |span| span.digest), token, cell),
             });
-            spans.len() + 1 < HELD_SPANS_MAX
+            spans.len() + 1 < SPAN_DIGESTS_MAX
         });
         if spans.last().is_none_or(|span| span.last < last) {
-            spans.push(HeldSpan { last, digest: 0 });
+            spans.push(SpanDigest { last, digest: 0 });
         }
         spans
     }
@@ -236,8 +245,8 @@ mod tests {
                 .for_each(|key| put(&receiver, key, (key % period).min(2).into()));
             let (mut sent, mut next) = (BTreeSet::new(), Some(Token(0)));
             while let Some(from) = next {
-                let held = receiver.bulk().held_spans(from, |_| true);
-                assert!(held.len() <= HELD_SPANS_MAX);
+                let held = receiver.bulk().span_digests(from, |_| true);
+                assert!(held.len() <= SPAN_DIGESTS_MAX);
                 next = source.bulk().stream_missing(
                     from,
                     &held,

@@ -5,8 +5,8 @@
 //! what exceeds a lowered limit. [`uses`](super::uses) chooses the keys. Without cache mode nothing here runs. A
 //! replica only chooses keys, which its node then removes from all replicas.
 //!
-//! Taken shards never cause a refusal. An eviction that they block says so, and its write releases its own shards.
-//! It ends with [`ShardTaken`] then, or sleeps on the other shards if it may, and starts again.
+//! Locked shards never cause a refusal. An eviction that they block says so, and its write releases its own shards.
+//! It ends with [`ShardWouldBlock`] then, or sleeps on the other shards if it may, and starts again.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
@@ -17,7 +17,7 @@ use crate::cache::eviction_credits::EvictionCredits;
 use crate::config::cache::{EVICTED_AHEAD_BYTES_MAX, EVICTED_AHEAD_SHARE};
 use crate::config::store::{BLOCKED_SAMPLES_MAX, DOMAINS, LUMP_BYTES};
 use crate::memory::{Exchange, Memory, OutOfMemory};
-use crate::table::{Evictable, LockMode, Search, ShardTaken, Table, sample_number};
+use crate::table::{Evictable, LockMode, Search, ShardWouldBlock, Table, sample_number};
 use annulus_core::cells::Source;
 use annulus_core::config::Eviction;
 use annulus_core::seeded_bug::seeded_bug;
@@ -66,7 +66,7 @@ pub struct Victim {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Unstored {
     Full(OutOfMemory),
-    /// Keys must be evicted for so many bytes, and their shards are taken.
+    /// Keys must be evicted for so many bytes, and their shards are locked.
     EvictionBlocked(i64),
 }
 
@@ -78,7 +78,7 @@ impl From<OutOfMemory> for Unstored {
 }
 
 impl Unstored {
-    /// The limit that was met, for a caller that then unlocks its shards and [makes room](crate::Cache::make_room).
+    /// The limit that was met, for a caller that then unlocks its shards and [makes room](crate::cache::pressure::Cache::make_room).
     pub(crate) const fn limit(self) -> OutOfMemory {
         match self {
             Self::Full(full) => full,
@@ -91,14 +91,14 @@ impl Unstored {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Evicted {
     pub(crate) bytes: i64,
-    /// Whether it has ended early because shards were taken.
+    /// Whether it has ended early because shards were locked.
     is_blocked: bool,
 }
 
 impl Evicted {
-    /// Fails if taken shards have kept it from freeing so many bytes.
-    pub(crate) const fn check(self, bytes: i64) -> Result<(), ShardTaken> {
-        if self.is_blocked && self.bytes < bytes { Err(ShardTaken) } else { Ok(()) }
+    /// Fails if locked shards have kept it from freeing so many bytes.
+    pub(crate) const fn check(self, bytes: i64) -> Result<(), ShardWouldBlock> {
+        if self.is_blocked && self.bytes < bytes { Err(ShardWouldBlock) } else { Ok(()) }
     }
 }
 
@@ -147,7 +147,7 @@ impl Evictor {
     }
 
     /// Counts a key that was removed to make room.
-    pub fn note_evicted(&self) {
+    pub fn record_evicted(&self) {
         self.counts[own_domain()].evicted.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -156,7 +156,7 @@ impl Evictor {
         self.counts.iter().for_each(|counts| counts.evicted.store(0, Ordering::Relaxed));
     }
 
-    pub(crate) fn note_refused(&self, bytes: usize) {
+    pub(crate) fn record_refused(&self, bytes: usize) {
         self.refused_bytes.fetch_max(bytes, Ordering::Relaxed);
     }
 
@@ -196,8 +196,8 @@ impl Evictor {
                 // What other threads have freed for their next writes may suffice.
                 memory.leave_to_domains(0);
                 let Err(error) = memory.exchange(exchange, Source::Client) else { break };
-                seeded_bug!(TakenShardRefusesWrite => evicted.is_blocked = false);
-                evicted.check(bytes).map_err(|ShardTaken| Unstored::EvictionBlocked(bytes))?;
+                seeded_bug!(LockedShardRefusesWrite => evicted.is_blocked = false);
+                evicted.check(bytes).map_err(|ShardWouldBlock| Unstored::EvictionBlocked(bytes))?;
                 if evicted.bytes == 0 {
                     return Err(error.into());
                 }

@@ -18,7 +18,7 @@ use crate::memory::{Exchange, OutOfMemory};
 use crate::observe::flags::Observers;
 use crate::table::shard::Found;
 use crate::table::uses::Uses;
-use crate::table::{Evictable, LockMode, Search, ShardTaken, slept};
+use crate::table::{Evictable, LockMode, Search, ShardWouldBlock, slept};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::config::Eviction;
 use annulus_core::types::KeyHash;
@@ -27,6 +27,15 @@ use annulus_core::types::KeyHash;
 #[derive(Clone, Copy)]
 pub struct Cache<'s> {
     pub(crate) store: &'s Store,
+}
+
+impl Store {
+    /// This store as a cache, which evicts keys at its memory limit.
+    #[inline(always)]
+    #[must_use]
+    pub const fn cache(&self) -> Cache<'_> {
+        Cache { store: self }
+    }
 }
 
 impl<'s> Cache<'s> {
@@ -150,7 +159,7 @@ impl<'s> Cache<'s> {
     #[cold]
     pub fn on_refused(self, key_bytes: usize, value_bytes: usize) {
         if self.evicted_bytes_max().is_some_and(|most| key_bytes + value_bytes <= most) {
-            self.store.evictor.note_refused(cell_bytes(key_bytes, value_bytes, true));
+            self.store.evictor.record_refused(cell_bytes(key_bytes, value_bytes, true));
         }
     }
 
@@ -166,12 +175,12 @@ impl<'s> Cache<'s> {
     /// Does what [`make_room`](Self::make_room) does, with any lock mode.
     ///
     /// # Errors
-    /// The outer error is [`ShardTaken`]: the shards that were free had too few keys, and those may be gone.
+    /// The outer error is [`ShardWouldBlock`]: the shards that were free had too few keys, and those may be gone.
     pub fn try_make_room(
         self,
         bytes: usize,
         lock_mode: LockMode,
-    ) -> Result<Result<(), OutOfMemory>, ShardTaken> {
+    ) -> Result<Result<(), OutOfMemory>, ShardWouldBlock> {
         let bytes = bytes as i64;
         if self.store.evictor.policy() == Eviction::Never || self.store.memory.has_room(bytes) {
             return Ok(Ok(()));
@@ -211,7 +220,7 @@ impl<'s> Cache<'s> {
         hash: KeyHash,
         unstored: Unstored,
         lock_mode: LockMode,
-    ) -> Result<OutOfMemory, ShardTaken> {
+    ) -> Result<OutOfMemory, ShardWouldBlock> {
         match unstored {
             Unstored::Full(full) => return Ok(full),
             Unstored::EvictionBlocked(bytes) if lock_mode == LockMode::Sleeps => {
@@ -222,7 +231,7 @@ impl<'s> Cache<'s> {
             }
             Unstored::EvictionBlocked(_) => {}
         }
-        Err(ShardTaken)
+        Err(ShardWouldBlock)
     }
 
     /// Whether a write of so many bytes would have more keys evicted than an event loop should.
@@ -238,8 +247,8 @@ impl<'s> Cache<'s> {
     /// standalone node may call this.
     ///
     /// # Errors
-    /// [`ShardTaken`], unless it sleeps.
-    pub fn evict_excess(self, lock_mode: LockMode) -> Result<bool, ShardTaken> {
+    /// [`ShardWouldBlock`], unless it sleeps.
+    pub fn evict_excess(self, lock_mode: LockMode) -> Result<bool, ShardWouldBlock> {
         if !self.store.evictor.evicts()
             || self.store.memory().used_bytes() <= self.store.memory.max_in_force().cast_unsigned()
         {

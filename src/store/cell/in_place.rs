@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::copying::{Details, WORD_BYTES};
 use super::{Cell, EXPIRES, HEADER_BYTES, SEALED, Shape, TYPE_SHIFT, Wide};
-use crate::cell::segments::HeldValue;
+use crate::cell::segments::ExternalValue;
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::patch::Difference;
@@ -144,12 +144,12 @@ impl Cell {
     /// or a message shares it. No reader without a lock can begin to share it in between.
     pub(crate) fn is_shared(&self) -> bool {
         self.shape().value_bytes > INLINE_VALUE_BYTES_MAX
-            && (!self.seal() || self.held_value().is_some_and(HeldValue::is_shared))
+            && (!self.seal() || self.external_value().is_some_and(ExternalValue::is_shared))
     }
 
     /// The value, if it lies outside the cell and no reply or message shares the cell. If the caller changes its
     /// length, the cell must be replaced.
-    pub(crate) fn held_value_mut(&mut self) -> Option<&mut HeldValue> {
+    pub(crate) fn external_value_mut(&mut self) -> Option<&mut ExternalValue> {
         let shape = Some(self.shape()).filter(|shape| shape.held && self.seal())?;
         // SAFETY: the shape says that a handle was written there. Readers without a reference do not look at it.
         Some(unsafe { self.base().add(shape.handle_offset()).cast().as_mut() })
@@ -158,9 +158,9 @@ impl Cell {
     /// Frees the value of a retired cell if that lies outside it and nobody shares it. Returns the bytes that are left.
     #[inline]
     pub(crate) fn give_up_value(&mut self) -> usize {
-        match self.held_value_mut() {
+        match self.external_value_mut() {
             Some(value) => {
-                *value = HeldValue::default();
+                *value = ExternalValue::default();
                 self.shape().allocated_bytes()
             }
             None => self.charged_bytes(),
@@ -202,7 +202,7 @@ impl Cell {
         }
         let (base, mut saved_bytes) = (self.base(), 0);
         if before.held {
-            saved_bytes = self.held_value_mut()?.patch(difference)?;
+            saved_bytes = self.external_value_mut()?.patch(difference)?;
         } else {
             // SAFETY: no other thread reads the value of a sealed cell. Both shapes have the same size and offsets, so
             // the new value lies within the allocation, and what it adds is written before it is read. `difference`

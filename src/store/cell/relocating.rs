@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use super::{Cell, HEADER_BYTES, SEALED, Wide, is_in_slab};
 use crate::allocation::domain::in_domain;
 use crate::allocation::slabs::{self, InUse};
-use crate::cell::segments::HeldValue;
+use crate::cell::segments::ExternalValue;
 
 /// What should become of a cell.
 pub(crate) enum Relocation {
@@ -32,7 +32,7 @@ impl Cell {
         // SAFETY: a cell of this size is a block of the slabs.
         let Some(domain) = (unsafe { slabs::destination(old, bytes) })? else { return Ok(Relocation::Stays) };
         let references = if shape.wide { self.wide().references.load(Ordering::Relaxed) } else { 1 };
-        if references & !SEALED != 1 || self.held_value().is_some_and(HeldValue::has_readers) {
+        if references & !SEALED != 1 || self.external_value().is_some_and(ExternalValue::has_readers) {
             return Ok(Relocation::Shared);
         }
         let (new, rest) = (in_domain(domain, || slabs::allocate(bytes)), shape.expiry_offset());
@@ -45,7 +45,7 @@ impl Cell {
                 let references = AtomicU32::new(references);
                 new.add(HEADER_BYTES).cast().write(Wide { references, ..*self.wide() });
             }
-            if let Some(value) = self.held_value() {
+            if let Some(value) = self.external_value() {
                 new.add(shape.handle_offset()).cast().write(value.twin());
             }
         }

@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 
-use crate::cell::held_bytes::{Account, Charge};
+use crate::cell::background_bytes::{Account, Charge};
 use crate::config::capture::VALUE_SEGMENT_BYTES;
 use crate::config::store::SPARE_SHARE;
 use annulus_core::patch::Difference;
@@ -37,7 +37,7 @@ const READERS_MAX: usize = 4;
 
 /// A value that lies outside its cell.
 #[derive(Default)]
-pub(crate) struct HeldValue {
+pub(crate) struct ExternalValue {
     bytes: Bytes,
     /// It is made for the first reader.
     source: OnceLock<Arc<Mutex<Source>>>,
@@ -73,13 +73,13 @@ pub(crate) struct ValueReader {
     number: u64,
 }
 
-impl From<Bytes> for HeldValue {
+impl From<Bytes> for ExternalValue {
     fn from(bytes: Bytes) -> Self {
         Self { bytes, source: OnceLock::new(), is_edited: false }
     }
 }
 
-impl HeldValue {
+impl ExternalValue {
     /// A copy to which a patch was applied.
     pub(crate) fn edited(value: Vec<u8>) -> Self {
         Self { bytes: value.into(), source: OnceLock::new(), is_edited: true }
@@ -150,7 +150,7 @@ impl HeldValue {
     }
 }
 
-impl Drop for HeldValue {
+impl Drop for ExternalValue {
     #[inline(never)]
     fn drop(&mut self) {
         if let Some(source) = self.source.get() {
@@ -293,7 +293,7 @@ pub struct UnreadValue {
 
 impl UnreadValue {
     /// `None` if a reply should share the value whole, which costs no copy as long as nobody changes it.
-    pub(crate) fn of(value: &HeldValue) -> Option<Self> {
+    pub(crate) fn of(value: &ExternalValue) -> Option<Self> {
         let bytes = Some(value.bytes.len()).filter(|bytes| value.is_edited && *bytes >= UNREAD_BYTES_MIN)?;
         let readers = value.source.get().map_or(0, |source| lock(source).readers.len());
         (readers < READERS_MAX).then(|| {
@@ -311,7 +311,7 @@ impl UnreadValue {
 
     /// The memory that is kept for it, and at least its share of the value.
     #[must_use]
-    pub fn held_bytes(&self) -> usize {
+    pub fn allocated_bytes(&self) -> usize {
         self.account.bytes().max(self.share_bytes)
     }
 
@@ -333,7 +333,7 @@ mod tests {
     type Reading = (ValueReader, Vec<u8>);
 
     /// Overwrites, grows or cuts a value as the store does, and its model alike.
-    fn change(value: &mut HeldValue, model: &mut Vec<u8>, random: &mut fastrand::Rng) {
+    fn change(value: &mut ExternalValue, model: &mut Vec<u8>, random: &mut fastrand::Rng) {
         let (mut edits, mut buffer) = (Edits::default(), Vec::new());
         let base = model.clone();
         edits.reset(base.len());
@@ -374,7 +374,7 @@ mod tests {
             println!("seed {seed}");
             let (random, account) = (&mut fastrand::Rng::with_seed(seed), Arc::new(Account::default()));
             let mut model: Vec<u8> = (0..200).collect();
-            let mut value = HeldValue::from(Bytes::from(model.clone()));
+            let mut value = ExternalValue::from(Bytes::from(model.clone()));
             let (mut readings, mut shared) = (Vec::<Reading>::new(), None);
             for _ in 0..300 {
                 let chosen = random.usize(..readings.len().max(1));
@@ -400,7 +400,7 @@ mod tests {
 
     #[test]
     fn an_abandoned_value_is_charged_once_while_any_reader_needs_it() {
-        let (value, node) = (HeldValue::from(Bytes::from(vec![7; 100])), Account::default());
+        let (value, node) = (ExternalValue::from(Bytes::from(vec![7; 100])), Account::default());
         let accounts = [node.sibling(), node.sibling()];
         let [first, second] = accounts.each_ref().map(|account| value.reader(account, 10));
         let charged = || accounts.each_ref().map(|account| account.bytes());

@@ -3,7 +3,7 @@
 //! Invariant: offsets and sizes follow from the lengths of key and value and from the flags. Nothing here touches
 //! memory.
 
-use crate::cell::segments::HeldValue;
+use crate::cell::segments::ExternalValue;
 use annulus_core::cell_size::{EXPIRY_BYTES, HEADER_BYTES, WIDE_BYTES, is_wide, size_class_bytes};
 
 /// The layout of a cell.
@@ -41,14 +41,14 @@ impl Shape {
 
     /// Offset of the handle of such a value.
     pub(super) const fn handle_offset(self) -> usize {
-        self.value_offset().next_multiple_of(align_of::<HeldValue>())
+        self.value_offset().next_multiple_of(align_of::<ExternalValue>())
     }
 
     /// The size of its size class.
     #[inline(always)]
     pub(super) fn allocated_bytes(self) -> usize {
         size_class_bytes(if self.held {
-            self.handle_offset() + size_of::<HeldValue>()
+            self.handle_offset() + size_of::<ExternalValue>()
         } else {
             self.value_offset() + self.value_bytes
         })

@@ -20,8 +20,8 @@ pub(crate) struct Unresolved {
 }
 
 impl Unresolved {
-    /// Notes a lock or record, under the lock of its shard.
-    pub(crate) fn note_stored(&self, key: &[u8]) {
+    /// Records a lock or record, under the lock of its shard.
+    pub(crate) fn on_stored(&self, key: &[u8]) {
         self.stored.fetch_add(1, Ordering::Release);
         self.add(key);
     }

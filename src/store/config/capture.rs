@@ -4,7 +4,7 @@
 /// least so many bytes.
 pub const HELD_SHARE: usize = 2;
 /// See [`HELD_SHARE`].
-pub const HELD_BYTES_LEAST: usize = 16 << 20;
+pub const ALLOCATED_BYTES_LEAST: usize = 16 << 20;
 
 /// Memory that they have freed is not taken for a waste of the allocator at once: each measurement of the resident
 /// memory forgets this fraction of it.

@@ -13,4 +13,4 @@ pub const UNSAVED_BYTES_MAX: usize = 64 << 20;
 pub const CROWDED_BYTES: usize = UNSAVED_BYTES_MAX / 16;
 
 /// The same holds while the replies of so many turns of connections wait on one worker.
-pub const HELD_TURNS_MAX: usize = 4096;
+pub const PENDING_TURNS_MAX: usize = 4096;

@@ -43,7 +43,7 @@ pub const SKIPS_MAX: u8 = 3;
 /// A skipped shard counts as so many slots of a sweep's step.
 pub const SLOTS_PER_SKIP: usize = 32;
 
-/// A search for keys to evict ends when it has skipped so many taken shards …
+/// A search for keys to evict ends when it has skipped so many locked shards …
 pub const SKIPPED_SHARDS_MAX: u32 = 32;
 /// … and an eviction is blocked after so many such searches in a row that have found nothing.
 pub const BLOCKED_SAMPLES_MAX: u32 = 8;

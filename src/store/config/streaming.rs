@@ -4,8 +4,8 @@
 
 /// Bytes of keys and values that one digest covers, approximately. It takes 16 bytes itself, and if one of its cells
 /// differs, all are sent.
-pub const HELD_SPAN_BYTES: usize = 2 << 10;
+pub const DIGESTED_SPAN_BYTES: usize = 2 << 10;
 /// Cells that the sender of a request looks at, approximately …
-pub const HELD_CELLS_MAX: usize = 4 << 10;
+pub const DIGESTED_CELLS_MAX: usize = 4 << 10;
 /// … and those that a source looks at for a page.
-pub const PAGE_CELLS_MAX: usize = 4 * HELD_CELLS_MAX;
+pub const PAGE_CELLS_MAX: usize = 4 * DIGESTED_CELLS_MAX;

@@ -1,11 +1,11 @@
 //! The way of background work through its share of the shards.
 //!
-//! Invariant: a sweeper skips a taken shard without spinning, and that counts towards the bound of its step. A shard
+//! Invariant: a sweeper skips a locked shard without spinning, and that counts towards the bound of its step. A shard
 //! that it has skipped a few times in a row is *overdue*, and a thread that may sleep then waits for it in its queue.
 //! So a bounded number of requests pass the work on a shard.
 
 use crate::config::store::{SKIPS_MAX, SLOTS_PER_SKIP};
-use crate::shard_lock::mode::{LockMode, ShardTaken};
+use crate::shard_lock::mode::{LockMode, ShardWouldBlock};
 
 /// One thread's sweep over its share of the shards.
 #[derive(Debug)]
@@ -76,7 +76,7 @@ impl Sweeper {
         &mut self,
         shards: usize,
         slots_max: usize,
-        mut sweep: impl FnMut(usize, LockMode) -> Result<Step, ShardTaken>,
+        mut sweep: impl FnMut(usize, LockMode) -> Result<Step, ShardWouldBlock>,
     ) -> u64 {
         let share = shards.div_ceil(self.stride);
         self.skips.resize(share, 0);
@@ -102,7 +102,7 @@ impl Sweeper {
         cells
     }
 
-    fn visit(&mut self, sweep: impl FnOnce(usize, LockMode) -> Result<Step, ShardTaken>) -> Step {
+    fn visit(&mut self, sweep: impl FnOnce(usize, LockMode) -> Result<Step, ShardWouldBlock>) -> Step {
         let skips = &mut self.skips[self.next / self.stride];
         let is_overdue = *skips == SKIPS_MAX;
         if self.visits_only_overdue && !is_overdue {
@@ -114,7 +114,7 @@ impl Sweeper {
                 *skips = 0;
                 step
             }
-            Err(ShardTaken) => {
+            Err(ShardWouldBlock) => {
                 *skips = SKIPS_MAX.min(*skips + 1);
                 self.has_overdue |= *skips == SKIPS_MAX;
                 Step { slots: SLOTS_PER_SKIP, cells: 0, stopped: false }

@@ -12,9 +12,9 @@ use crate::cell::{Cell, DeadCellKind};
 use crate::config::store::FREED_AT_ONCE_MAX;
 use crate::expiry::cursor::{Step, Sweeper};
 use crate::memory::Memory;
-use crate::table::spaces::{Taken, TakenBytes};
+use crate::table::spaces::{FlushedBytes, FlushedCells};
 use crate::table::sweeping::Replaced;
-use crate::table::{LockMode, ShardTaken, slept};
+use crate::table::{LockMode, ShardWouldBlock, slept};
 use crate::{Access, Store};
 use annulus_core::notification::KeyEvent;
 use annulus_core::patch::PATCHED_BYTES_ABOVE;
@@ -24,7 +24,7 @@ use annulus_core::types::{Stamp, WallTime};
 
 /// The former content of a cleared store; its memory is freed when it is dropped.
 pub struct Garbage {
-    taken: Vec<Taken>,
+    taken: Vec<FlushedCells>,
     /// The accounts, as long as they count it.
     memory: Option<Arc<Memory>>,
     /// Whether the store has reserved memory for the dead cells of its expiring values, as a replica does.
@@ -37,13 +37,13 @@ impl Garbage {
     /// Number of cells.
     #[must_use]
     pub fn cells(&self) -> usize {
-        self.taken.iter().map(Taken::cells).sum()
+        self.taken.iter().map(FlushedCells::cells).sum()
     }
 
     /// Their size in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        let bytes = self.taken.iter().map(Taken::bytes);
+        let bytes = self.taken.iter().map(FlushedCells::bytes);
         bytes.map(|bytes| usize::try_from(bytes.values + bytes.dead).unwrap_or(0)).sum()
     }
 }
@@ -83,7 +83,7 @@ impl Garbage {
         }
     }
 
-    fn release(&mut self, bytes: &TakenBytes) {
+    fn release(&mut self, bytes: &FlushedBytes) {
         let Some(memory) = &self.memory else { return };
         let advanced = bytes.values.min(self.advance);
         self.advance -= advanced;
@@ -121,7 +121,7 @@ impl Store {
         self.garbage(self.table.take(locked, spaces, |_| {}), 0)
     }
 
-    pub(crate) fn garbage(&self, taken: Vec<Taken>, advance: i64) -> Garbage {
+    pub(crate) fn garbage(&self, taken: Vec<FlushedCells>, advance: i64) -> Garbage {
         let (memory, reserves) = (Some(Arc::clone(&self.memory)), self.memory.reserved_bytes() > 0);
         Garbage { taken, memory, reserves, advance }
     }
@@ -132,11 +132,11 @@ impl Store {
     /// spreading it. When the journal is saved next, the removal survives a loss of power. For the other spaces, the
     /// refusals are those of a restart.
     pub fn flush_replica(&self, spaces: Spaces, latest: WallTime) -> Garbage {
-        self.table.note_issued(Stamp::last_of(latest));
+        self.table.record_issued(Stamp::last_of(latest));
         self.floors.raise_fence(Stamp::last_of(latest));
         self.replica().raise_fence(Stamp::last_of(latest));
         let garbage = self.flush(spaces);
-        self.journal().note_all_relied_on();
+        self.journal().record_all_relied_on();
         garbage
     }
 }
@@ -145,6 +145,15 @@ impl Store {
 #[derive(Clone, Copy)]
 pub struct Expiry<'s> {
     pub(crate) store: &'s Store,
+}
+
+impl Store {
+    /// The removal of the expired keys and fields of this store.
+    #[inline(always)]
+    #[must_use]
+    pub const fn expiry(&self) -> Expiry<'_> {
+        Expiry { store: self }
+    }
 }
 
 impl Expiry<'_> {
@@ -159,7 +168,7 @@ impl Expiry<'_> {
     pub fn sweep(self, sweeper: &mut Sweeper, now: WallTime, slots_max: usize) -> u64 {
         sweeper.advance(self.store.shard_count(), slots_max, |shard, lock_mode| {
             let swept = self.store.table.sweep(shard, now, lock_mode, |cell| {
-                self.note_expired(cell);
+                self.record_expired(cell);
                 true
             })?;
             self.store.memory.release(-swept.bytes);
@@ -169,7 +178,7 @@ impl Expiry<'_> {
 
     /// Records the removal of an expired cell if the log may end with a patch of it. A snapshot that lacks the cell
     /// would otherwise leave that patch without a base. A mirror records every one. Every removal is announced.
-    fn note_expired(self, cell: &Cell) {
+    fn record_expired(self, cell: &Cell) {
         let is_needed = cell.value().len() > PATCHED_BYTES_ABOVE || self.store.journal().records_all_expiry();
         seeded_bug!(ExpiryNotMirrored => let is_needed = cell.value().len() > PATCHED_BYTES_ABOVE);
         if self.store.journal().is_on() && is_needed {
@@ -200,7 +209,7 @@ impl Expiry<'_> {
         before: WallTime,
         cells_max: u32,
         lock_mode: LockMode,
-    ) -> Result<(Replaced, bool), ShardTaken> {
+    ) -> Result<(Replaced, bool), ShardWouldBlock> {
         let hollow = |cell: &Cell, expires_at| {
             seeded_bug!(ExpiredMarkedByOneClock =>
                 return Cell::dead(cell.version(), DeadCellKind::Expired, cell.key()));

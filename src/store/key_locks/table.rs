@@ -113,7 +113,7 @@ impl KeyLocks {
         self.stops_wake_ups.load(Ordering::SeqCst)
     }
 
-    /// Notes that a commit begins which may wake clients. The keys that it wakes rank behind those of earlier ones.
+    /// Records that a commit begins which may wake clients. The keys that it wakes rank behind those of earlier ones.
     pub fn begin_commit(&self) {
         self.commits.fetch_add(1, Ordering::SeqCst);
     }
@@ -132,7 +132,7 @@ impl KeyLocks {
         due.into_iter().for_each(Waker::wake);
     }
 
-    /// Wakes the requests that wait for a claim.
+    /// Wakes the requests that wait for a read set.
     pub(crate) fn wake_others(&self) {
         let mut state = self.state();
         state.wake_others();

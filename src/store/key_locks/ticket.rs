@@ -113,7 +113,7 @@ impl Ticket {
             WouldBlock::Owned(_) => key.is_some_and(|key| key.owner.is_some_and(|it| it != self.number)),
             WouldBlock::AnyWoken => self.locks.idle_since().is_none(),
             WouldBlock::Keyspace => state.keyspace_owners.first().is_some_and(|first| *first < self.number),
-            WouldBlock::Claim(claim) => store.read_sets().lasts(claim),
+            WouldBlock::ReadSet(read_set) => store.read_sets().lasts(read_set),
         };
         if lasts {
             state.wakers.insert(self.number, waker.clone());
@@ -138,8 +138,8 @@ impl Ticket {
     pub fn culprit(&self, cause: Option<WouldBlock>) -> Option<Label> {
         let state = self.locks.state();
         let mut owners = self.hashes.iter().filter_map(|hash| state.keys[&hash.0].owner);
-        let is_claim = matches!(cause, Some(WouldBlock::Claim(_))) && state.owners.len() == 1;
-        let only = state.owners.keys().next().copied().filter(|_| is_claim);
+        let is_read_set = matches!(cause, Some(WouldBlock::ReadSet(_))) && state.owners.len() == 1;
+        let only = state.owners.keys().next().copied().filter(|_| is_read_set);
         state.owners.get(&owners.find(|owner| *owner != self.number).or(only)?)?.clone()
     }
 

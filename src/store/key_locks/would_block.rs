@@ -1,6 +1,6 @@
 //! Why an access to a key was not made.
 
-use crate::{ClaimId, ShardTaken};
+use crate::{ReadSetId, ShardWouldBlock};
 use annulus_core::types::KeyHash;
 
 /// Why an access was not made.
@@ -17,7 +17,7 @@ pub enum WouldBlock {
     /// It would wake a client, and a command about all keys waits for a moment without woken ones.
     Keyspace,
     /// It would outdate the evaluation of a large command.
-    Claim(ClaimId),
+    ReadSet(ReadSetId),
 }
 
 impl WouldBlock {
@@ -28,8 +28,8 @@ impl WouldBlock {
     }
 }
 
-impl From<ShardTaken> for WouldBlock {
-    fn from(_: ShardTaken) -> Self {
+impl From<ShardWouldBlock> for WouldBlock {
+    fn from(_: ShardWouldBlock) -> Self {
         Self::Shard
     }
 }

@@ -65,22 +65,22 @@ impl Sweeps {
     }
 
     /// Counts a cell that is about to be replaced or removed.
-    pub(super) fn note_removed(&mut self, cell: Option<&Cell>) {
+    pub(super) fn record_removed(&mut self, cell: Option<&Cell>) {
         if let Some(cell) = cell.filter(|cell| cell.expires_at().is_some_and(|at| at <= self.until)) {
             self.uncounted_bytes -= cell.charged_bytes() as i64;
         }
     }
 
     /// Counts a cell of so many bytes that replaces the `present` one.
-    pub(super) fn note_stored(&mut self, present: Option<&Cell>, bytes: usize, expires_at: Option<WallTime>) {
-        self.note_removed(present);
+    pub(super) fn on_stored(&mut self, present: Option<&Cell>, bytes: usize, expires_at: Option<WallTime>) {
+        self.record_removed(present);
         if expires_at.is_some_and(|at| at <= self.until) {
             self.uncounted_bytes += bytes as i64;
         }
     }
 
     /// Records that the log has a patch, by which a value may grow much more than the log does.
-    pub(super) fn note_patch(&mut self, grown_bytes: usize) {
+    pub(super) fn on_patch(&mut self, grown_bytes: usize) {
         self.has_met_patch = true;
         self.bytes_left -= grown_bytes as i64;
     }

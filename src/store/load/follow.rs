@@ -45,7 +45,7 @@ impl<'s> Loader<'s> {
     /// Ends a batch. Also returns the cells that flushes have removed.
     #[must_use]
     pub fn pause(self) -> (Followed, Vec<Garbage>) {
-        self.store.table.note_issued(self.latest);
+        self.store.table.record_issued(self.latest);
         let garbage = match self.purpose {
             Purpose::Following { garbage, .. } => garbage,
             _ => Vec::new(),
@@ -81,7 +81,7 @@ impl Followed {
 
     /// Has new cells get versions above all that a primary has issued, when this node becomes the primary.
     pub fn end(&mut self, store: &Store) {
-        store.table.note_latest(std::mem::take(self).latest);
+        store.table.record_latest(std::mem::take(self).latest);
     }
 }
 
@@ -118,6 +118,6 @@ impl<'s> Loading<'s> {
     /// would take them for the state of an earlier time.
     pub fn assume_removals_before(self, time: WallTime) {
         seeded_bug!(CopyUndated => return);
-        self.store.table.notes.note_issued(0, Stamp::at(time));
+        self.store.table.notes.record_issued(0, Stamp::at(time));
     }
 }

@@ -71,8 +71,8 @@ impl Loading<'_> {
         if journal.is_on() {
             journal.record_dropped(hash, key, until);
         }
-        entry.note_written();
-        entry.note_fields(new.value_type(), new.value());
+        entry.record_written();
+        entry.record_fields(new.value_type(), new.value());
         self.store.put_cell(entry, new, growth);
         journal.end_together();
         Ok(())

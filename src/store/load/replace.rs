@@ -18,9 +18,9 @@ impl Loading<'_> {
         let Some(content) = content else { return self.store.remove(entry, version.stamp) };
         let (new, growth) = (cell_of(key, &PeerCell { version, content }), entry.growth_bytes());
         self.store.memory.charge_anyway(charged(&new) - entry.cell().map_or(0, charged) + growth);
-        self.store.table.note_issued(version.stamp);
-        entry.note_written();
-        entry.note_fields(new.value_type(), new.value());
+        self.store.table.record_issued(version.stamp);
+        entry.record_written();
+        entry.record_fields(new.value_type(), new.value());
         self.store.put_cell(entry, new, growth);
     }
 }

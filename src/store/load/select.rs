@@ -18,7 +18,7 @@ pub enum Wanted {
     Value,
 }
 
-/// Tells that for each stored key.
+/// Notifies that for each stored key.
 pub type KeyFilter<'f> = &'f (dyn Fn(&[u8]) -> Wanted + Sync);
 
 /// The record of a key of which only the [name](Wanted::Name) is wanted.

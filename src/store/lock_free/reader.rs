@@ -5,7 +5,7 @@
 #![allow(unsafe_code)]
 
 use super::slots::{Published, View};
-use super::undo::{Before, Look, Mark, Miss};
+use super::undo::{Before, Miss, SeqLock, Sequence};
 use super::word::{Word, pointer};
 
 /// The steps that a reader has, and those that another try costs. It then takes the lock, so that one long commit in a
@@ -37,36 +37,36 @@ impl<W> Copy for Met<'_, W> {}
 /// As for [`read`].
 #[inline(always)]
 pub unsafe fn read_quiet<W: Word, T>(
-    (mark, published): (&Mark<W>, &Published<W>),
+    (seq_lock, published): (&SeqLock<W>, &Published<W>),
     key: (u64, impl Fn(u64) -> bool),
     copy: impl FnOnce(Option<Met<'_, W>>) -> T,
-) -> Option<(T, Look)> {
-    let look = mark.quiet_look()?;
+) -> Option<(T, Sequence)> {
+    let sequence = seq_lock.quiet_sequence()?;
     // SAFETY: the caller's promise covers the view.
     let copied = copy(find(unsafe { published.view() }, key));
-    mark.lasts(look).then_some((copied, look))
+    seq_lock.lasts(sequence).then_some((copied, sequence))
 }
 
 /// Passes the key's cell to `copy`, until what that has read was not changed meanwhile. Returns `None` if the reader
 /// must take the lock.
 ///
 /// # Safety
-/// The mark and the view belong to one shard. Nothing that a writer retires after the call has begun is freed before
+/// The seqlock and the view belong to one shard. Nothing that a writer retires after the call has begun is freed before
 /// it ends.
 #[inline(always)]
 pub unsafe fn read<W: Word, T>(
-    (mark, published): (&Mark<W>, &Published<W>),
+    (seq_lock, published): (&SeqLock<W>, &Published<W>),
     (hash, is_key): (u64, impl Fn(u64) -> bool + Copy),
     mut copy: impl FnMut(Option<Met<'_, W>>) -> T,
-) -> Option<(T, Look)> {
+) -> Option<(T, Sequence)> {
     let mut steps = STEPS_MAX;
     loop {
         // SAFETY: the caller's promise covers the records and the views.
-        match unsafe { meet((mark, published), (hash, is_key), &mut steps) } {
-            Ok((met, look)) => {
+        match unsafe { meet((seq_lock, published), (hash, is_key), &mut steps) } {
+            Ok((met, sequence)) => {
                 let copied = copy(met);
-                if mark.lasts(look) {
-                    return Some((copied, look));
+                if seq_lock.lasts(sequence) {
+                    return Some((copied, sequence));
                 }
             }
             Err(Miss::Changed) => {}
@@ -78,20 +78,20 @@ pub unsafe fn read<W: Word, T>(
 
 #[inline(always)]
 unsafe fn meet<'w, W: Word>(
-    (mark, published): (&Mark<W>, &Published<W>),
+    (seq_lock, published): (&SeqLock<W>, &Published<W>),
     (hash, is_key): (u64, impl Fn(u64) -> bool + Copy),
     steps: &mut usize,
-) -> Result<(Option<Met<'w, W>>, Look), Miss> {
+) -> Result<(Option<Met<'w, W>>, Sequence), Miss> {
     // SAFETY: as for `read`. A record of a view has the address of one that was published when the commit began.
     unsafe {
-        let look = mark.look()?;
-        let view = match mark.before(look, (hash, is_key), steps)? {
+        let sequence = seq_lock.sequence()?;
+        let view = match seq_lock.before(sequence, (hash, is_key), steps)? {
             None => published.view(),
             Some(Before::View(view)) => pointer::<View<W>>(view).as_ref(),
-            Some(Before::Absent(_)) => return Ok((None, look)),
-            Some(Before::Cell(word, saved)) => return Ok((Some(Met { word, slot: None, saved }), look)),
+            Some(Before::Absent(_)) => return Ok((None, sequence)),
+            Some(Before::Cell(word, saved)) => return Ok((Some(Met { word, slot: None, saved }), sequence)),
         };
-        Ok((find(view, (hash, is_key)), look))
+        Ok((find(view, (hash, is_key)), sequence))
     }
 }
 

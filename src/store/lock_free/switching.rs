@@ -12,17 +12,17 @@ static IS_USED: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
     static SWITCH: Cell<Option<fn()>> = const { Cell::new(None) };
-    static IS_TAKEN: Cell<Option<fn() -> bool>> = const { Cell::new(None) };
+    static IS_LOCKED: Cell<Option<fn() -> bool>> = const { Cell::new(None) };
 }
 
 /// Has this thread ask `is_taken` whether a try of a lock shall fail. No simulated thread ever meets a real holder.
 pub fn set_contention(is_taken: Option<fn() -> bool>) {
-    IS_TAKEN.set(is_taken);
+    IS_LOCKED.set(is_taken);
 }
 
 #[cold]
-pub(crate) fn feigns_taken() -> bool {
-    IS_TAKEN.get().is_some_and(|is_taken| is_taken())
+pub(crate) fn feigns_locked() -> bool {
+    IS_LOCKED.get().is_some_and(|is_taken| is_taken())
 }
 
 /// Has this thread call `switch` at each such point of any store.

@@ -1,12 +1,14 @@
 //! Keeps the state from before a commit readable until the commit takes effect, with a single store.
 //!
-//! Invariant: before a writer changes a slot or a cell, it adds an undo record to the *mark* of the shard, and raises
-//! the mark's count. A reader uses the records until the commit is shown, and accepts what it has read only if the
-//! count is still the same. So it reads again only when a writer has made progress. The memory of records is reused
-//! without regard to readers, who check the count before they follow an address that they have found there.
+//! Invariant: before a writer changes a slot or a cell, it adds an undo record to the *sequence lock* (seqlock) of the
+//! shard, and raises the seqlock's count. A reader uses the records until the commit is shown, and accepts what it has
+//! read only if the count is still the same. So it reads again only when a writer has made progress. The memory of
+//! records is reused without regard to readers, who check the count before they follow an address that they have found
+//! there.
 //!
 //! ```text
-//! mark: count, newest ─► record: earlier | hash | length, flag | cell | words that are overwritten ─► earlier record
+//! seqlock: count, newest ─► record: earlier | hash | length, flag | cell | words that are overwritten ─► earlier
+//! record
 //!                                                         └─► whether the commit is shown
 //! ```
 #![allow(unsafe_code)]
@@ -38,24 +40,24 @@ pub enum Before<'w, W> {
     View(u64),
 }
 
-/// Tells the readers of a shard about its changes.
+/// The sequence lock of a shard, which tells its readers about its changes.
 #[derive(Default)]
 #[repr(align(16))]
-pub struct Mark<W> {
+pub struct SeqLock<W> {
     count: W,
     newest: W,
 }
 
-/// A state of a shard: two equal looks mean that readers have seen no change in between.
+/// A state of a shard: two equal sequences mean that readers have seen no change in between.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Look {
+pub struct Sequence {
     count: u64,
     /// The newest record of a commit that is not shown yet, or 0.
     pending: u64,
 }
 
-impl Look {
-    /// Whether no commit was under way, so that the state has stayed while the mark [lasts](Mark::lasts).
+impl Sequence {
+    /// Whether no commit was under way, so that the state has stayed while the sequence [lasts](SeqLock::lasts).
     #[inline]
     #[must_use]
     pub const fn is_quiet(self) -> bool {
@@ -72,7 +74,7 @@ pub enum Miss {
     Barred,
 }
 
-impl<W: Word> Mark<W> {
+impl<W: Word> SeqLock<W> {
     /// Whether a commit is under way in the shard.
     #[inline]
     pub fn is_open(&self) -> bool {
@@ -81,8 +83,8 @@ impl<W: Word> Mark<W> {
 
     /// Begins a read, unless a commit is under way.
     #[inline(always)]
-    pub fn quiet_look(&self) -> Option<Look> {
-        Some(Look { count: self.count.load(Acquire), pending: 0 }).filter(|look| look.is_quiet())
+    pub fn quiet_sequence(&self) -> Option<Sequence> {
+        Some(Sequence { count: self.count.load(Acquire), pending: 0 }).filter(|sequence| sequence.is_quiet())
     }
 
     /// Begins a read in any case.
@@ -91,73 +93,77 @@ impl<W: Word> Mark<W> {
     /// [`Miss`].
     ///
     /// # Safety
-    /// No page of records that was in use at this call or later is dropped while the look is used.
+    /// No page of records that was in use at this call or later is dropped while the sequence is used.
     #[inline(always)]
-    pub unsafe fn look(&self) -> Result<Look, Miss> {
+    pub unsafe fn sequence(&self) -> Result<Sequence, Miss> {
         let count = self.count.load(Acquire);
         // SAFETY: the caller's promise is passed on.
-        if count & OPEN == 0 { Ok(Look { count, pending: 0 }) } else { unsafe { self.look_at_commit(count) } }
+        if count & OPEN == 0 {
+            Ok(Sequence { count, pending: 0 })
+        } else {
+            unsafe { self.look_at_commit(count) }
+        }
     }
 
     #[cold]
-    unsafe fn look_at_commit(&self, count: u64) -> Result<Look, Miss> {
+    unsafe fn look_at_commit(&self, count: u64) -> Result<Sequence, Miss> {
         if count & BARRED != 0 {
             return Err(Miss::Barred);
         }
-        let look = Look { count, pending: self.newest.load(Acquire) };
-        // SAFETY: the mark is open, so `newest` was a record at some time since the count was read.
-        let [_, _, length, _] = unsafe { self.head(look, look.pending) }?;
+        let sequence = Sequence { count, pending: self.newest.load(Acquire) };
+        // SAFETY: the seqlock is open, so `newest` was a record at some time since the count was read.
+        let [_, _, length, _] = unsafe { self.head(sequence, sequence.pending) }?;
         // SAFETY: the record names the first word of a first page, and those are never dropped.
         let is_shown = unsafe { &*pointer::<W>(length & ((1 << ADDRESS_BITS) - 1)) }.load(Acquire) != 0;
-        Ok(if is_shown { Look { count, pending: 0 } } else { look })
+        Ok(if is_shown { Sequence { count, pending: 0 } } else { sequence })
     }
 
-    /// Whether all that was read since the look belongs to its state.
+    /// Whether all that was read since the sequence was read belongs to its state.
     #[inline(always)]
-    pub fn lasts(&self, look: Look) -> bool {
+    pub fn lasts(&self, sequence: Sequence) -> bool {
         W::fence(Acquire);
-        self.count.load(Relaxed) == look.count
+        self.count.load(Relaxed) == sequence.count
     }
 
-    /// The first words of a record that the look has led to.
-    unsafe fn head(&self, look: Look, record: u64) -> Result<[u64; HEAD_WORDS], Miss> {
+    /// The first words of a record that the sequence has led to.
+    unsafe fn head(&self, sequence: Sequence, record: u64) -> Result<[u64; HEAD_WORDS], Miss> {
         // SAFETY: the caller knows that its page exists. It may have other contents by now.
         let head = unsafe { &*pointer::<[W; HEAD_WORDS]>(record) }.each_ref().map(|word| word.load(Relaxed));
-        if self.lasts(look) { Ok(head) } else { Err(Miss::Changed) }
+        if self.lasts(sequence) { Ok(head) } else { Err(Miss::Changed) }
     }
 
-    /// What a key was before the pending commit of a look; `None` if that has not changed it. Each record takes one of
-    /// the `steps`.
+    /// What a key was before the pending commit of a sequence; `None` if that has not changed it. Each record takes one
+    /// of the `steps`.
     ///
     /// # Errors
     /// [`Miss`]. The reader is barred when the steps are used up.
     ///
     /// # Safety
-    /// As for [`look`](Self::look), which has returned this look.
+    /// As for [`sequence`](Self::sequence), which has returned this sequence.
     #[inline(always)]
     pub unsafe fn before<'w>(
         &self,
-        look: Look,
+        sequence: Sequence,
         (hash, is_key): (u64, impl Fn(u64) -> bool),
         steps: &mut usize,
     ) -> Result<Option<Before<'w, W>>, Miss> {
         // SAFETY: the caller's promise is passed on.
-        if look.pending == 0 { Ok(None) } else { unsafe { self.search(look, hash, &is_key, steps) } }
+        if sequence.pending == 0 { Ok(None) } else { unsafe { self.search(sequence, hash, &is_key, steps) } }
     }
 
     #[cold]
     unsafe fn search<'w>(
         &self,
-        look: Look,
+        sequence: Sequence,
         hash: u64,
         is_key: &dyn Fn(u64) -> bool,
         steps: &mut usize,
     ) -> Result<Option<Before<'w, W>>, Miss> {
-        let (mut record, mut oldest) = (look.pending, None);
+        let (mut record, mut oldest) = (sequence.pending, None);
         while record != 0 {
             *steps = steps.checked_sub(1).ok_or(Miss::Barred)?;
-            // SAFETY: the look has led to it.
-            let [earlier, own_hash, length, word] = unsafe { self.head(look, record) }?;
+            // SAFETY: the sequence has led to it.
+            let [earlier, own_hash, length, word] = unsafe { self.head(sequence, record) }?;
             match length >> ADDRESS_BITS {
                 WAS_VIEW => oldest = Some(Before::View(word)),
                 _ if own_hash != hash || !is_key(word) => {}
@@ -182,7 +188,7 @@ impl<W: Word> Mark<W> {
         W::fence(Release);
     }
 
-    /// Has readers take the lock until the mark is closed. Returns whether that has opened it.
+    /// Has readers take the lock until the seqlock is closed. Returns whether that has opened it.
     pub fn bar(&self) -> bool {
         let count = self.count.load(Relaxed);
         self.raise(count | OPEN | BARRED);
@@ -215,9 +221,9 @@ impl<W: Word> Undo<W> {
         Self { first, further: Vec::new(), used: 1, used_of_last: 0 }
     }
 
-    /// Adds a record to a shard that the caller has locked exclusively. Returns whether that has opened its mark.
+    /// Adds a record to a shard that the caller has locked exclusively. Returns whether that has opened its seqlock.
     #[inline(always)]
-    pub fn save(&mut self, mark: &Mark<W>, hash: u64, before: &Before<'_, W>) -> bool {
+    pub fn save(&mut self, seq_lock: &SeqLock<W>, hash: u64, before: &Before<'_, W>) -> bool {
         let (length, word, words) = match *before {
             Before::Absent(word) => (WAS_ABSENT, word, &[][..]),
             Before::Cell(word, words) => (words.len() as u64, word, words),
@@ -231,13 +237,13 @@ impl<W: Word> Undo<W> {
             }
             None => self.in_further_page(length_of_record),
         };
-        let count = mark.count.load(Relaxed);
-        let earlier = if count & OPEN == 0 { 0 } else { mark.newest.load(Relaxed) };
+        let count = seq_lock.count.load(Relaxed);
+        let earlier = if count & OPEN == 0 { 0 } else { seq_lock.newest.load(Relaxed) };
         let head = [earlier, hash, length << ADDRESS_BITS | address(first.as_ptr()), word];
         record.iter().zip(head).for_each(|(to, word)| to.store(word, Relaxed));
         record[HEAD_WORDS..].iter().zip(words).for_each(|(to, word)| to.store(word.load(Relaxed), Relaxed));
-        mark.newest.store(address(record.as_ptr()), Release);
-        mark.raise(count | OPEN);
+        seq_lock.newest.store(address(record.as_ptr()), Release);
+        seq_lock.raise(count | OPEN);
         count & OPEN == 0
     }
 
@@ -258,7 +264,7 @@ impl<W: Word> Undo<W> {
         self.first[0].store(1, Release);
     }
 
-    /// Begins the next commit, after all marks were closed. Further pages go to `retire`: readers may be in them.
+    /// Begins the next commit, after all seqlocks were closed. Further pages go to `retire`: readers may be in them.
     #[inline(always)]
     pub fn reset(&mut self, retire: impl FnMut(Vec<W>)) {
         self.first[0].store(0, Relaxed);

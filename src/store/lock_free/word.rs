@@ -1,4 +1,4 @@
-//! The atomic number of which slots, marks and undo records consist.
+//! The atomic number of which slots, seqlocks and undo records consist.
 
 use std::sync::atomic::{self, AtomicU64, Ordering};
 

@@ -10,6 +10,15 @@ pub struct StoreMemory<'s> {
     pub(crate) store: &'s Store,
 }
 
+impl Store {
+    /// The memory of this store: its limits, what is in use, and the reserve.
+    #[inline(always)]
+    #[must_use]
+    pub const fn memory(&self) -> StoreMemory<'_> {
+        StoreMemory { store: self }
+    }
+}
+
 impl StoreMemory<'_> {
     /// The memory limit in bytes; `None`: no limit.
     #[must_use]
@@ -45,7 +54,7 @@ impl StoreMemory<'_> {
         let bytes = bytes.saturating_sub(self.retired_bytes());
         self.store
             .memory
-            .note_resident_bytes(bytes, is_replica && self.store.evictor.policy() != Eviction::Never)
+            .on_resident_bytes(bytes, is_replica && self.store.evictor.policy() != Eviction::Never)
     }
 
     /// Bytes of values and tables.

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use crate::cell::Cell;
-use crate::cell::held_bytes::Account;
+use crate::cell::background_bytes::Account;
 use crate::config::capture::{NAME_BYTES, SAVED_PAGE_BYTES};
 use crate::observe::cell_page::{CellPage, RECORD_HEAD_BYTES_MAX};
 use annulus_core::encoding::record::Record;
@@ -68,7 +68,7 @@ pub struct Capture {
     /// The memory of its names and its pages.
     pub(crate) account: Arc<Account>,
     /// The bound for the whole node when it was made.
-    pub(crate) held_bytes_max: usize,
+    pub(crate) allocated_bytes_max: usize,
     pub(crate) is_overrun: AtomicBool,
 }
 
@@ -173,7 +173,7 @@ impl Capture {
         }
     }
 
-    pub(crate) fn note_changed(&self, shard: usize, key: &[u8]) {
+    pub(crate) fn record_changed(&self, shard: usize, key: &[u8]) {
         if self.kind != CaptureKind::Once && Space::of(key).0.is_database() {
             self.add(&mut lock(&self.shards[shard]).changed, key);
         }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cell::Cell;
-use crate::cell::held_bytes::{Account, Charge};
+use crate::cell::background_bytes::{Account, Charge};
 use crate::cell::peer_cell::describe;
 use crate::cell::segments::ValueReader;
 use crate::cell::sharing::is_long;
@@ -62,7 +62,7 @@ impl CellPage {
 
     /// Adds a cell, under the lock of its shard.
     pub(crate) fn push_cell(&mut self, cell: &Cell) {
-        let long = cell.held_value().filter(|value| is_long(value.bytes()));
+        let long = cell.external_value().filter(|value| is_long(value.bytes()));
         let reader = long.map(|value| value.reader(self.charge.account(), VALUE_SEGMENT_BYTES));
         self.push_with(&Record::Stored { key: cell.key(), cell: describe(cell) }, reader);
     }

@@ -16,7 +16,7 @@ impl Observers {
     pub(crate) const TRACKING: Self = Self(2);
     /// The counts of uses in cache mode.
     pub(crate) const USES: Self = Self(4);
-    pub(crate) const CLAIMS: Self = Self(8);
+    pub(crate) const READ_SETS: Self = Self(8);
     pub(crate) const CAPTURES: Self = Self(16);
     pub(crate) const ABSENCES: Self = Self(32);
     pub(crate) const TIMED_HASHES: Self = Self(64);
@@ -27,12 +27,12 @@ impl Observers {
 
     /// Those that learn of a key as soon as a command looks at it.
     pub(crate) const OF_LOOKUPS: Self =
-        Self(Self::JOURNAL.0 | Self::USES.0 | Self::CLAIMS.0 | Self::CAPTURES.0);
+        Self(Self::JOURNAL.0 | Self::USES.0 | Self::READ_SETS.0 | Self::CAPTURES.0);
     /// A value that is overwritten in place creates no key, and neither gains nor loses its expiring fields.
     pub(crate) const OF_OVERWRITES: Self = Self(Self::OF_LOOKUPS.0 | Self::TRACKING.0);
     /// Those that concern a read without a lock.
     pub(crate) const OF_UNLOCKED_READS: Self =
-        Self(Self::USES.0 | Self::CLAIMS.0 | Self::NEW_LISTENER.0 | Self::KEY_LOCKS.0);
+        Self(Self::USES.0 | Self::READ_SETS.0 | Self::NEW_LISTENER.0 | Self::KEY_LOCKS.0);
     pub(crate) const ALL: Self = Self(!Self::KEY_LOCKS.0);
 }
 

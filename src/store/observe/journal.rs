@@ -355,15 +355,15 @@ impl Journal {
 
     /// Records whether the disk is full; returns whether it was.
     pub fn set_full(&self, is_full: bool) -> bool {
-        self.note_disks(OWN_DISK, is_full)
+        self.record_disks(OWN_DISK, is_full)
     }
 
     /// The same for the disks of followers that a majority needs.
     pub fn set_followers_full(&self, are_full: bool) -> bool {
-        self.note_disks(NEEDED_DISKS, are_full)
+        self.record_disks(NEEDED_DISKS, are_full)
     }
 
-    fn note_disks(&self, disks: u8, are_full: bool) -> bool {
+    fn record_disks(&self, disks: u8, are_full: bool) -> bool {
         let were_full = self.full_disks.load(Ordering::Relaxed) & disks != 0;
         match (were_full, are_full) {
             (false, true) => _ = self.full_disks.fetch_or(disks, Ordering::Relaxed),
@@ -420,7 +420,7 @@ impl Journal {
         let number = self.next_removal();
         self.record(KeyHash(0), number, &Record::Cleared { until, number, spaces }, Shareable(None));
         // Any key may be gone.
-        self.keys.get().into_iter().for_each(|keys| keys.note_all(self.last()));
+        self.keys.get().into_iter().for_each(|keys| keys.record_all(self.last()));
     }
 
     /// The number of a removal. Shards' locks order it and the records of the same key.
@@ -454,16 +454,16 @@ impl Journal {
             });
         } else {
             let mut domain = self.open_domain();
-            self.note_length(&domain);
+            self.record_length(&domain);
             domain.records.push_after(removals, record, shareable);
             let group = domain.group;
             drop(domain);
-            self.note_group(hash, group);
+            self.record_group(hash, group);
         }
     }
 
-    /// Notes whether what was recorded before is too much. One long value is no sign of a slow disk.
-    fn note_length(&self, domain: &Domain) {
+    /// Records whether what was recorded before is too much. One long value is no sign of a slow disk.
+    fn record_length(&self, domain: &Domain) {
         if domain.records.bytes() > CROWDED_BYTES {
             self.is_crowded.store(true, Ordering::Relaxed);
             if domain.records.bytes() > UNSAVED_BYTES_MAX {
@@ -472,15 +472,15 @@ impl Journal {
         }
     }
 
-    /// Whether so much waits for the saver that clients should slow down.
+    /// Whether so much waits for the log writer that clients should slow down.
     #[inline]
     pub fn is_crowded(&self) -> bool {
         self.is_crowded.load(Ordering::Relaxed)
     }
 
-    fn note_group(&self, hash: KeyHash, group: u64) {
+    fn record_group(&self, hash: KeyHash, group: u64) {
         if let Some(keys) = self.keys.get() {
-            keys.note(hash, group);
+            keys.record(hash, group);
         }
         if self.last.load(Ordering::Relaxed) < group {
             self.last.fetch_max(group, Ordering::Release);
@@ -490,7 +490,7 @@ impl Journal {
 
     /// Records that an operation of this thread has seen a key: its answer must wait until that is saved.
     #[inline]
-    pub(crate) fn note_seen(&self, hash: KeyHash) {
+    pub(crate) fn record_seen(&self, hash: KeyHash) {
         if self.is_on() {
             self.wait_for_key(hash);
         }
@@ -502,7 +502,7 @@ impl Journal {
 
     /// The same for an operation that has seen many keys.
     #[inline]
-    pub fn note_all_seen(&self) {
+    pub fn record_all_seen(&self) {
         if self.is_on() {
             self.wait_for(self.last());
         }
@@ -511,7 +511,7 @@ impl Journal {
     /// The same for an operation whose answer lets other nodes forget something, or is durable: everything that it has
     /// seen must survive a loss of power.
     #[inline]
-    pub fn note_all_relied_on(&self) {
+    pub fn record_all_relied_on(&self) {
         if self.syncs_later.load(Ordering::Relaxed) {
             self.begin_synced_group();
         }
@@ -686,12 +686,12 @@ impl Journal {
             return;
         }
         let mut domain = self.open_domain();
-        self.note_length(&domain);
+        self.record_length(&domain);
         domain.records.append(records);
         let group = domain.group;
         drop(domain);
         records.clear();
-        hashes.drain(..).for_each(|hash| self.note_group(hash, group));
+        hashes.drain(..).for_each(|hash| self.record_group(hash, group));
         hashes.shrink_to(KEPT_HASHES_MAX);
     }
 }
@@ -731,18 +731,18 @@ mod tests {
         journal.begin(7);
         journal.record_dropped(one, b"one", Stamp(1));
         assert_eq!((journal.take_awaited(), journal.take_awaited()), (Some(8), None));
-        journal.note_seen(other);
+        journal.record_seen(other);
         assert_eq!(journal.take_awaited(), None);
-        journal.note_seen(one);
+        journal.record_seen(one);
         assert_eq!(journal.take_awaited(), Some(8));
         let mut records = array::from_fn(|_| Records::default());
         assert_eq!(journal.take(&mut records), Some(8));
         journal.record_dropped(other, b"other", Stamp(1));
         assert_eq!(journal.take_awaited(), Some(9));
-        journal.note_all_seen();
+        journal.record_all_seen();
         assert_eq!(journal.take_awaited(), Some(9));
         journal.set_saved(8);
-        journal.note_seen(one);
+        journal.record_seen(one);
         assert_eq!(journal.take_awaited(), None);
         assert_eq!(keys(&records), [b"one"]);
         records.iter_mut().for_each(Records::clear);

@@ -7,7 +7,7 @@ pub(crate) mod announcements;
 pub(crate) mod capture;
 pub(crate) mod cell_page;
 pub(crate) mod changes;
-pub(crate) mod claims;
 pub(crate) mod flags;
 pub(crate) mod journal;
+pub(crate) mod read_sets;
 pub(crate) mod unsaved_keys;

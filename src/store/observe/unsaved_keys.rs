@@ -38,8 +38,8 @@ impl UnsavedKeys {
         &self.0[hash.0 as usize % KEY_BUCKETS]
     }
 
-    /// Notes a change of a key, under the lock of its shard. The other keys of its bucket may be in other shards.
-    pub(crate) fn note(&self, hash: KeyHash, group: u64) {
+    /// Records a change of a key, under the lock of its shard. The other keys of its bucket may be in other shards.
+    pub(crate) fn record(&self, hash: KeyHash, group: u64) {
         let Bucket { named, of_any } = self.bucket(hash);
         if group > NAMED_GROUP_MAX {
             of_any.fetch_max(group, Ordering::Release);
@@ -56,8 +56,8 @@ impl UnsavedKeys {
         });
     }
 
-    /// Notes a change of all keys.
-    pub(crate) fn note_all(&self, group: u64) {
+    /// Records a change of all keys.
+    pub(crate) fn record_all(&self, group: u64) {
         self.0.iter().for_each(|bucket| _ = bucket.of_any.fetch_max(group, Ordering::Release));
     }
 
@@ -94,17 +94,17 @@ mod tests {
     fn a_key_counts_for_its_neighbours_only_when_it_is_displaced() {
         let (keys, [one, other, _]) = (UnsavedKeys::new(), neighbours());
         let groups = || neighbours().map(|hash| keys.last_group(hash));
-        keys.note(one, 7);
+        keys.record(one, 7);
         assert_eq!(groups(), [7, 0, 0]);
-        keys.note(other, 8);
+        keys.record(other, 8);
         assert_eq!(groups(), [7, 8, 7]);
-        keys.note_all(9);
-        keys.note(other, 10);
+        keys.record_all(9);
+        keys.record(other, 10);
         assert_eq!(groups(), [9, 10, 9], "a busy key does not prolong the wait of others");
         keys.rewind(3);
-        keys.note(other, 4);
+        keys.record(other, 4);
         assert_eq!(groups(), [3, 4, 3]);
-        keys.note(one, NAMED_GROUP_MAX + 1);
+        keys.record(one, NAMED_GROUP_MAX + 1);
         assert_eq!(keys.last_group(one), NAMED_GROUP_MAX + 1);
     }
 
@@ -115,7 +115,7 @@ mod tests {
             for hash in neighbours() {
                 scope.spawn(move || {
                     for group in 1..if cfg!(miri) { 30 } else { 100_000 } {
-                        keys.note(hash, group);
+                        keys.record(hash, group);
                         assert!(keys.last_group(hash) >= group);
                     }
                 });

@@ -167,7 +167,7 @@ impl<'s> Replica<'s> {
                 }
                 is_gone
             })?;
-            self.store.floors.note_collected(swept.bytes.unsigned_abs());
+            self.store.floors.record_collected(swept.bytes.unsigned_abs());
             self.store.memory.release_dead(-swept.bytes);
             self.store.memory.release(-table_bytes);
             Ok(Step { slots: swept.slots, cells: swept.cells, stopped: false })
@@ -194,7 +194,7 @@ mod tests {
         let (store, version) = (store(4096, None), Version { stamp: Stamp(5), writer: WriterId(1) });
         for key in (0..if cfg!(miri) { 100 } else { 20_000_u32 }).map(u32::to_le_bytes) {
             let entry = store.table.entry(store.hash(&key), &key);
-            entry.note_written();
+            entry.record_written();
             entry.put(Cell::new(version, None, &key, &[], b"v"));
         }
         let digests = |slice: usize, cells_max| {
@@ -219,11 +219,11 @@ mod tests {
         let span = TokenSpan { first: Token(0), last: Token(u64::MAX) };
         let entry = store.table.entry(store.hash(b"k"), b"k");
         std::thread::scope(|scope| {
-            let (told, heard) = mpsc::channel();
+            let (reported, heard) = mpsc::channel();
             let store = &store;
-            scope.spawn(move || told.send(store.digest(span, Stamp(0), Stamp(9), 12, usize::MAX)));
+            scope.spawn(move || reported.send(store.digest(span, Stamp(0), Stamp(9), 12, usize::MAX)));
             assert!(heard.recv_timeout(Duration::from_millis(50)).is_err(), "its shard is locked");
-            entry.note_written();
+            entry.record_written();
             let version = Version { stamp: Stamp(5), writer: WriterId(1) };
             entry.put(Cell::new(version, None, b"k", &[], b"v"));
             let digests = heard.recv().expect("it ends");

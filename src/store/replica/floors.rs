@@ -102,7 +102,7 @@ impl Floors {
     }
 
     /// Counts dead cells that were dropped. Requests read this cache line, so it is written only if there were any.
-    pub(crate) fn note_collected(&self, bytes: u64) {
+    pub(crate) fn record_collected(&self, bytes: u64) {
         if bytes > 0 {
             self.collected_bytes.fetch_add(bytes, Ordering::Relaxed);
         }

@@ -20,7 +20,7 @@ pub enum LockMode {
 
 /// An operation has done nothing, because another thread holds a shard that it needs, or waits for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ShardTaken;
+pub struct ShardWouldBlock;
 
 thread_local! {
     /// How often this thread may still spin. Only an event loop sets a bound.
@@ -28,7 +28,7 @@ thread_local! {
 }
 
 impl LockMode {
-    /// Lets this thread [spin](Self::Spins) for about a millisecond in total, after which it skips taken shards until
+    /// Lets this thread [spin](Self::Spins) for about a millisecond in total, after which it skips locked shards until
     /// the next call. An event loop calls this at the beginning of each turn.
     #[inline]
     pub fn renew() {

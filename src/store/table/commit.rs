@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::config::retired::{KEPT_ITEMS_MAX, UNDO_PAGE_WORDS};
-use crate::lock_free::undo::{Before, Mark, Undo};
+use crate::lock_free::undo::{Before, SeqLock, Undo};
 use crate::memory::retired::{Retired, Retiree};
 use crate::memory::space_counts::SpaceCounts;
 use crate::observe::changes::{Changes, PendingChanges};
@@ -18,22 +18,22 @@ use annulus_core::types::KeyHash;
 
 /// The parts of a store through which its commits reach other threads.
 pub(crate) struct Outlets {
-    pub(crate) marks: Box<[Mark<AtomicU64>]>,
+    pub(crate) seq_locks: Box<[SeqLock<AtomicU64>]>,
     pub(crate) changes: PendingChanges,
     pub(crate) retired: Arc<Retired>,
 }
 
 impl Outlets {
     pub(crate) fn new(shards: usize) -> Self {
-        let marks = (0..shards).map(|_| Mark::default()).collect();
-        Self { marks, changes: PendingChanges::default(), retired: Arc::default() }
+        let seq_locks = (0..shards).map(|_| SeqLock::default()).collect();
+        Self { seq_locks, changes: PendingChanges::default(), retired: Arc::default() }
     }
 }
 
 /// The buffers of a commit. They serve the next commit of the thread, and later those of other threads.
 struct Buffers {
     undo: Undo<AtomicU64>,
-    /// The shards whose marks are open.
+    /// The shards whose seqlocks are open.
     opened: Vec<u32>,
     retirees: Vec<Retiree>,
     changes: Changes,
@@ -67,7 +67,7 @@ fn spare(buffers: Box<Buffers>) {
 #[cold]
 fn spare_or_new() -> Box<Buffers> {
     let spare = SPARE.lock().unwrap_or_else(PoisonError::into_inner).pop();
-    // A reader who meets the records of this thread must find closed the marks of the last one.
+    // A reader who meets the records of this thread must find closed the seqlocks of the last one.
     fence(Ordering::Release);
     let mut buffers = spare.unwrap_or_else(|| {
         let (opened, retirees, changes, may_stay) = Default::default();
@@ -102,14 +102,14 @@ impl Commit {
         before: &Before<'_, AtomicU64>,
     ) {
         let buffers = self.buffers();
-        if buffers.undo.save(&outlets.marks[shard], hash.0, before) {
+        if buffers.undo.save(&outlets.seq_locks[shard], hash.0, before) {
             buffers.opened.push(shard as u32);
         }
     }
 
     /// Has the readers of a shard take its lock.
     pub(crate) fn bar_readers(&mut self, outlets: &Outlets, shard: usize) {
-        if outlets.marks[shard].bar() {
+        if outlets.seq_locks[shard].bar() {
             self.buffers().opened.push(shard as u32);
         }
     }
@@ -142,7 +142,7 @@ impl Commit {
             show_with_changes(undo, changes, outlets);
         }
         while let Some(shard) = opened.pop() {
-            outlets.marks[shard as usize].close();
+            outlets.seq_locks[shard as usize].close();
         }
         undo.reset(|page| retirees.push(Retiree::other(size_of_val(&page[..]), page)));
     }

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicU64;
 
 use crate::cell::in_place::Renewal;
 use crate::cell::peer_cell::describe;
-use crate::cell::segments::HeldValue;
+use crate::cell::segments::ExternalValue;
 use crate::cell::{Cell, CellRef};
 use crate::lock_free::slots::bytes_of;
 use crate::observe::flags::{Fate, Observers};
@@ -24,13 +24,13 @@ use annulus_value::hash::times;
 type Patched<'p> = Option<&'p (Version, Difference<'p>)>;
 
 /// Keeps a cell readable while it is changed in place.
-struct Saver<'w> {
+struct LogThread<'w> {
     writer: Writer<'w>,
     hash: KeyHash,
     cell: CellRef<'w>,
 }
 
-impl Saver<'_> {
+impl LogThread<'_> {
     #[inline(always)]
     fn save(mut self, words: &[AtomicU64]) {
         self.writer.save(self.hash, self.cell, words);
@@ -62,7 +62,7 @@ impl<'t, G: Exclusive> Entry<'t, G> {
         // SAFETY: the shard belongs to the table, and the entry keeps its lock.
         let (shard, index) = (unsafe { &*std::ptr::from_ref(writer.shard()) }, writer.index);
         if table.has(Observers::OF_LOOKUPS) {
-            table.tell_of_entry(shard, hash, key);
+            table.notify_of_entry(shard, hash, key);
         }
         Self { table, lock, shard, found: shard.find(hash, key), index, hash }
     }
@@ -80,11 +80,11 @@ impl<'t, G: Exclusive> Entry<'t, G> {
 
     /// Passes the cell to `change`, with what saves its words for readers.
     #[inline(always)]
-    fn in_place<R>(&mut self, change: impl FnOnce(&mut Cell, Saver<'_>) -> R) -> Option<R> {
+    fn in_place<R>(&mut self, change: impl FnOnce(&mut Cell, LogThread<'_>) -> R) -> Option<R> {
         let (mut cell, hash) = (self.found?.cell, self.hash);
-        let saver = Saver { writer: self.lock.writer(), hash, cell };
+        let log_writer = LogThread { writer: self.lock.writer(), hash, cell };
         // SAFETY: the lock is exclusive, and `&mut self` excludes references into the cell.
-        Some(change(unsafe { cell.as_mut() }, saver))
+        Some(change(unsafe { cell.as_mut() }, log_writer))
     }
 
     /// Does what [`Cell::change_in_place`] does, if there is a cell. The caller then [records](Self::record_change) it.
@@ -97,13 +97,13 @@ impl<'t, G: Exclusive> Entry<'t, G> {
     ) -> bool {
         self.in_place(
             #[inline(always)]
-            |cell, saver| {
+            |cell, log_writer| {
                 cell.change_in_place(
                     renewal,
                     value_type,
                     value,
                     #[inline(always)]
-                    |words| saver.save(words),
+                    |words| log_writer.save(words),
                 )
             },
         ) == Some(true)
@@ -111,13 +111,15 @@ impl<'t, G: Exclusive> Entry<'t, G> {
 
     /// Does what [`Cell::patch_in_place`] does. The caller then [records](Self::record_patch) it.
     pub(crate) fn patch_in_place(&mut self, renewal: Renewal, difference: Difference<'_>) -> Option<usize> {
-        self.in_place(|cell, saver| cell.patch_in_place(renewal, difference, |words| saver.save(words)))?
+        self.in_place(|cell, log_writer| {
+            cell.patch_in_place(renewal, difference, |words| log_writer.save(words))
+        })?
     }
 
     /// Applies a difference to a value outside the cell, and takes that away. The caller then replaces the cell.
-    pub(crate) fn take_patched(&mut self, difference: Difference<'_>) -> Option<(usize, HeldValue)> {
+    pub(crate) fn take_patched(&mut self, difference: Difference<'_>) -> Option<(usize, ExternalValue)> {
         self.in_place(|cell, _| {
-            let value = cell.held_value_mut()?;
+            let value = cell.external_value_mut()?;
             Some((value.patch(difference)?, std::mem::take(value)))
         })?
     }
@@ -135,7 +137,7 @@ impl<'t, G: Exclusive> Entry<'t, G> {
     #[inline]
     pub(crate) fn put(mut self, mut cell: Cell) -> i64 {
         if self.table.has(Observers::ALL) {
-            cell = self.tell_of_new_cell(cell, None);
+            cell = self.notify_of_new_cell(cell, None);
         }
         self.replace(cell)
     }
@@ -148,35 +150,35 @@ impl<'t, G: Exclusive> Entry<'t, G> {
 
     /// Stores a `cell` that `patch` has made of the present one, which has the version `base`.
     pub(crate) fn put_patched(mut self, mut cell: Cell, base: Version, patch: Difference<'_>) {
-        self.note_fields(cell.value_type(), cell.value());
+        self.record_fields(cell.value_type(), cell.value());
         if self.table.has(Observers::ALL) {
-            cell = self.tell_of_new_cell(cell, Some(&(base, patch)));
+            cell = self.notify_of_new_cell(cell, Some(&(base, patch)));
         }
         self.replace(cell);
     }
 
     #[inline]
     fn replace(mut self, cell: Cell) -> i64 {
-        self.note_expiry(&cell);
-        self.table.notes.note_size(self.index, cell.charged_bytes());
+        self.record_expiry(&cell);
+        self.table.notes.record_size(self.index, cell.charged_bytes());
         let Some(found) = self.found else { return self.lock.writer().insert(self.hash, cell) };
         self.lock.writer().replace(self.hash, found, cell);
         0
     }
 
     #[inline(always)]
-    fn note_expiry(&self, cell: &Cell) {
+    fn record_expiry(&self, cell: &Cell) {
         if let Some(at) = cell.expires_at() {
-            self.table.notes.note_expiry(self.index, at);
+            self.table.notes.record_expiry(self.index, at);
         }
     }
 
     /// Records when the fields of a value expire that the key gets, before that change is recorded. A patch does this
     /// by itself. Other changes leave it to their callers, so that those which store only strings pay nothing.
     #[inline]
-    pub(crate) fn note_fields(&self, value_type: ValueType, value: &[u8]) {
+    pub(crate) fn record_fields(&self, value_type: ValueType, value: &[u8]) {
         if times::are_in(value_type, value) {
-            self.table.note_fields(self.index, value);
+            self.table.record_fields(self.index, value);
         }
     }
 
@@ -184,33 +186,33 @@ impl<'t, G: Exclusive> Entry<'t, G> {
     #[inline(always)]
     pub(crate) fn record_change(&mut self) {
         if let Some(cell) = self.cell() {
-            self.note_expiry(cell);
+            self.record_expiry(cell);
         }
         if self.table.has(Observers::OF_OVERWRITES) {
-            self.tell_of_change_in_place(None);
+            self.notify_of_change_in_place(None);
         }
     }
 
     /// Records for the sweep and the commit log that `patch` was applied in place, to the version `base`.
     pub(crate) fn record_patch(&mut self, base: Version, patch: Difference<'_>) {
         if let Some(cell) = self.cell() {
-            self.note_expiry(cell);
-            self.note_fields(cell.value_type(), cell.value());
-            self.table.notes.note_size(self.index, cell.charged_bytes());
+            self.record_expiry(cell);
+            self.record_fields(cell.value_type(), cell.value());
+            self.table.notes.record_size(self.index, cell.charged_bytes());
         }
         if self.table.has(Observers::ALL) {
             self.cell().into_iter().for_each(|cell| self.table.count_if_timed(cell, 1));
-            self.tell_of_change_in_place(Some(&(base, patch)));
+            self.notify_of_change_in_place(Some(&(base, patch)));
         }
     }
 
-    /// Tells the observers of a `cell` that is about to be stored here, and returns it with its count of uses.
+    /// Notifies the observers of a `cell` that is about to be stored here, and returns it with its count of uses.
     #[cold]
-    fn tell_of_new_cell(&mut self, mut cell: Cell, patched: Patched<'_>) -> Cell {
+    fn notify_of_new_cell(&mut self, mut cell: Cell, patched: Patched<'_>) -> Cell {
         if self.table.has(Observers::USES) {
             self.table.uses.count_stored(self.hash, self.cell(), &mut cell);
         }
-        self.tell_of_stored(&cell, patched);
+        self.notify_of_stored(&cell, patched);
         if self.found.is_none() {
             self.table.absences.count_creation(self.hash);
         } else if patched.is_none() {
@@ -221,27 +223,27 @@ impl<'t, G: Exclusive> Entry<'t, G> {
     }
 
     #[cold]
-    fn tell_of_change_in_place(&mut self, patched: Patched<'_>) {
+    fn notify_of_change_in_place(&mut self, patched: Patched<'_>) {
         let Some(found) = self.found else { return };
         if self.table.has(Observers::USES) {
             self.table.uses.count(self.hash, found);
         }
-        self.tell_of_stored(&found.cell, patched);
+        self.notify_of_stored(&found.cell, patched);
     }
 
     /// Tells of a key that a program removes, and may have created too.
-    pub(crate) fn tell_of_fleeting_key(&mut self, key: &[u8]) {
-        self.table.tell_of_fleeting_key(self.lock.writer().commit, self.hash, key, self.found.is_some());
+    pub(crate) fn notify_of_fleeting_key(&mut self, key: &[u8]) {
+        self.table.notify_of_fleeting_key(self.lock.writer().commit, self.hash, key, self.found.is_some());
     }
 
     #[inline(always)]
-    fn tell_of_stored(&mut self, cell: &Cell, patched: Patched<'_>) {
-        self.table.tell_observers(self.lock.writer().commit, cell, Fate::Stored);
+    fn notify_of_stored(&mut self, cell: &Cell, patched: Patched<'_>) {
+        self.table.notify_observers(self.lock.writer().commit, cell, Fate::Stored);
         let journal = &self.table.journal;
         if !journal.is_on() {
             return;
         }
-        self.table.notes.note_changed(self.index);
+        self.table.notes.record_changed(self.index);
         // Edits in the place of a patch mean that the journal has begun just now.
         if let Some(&(base, Difference::Patch(patch))) = patched
             && cell.value().len() > PATCHED_BYTES_ABOVE
@@ -257,8 +259,8 @@ impl<'t, G: Exclusive> Entry<'t, G> {
 
     /// Records that a replica changes the cell.
     #[inline]
-    pub(crate) fn note_written(&self) {
-        self.table.notes.note_written(self.index);
+    pub(crate) fn record_written(&self) {
+        self.table.notes.record_written(self.index);
     }
 
     /// The highest stamp that the key may have had: that of its cell, or the highest one that was removed from its
@@ -274,11 +276,11 @@ impl<'t, G: Exclusive> Entry<'t, G> {
     /// Removes the cell, if there is one, at `stamp`.
     #[inline]
     pub(crate) fn remove(mut self, stamp: Stamp) -> Freed {
-        self.table.notes.note_removed(self.index, stamp);
+        self.table.notes.record_removed(self.index, stamp);
         let Some(found @ Found { cell, .. }) = self.found else { return Freed::default() };
         let mut writer = self.lock.writer();
         if self.table.has(Observers::ALL) {
-            self.table.tell_observers(writer.commit, &cell, Fate::Removed);
+            self.table.notify_observers(writer.commit, &cell, Fate::Removed);
             if self.table.journal.is_on() {
                 self.table.journal.record_dropped(self.hash, cell.key(), stamp);
             }

@@ -6,7 +6,7 @@
 
 use std::ops::ControlFlow;
 
-use super::{LockMode, ShardTaken, Table};
+use super::{LockMode, ShardWouldBlock, Table};
 use crate::cell::unresolved::is_locked;
 use crate::cell::{Cell, DeadCellKind};
 use crate::is_live;
@@ -16,9 +16,9 @@ use annulus_value::hash::REMOVED_AT_ONCE_MAX;
 use annulus_value::hash::times::{self, Outlook};
 
 impl Table {
-    /// Notes the bytes of a hash with expiring fields.
+    /// Records the bytes of a hash with expiring fields.
     #[inline(never)]
-    pub(crate) fn note_fields(&self, index: usize, value: &[u8]) {
+    pub(crate) fn record_fields(&self, index: usize, value: &[u8]) {
         self.journal.observers.keep_on(Observers::TIMED_HASHES);
         if let Some(at) = times::soonest(value).filter(|at| *at < self.notes.soonest_field(index)) {
             self.notes.set_soonest_field(index, at);
@@ -33,7 +33,7 @@ impl Table {
         now: WallTime,
         lock_mode: LockMode,
         mut visit: impl FnMut(&Cell, usize) -> ControlFlow<()>,
-    ) -> Result<usize, ShardTaken> {
+    ) -> Result<usize, ShardWouldBlock> {
         if self.notes.soonest_field(index) > now {
             return Ok(0);
         }
@@ -68,7 +68,7 @@ impl Table {
         now: WallTime,
         lock_mode: LockMode,
         mut visit: impl FnMut(&Cell, usize) -> ControlFlow<()>,
-    ) -> Result<usize, ShardTaken> {
+    ) -> Result<usize, ShardWouldBlock> {
         if self.notes.soonest(index) > now {
             return Ok(0);
         }

@@ -13,14 +13,14 @@ use dashmap::{RwLockReadGuard, RwLockWriteGuard};
 
 use super::Table;
 use crate::config::retired::WRITER_PAUSE;
-use crate::shard_lock::mode::{LockMode, ShardTaken};
+use crate::shard_lock::mode::{LockMode, ShardWouldBlock};
 use crate::table::commit::Commit;
 use crate::table::shard::{Settled, Shard};
 use crate::table::writer::{Exclusive, Parts, Writer};
 
 /// The result of an operation that [sleeps](LockMode::Sleeps).
 #[inline(always)]
-pub(crate) fn slept<T>(result: Result<T, ShardTaken>) -> T {
+pub(crate) fn slept<T>(result: Result<T, ShardWouldBlock>) -> T {
     result.expect("a thread that sleeps gets its locks")
 }
 
@@ -157,14 +157,14 @@ impl Table {
         lock_mode: LockMode,
         try_lock: impl Fn() -> Option<G>,
         lock: impl FnOnce() -> G,
-    ) -> Result<G, ShardTaken> {
+    ) -> Result<G, ShardWouldBlock> {
         let queue = &self.queues[index];
         match lock_mode.spin(|| queue.try_pass(&try_lock)) {
             Some(guard) => Ok(guard),
             None if lock_mode == LockMode::Sleeps => {
                 Ok(self.outlets.retired.congestion.with_sleeper(|| queue.wait(lock)))
             }
-            None => Err(ShardTaken),
+            None => Err(ShardWouldBlock),
         }
     }
 
@@ -174,7 +174,7 @@ impl Table {
         &self,
         index: usize,
         lock_mode: LockMode,
-    ) -> Result<RwLockReadGuard<'_, Settled>, ShardTaken> {
+    ) -> Result<RwLockReadGuard<'_, Settled>, ShardWouldBlock> {
         self.contend(index, lock_mode, || self.lock(index).try_read(), || self.lock(index).read())
     }
 
@@ -184,7 +184,7 @@ impl Table {
         &self,
         index: usize,
         lock_mode: LockMode,
-    ) -> Result<RwLockWriteGuard<'_, Settled>, ShardTaken> {
+    ) -> Result<RwLockWriteGuard<'_, Settled>, ShardWouldBlock> {
         self.contend(index, lock_mode, || self.lock(index).try_write(), || self.lock(index).write())
     }
 
@@ -200,7 +200,7 @@ impl Table {
 
     /// Locks a shard for reading.
     #[inline(always)]
-    pub(super) fn shared(&self, index: usize, lock_mode: LockMode) -> Result<Reading<'_>, ShardTaken> {
+    pub(super) fn shared(&self, index: usize, lock_mode: LockMode) -> Result<Reading<'_>, ShardWouldBlock> {
         if self.is_uncongested()
             && let Some(lock) = self.lock(index).try_read()
         {
@@ -211,7 +211,7 @@ impl Table {
 
     /// Locks a shard exclusively, for a thread that holds no other one.
     #[inline(always)]
-    pub(crate) fn writing(&self, index: usize, lock_mode: LockMode) -> Result<Writing<'_>, ShardTaken> {
+    pub(crate) fn writing(&self, index: usize, lock_mode: LockMode) -> Result<Writing<'_>, ShardWouldBlock> {
         self.before_lock(lock_mode)?;
         let lock = match self.try_write_uncongested(index) {
             Some(lock) => lock,
@@ -222,7 +222,11 @@ impl Table {
 
     /// Locks a shard exclusively for work that frees memory, and that therefore does not wait for readers.
     #[inline]
-    pub(super) fn exclusive(&self, index: usize, lock_mode: LockMode) -> Result<Writing<'_>, ShardTaken> {
+    pub(super) fn exclusive(
+        &self,
+        index: usize,
+        lock_mode: LockMode,
+    ) -> Result<Writing<'_>, ShardWouldBlock> {
         let lock = match self.try_write_uncongested(index) {
             Some(lock) => lock,
             None => self.contend_to_write(index, lock_mode)?,
@@ -241,17 +245,17 @@ impl Table {
         &self,
         index: usize,
         lock_mode: LockMode,
-    ) -> Result<RwLockWriteGuard<'_, Settled>, ShardTaken> {
+    ) -> Result<RwLockWriteGuard<'_, Settled>, ShardWouldBlock> {
         self.admit_writer(lock_mode)?;
         self.contend_to_write(index, lock_mode)
     }
 
     /// Keeps a writer that holds no lock from retiring more memory while a reader that stands still holds too much.
     #[cold]
-    pub(super) fn admit_writer(&self, lock_mode: LockMode) -> Result<(), ShardTaken> {
+    pub(super) fn admit_writer(&self, lock_mode: LockMode) -> Result<(), ShardWouldBlock> {
         while !self.outlets.retired.admits_writer() {
             if lock_mode != LockMode::Sleeps {
-                return Err(ShardTaken);
+                return Err(ShardWouldBlock);
             }
             #[expect(clippy::disallowed_methods, reason = "a reader tells nobody when it unpins")]
             std::thread::sleep(WRITER_PAUSE);
@@ -275,7 +279,7 @@ impl Table {
         index: usize,
         access: Access,
         lock_mode: LockMode,
-    ) -> Result<Guard<'_>, ShardTaken> {
+    ) -> Result<Guard<'_>, ShardWouldBlock> {
         match access {
             Access::Shared => self.contend_to_read(index, lock_mode).map(Guard::Shared),
             Access::Exclusive => self.contend_to_write(index, lock_mode).map(Guard::Exclusive),
@@ -291,27 +295,27 @@ impl Table {
         }
     }
 
-    /// Like [`let_others_run`](Self::let_others_run), and the simulator may also pretend that the shard is taken.
+    /// Like [`let_others_run`](Self::let_others_run), and the simulator may also pretend that the shard is locked.
     #[inline(always)]
-    pub(crate) fn before_lock(&self, lock_mode: LockMode) -> Result<(), ShardTaken> {
+    pub(crate) fn before_lock(&self, lock_mode: LockMode) -> Result<(), ShardWouldBlock> {
         #[cfg(all(feature = "simulation", debug_assertions))]
         if crate::lock_free::switching::is_used() {
             self.switch_if_unlocked();
-            return Self::feign_taken(lock_mode);
+            return Self::feign_locked(lock_mode);
         }
         let _ = lock_mode;
         Ok(())
     }
 
-    /// Fails if the simulator pretends that a shard is taken, because its threads stop only without locks.
+    /// Fails if the simulator pretends that a shard is locked, because its threads stop only without locks.
     #[inline]
-    pub(super) fn feign_taken(lock_mode: LockMode) -> Result<(), ShardTaken> {
+    pub(super) fn feign_locked(lock_mode: LockMode) -> Result<(), ShardWouldBlock> {
         #[cfg(all(feature = "simulation", debug_assertions))]
         if lock_mode != LockMode::Sleeps
             && crate::lock_free::switching::is_used()
-            && crate::lock_free::switching::feigns_taken()
+            && crate::lock_free::switching::feigns_locked()
         {
-            return Err(ShardTaken);
+            return Err(ShardWouldBlock);
         }
         let _ = lock_mode;
         Ok(())

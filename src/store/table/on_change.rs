@@ -39,15 +39,15 @@ impl Table {
     }
 
     #[inline]
-    pub(crate) fn tell_observers(&self, commit: &mut Commit, cell: &Cell, fate: Fate) {
+    pub(crate) fn notify_observers(&self, commit: &mut Commit, cell: &Cell, fate: Fate) {
         // An expiry mark has the version of its value, and so is no new state of the key.
         let is_mark =
             || fate == Fate::Stored && cell.dead_kind().is_some_and(|kind| kind != DeadCellKind::Tombstone);
-        if self.has(Observers::CLAIMS) {
-            self.tell_claims_of_change(cell.key());
+        if self.has(Observers::READ_SETS) {
+            self.notify_read_sets_of_change(cell.key());
         }
         if self.has(Observers::CAPTURES) && !is_mark() {
-            self.tell_captures_of_change(cell, fate == Fate::Lost);
+            self.notify_captures_of_change(cell, fate == Fate::Lost);
         }
         if self.has(Observers::TRACKING) {
             let version = (fate == Fate::Stored && !is_mark()).then(|| cell.version());
@@ -60,7 +60,7 @@ impl Table {
 
     /// Tells of a key that a program removes, and may have created too. That is a change for those who watch or cache
     /// its absence.
-    pub(crate) fn tell_of_fleeting_key(
+    pub(crate) fn notify_of_fleeting_key(
         &self,
         commit: &mut Commit,
         hash: KeyHash,
@@ -74,13 +74,13 @@ impl Table {
     }
 
     /// Tells of a flush of these spaces, while all `shards` are locked and still have their cells.
-    pub(crate) fn tell_of_flush<'s>(
+    pub(crate) fn notify_of_flush<'s>(
         &self,
         commit: &mut Commit,
         shards: &(impl Iterator<Item = &'s Shard> + Clone),
         spaces: Spaces,
     ) {
-        self.tell_claims_of_flush();
+        self.notify_read_sets_of_flush();
         if self.has(Observers::TRACKING) && !spaces.intersection(Spaces::DATABASES).is_empty() {
             commit.changes().push_everything();
         }
@@ -106,6 +106,15 @@ impl Store {
 #[derive(Clone, Copy)]
 pub struct Listeners<'s> {
     pub(crate) store: &'s Store,
+}
+
+impl Store {
+    /// The feed of changed keys of this store, and its keyspace notifications.
+    #[inline(always)]
+    #[must_use]
+    pub const fn listeners(&self) -> Listeners<'_> {
+        Listeners { store: self }
+    }
 }
 
 impl<'s> Listeners<'s> {

@@ -2,9 +2,9 @@
 //!
 //! Invariant: a [`Search`] either sleeps on shards, for a caller that holds none, or skips those that are taken,
 //! perhaps by the caller. It counts these, so that its caller can tell a store without evictable keys from one whose
-//! shards are taken. [`uses`](crate::table::uses) has the policy.
+//! shards are locked. [`uses`](crate::table::uses) has the policy.
 
-use super::{LockMode, ShardTaken, Table};
+use super::{LockMode, ShardWouldBlock, Table};
 use crate::cell::Cell;
 use crate::cell::unresolved::is_locked;
 use crate::config::store::SKIPPED_SHARDS_MAX;
@@ -43,7 +43,7 @@ pub(crate) struct Search {
 }
 
 impl Search {
-    /// A search that never waits, and that ends early if many shards are taken.
+    /// A search that never waits, and that ends early if many shards are locked.
     pub(crate) const fn skipping(evictable: Evictable) -> Self {
         Self { evictable, lock_mode: LockMode::Skips, skipped: 0 }
     }
@@ -64,8 +64,8 @@ impl Search {
 
     /// Gets a shard by `lock`, or counts it as skipped.
     #[inline]
-    fn lock<G>(&mut self, lock: impl FnOnce(LockMode) -> Result<G, ShardTaken>) -> Option<G> {
-        let shard = Table::feign_taken(self.lock_mode).and_then(|()| lock(self.lock_mode));
+    fn lock<G>(&mut self, lock: impl FnOnce(LockMode) -> Result<G, ShardWouldBlock>) -> Option<G> {
+        let shard = Table::feign_locked(self.lock_mode).and_then(|()| lock(self.lock_mode));
         self.skipped += u32::from(shard.is_err());
         shard.ok()
     }
@@ -191,8 +191,8 @@ impl Table {
     pub(crate) fn evict(&self, search: &mut Search, chosen: Chosen) -> Option<i64> {
         self.with_chosen(search, chosen, |mut writer, found| {
             let (cell, hash) = (&*found.cell, chosen.hash);
-            self.notes.note_removed(writer.index, cell.version().stamp);
-            self.tell_observers(writer.commit, cell, Fate::Lost);
+            self.notes.record_removed(writer.index, cell.version().stamp);
+            self.notify_observers(writer.commit, cell, Fate::Lost);
             if self.journal.is_on() {
                 self.journal.record_dropped(hash, cell.key(), cell.version().stamp);
             }

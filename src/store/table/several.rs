@@ -7,7 +7,7 @@
 use std::sync::atomic::{Ordering, fence};
 
 use super::locks::{Committing, Guard};
-use super::{Access, LockMode, ShardTaken, Table};
+use super::{Access, LockMode, ShardWouldBlock, Table};
 use crate::cell::CellRef;
 use crate::table::commit::Commit;
 use crate::table::entry::Entry;
@@ -35,12 +35,12 @@ impl Drop for Locked<'_> {
 }
 
 /// The shards that a thread has locked.
-pub(crate) trait HeldShards {
+pub(crate) trait ShardGuards {
     /// The shard with this index, which must be locked.
     fn shard(&self, index: usize) -> &Shard;
 }
 
-impl HeldShards for Locked<'_> {
+impl ShardGuards for Locked<'_> {
     #[inline(always)]
     fn shard(&self, index: usize) -> &Shard {
         assert!(self.place_of(index).is_some(), "locked by the caller");
@@ -57,7 +57,7 @@ impl Table {
         hashes: impl Iterator<Item = KeyHash>,
         access: Access,
         lock_mode: LockMode,
-    ) -> Result<Locked<'_>, ShardTaken> {
+    ) -> Result<Locked<'_>, ShardWouldBlock> {
         self.before_lock(lock_mode)?;
         // One test serves all shards, because an operation that begins now passes a later sleeper only once.
         if !self.is_uncongested() {
@@ -88,7 +88,7 @@ impl Table {
         hashes: impl Iterator<Item = KeyHash>,
         access: Access,
         lock_mode: LockMode,
-    ) -> Result<Locked<'_>, ShardTaken> {
+    ) -> Result<Locked<'_>, ShardWouldBlock> {
         if access == Access::Exclusive {
             self.admit_writer(lock_mode)?;
         }
@@ -112,7 +112,7 @@ impl<'t> Locked<'t> {
         mut indexes: Vec<usize>,
         lock_mode: LockMode,
         try_at_once: impl Fn(usize) -> Option<Guard<'t>>,
-    ) -> Result<(), ShardTaken> {
+    ) -> Result<(), ShardWouldBlock> {
         indexes.sort_unstable();
         indexes.dedup();
         self.several.reserve(indexes.len());
@@ -127,12 +127,12 @@ impl<'t> Locked<'t> {
     }
 
     /// Locks the shard of a hash too, which is not locked yet. It never sleeps, because the shard may be a lower one.
-    pub(crate) fn add(&mut self, hash: KeyHash) -> Result<(), ShardTaken> {
+    pub(crate) fn add(&mut self, hash: KeyHash) -> Result<(), ShardWouldBlock> {
         // A thread that may write has begun a commit, which the simulator must not interrupt.
         if self.access == Access::Shared {
             self.committing.table.let_others_run();
         }
-        Table::feign_taken(LockMode::Spins)?;
+        Table::feign_locked(LockMode::Spins)?;
         let table = self.committing.table;
         let index = table.shard_of(hash.token());
         let guard = match table.is_uncongested().then(|| table.try_guard(index, self.access)) {
@@ -213,7 +213,7 @@ impl<'t> Locked<'t> {
     #[inline]
     pub(crate) fn cell(&self, hash: KeyHash, key: &[u8]) -> Option<CellRef<'_>> {
         let table = self.committing.table;
-        table.journal.note_seen(hash);
+        table.journal.record_seen(hash);
         self.shard(table.shard_of(hash.token())).get(hash, key)
     }
 
@@ -242,11 +242,11 @@ impl<'t> Locked<'t> {
         Entry::find(table, self.writer(table.shard_of(hash.token())), hash, key)
     }
 
-    /// Tells the observers that these spaces are about to be emptied. All shards must be locked exclusively.
-    pub(super) fn tell_of_flush(&mut self, spaces: Spaces) {
+    /// Notifies the observers that these spaces are about to be emptied. All shards must be locked exclusively.
+    pub(super) fn notify_of_flush(&mut self, spaces: Spaces) {
         assert!(self.covers_all());
         let Committing { table, commit } = &mut self.committing;
         // SAFETY: their locks are held.
-        table.tell_of_flush(commit, &table.heads.iter().map(|head| unsafe { head.locked() }), spaces);
+        table.notify_of_flush(commit, &table.heads.iter().map(|head| unsafe { head.locked() }), spaces);
     }
 }

@@ -82,7 +82,7 @@ impl ShardNotes {
 
     /// Records the expiry time of a value. Mostly another one expires sooner, and the note is only read.
     #[inline]
-    pub(crate) fn note_expiry(&self, shard: usize, at: WallTime) {
+    pub(crate) fn record_expiry(&self, shard: usize, at: WallTime) {
         if at.0 < self.soonest[shard].load(Ordering::Relaxed) {
             self.set_soonest(shard, at);
         }
@@ -128,7 +128,7 @@ impl ShardNotes {
         }
         if dead != 0 {
             self.dead[shard].fetch_add(dead as u32, Ordering::Relaxed);
-            self.note_changed(shard);
+            self.record_changed(shard);
         }
     }
 
@@ -140,9 +140,9 @@ impl ShardNotes {
 
     /// Records the stamp of a removal.
     #[inline]
-    pub(crate) fn note_removed(&self, shard: usize, stamp: Stamp) {
-        self.note_issued(shard, stamp);
-        self.note_changed(shard);
+    pub(crate) fn record_removed(&self, shard: usize, stamp: Stamp) {
+        self.record_issued(shard, stamp);
+        self.record_changed(shard);
     }
 
     /// A reader that finds a key absent twice, with the same number here, knows that it was absent in between.
@@ -151,7 +151,7 @@ impl ShardNotes {
         self.removals[shard].load(Ordering::Relaxed)
     }
 
-    /// Counts a removal of any kind, while the shard's mark is open.
+    /// Counts a removal of any kind, while the shard's seqlock is open.
     #[inline]
     pub(crate) fn count_removal(&self, shard: usize) {
         self.removals[shard].store(self.removals(shard).wrapping_add(1), Ordering::Relaxed);
@@ -159,7 +159,7 @@ impl ShardNotes {
 
     /// Has new keys of a shard get stamps above this one.
     #[inline]
-    pub(crate) fn note_issued(&self, shard: usize, stamp: Stamp) {
+    pub(crate) fn record_issued(&self, shard: usize, stamp: Stamp) {
         self.removed[shard].fetch_max(stamp.0, Ordering::Relaxed);
     }
 
@@ -169,13 +169,13 @@ impl ShardNotes {
     }
 
     /// Records that an earlier process may have removed cells up to this stamp from any shard.
-    pub(crate) fn note_all_removed(&self, stamp: Stamp) {
+    pub(crate) fn record_all_removed(&self, stamp: Stamp) {
         self.removed.iter().for_each(|removed| _ = removed.fetch_max(stamp.0, Ordering::Relaxed));
     }
 
     /// Records that a cell changes, before the journal does. Mostly the flag is set already, and is only read.
     #[inline]
-    pub(crate) fn note_changed(&self, shard: usize) {
+    pub(crate) fn record_changed(&self, shard: usize) {
         if !self.changed[shard].load(Ordering::Relaxed) {
             self.changed[shard].store(true, Ordering::Relaxed);
         }
@@ -188,7 +188,7 @@ impl ShardNotes {
 
     /// Records the size of a stored cell.
     #[inline]
-    pub(crate) fn note_size(&self, shard: usize, bytes: usize) {
+    pub(crate) fn record_size(&self, shard: usize, bytes: usize) {
         if bytes >= LARGE_BYTES_MIN && bytes > self.largest(shard) {
             self.set_largest(shard, bytes);
         }
@@ -205,7 +205,7 @@ impl ShardNotes {
 
     /// Records that a replica has stored a cell. Mostly the flag is set already, and is only read.
     #[inline]
-    pub(crate) fn note_written(&self, shard: usize) {
+    pub(crate) fn record_written(&self, shard: usize) {
         if !self.written[shard].load(Ordering::Relaxed) {
             self.written[shard].store(true, Ordering::Relaxed);
         }
@@ -217,7 +217,7 @@ impl ShardNotes {
     }
 
     /// Records the highest stamp that a walk under the shard's lock has found.
-    pub(crate) fn note_walked(&self, shard: usize, highest: Stamp) {
+    pub(crate) fn record_walked(&self, shard: usize, highest: Stamp) {
         self.written[shard].store(false, Ordering::Relaxed);
         self.highest[shard].store(highest.0, Ordering::Relaxed);
     }
@@ -231,9 +231,9 @@ mod tests {
     fn a_shard_is_quiet_until_something_is_written_or_lies_above() {
         let notes = ShardNotes::new(2);
         assert!(notes.is_quiet(1, Stamp(0)));
-        notes.note_written(1);
+        notes.record_written(1);
         assert!(!notes.is_quiet(1, Stamp(9)) && notes.is_quiet(0, Stamp(9)));
-        notes.note_walked(1, Stamp(7));
+        notes.record_walked(1, Stamp(7));
         assert!(notes.is_quiet(1, Stamp(7)) && !notes.is_quiet(1, Stamp(6)));
     }
 }

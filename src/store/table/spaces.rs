@@ -8,7 +8,7 @@ use std::mem::ManuallyDrop;
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 
-use super::{HeldShards, LockMode, Locked, Table};
+use super::{LockMode, Locked, ShardGuards, Table};
 use crate::cell::{Cell, CellRef};
 use crate::config::store::FREED_AT_ONCE_MAX;
 use crate::lock_free::grace::Grace;
@@ -34,7 +34,7 @@ impl Table {
     pub(crate) fn with_shard<R>(
         &self,
         index: usize,
-        held: Option<&dyn HeldShards>,
+        held: Option<&dyn ShardGuards>,
         read: impl FnOnce(&Shard) -> R,
     ) -> R {
         match held {
@@ -57,7 +57,7 @@ impl Table {
 
     /// Whether a shard surely has no cell of these spaces. Cells that were stored before this call are taken into
     /// account, and a shard that is being written may have any.
-    pub(crate) fn lacks(&self, index: usize, held: Option<&dyn HeldShards>, spaces: Spaces) -> bool {
+    pub(crate) fn lacks(&self, index: usize, held: Option<&dyn ShardGuards>, spaces: Spaces) -> bool {
         let has_none = |shard: &Shard| self.counts_in(index, shard, spaces).cells == 0;
         let seems_to_lack = match spaces.contains(Space::DEFAULT) {
             false => self.notes.spaces.of(index, spaces).cells == 0,
@@ -70,7 +70,7 @@ impl Table {
         };
         // Readers still find the cells that a commit under way has removed.
         fence(Ordering::Acquire);
-        seems_to_lack && (held.is_some() || !self.outlets.marks[index].is_open())
+        seems_to_lack && (held.is_some() || !self.outlets.seq_locks[index].is_open())
     }
 
     /// Returns the test whether a cell of a locked shard belongs to these spaces.
@@ -88,7 +88,7 @@ impl Table {
     pub(crate) fn for_each_in(
         &self,
         index: usize,
-        held: Option<&dyn HeldShards>,
+        held: Option<&dyn ShardGuards>,
         spaces: Spaces,
         visit: impl FnOnce(&mut dyn Iterator<Item = (Token, CellRef<'_>)>),
     ) -> usize {
@@ -101,14 +101,14 @@ impl Table {
     }
 
     /// Detaches all cells of these spaces under the locks of all shards. Only shards that have cells of other spaces
-    /// too are walked. If few cells stay, `tell_left` gets the bytes of their values and tables before any write can
+    /// too are walked. If few cells stay, `notify_left` gets the bytes of their values and tables before any write can
     /// follow.
     pub(crate) fn take(
         &self,
         mut locked: Locked<'_>,
         spaces: Spaces,
-        tell_left: impl FnOnce(i64),
-    ) -> Vec<Taken> {
+        notify_left: impl FnOnce(i64),
+    ) -> Vec<FlushedCells> {
         locked.begin_counting();
         let until = Stamp(self.issued.load(Ordering::Relaxed));
         let has =
@@ -119,19 +119,19 @@ impl Table {
             match (has(spaces), !is_all) {
                 (_, false) => self.journal.record_cleared(until, Spaces::ALL),
                 (true, true) => self.journal.record_cleared(until, spaces),
-                (false, true) => self.journal.note_all_seen(),
+                (false, true) => self.journal.record_all_seen(),
             }
         }
         spaces.iter().for_each(|space| _ = self.flushes[space.place()].fetch_add(1, Ordering::Release));
-        locked.tell_of_flush(spaces);
+        locked.notify_of_flush(spaces);
         let mut taken = Vec::new();
         for index in 0..self.shards() {
             let mut writer = locked.writer(index);
             let (shard, bytes) = (writer.shard(), signed(writer.shard().bytes()));
             let gone = self.counts_in(index, shard, spaces);
             match gone.cells > 0 || is_all {
-                true => self.notes.note_removed(index, until),
-                false => self.notes.note_issued(index, until),
+                true => self.notes.record_removed(index, until),
+                false => self.notes.record_issued(index, until),
             }
             // Scans skip a shard only if it has no table.
             if gone.cells > 0 || shard.len() == 0 {
@@ -145,7 +145,7 @@ impl Table {
         let shards = || (0..self.shards()).map(|index| locked.shard(index));
         if shards().map(Shard::len).sum::<usize>() <= FREED_AT_ONCE_MAX as usize {
             let values = shards().flat_map(Shard::cells).filter(|cell| !cell.is_dead());
-            tell_left(signed(
+            notify_left(signed(
                 values.map(|cell| cell.charged_bytes()).chain(shards().map(Shard::bytes)).sum(),
             ));
         }
@@ -153,14 +153,14 @@ impl Table {
         let (grace, retired) = (Grace::begin(), &self.outlets.retired);
         let with_grace = |(cells, table_bytes)| {
             let cells = Some(ManuallyDrop::into_inner(cells));
-            Taken { cells, table_bytes, grace, retired: Arc::clone(retired) }
+            FlushedCells { cells, table_bytes, grace, retired: Arc::clone(retired) }
         };
         taken.into_iter().map(with_grace).collect()
     }
 }
 
 /// Cells that were detached from a shard.
-pub(crate) struct Taken {
+pub(crate) struct FlushedCells {
     /// `None` only while it is dropped.
     cells: Option<Detached>,
     /// Bytes by which the shard's table has shrunk.
@@ -170,10 +170,10 @@ pub(crate) struct Taken {
     retired: Arc<Retired>,
 }
 
-impl Drop for Taken {
+impl Drop for FlushedCells {
     fn drop(&mut self) {
         if !self.grace.try_to_pass() {
-            let TakenBytes { values, dead, .. } = self.bytes();
+            let FlushedBytes { values, dead, .. } = self.bytes();
             let bytes = usize::try_from(values + dead).unwrap_or(0);
             self.retired.add(&mut vec![Retiree::other(bytes, self.cells.take())]);
         }
@@ -181,7 +181,7 @@ impl Drop for Taken {
 }
 
 /// Bytes that detached cells are charged for.
-pub(crate) struct TakenBytes {
+pub(crate) struct FlushedBytes {
     /// Of values and the table.
     pub(crate) values: i64,
     pub(crate) dead: i64,
@@ -189,14 +189,14 @@ pub(crate) struct TakenBytes {
     pub(crate) reserved: i64,
 }
 
-impl Taken {
+impl FlushedCells {
     pub(crate) fn cells(&self) -> usize {
         self.cells.as_ref().map_or(0, Detached::len)
     }
 
     /// Bytes that are freed when it is dropped.
-    pub(crate) fn bytes(&self) -> TakenBytes {
-        let mut bytes = TakenBytes { values: self.table_bytes, dead: 0, reserved: 0 };
+    pub(crate) fn bytes(&self) -> FlushedBytes {
+        let mut bytes = FlushedBytes { values: self.table_bytes, dead: 0, reserved: 0 };
         for cell in self.cells.iter().flat_map(Detached::cells) {
             *(if cell.is_dead() { &mut bytes.dead } else { &mut bytes.values }) +=
                 signed(cell.charged_bytes());

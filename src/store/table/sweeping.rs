@@ -3,7 +3,7 @@
 //! Invariant: the notes about the shard are true again when it is unlocked. The caller adjusts the memory account.
 //! A shard without anything to do is not locked.
 
-use super::{LockMode, ShardTaken, Table};
+use super::{LockMode, ShardWouldBlock, Table};
 use crate::cell::Cell;
 use crate::observe::flags::Fate;
 use crate::table::writer::{Exclusive, signed};
@@ -34,7 +34,7 @@ impl Table {
         index: usize,
         lock_mode: LockMode,
         gone: impl Fn(Token, &Cell) -> bool,
-    ) -> Result<(Swept, i64), ShardTaken> {
+    ) -> Result<(Swept, i64), ShardWouldBlock> {
         if self.notes.dead(index) == 0 {
             return Ok((Swept::default(), 0));
         }
@@ -46,7 +46,7 @@ impl Table {
             if gone(hash.token(), &found.cell) {
                 swept.cells += 1;
                 swept.bytes -= signed(found.cell.charged_bytes());
-                self.notes.note_removed(index, found.cell.version().stamp);
+                self.notes.record_removed(index, found.cell.version().stamp);
                 writer.remove(hash, found);
             }
         }
@@ -61,7 +61,7 @@ impl Table {
         by: WallTime,
         lock_mode: LockMode,
         gone: impl Fn(&Cell) -> bool,
-    ) -> Result<Swept, ShardTaken> {
+    ) -> Result<Swept, ShardWouldBlock> {
         if !self.notes.may_have_expired(index, by) {
             return Ok(Swept::default());
         }
@@ -73,14 +73,14 @@ impl Table {
         let mut swept = Swept { slots: writer.shard().places(), ..Swept::default() };
         for found in writer.shard().slots() {
             let (cell, Some(at)) = (&*found.cell, found.cell.expires_at()) else { continue };
-            if at > by || self.is_claimed(cell.key()) || !gone(cell) {
+            if at > by || self.is_covered(cell.key()) || !gone(cell) {
                 soonest = soonest.min(at);
                 continue;
             }
-            self.tell_observers(writer.commit, cell, Fate::Lost);
+            self.notify_observers(writer.commit, cell, Fate::Lost);
             swept.cells += 1;
             swept.bytes -= signed(cell.charged_bytes());
-            self.notes.note_removed(index, cell.version().stamp);
+            self.notes.record_removed(index, cell.version().stamp);
             writer.remove(writer.hash_of(cell), found);
         }
         self.notes.set_soonest(index, soonest);
@@ -97,7 +97,7 @@ impl Table {
         cells_max: u32,
         lock_mode: LockMode,
         replace: impl Fn(&Cell, WallTime) -> Cell,
-    ) -> Result<(Replaced, bool), ShardTaken> {
+    ) -> Result<(Replaced, bool), ShardWouldBlock> {
         let (mut swept, mut soonest) = (Replaced::default(), WallTime(u64::MAX));
         if !self.notes.may_have_expired(index, by) {
             return Ok((swept, false));
@@ -119,7 +119,7 @@ impl Table {
             swept.cells += 1;
             swept.bytes_before += signed(cell.charged_bytes());
             swept.bytes_after += signed(new.charged_bytes());
-            self.tell_observers(writer.commit, cell, Fate::Lost);
+            self.notify_observers(writer.commit, cell, Fate::Lost);
             writer.replace(writer.hash_of(cell), found, new);
         }
         self.notes.set_soonest(index, soonest);

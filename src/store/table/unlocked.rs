@@ -11,7 +11,7 @@ use crate::cell::CellRef;
 use crate::cell::copying::{CellCopy, Need, has_key};
 use crate::lock_free::grace::pin;
 use crate::lock_free::reader::{self, Met};
-use crate::lock_free::undo::Look;
+use crate::lock_free::undo::Sequence;
 use crate::observe::flags::Observers;
 use crate::table::shard::{Found, prefetch};
 use annulus_core::seeded_bug::seeded_bug;
@@ -72,14 +72,14 @@ impl Table {
         (hash, key): (KeyHash, &[u8]),
         (copy, need): (&'c mut CellCopy<'_>, Need),
         accept: impl Fn() -> bool,
-    ) -> Option<(Seen<'c>, Look)> {
-        let (_pinned, (index, mark, head, _)) = (pin(), self.parts_of(hash));
+    ) -> Option<(Seen<'c>, Sequence)> {
+        let (_pinned, (index, seq_lock, head, _)) = (pin(), self.parts_of(hash));
         // SAFETY: the thread is pinned, and the reader passes only words of this shard, with the words that were saved.
         // The result is the copy of a cell that no writer has changed meanwhile.
-        let (seen, look) = unsafe {
+        let (seen, sequence) = unsafe {
             // The first cell with the key's fingerprint is nearly always its own.
             let first = reader::read_quiet(
-                (mark, &head.published),
+                (seq_lock, &head.published),
                 (hash.0, |_| true),
                 #[inline(always)]
                 |met| match met {
@@ -87,15 +87,15 @@ impl Table {
                     _ => Some(self.take_met((index, hash), met, (&mut *copy, need), &accept)),
                 },
             );
-            let (seen, look) = match first {
-                Some((Some(seen), look)) => (seen, look),
+            let (seen, sequence) = match first {
+                Some((Some(seen), sequence)) => (seen, sequence),
                 _ => self.read_patiently((hash, key), (copy, need), accept)?,
             };
-            (seen?.map(|word| CellRef::of_word(word)), look)
+            (seen?.map(|word| CellRef::of_word(word)), sequence)
         };
-        self.journal.note_seen(hash);
-        seeded_bug!(UnsavedCellTold => self.journal.take_awaited());
-        Some((seen, look))
+        self.journal.record_seen(hash);
+        seeded_bug!(UnsavedCellReturned => self.journal.take_awaited());
+        Some((seen, sequence))
     }
 
     /// Reads a key beside a writer, or behind another one with the same fingerprint.
@@ -109,9 +109,9 @@ impl Table {
         (hash, key): (KeyHash, &[u8]),
         (copy, need): (&mut CellCopy<'_>, Need),
         accept: impl Fn() -> bool,
-    ) -> Option<(Copied, Look)> {
+    ) -> Option<(Copied, Sequence)> {
         let index = self.shard_of(hash.token());
-        let shard = (&self.outlets.marks[index], &self.heads[index].published);
+        let shard = (&self.outlets.seq_locks[index], &self.heads[index].published);
         // SAFETY: as in `read_unlocked`.
         unsafe {
             let take =
@@ -132,7 +132,7 @@ impl Table {
     ) -> Copied {
         if self.has(Observers::OF_UNLOCKED_READS) {
             // SAFETY: the caller's promises are passed on.
-            unsafe { self.tell_of_unlocked_read(hash, met.and_then(|it| Some((it.slot?, it.word)))) }?;
+            unsafe { self.notify_of_unlocked_read(hash, met.and_then(|it| Some((it.slot?, it.word)))) }?;
         }
         accept().then_some(())?;
         let Some(Met { word, saved, .. }) = met else { return Some(Err(self.notes.removals(index))) };
@@ -145,9 +145,10 @@ impl Table {
     /// # Safety
     /// The thread is pinned, and has found the word in the slot.
     #[inline(never)]
-    unsafe fn tell_of_unlocked_read(&self, hash: KeyHash, slot: Option<(&AtomicU64, u64)>) -> Option<()> {
-        let is_claimed = self.has(Observers::CLAIMS) && self.claims.exclusive.load(Ordering::SeqCst) > 0;
-        if is_claimed && self.claims.filter.may_have(hash) || self.has(Observers::NEW_LISTENER) {
+    unsafe fn notify_of_unlocked_read(&self, hash: KeyHash, slot: Option<(&AtomicU64, u64)>) -> Option<()> {
+        let is_covered =
+            self.has(Observers::READ_SETS) && self.read_sets.exclusive.load(Ordering::SeqCst) > 0;
+        if is_covered && self.read_sets.filter.may_have(hash) || self.has(Observers::NEW_LISTENER) {
             return None;
         }
         if self.has(Observers::KEY_LOCKS) && self.key_locks().is_woken(hash) {
@@ -161,9 +162,9 @@ impl Table {
         Some(())
     }
 
-    /// Whether a shard surely is as it was at a look.
+    /// Whether a shard surely is as it was at a sequence.
     #[inline]
-    pub(crate) fn is_as_at(&self, hash: KeyHash, look: Look) -> bool {
-        look.is_quiet() && self.parts_of(hash).1.lasts(look)
+    pub(crate) fn is_as_at(&self, hash: KeyHash, sequence: Sequence) -> bool {
+        sequence.is_quiet() && self.parts_of(hash).1.lasts(sequence)
     }
 }

@@ -95,7 +95,7 @@ impl<'w> Writer<'w> {
         self.commit.retire(Retiree::Cell(unsafe { Cell::of_word(cell.word()) }));
     }
 
-    /// Notes that a key gets another cell, its first one, or none.
+    /// Records that a key gets another cell, its first one, or none.
     #[inline(always)]
     fn count(&mut self, before: Option<&Cell>, after: Option<&Cell>) {
         let change =

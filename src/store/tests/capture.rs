@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::config::capture::HELD_BYTES_LEAST;
+use crate::config::capture::ALLOCATED_BYTES_LEAST;
 use crate::observe::flags::Observers;
 use crate::{Capture, CaptureKind, Overrun};
 use annulus_core::config::capture::CAPTURES_MAX;
@@ -87,7 +87,7 @@ fn each_pass_gives_the_keys_of_its_moment() {
 #[test]
 #[cfg_attr(miri, ignore = "it writes 20 MB")]
 fn a_capture_that_is_not_read_is_given_up_and_makes_room_for_another() {
-    let (store, value) = (store(16, Some(2 * HELD_BYTES_LEAST as u64)), [7; 1000]);
+    let (store, value) = (store(16, Some(2 * ALLOCATED_BYTES_LEAST as u64)), [7; 1000]);
     let write_all = || (0..20_000_u32).for_each(|key| write(&store, &key.to_le_bytes(), Some(&value)));
     write_all();
     let mut all: Vec<_> = std::iter::from_fn(|| store.captures().add(CaptureKind::Once)).collect();

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::thread::{Scope, ScopedJoinHandle, scope};
 
 use super::{Writer, spawn_sleeper, store};
-use crate::{Access, LockMode, ShardTaken, Store};
+use crate::{Access, LockMode, ShardWouldBlock, Store};
 use annulus_core::types::{KeyHash, WallTime};
 
 const KEY: &[u8] = b"key";
@@ -32,13 +32,13 @@ fn no_kind_of_read_passes_a_writer_that_waits_for_a_reader() {
         let reader = store.read_all_shards(LockMode::Sleeps).unwrap();
         let writer = spawn_sleeper(scope, &store, || Writer::new(&store, 1).put(KEY, b"new").unwrap());
         let spins = LockMode::Spins;
-        assert_eq!(store.try_peek((hash, KEY), WallTime(1), spins, |_| ()), Err(ShardTaken));
+        assert_eq!(store.try_peek((hash, KEY), WallTime(1), spins, |_| ()), Err(ShardWouldBlock));
         assert!(store.read_shards(once(hash), spins).is_err());
         assert!(store.read_all_shards(spins).is_err());
         assert!(store.bulk().digest_shard(store.shard_of(hash), || ()).is_none());
         let other = store.table.every_shard().find(|other| store.shard_of(*other) != store.shard_of(hash));
         let mut program = store.try_lock_shards(other.into_iter(), Access::Shared, spins).unwrap();
-        assert_eq!(program.add(hash), Err(ShardTaken));
+        assert_eq!(program.add(hash), Err(ShardWouldBlock));
         assert_eq!(super::get(&store, KEY, WallTime(1)).unwrap().value, b"old", "this takes no lock");
         drop((program, reader));
         writer.join().unwrap();

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{Writer, store};
-use crate::{Access, LockMode, LockedShards, ShardTaken, Store};
+use crate::{Access, LockMode, LockedShards, ShardWouldBlock, Store};
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, WallTime};
 use annulus_value::mutation::{Mutation, NewValue};
@@ -68,7 +68,7 @@ fn a_thread_that_may_not_sleep_does_nothing_in_a_shard_that_is_taken() {
     let both = [taken.0, free.0].into_iter();
     let held = store.lock_shards([taken.0].into_iter());
     store.prefetch_cells([taken.0].into_iter());
-    assert_eq!(store.try_peek(taken, NOW, spins, |_| ()), Err(ShardTaken));
+    assert_eq!(store.try_peek(taken, NOW, spins, |_| ()), Err(ShardWouldBlock));
     assert_eq!(
         store.accessor(spins, crate::access::accessor::Precedence::Normal).update(
             taken,
@@ -85,11 +85,11 @@ fn a_thread_that_may_not_sleep_does_nothing_in_a_shard_that_is_taken() {
                 .flush(Spaces::ALL, NOW)
                 .is_err()
     );
-    assert_eq!(store.count_at_once(Space::DEFAULT, spins), Err(ShardTaken), "a commit may be under way");
+    assert_eq!(store.count_at_once(Space::DEFAULT, spins), Err(ShardWouldBlock), "a commit may be under way");
     assert!(store.scanner().with_lock_mode(spins).scan_in(Spaces::ALL, 0, 10, NOW, |_| true).is_hindered);
     let mut reader =
         store.try_lock_shards([free.0].into_iter(), Access::Shared, spins).expect("no lock was kept");
-    assert_eq!(reader.add(taken.0), Err(ShardTaken));
+    assert_eq!(reader.add(taken.0), Err(ShardWouldBlock));
     drop(held);
     assert_eq!((reader.add(taken.0), balance(&reader, taken.0, taken.1)), (Ok(()), 1));
     assert!(store.try_lock_shards(both, Access::Shared, spins).is_ok(), "readers share their shards");

@@ -1,7 +1,7 @@
 //! Long values beside their readers: a write copies only what it touches, and what the readers hold is bounded.
 
 use super::*;
-use crate::config::capture::{HELD_BYTES_LEAST, SAVED_PAGE_BYTES, VALUE_SEGMENT_BYTES};
+use crate::config::capture::{ALLOCATED_BYTES_LEAST, SAVED_PAGE_BYTES, VALUE_SEGMENT_BYTES};
 use crate::{CaptureKind, CellPage, Overrun, Records};
 use annulus_core::encoding::record::Record;
 use annulus_core::space::Spaces;
@@ -103,13 +103,14 @@ fn write_all(store: &Store, bytes: usize, value_bytes: usize) {
 #[cfg_attr(miri, ignore = "it writes 100 MB")]
 fn a_capture_is_given_up_at_the_bound_whatever_the_length_of_values() {
     for value_bytes in [4000, 100_000, 2_000_000] {
-        let (store, data_bytes) = (store(16, Some(2 * HELD_BYTES_LEAST as u64)), HELD_BYTES_LEAST * 3 / 2);
+        let (store, data_bytes) =
+            (store(16, Some(2 * ALLOCATED_BYTES_LEAST as u64)), ALLOCATED_BYTES_LEAST * 3 / 2);
         write_all(&store, data_bytes, value_bytes);
         let capture = store.captures().add(CaptureKind::Once).unwrap();
         store.captures().begin_pass(&capture, true, || ());
         capture.keep_unsent(store.captures().next_page(&capture, 1).unwrap().0);
         write_all(&store, data_bytes, value_bytes);
-        assert!(store.captures().background_bytes() as usize > HELD_BYTES_LEAST, "{value_bytes}");
+        assert!(store.captures().background_bytes() as usize > ALLOCATED_BYTES_LEAST, "{value_bytes}");
         assert_eq!(capture.take_unsent().err(), Some(Overrun));
         store.captures().end_dropped();
         assert_eq!(store.captures().background_bytes(), 0, "although its reader still has it");
@@ -119,7 +120,8 @@ fn a_capture_is_given_up_at_the_bound_whatever_the_length_of_values() {
 #[test]
 #[cfg_attr(miri, ignore = "it writes 40 MB")]
 fn captures_share_one_bound_and_only_the_largest_is_given_up() {
-    let (store, data_bytes) = (store(16, Some(2 * HELD_BYTES_LEAST as u64)), HELD_BYTES_LEAST * 2 / 3);
+    let (store, data_bytes) =
+        (store(16, Some(2 * ALLOCATED_BYTES_LEAST as u64)), ALLOCATED_BYTES_LEAST * 2 / 3);
     write_all(&store, data_bytes, 4000);
     let [older, newer] = [(); 2].map(|()| {
         let capture = store.captures().add(CaptureKind::Once).unwrap();

@@ -5,7 +5,7 @@ use std::thread;
 
 use super::{Writer, get, store};
 use crate::config::retired::{BATCH_BYTES, BYTES_MIN};
-use crate::{LiveCell, LockMode, Need, ShardTaken, Store};
+use crate::{LiveCell, LockMode, Need, ShardWouldBlock, Store};
 use annulus_core::condition::ExpiryChange;
 use annulus_core::types::WallTime;
 use annulus_value::mutation::{Mutation, NewValue};
@@ -13,7 +13,12 @@ use annulus_value::mutation::{Mutation, NewValue};
 const NOW: WallTime = WallTime(1);
 
 /// Reads a key while this thread holds its lock, so that only a read without the lock succeeds.
-fn unlocked(store: &Store, key: &[u8], now: WallTime, need: Need) -> Result<Option<Vec<u8>>, ShardTaken> {
+fn unlocked(
+    store: &Store,
+    key: &[u8],
+    now: WallTime,
+    need: Need,
+) -> Result<Option<Vec<u8>>, ShardWouldBlock> {
     let copy = |cell: Option<LiveCell<'_>>| cell.map(|cell| cell.value().to_vec());
     store.try_get((store.hash(key), key), (now, need), LockMode::Spins, copy)
 }
@@ -60,11 +65,11 @@ fn a_read_needs_the_lock_for_an_expired_key_for_an_edited_long_value_and_while_i
     writer.append(b"edited", b"more").unwrap();
     let mut shards = store.lock_all_shards(crate::Access::Exclusive, LockMode::Sleeps).unwrap();
     assert_eq!(unlocked(&store, b"expiring", WallTime(8), Need::Value), Ok(Some(b"v".into())));
-    assert_eq!(unlocked(&store, b"expiring", WallTime(9), Need::Value), Err(ShardTaken));
-    assert_eq!(unlocked(&store, b"edited", NOW, Need::Value), Err(ShardTaken));
+    assert_eq!(unlocked(&store, b"expiring", WallTime(9), Need::Value), Err(ShardWouldBlock));
+    assert_eq!(unlocked(&store, b"edited", NOW, Need::Value), Err(ShardWouldBlock));
     assert!(unlocked(&store, b"edited", NOW, Need::Head).unwrap().is_some());
     assert!(shards.bar_readers());
-    assert_eq!(unlocked(&store, b"absent", NOW, Need::Value), Err(ShardTaken));
+    assert_eq!(unlocked(&store, b"absent", NOW, Need::Value), Err(ShardWouldBlock));
     drop(shards);
     let _shards = store.lock_all_shards(crate::Access::Exclusive, LockMode::Sleeps).unwrap();
     assert_eq!(unlocked(&store, b"absent", NOW, Need::Value), Ok(None));
@@ -74,12 +79,12 @@ fn a_read_needs_the_lock_for_an_expired_key_for_an_edited_long_value_and_while_i
 fn a_key_that_has_come_and_gone_does_not_count_as_unchanged() {
     let store = store(2, None);
     let (mut writer, key) = (Writer::new(&store, 1), (store.hash(b"key"), &b"key"[..]));
-    let sight = || store.sight(key, (NOW, Need::Value), || true, |_| ()).unwrap().1;
-    let absent = sight();
+    let read_stamped = || store.read_stamped(key, (NOW, Need::Value), || true, |_| ()).unwrap().1;
+    let absent = read_stamped();
     (0..20_u8).for_each(|other| _ = writer.put(&[other], b"v").unwrap());
     assert!(store.is_unchanged(key, absent));
     writer.put(b"key", b"v").unwrap();
-    let present = sight();
+    let present = read_stamped();
     writer.remove(b"key");
     assert!(!store.is_unchanged(key, absent));
     writer.put(b"key", b"v").unwrap();
@@ -159,19 +164,20 @@ fn keys_with_the_same_hash_are_told_apart() {
 }
 
 #[test]
-fn an_exclusive_claim_learns_of_the_reads_of_its_keys_and_leaves_others_without_locks() {
+fn an_exclusive_read_set_learns_of_the_reads_of_its_keys_and_leaves_others_without_locks() {
     let store = store(2, None);
-    let is_unlocked =
-        |key: &[u8]| store.sight((store.hash(key), key), (NOW, Need::Value), || true, |_| ()).is_some();
-    let claim = store.read_sets().begin();
-    claim.add(store.hash(b"claimed"));
-    store.read_sets().exclude_readers(&claim);
-    assert!(is_unlocked(b"other") && !is_unlocked(b"claimed") && !claim.is_seen());
+    let is_unlocked = |key: &[u8]| {
+        store.read_stamped((store.hash(key), key), (NOW, Need::Value), || true, |_| ()).is_some()
+    };
+    let read_set = store.read_sets().begin();
+    read_set.add(store.hash(b"claimed"));
+    store.read_sets().exclude_readers(&read_set);
+    assert!(is_unlocked(b"other") && !is_unlocked(b"claimed") && !read_set.is_seen());
     get(&store, b"claimed", NOW);
-    assert!(claim.is_seen());
-    claim.add_scan(annulus_core::space::Space::DEFAULT, None);
+    assert!(read_set.is_seen());
+    read_set.add_scan(annulus_core::space::Space::DEFAULT, None);
     assert!(!is_unlocked(b"other"));
-    store.read_sets().end(&claim);
+    store.read_sets().end(&read_set);
     store.read_sets().exclude_readers(&store.read_sets().begin());
     assert!(is_unlocked(b"other") && is_unlocked(b"claimed"));
 }

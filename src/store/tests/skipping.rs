@@ -1,11 +1,11 @@
-//! Background work skips a taken shard, and a thread that may sleep waits for one that was skipped too often.
+//! Background work skips a locked shard, and a thread that may sleep waits for one that was skipped too often.
 
 use std::thread::scope;
 
 use super::{Writer, spawn_sleeper, store};
 use crate::config::store::{SKIPS_MAX, SLOTS_PER_SKIP};
 use crate::expiry::expired_fields::Expiring;
-use crate::{Access, LockMode, ShardTaken, Store, Sweeper};
+use crate::{Access, LockMode, ShardWouldBlock, Store, Sweeper};
 use annulus_core::condition::ExpiryChange;
 use annulus_core::types::WallTime;
 
@@ -33,7 +33,7 @@ fn a_step_tries_each_taken_shard_once_and_ends_after_a_bounded_number() {
     let mut tries = Vec::new();
     Sweeper::new(0, 1).advance(4096, 10 * SLOTS_PER_SKIP, |shard, lock_mode| {
         tries.push((shard, lock_mode));
-        Err(ShardTaken)
+        Err(ShardWouldBlock)
     });
     assert_eq!(tries, Vec::from_iter((0..10).map(|shard| (shard, LockMode::Skips))));
 }

@@ -172,7 +172,7 @@ impl<'a> Editor<'a> {
             charge(self.meter, positions.len() * STEPS_PER_REMOVED, 0)?;
             self.change_tree(sequence, |tree| Ok(tree.remove_range(positions)?))
         } else {
-            Ok(packed::splice(self.draft.whole_mut(), &mut self.head, sequence, positions, None)?)
+            Ok(packed::splice(self.draft.contiguous_mut(), &mut self.head, sequence, positions, None)?)
         }
     }
 
@@ -196,7 +196,7 @@ impl<'a> Editor<'a> {
     pub fn reserve_above(&mut self, bytes_min: usize, bytes_max: usize) {
         let bytes = self.draft.view().len();
         if bytes > bytes_min {
-            _ = self.draft.whole_mut().try_reserve_exact(bytes_max.saturating_sub(bytes));
+            _ = self.draft.contiguous_mut().try_reserve_exact(bytes_max.saturating_sub(bytes));
         }
     }
 
@@ -264,7 +264,13 @@ impl<'a> Editor<'a> {
         let bytes = read.view.len().max(PACKED_HEAD_BYTES) + packed::entry_bytes(sequence.order, key, value);
         let holds = packed::holds(sequence.order, entries + 1 - positions.len(), bytes - old_bytes);
         if holds {
-            packed::splice(self.draft.whole_mut(), &mut self.head, sequence, positions, Some((key, value)))?;
+            packed::splice(
+                self.draft.contiguous_mut(),
+                &mut self.head,
+                sequence,
+                positions,
+                Some((key, value)),
+            )?;
         } else {
             *self.draft.replace() = to_large(read)?;
             self.head = Head::read(self.draft.view())?;
@@ -307,7 +313,7 @@ fn to_large(source: Collection<'_>) -> CollectionResult<Vec<u8>> {
             }
         }
     }
-    Ok(std::mem::take(editor.draft.whole_mut()))
+    Ok(std::mem::take(editor.draft.contiguous_mut()))
 }
 
 #[cold]

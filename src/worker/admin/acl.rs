@@ -58,7 +58,7 @@ const HELP: &[&str] = &[
 ];
 
 #[derive(Clone, Copy)]
-enum Asked {
+enum Subcommand {
     Categories,
     Delete,
     DryRun,
@@ -74,22 +74,22 @@ enum Asked {
     WhoAmI,
 }
 
-const ACL: Subcommands<Asked> = Subcommands::new(
+const ACL: Subcommands<Subcommand> = Subcommands::new(
     "acl",
     &[
-        ("cat", ANY, Asked::Categories),
-        ("deluser", 3..=usize::MAX, Asked::Delete),
-        ("dryrun", 4..=usize::MAX, Asked::DryRun),
-        ("genpass", ANY, Asked::Password),
-        ("getuser", 3..=3, Asked::Get),
-        ("help", 2..=2, Asked::Help),
-        ("list", 2..=2, Asked::List),
-        ("load", 2..=2, Asked::Load),
-        ("log", ANY, Asked::Log),
-        ("save", 2..=2, Asked::Save),
-        ("setuser", 3..=usize::MAX, Asked::Set),
-        ("users", 2..=2, Asked::Users),
-        ("whoami", 2..=2, Asked::WhoAmI),
+        ("cat", ANY, Subcommand::Categories),
+        ("deluser", 3..=usize::MAX, Subcommand::Delete),
+        ("dryrun", 4..=usize::MAX, Subcommand::DryRun),
+        ("genpass", ANY, Subcommand::Password),
+        ("getuser", 3..=3, Subcommand::Get),
+        ("help", 2..=2, Subcommand::Help),
+        ("list", 2..=2, Subcommand::List),
+        ("load", 2..=2, Subcommand::Load),
+        ("log", ANY, Subcommand::Log),
+        ("save", 2..=2, Subcommand::Save),
+        ("setuser", 3..=usize::MAX, Subcommand::Set),
+        ("users", 2..=2, Subcommand::Users),
+        ("whoami", 2..=2, Subcommand::WhoAmI),
     ],
 );
 
@@ -97,23 +97,23 @@ pub(crate) const ACL_ARITIES: &dyn Arities = &ACL;
 
 pub(crate) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match ACL.choose(arguments)? {
-        Asked::Categories | Asked::Password | Asked::Log if arguments.len() > 3 => {
+        Subcommand::Categories | Subcommand::Password | Subcommand::Log if arguments.len() > 3 => {
             return Err(CommandError::word(WrongWord::AclArguments, &arguments[1]));
         }
-        Asked::Help => context.help(HELP),
-        Asked::Categories => context.reply(&categories(arguments.get(2))?),
-        Asked::DryRun => dry_run(context, arguments)?,
-        Asked::Password => password(context.out.bytes(), arguments.get(2))?,
-        Asked::Load => return Err(CommandError::User(UserError::NothingToLoad)),
-        Asked::Save if context.worker.shared.users.are_stored => reply::ok(context.out.bytes()),
-        Asked::Save => return Err(CommandError::User(UserError::NoDirectory)),
-        Asked::Log => log(context, arguments.get(2))?,
-        Asked::WhoAmI => reply::bulk(context.out.bytes(), context.session.user_name().as_bytes()),
-        Asked::Delete => {
+        Subcommand::Help => context.help(HELP),
+        Subcommand::Categories => context.reply(&categories(arguments.get(2))?),
+        Subcommand::DryRun => dry_run(context, arguments)?,
+        Subcommand::Password => password(context.out.bytes(), arguments.get(2))?,
+        Subcommand::Load => return Err(CommandError::User(UserError::NothingToLoad)),
+        Subcommand::Save if context.worker.shared.users.are_stored => reply::ok(context.out.bytes()),
+        Subcommand::Save => return Err(CommandError::User(UserError::NoDirectory)),
+        Subcommand::Log => log(context, arguments.get(2))?,
+        Subcommand::WhoAmI => reply::bulk(context.out.bytes(), context.session.user_name().as_bytes()),
+        Subcommand::Delete => {
             let names = texts(arguments)?;
             context.change_users(UserCommand::Delete { names });
         }
-        Asked::Set => {
+        Subcommand::Set => {
             let mut rules = texts(arguments)?;
             let name = rules.remove(0);
             if name.contains(|c: char| c.is_ascii_whitespace() || c == '\0') {
@@ -130,14 +130,14 @@ pub(crate) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
             }
             context.change_users(UserCommand::Set { name, rules });
         }
-        Asked::Get => match context.worker.shared.users.current().get(&arguments[2]) {
+        Subcommand::Get => match context.worker.shared.users.current().get(&arguments[2]) {
             Some(account) => context.reply(&describe(context.worker, &account.user)),
             None => context.reply(&Reply::Nil),
         },
-        asked @ (Asked::List | Asked::Users) => {
+        asked @ (Subcommand::List | Subcommand::Users) => {
             let users = context.worker.shared.users.current();
             let lines = users.accounts().map(|account| match asked {
-                Asked::List => Reply::text(line(context.worker, account)),
+                Subcommand::List => Reply::text(line(context.worker, account)),
                 _ => Reply::text(account.user.name()),
             });
             context.reply(&Reply::array(lines));

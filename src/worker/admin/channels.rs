@@ -101,22 +101,22 @@ fn names(kind: Subscription, arguments: &Arguments<'_>) -> Result<Vec<Bytes>, Ch
 }
 
 #[derive(Clone, Copy)]
-enum Asked {
+enum Subcommand {
     Channels(Subscription),
     Help,
     Patterns,
     Subscribers(Subscription),
 }
 
-const PUBSUB: Subcommands<Asked> = Subcommands::new(
+const PUBSUB: Subcommands<Subcommand> = Subcommands::new(
     "pubsub",
     &[
-        ("channels", ANY, Asked::Channels(Subscription::Channel)),
-        ("help", 2..=2, Asked::Help),
-        ("numpat", 2..=2, Asked::Patterns),
-        ("numsub", ANY, Asked::Subscribers(Subscription::Channel)),
-        ("shardchannels", ANY, Asked::Channels(Subscription::ShardChannel)),
-        ("shardnumsub", ANY, Asked::Subscribers(Subscription::ShardChannel)),
+        ("channels", ANY, Subcommand::Channels(Subscription::Channel)),
+        ("help", 2..=2, Subcommand::Help),
+        ("numpat", 2..=2, Subcommand::Patterns),
+        ("numsub", ANY, Subcommand::Subscribers(Subscription::Channel)),
+        ("shardchannels", ANY, Subcommand::Channels(Subscription::ShardChannel)),
+        ("shardnumsub", ANY, Subcommand::Subscribers(Subscription::ShardChannel)),
     ],
 );
 
@@ -157,16 +157,16 @@ pub(crate) fn describe_to(
 ) -> Result<usize, CommandError> {
     let (channels, counted) = (&shared.channels, counted(shared));
     Ok(match PUBSUB.choose(arguments)? {
-        Asked::Help => {
+        Subcommand::Help => {
             reply::lines(out, HELP);
             0
         }
-        Asked::Patterns => {
+        Subcommand::Patterns => {
             let patterns = channels.names(Subscription::Pattern, counted).len();
             reply::integer(out, patterns as i64);
             patterns
         }
-        Asked::Subscribers(kind) => {
+        Subcommand::Subscribers(kind) => {
             check_names(kind, arguments, 2)?;
             reply::array_head(out, 2 * (arguments.len() - 2));
             for name in arguments.iter_from(2, 1) {
@@ -175,10 +175,10 @@ pub(crate) fn describe_to(
             }
             arguments.len()
         }
-        Asked::Channels(_) if arguments.len() > 3 => {
+        Subcommand::Channels(_) if arguments.len() > 3 => {
             return Err(ChannelError::Arguments(String::from_utf8_lossy(&arguments[1]).into()).into());
         }
-        Asked::Channels(kind) => list(shared, kind, arguments.get(2).unwrap_or(b"*"), bytes_max, out)?,
+        Subcommand::Channels(kind) => list(shared, kind, arguments.get(2).unwrap_or(b"*"), bytes_max, out)?,
     })
 }
 

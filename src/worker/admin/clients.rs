@@ -188,7 +188,7 @@ pub fn checked_name(name: &[u8], what: &'static str) -> Result<Box<[u8]>, Comman
 }
 
 #[derive(Clone, Copy)]
-enum Asked {
+enum Subcommand {
     Help,
     Id,
     Info,
@@ -212,28 +212,28 @@ enum Asked {
     Unpause,
 }
 
-const CLIENT: Subcommands<Asked> = Subcommands::new(
+const CLIENT: Subcommands<Subcommand> = Subcommands::new(
     "client",
     &[
-        ("caching", 3..=3, Asked::Caching),
-        ("capa", 3..=usize::MAX, Asked::Capabilities),
-        ("getname", 2..=2, Asked::Name),
-        ("getredir", 2..=2, Asked::Redirection),
-        ("help", 2..=2, Asked::Help),
-        ("id", 2..=2, Asked::Id),
-        ("info", 2..=2, Asked::Info),
-        ("kill", 3..=usize::MAX, Asked::Kill),
-        ("list", ANY, Asked::List),
-        ("no-evict", 3..=3, Asked::NoEvict),
-        ("no-touch", 3..=3, Asked::NoTouch),
-        ("pause", 3..=4, Asked::Pause),
-        ("reply", 3..=3, Asked::Replies),
-        ("setinfo", 4..=4, Asked::SetInfo),
-        ("setname", 3..=3, Asked::SetName),
-        ("tracking", 3..=usize::MAX, Asked::Tracking),
-        ("trackinginfo", 2..=2, Asked::TrackingInfo),
-        ("unblock", 3..=4, Asked::Unblock),
-        ("unpause", 2..=2, Asked::Unpause),
+        ("caching", 3..=3, Subcommand::Caching),
+        ("capa", 3..=usize::MAX, Subcommand::Capabilities),
+        ("getname", 2..=2, Subcommand::Name),
+        ("getredir", 2..=2, Subcommand::Redirection),
+        ("help", 2..=2, Subcommand::Help),
+        ("id", 2..=2, Subcommand::Id),
+        ("info", 2..=2, Subcommand::Info),
+        ("kill", 3..=usize::MAX, Subcommand::Kill),
+        ("list", ANY, Subcommand::List),
+        ("no-evict", 3..=3, Subcommand::NoEvict),
+        ("no-touch", 3..=3, Subcommand::NoTouch),
+        ("pause", 3..=4, Subcommand::Pause),
+        ("reply", 3..=3, Subcommand::Replies),
+        ("setinfo", 4..=4, Subcommand::SetInfo),
+        ("setname", 3..=3, Subcommand::SetName),
+        ("tracking", 3..=usize::MAX, Subcommand::Tracking),
+        ("trackinginfo", 2..=2, Subcommand::TrackingInfo),
+        ("unblock", 3..=4, Subcommand::Unblock),
+        ("unpause", 2..=2, Subcommand::Unpause),
     ],
 );
 
@@ -244,72 +244,74 @@ pub(super) const CLIENT_ARITIES: &dyn Arities = &CLIENT;
 pub fn concerns_all_clients(arguments: &Arguments<'_>) -> bool {
     matches!(
         CLIENT.choose(arguments),
-        Ok(Asked::Id
-            | Asked::Info
-            | Asked::Kill
-            | Asked::List
-            | Asked::Pause
-            | Asked::Tracking
-            | Asked::Unblock
-            | Asked::Unpause)
+        Ok(Subcommand::Id
+            | Subcommand::Info
+            | Subcommand::Kill
+            | Subcommand::List
+            | Subcommand::Pause
+            | Subcommand::Tracking
+            | Subcommand::Unblock
+            | Subcommand::Unpause)
     )
 }
 
 /// Whether a subcommand of CLIENT is UNPAUSE.
 pub fn ends_pause(arguments: &Arguments<'_>) -> bool {
-    matches!(CLIENT.choose(arguments), Ok(Asked::Unpause))
+    matches!(CLIENT.choose(arguments), Ok(Subcommand::Unpause))
 }
 
 pub(super) fn client(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match CLIENT.choose(arguments)? {
-        Asked::Id => reply::integer(context.out.bytes(), context.session.id as i64),
-        Asked::Name => match &*context.session.details.name {
+        Subcommand::Id => reply::integer(context.out.bytes(), context.session.id as i64),
+        Subcommand::Name => match &*context.session.details.name {
             [] => reply::null(context.out.bytes(), context.session.resp),
             name => reply::bulk(context.out.bytes(), name),
         },
-        Asked::SetName => {
+        Subcommand::SetName => {
             context.session.details.name = checked_name(&arguments[2], "Client names")?;
             reply::ok(context.out.bytes());
         }
-        Asked::SetInfo => {
+        Subcommand::SetInfo => {
             set_info(context.session, &arguments[2], &arguments[3])?;
             reply::ok(context.out.bytes());
         }
-        Asked::Info => context.ask(Query::Clients(ClientFilter::of_id(context.session.id))),
-        Asked::Replies => choose_replies(context, &arguments[2])?,
-        Asked::Capabilities => {
+        Subcommand::Info => context.ask(Query::Clients(ClientFilter::of_id(context.session.id))),
+        Subcommand::Replies => choose_replies(context, &arguments[2])?,
+        Subcommand::Capabilities => {
             let follows = arguments.iter_from(2, 1).any(|name| name.eq_ignore_ascii_case(b"redirect"));
             context.session.details.switches.follows_redirections |= follows;
             reply::ok(context.out.bytes());
         }
-        Asked::NoEvict => {
+        Subcommand::NoEvict => {
             context.session.details.switches.no_evict = is_on(&arguments[2])?;
             reply::ok(context.out.bytes());
         }
-        Asked::NoTouch => {
+        Subcommand::NoTouch => {
             context.session.details.switches.no_touch = is_on(&arguments[2])?;
             reply::ok(context.out.bytes());
         }
-        Asked::Unblock => unblock(context, arguments)?,
-        Asked::Redirection => {
+        Subcommand::Unblock => unblock(context, arguments)?,
+        Subcommand::Redirection => {
             reply::integer(context.out.bytes(), redirection(context.session.tracking()));
         }
-        Asked::List => context.ask(Query::Clients(filter(context, arguments, FilterUse::List)?)),
-        Asked::Kill if arguments.len() == 3 => {
+        Subcommand::List => context.ask(Query::Clients(filter(context, arguments, FilterUse::List)?)),
+        Subcommand::Kill if arguments.len() == 3 => {
             context.ask(Query::Kill { filter: ClientFilter::of_address(&arguments[2]), counted: false });
         }
-        Asked::Kill => {
+        Subcommand::Kill => {
             context.ask(Query::Kill { filter: filter(context, arguments, FilterUse::Kill)?, counted: true });
         }
-        Asked::Help => context.help(CLIENT_HELP),
-        Asked::Pause => pause(context, arguments)?,
-        Asked::Unpause => {
+        Subcommand::Help => context.help(CLIENT_HELP),
+        Subcommand::Pause => pause(context, arguments)?,
+        Subcommand::Unpause => {
             context.worker.shared.end_client_pause(Timestamp(u64::MAX));
             reply::ok(context.out.bytes());
         }
-        Asked::Caching => crate::admin::tracking::cache(context, &arguments[2])?,
-        Asked::Tracking => crate::admin::tracking::track(context, arguments)?,
-        Asked::TrackingInfo => context.reply(&crate::admin::tracking::describe(context.session.tracking())),
+        Subcommand::Caching => crate::admin::tracking::cache(context, &arguments[2])?,
+        Subcommand::Tracking => crate::admin::tracking::track(context, arguments)?,
+        Subcommand::TrackingInfo => {
+            context.reply(&crate::admin::tracking::describe(context.session.tracking()))
+        }
     }
     Ok(())
 }

@@ -62,7 +62,7 @@ const HELP: &[&str] = &[
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Asked {
+enum Subcommand {
     Cancel,
     Cells,
     Change,
@@ -81,29 +81,29 @@ enum Asked {
     SwitchOver,
 }
 
-const CLUSTER: Subcommands<Asked> = Subcommands::new(
+const CLUSTER: Subcommands<Subcommand> = Subcommands::new(
     "cluster",
     &[
-        ("cancel", 2..=2, Asked::Cancel),
-        ("cells", 2..=3, Asked::Cells),
-        ("help", 2..=2, Asked::Help),
-        ("info", 2..=2, Asked::Info),
-        ("keyslot", 3..=3, Asked::KeySlot),
-        ("leave", ANY, Asked::Change),
-        ("myid", 2..=2, Asked::OwnId),
-        ("nodes", 2..=2, Asked::Nodes),
-        ("pause", 2..=2, Asked::Pause),
-        ("plan", ANY, Asked::Plan),
-        ("rebalance", 2..=3, Asked::Change),
-        ("recover", ANY, Asked::Recover),
-        ("remove", ANY, Asked::Change),
-        ("resume", 2..=2, Asked::Resume),
-        ("shards", 2..=2, Asked::Shards),
-        ("slots", 2..=2, Asked::Slots),
-        ("status", 2..=2, Asked::Status),
-        ("switch-over", 2..=3, Asked::SwitchOver),
-        ("weight", ANY, Asked::Change),
-        ("zone", ANY, Asked::Change),
+        ("cancel", 2..=2, Subcommand::Cancel),
+        ("cells", 2..=3, Subcommand::Cells),
+        ("help", 2..=2, Subcommand::Help),
+        ("info", 2..=2, Subcommand::Info),
+        ("keyslot", 3..=3, Subcommand::KeySlot),
+        ("leave", ANY, Subcommand::Change),
+        ("myid", 2..=2, Subcommand::OwnId),
+        ("nodes", 2..=2, Subcommand::Nodes),
+        ("pause", 2..=2, Subcommand::Pause),
+        ("plan", ANY, Subcommand::Plan),
+        ("rebalance", 2..=3, Subcommand::Change),
+        ("recover", ANY, Subcommand::Recover),
+        ("remove", ANY, Subcommand::Change),
+        ("resume", 2..=2, Subcommand::Resume),
+        ("shards", 2..=2, Subcommand::Shards),
+        ("slots", 2..=2, Subcommand::Slots),
+        ("status", 2..=2, Subcommand::Status),
+        ("switch-over", 2..=3, Subcommand::SwitchOver),
+        ("weight", ANY, Subcommand::Change),
+        ("zone", ANY, Subcommand::Change),
     ],
 );
 
@@ -112,21 +112,21 @@ pub(super) const CLUSTER_ARITIES: &dyn Arities = &CLUSTER;
 pub(super) fn cluster(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let asked = CLUSTER.choose(arguments)?;
     match asked {
-        Asked::Help => {
+        Subcommand::Help => {
             context.help(HELP);
             return Ok(());
         }
-        Asked::Status if context.worker.shared.cluster.is_some() => {
+        Subcommand::Status if context.worker.shared.cluster.is_some() => {
             context.survey();
             return Ok(());
         }
-        Asked::Cells => return cells::cells(context, arguments),
-        Asked::Recover => return recover(context, arguments),
-        Asked::Change => return ring::change(context, arguments),
-        Asked::SwitchOver => return ring::switch_over(context, arguments),
-        Asked::Plan => return ring::plan(context, arguments),
-        Asked::Cancel => return ring::cancel(context),
-        Asked::Pause | Asked::Resume => return ring::pause(context, asked == Asked::Pause),
+        Subcommand::Cells => return cells::cells(context, arguments),
+        Subcommand::Recover => return recover(context, arguments),
+        Subcommand::Change => return ring::change(context, arguments),
+        Subcommand::SwitchOver => return ring::switch_over(context, arguments),
+        Subcommand::Plan => return ring::plan(context, arguments),
+        Subcommand::Cancel => return ring::cancel(context),
+        Subcommand::Pause | Subcommand::Resume => return ring::pause(context, asked == Subcommand::Pause),
         _ => {}
     }
     // A client that finds slots follows the rules of Redis Cluster, and refuses commands with several keys.
@@ -138,13 +138,13 @@ pub(super) fn cluster(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
     let version = context.session.resp;
     let out = context.out.bytes();
     match asked {
-        Asked::Info => {
+        Subcommand::Info => {
             reply::verbatim(out, version, &slots::info(&described, context.worker.shared.is_loading()));
         }
-        Asked::Nodes => reply::verbatim(out, version, &slots::nodes(&described)),
-        Asked::Slots => context.reply(&slots::slots(&described)),
-        Asked::Shards => context.reply(&slots::shards(&described)),
-        Asked::KeySlot => reply::integer(out, i64::from(slot_of(&arguments[2]))),
+        Subcommand::Nodes => reply::verbatim(out, version, &slots::nodes(&described)),
+        Subcommand::Slots => context.reply(&slots::slots(&described)),
+        Subcommand::Shards => context.reply(&slots::shards(&described)),
+        Subcommand::KeySlot => reply::integer(out, i64::from(slot_of(&arguments[2]))),
         _ => reply::bulk(out, own_id(&described).as_bytes()),
     }
     Ok(())

@@ -33,7 +33,7 @@ const HELP: &[&str] = &[
 ];
 
 #[derive(Clone, Copy)]
-enum Asked {
+enum Subcommand {
     Count,
     Docs,
     Keys,
@@ -43,36 +43,38 @@ enum Asked {
     List,
 }
 
-const COMMAND: Subcommands<Asked> = Subcommands::new(
+const COMMAND: Subcommands<Subcommand> = Subcommands::new(
     "command",
     &[
-        ("count", 2..=2, Asked::Count),
-        ("docs", ANY, Asked::Docs),
-        ("getkeys", 4..=usize::MAX, Asked::Keys),
-        ("getkeysandflags", 3..=usize::MAX, Asked::KeysAndFlags),
-        ("help", 2..=2, Asked::Help),
-        ("info", ANY, Asked::Info),
-        ("list", ANY, Asked::List),
+        ("count", 2..=2, Subcommand::Count),
+        ("docs", ANY, Subcommand::Docs),
+        ("getkeys", 4..=usize::MAX, Subcommand::Keys),
+        ("getkeysandflags", 3..=usize::MAX, Subcommand::KeysAndFlags),
+        ("help", 2..=2, Subcommand::Help),
+        ("info", ANY, Subcommand::Info),
+        ("list", ANY, Subcommand::List),
     ],
 );
 
 pub(super) const COMMAND_ARITIES: &dyn Arities = &COMMAND;
 
 pub(super) fn command(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let asked = if arguments.len() == 1 { Asked::Info } else { COMMAND.choose(arguments)? };
+    let asked = if arguments.len() == 1 { Subcommand::Info } else { COMMAND.choose(arguments)? };
     match asked {
-        Asked::Help => context.help(HELP),
-        Asked::Count => reply::integer(context.out.bytes(), COMMANDS.len() as i64),
-        Asked::Info if arguments.len() <= 2 => context.reply(&Reply::array(COMMANDS.iter().map(describe))),
-        Asked::Info => {
+        Subcommand::Help => context.help(HELP),
+        Subcommand::Count => reply::integer(context.out.bytes(), COMMANDS.len() as i64),
+        Subcommand::Info if arguments.len() <= 2 => {
+            context.reply(&Reply::array(COMMANDS.iter().map(describe)))
+        }
+        Subcommand::Info => {
             check_names(arguments.len() - 2)?;
             let describe = |name| describe_named(name).unwrap_or(Reply::Nil);
             context.reply(&Reply::array(arguments.iter_from(2, 1).map(describe)));
         }
-        Asked::List => list(context, arguments)?,
-        Asked::Keys => get_keys(context, &arguments.behind(2), false)?,
-        Asked::KeysAndFlags => get_keys(context, &arguments.behind(2), true)?,
-        Asked::Docs => {
+        Subcommand::List => list(context, arguments)?,
+        Subcommand::Keys => get_keys(context, &arguments.behind(2), false)?,
+        Subcommand::KeysAndFlags => get_keys(context, &arguments.behind(2), true)?,
+        Subcommand::Docs => {
             check_names(arguments.len() - 2)?;
             context.reply(&document(arguments));
         }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: CONFIG SET changes all of its settings or none. Settings that only the command line can change are
 //! read-only. No file is written. In a mirror, the settings that decide replies mean all members, and the others mean
-//! the member that the client has connected to, also when that has passed the client on.
+//! the member that the client has connected to, also when that has proxied the client.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -37,7 +37,7 @@ use annulus_protocol::message::topology::{
 use annulus_protocol::node::{LogLevel, parse_duration, parse_size};
 use annulus_reactor::config::process::other_descriptors;
 use annulus_shared::Shared;
-use annulus_shared::addressed::passing_member;
+use annulus_shared::addressed::proxying_member;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::description::settings_in_effect;
 use annulus_shared::mirror::WorkerRole;
@@ -75,7 +75,7 @@ HELP
 }
 
 #[derive(Clone, Copy)]
-enum Asked {
+enum Subcommand {
     Get,
     Set,
     ForgetStatistics,
@@ -83,14 +83,14 @@ enum Asked {
     Rewrite,
 }
 
-const CONFIG: Subcommands<Asked> = Subcommands::new(
+const CONFIG: Subcommands<Subcommand> = Subcommands::new(
     "config",
     &[
-        ("get", 3..=usize::MAX, Asked::Get),
-        ("help", 2..=2, Asked::Help),
-        ("resetstat", 2..=2, Asked::ForgetStatistics),
-        ("rewrite", 2..=2, Asked::Rewrite),
-        ("set", 4..=usize::MAX, Asked::Set),
+        ("get", 3..=usize::MAX, Subcommand::Get),
+        ("help", 2..=2, Subcommand::Help),
+        ("resetstat", 2..=2, Subcommand::ForgetStatistics),
+        ("rewrite", 2..=2, Subcommand::Rewrite),
+        ("set", 4..=usize::MAX, Subcommand::Set),
     ],
 );
 
@@ -99,15 +99,15 @@ pub(super) const CONFIG_ARITIES: &dyn Arities = &CONFIG;
 pub(super) fn config(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     check_names(arguments.len() - 2)?;
     match CONFIG.choose(arguments)? {
-        Asked::Get => get(context, arguments)?,
-        Asked::Set if arguments.len().is_multiple_of(2) => set(context, arguments, false)?,
-        Asked::Set if arguments.len() == 5 && arguments[4].eq_ignore_ascii_case(b"force") => {
+        Subcommand::Get => get(context, arguments)?,
+        Subcommand::Set if arguments.len().is_multiple_of(2) => set(context, arguments, false)?,
+        Subcommand::Set if arguments.len() == 5 && arguments[4].eq_ignore_ascii_case(b"force") => {
             set(context, arguments, true)?;
         }
-        Asked::Set => return Err(CommandError::Syntax),
-        Asked::ForgetStatistics => context.ask(Query::ForgetStatistics),
-        Asked::Help => context.help(&help().lines().collect::<Vec<_>>()),
-        Asked::Rewrite => return Err(CommandError::NoConfigFile),
+        Subcommand::Set => return Err(CommandError::Syntax),
+        Subcommand::ForgetStatistics => context.ask(Query::ForgetStatistics),
+        Subcommand::Help => context.help(&help().lines().collect::<Vec<_>>()),
+        Subcommand::Rewrite => return Err(CommandError::NoConfigFile),
     }
     Ok(())
 }
@@ -116,7 +116,7 @@ fn get(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
     let patterns = arguments.iter_from(2, 1).map(|pattern| name_pattern(pattern, NAME_BYTES_MAX));
     let patterns = patterns.collect::<Result<Vec<Pattern>, _>>()?;
     let shared = &context.worker.shared;
-    match passing_member(shared, context.session.id) {
+    match proxying_member(shared, context.session.id) {
         Some(member) => {
             context.run_cluster_request(ClusterRequest {
                 patterns,
@@ -235,7 +235,7 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
     if let Some(cluster) = shared.mirror.as_ref().and(shared.cluster.as_ref())
         && !force
         && !has_name(is_of_cluster)
-        && let member = passing_member(shared, context.session.id)
+        && let member = proxying_member(shared, context.session.id)
         && (member.is_some()
             || has_name(|name| shared_setting(name).is_some())
             || follows(shared) && has_name(|name| name == "maxmemory"))
@@ -264,12 +264,12 @@ fn follows(shared: &Shared) -> bool {
 }
 
 /// The steps of a CONFIG SET in a mirror. The shared settings go into the log. The others are for the member that has
-/// passed the client on, or else for this one: it checks them first, and changes them last, so that a lower memory
+/// proxied the client, or else for this one: it checks them first, and changes them last, so that a lower memory
 /// limit meets the policy that came with it.
 fn request_of(
     shared: &Shared,
     cluster: &ClusterHandle,
-    passing: Option<NodeNumber>,
+    proxy: Option<NodeNumber>,
     given: &[(&[u8], &[u8])],
 ) -> Result<ClusterRequest, CommandError> {
     let (of_mirror, own): (Vec<_>, Vec<_>) =
@@ -293,7 +293,7 @@ fn request_of(
         return Err(AdminError::LongSetting(GIVEN_BYTES_MAX).into());
     }
     let own: GivenSettings = own.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
-    let ask = |question| RequestStep::Ask(vec![passing.unwrap_or(cluster.own.node)], question);
+    let ask = |question| RequestStep::Ask(vec![proxy.unwrap_or(cluster.own.node)], question);
     if !settings.is_empty() {
         steps.extend((!own.is_empty()).then(|| ask(MemberQuestion::Check(own.clone()))));
         steps.push_back(RequestStep::Share(settings.clone()));
@@ -302,13 +302,13 @@ fn request_of(
     }
     steps.extend((!own.is_empty()).then(|| ask(MemberQuestion::Change(own))));
     // The primary enforces the limit, and learns of it from the follower's answers to its heartbeats.
-    if (passing.is_some() || follows(shared))
+    if (proxy.is_some() || follows(shared))
         && given.iter().any(|(name, _)| name.eq_ignore_ascii_case(b"maxmemory"))
     {
         steps.push_back(RequestStep::Wait(3 * BEAT_INTERVAL));
     }
     let snapshot = cluster.snapshot();
-    let member = passing.and_then(|node| snapshot.topology.nodes.get(&node));
+    let member = proxy.and_then(|node| snapshot.topology.nodes.get(&node));
     let in_words = |step| {
         let words: Vec<&[u8]> =
             given.iter().flat_map(|(name, value)| [*name, *value]).step_by(step).collect();

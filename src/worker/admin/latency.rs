@@ -23,7 +23,7 @@ use annulus_protocol::message::trace::{
     self, ConnectionStep, Culprit, Head, RecordedWait, TraceRecord, UsedKey, WorkerAbsence,
 };
 use annulus_shared::Shared;
-use annulus_shared::addressed::passing_member;
+use annulus_shared::addressed::proxying_member;
 use annulus_shared::config::trace::READERS_MAX;
 use annulus_shared::config::work::SLOW_ARGUMENT_BYTES_MAX;
 use annulus_shared::mirror::WorkerRole;
@@ -54,7 +54,7 @@ const HELP: &[&str] = &[
 const BAR_MAX: f64 = 50.0;
 
 #[derive(Clone, Copy)]
-enum Asked {
+enum Subcommand {
     Advice,
     Graph,
     Help,
@@ -65,27 +65,27 @@ enum Asked {
     Trace,
 }
 
-const LATENCY: Subcommands<Asked> = Subcommands::new(
+const LATENCY: Subcommands<Subcommand> = Subcommands::new(
     "latency",
     &[
-        ("doctor", 2..=2, Asked::Advice),
-        ("graph", 3..=3, Asked::Graph),
-        ("help", 2..=2, Asked::Help),
-        ("histogram", ANY, Asked::Histogram),
-        ("history", 3..=4, Asked::History),
-        ("latest", 2..=3, Asked::Latest),
-        ("reset", ANY, Asked::Forget),
-        ("trace", 2..=3, Asked::Trace),
+        ("doctor", 2..=2, Subcommand::Advice),
+        ("graph", 3..=3, Subcommand::Graph),
+        ("help", 2..=2, Subcommand::Help),
+        ("histogram", ANY, Subcommand::Histogram),
+        ("history", 3..=4, Subcommand::History),
+        ("latest", 2..=3, Subcommand::Latest),
+        ("reset", ANY, Subcommand::Forget),
+        ("trace", 2..=3, Subcommand::Trace),
     ],
 );
 
 pub(crate) const LATENCY_ARITIES: &dyn Arities = &LATENCY;
 
-/// Whether a follower passes a client on for LATENCY with these arguments.
+/// Whether a follower proxies a client for LATENCY with these arguments.
 pub(crate) fn latency_needs_primary(arguments: &Arguments<'_>) -> bool {
     match LATENCY.choose(arguments) {
-        Ok(Asked::Trace) => arguments.len() > 2,
-        asked => matches!(asked, Ok(Asked::Forget)),
+        Ok(Subcommand::Trace) => arguments.len() > 2,
+        asked => matches!(asked, Ok(Subcommand::Forget)),
     }
 }
 
@@ -98,9 +98,9 @@ pub(crate) fn latency(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
     let series_named = |name: &[u8]| shared.stalls.series().get(str::from_utf8(name).ok()?).cloned();
     let cause = |stall: &Stall| Reply::text(describe(shared, session, &stall.cause));
     match LATENCY.choose(arguments)? {
-        Asked::Help => context.help(HELP),
-        Asked::Histogram => histogram(context, arguments)?,
-        Asked::Latest => {
+        Subcommand::Help => context.help(HELP),
+        Subcommand::Histogram => histogram(context, arguments)?,
+        Subcommand::Latest => {
             let has_causes = has_option(2, "withcauses")?;
             let event = |Series { latest, worst, longest, sum, count, .. }: &Series| {
                 let last = latest.back().unwrap_or(worst);
@@ -114,24 +114,24 @@ pub(crate) fn latency(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
             let events = Reply::array(all.iter().map(event));
             context.reply(&events);
         }
-        Asked::History => {
+        Subcommand::History => {
             let has_causes = has_option(3, "withcauses")?;
             let entry = |it: Stall| Reply::array(time_and_length(&it).chain(has_causes.then(|| cause(&it))));
             let history =
                 Reply::array(series_named(&arguments[2]).into_iter().flat_map(|it| it.latest).map(entry));
             context.reply(&history);
         }
-        Asked::Graph => {
+        Subcommand::Graph => {
             let series =
                 series_named(&arguments[2]).ok_or_else(|| CommandError::NoStalls(event_of(&arguments[2])))?;
             reply::verbatim(context.out.bytes(), context.session.resp, &graph(&series));
         }
-        Asked::Advice => {
+        Subcommand::Advice => {
             let advice = advice(context);
             reply::verbatim(context.out.bytes(), context.session.resp, &advice);
         }
-        Asked::Forget => forget(context, arguments)?,
-        Asked::Trace => has_option(2, "primary").and_then(|_| take_trace(context))?,
+        Subcommand::Forget => forget(context, arguments)?,
+        Subcommand::Trace => has_option(2, "primary").and_then(|_| take_trace(context))?,
     }
     Ok(())
 }
@@ -161,7 +161,7 @@ fn forget(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Co
     check_names(arguments.len() - 2)?;
     let events: Vec<String> = arguments.iter_from(2, 1).map(event_of).collect();
     let count = context.worker.shared.stalls.forget(&events) as i64;
-    match passing_member(&context.worker.shared, context.session.id) {
+    match proxying_member(&context.worker.shared, context.session.id) {
         Some(member) => {
             let request = ClusterRequest::asking(vec![member], MemberQuestion::ForgetStalls(events));
             context.run_cluster_request(ClusterRequest { number: Some(count), ..request });

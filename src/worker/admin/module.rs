@@ -15,20 +15,20 @@ const HELP: &[&str] = &[
 ];
 
 #[derive(Clone, Copy)]
-enum Asked {
+enum Subcommand {
     Help,
     List,
     Change,
 }
 
-const MODULE: Subcommands<Asked> = Subcommands::new(
+const MODULE: Subcommands<Subcommand> = Subcommands::new(
     "module",
     &[
-        ("help", 2..=2, Asked::Help),
-        ("list", 2..=2, Asked::List),
-        ("load", 3..=usize::MAX, Asked::Change),
-        ("loadex", 3..=usize::MAX, Asked::Change),
-        ("unload", 3..=3, Asked::Change),
+        ("help", 2..=2, Subcommand::Help),
+        ("list", 2..=2, Subcommand::List),
+        ("load", 3..=usize::MAX, Subcommand::Change),
+        ("loadex", 3..=usize::MAX, Subcommand::Change),
+        ("unload", 3..=3, Subcommand::Change),
     ],
 );
 
@@ -36,9 +36,9 @@ pub(super) const MODULE_ARITIES: &dyn Arities = &MODULE;
 
 pub(super) fn module(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match MODULE.choose(arguments)? {
-        Asked::Help => context.help(HELP),
-        Asked::List => context.reply(&Reply::array([])),
-        Asked::Change => return Err(AdminError::NoModules.into()),
+        Subcommand::Help => context.help(HELP),
+        Subcommand::List => context.reply(&Reply::array([])),
+        Subcommand::Change => return Err(AdminError::NoModules.into()),
     }
     Ok(())
 }

@@ -77,7 +77,7 @@ pub(super) fn info(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
         reply::verbatim(context.out.bytes(), context.session.resp, &text);
         // It waits for the commit log as DBSIZE does. Other forms of INFO must be answered while the disk hangs.
         if context.worker.has_all_keys && sections == ["keyspace"] {
-            context.worker.shared.store.journal().note_all_seen();
+            context.worker.shared.store.journal().record_all_seen();
         }
         context.worker.budget.charge(work::STEPS_PER_ANSWER);
         context.worker.ends_turn |= context.worker.budget.is_spent();

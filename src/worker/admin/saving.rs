@@ -86,7 +86,7 @@ pub(super) fn waitaof(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
         None if worker.check_durable().is_ok() => {
             // The reply waits like that of a durable request: for the disk, or for those of a majority.
             session.awaits_sync = true;
-            shared.store.journal().note_all_seen();
+            shared.store.journal().record_all_seen();
             shared.mirror.as_ref().map_or(1, |mirror| mirror.members_in_step().1 / 2 + 1)
         }
         // Each replica has synced a write before it has acknowledged that.

@@ -7,7 +7,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::admin::cluster_request::ClusterRequest;
-use crate::config::work::SLOW_ENTRIES_TOLD;
+use crate::config::work::SLOW_ENTRIES_REPORTED;
 use crate::local::context::Context;
 use crate::queries::query::Query;
 use annulus_command::admin_error::AdminError;
@@ -16,7 +16,7 @@ use annulus_command::subcommand::{Arities, Subcommands};
 use annulus_command::{Reply, string};
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::member::MemberQuestion;
-use annulus_shared::addressed::passing_member;
+use annulus_shared::addressed::proxying_member;
 
 const SLOWLOG_HELP: &[&str] = &[
     "SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -40,32 +40,32 @@ const COMMANDLOG_HELP: &[&str] = &[
 ];
 
 #[derive(Clone, Copy)]
-enum Asked {
+enum Subcommand {
     Get,
     Help,
     Length,
     Forget,
 }
 
-const SLOWLOG: Subcommands<Asked> = Subcommands::new(
+const SLOWLOG: Subcommands<Subcommand> = Subcommands::new(
     "slowlog",
     &[
-        ("get", 2..=3, Asked::Get),
-        ("help", 2..=2, Asked::Help),
-        ("len", 2..=2, Asked::Length),
-        ("reset", 2..=2, Asked::Forget),
+        ("get", 2..=3, Subcommand::Get),
+        ("help", 2..=2, Subcommand::Help),
+        ("len", 2..=2, Subcommand::Length),
+        ("reset", 2..=2, Subcommand::Forget),
     ],
 );
 
 pub(super) const SLOWLOG_ARITIES: &dyn Arities = &SLOWLOG;
 
-const COMMANDLOG: Subcommands<Asked> = Subcommands::new(
+const COMMANDLOG: Subcommands<Subcommand> = Subcommands::new(
     "commandlog",
     &[
-        ("get", 4..=4, Asked::Get),
-        ("help", 2..=2, Asked::Help),
-        ("len", 3..=3, Asked::Length),
-        ("reset", 3..=3, Asked::Forget),
+        ("get", 4..=4, Subcommand::Get),
+        ("help", 2..=2, Subcommand::Help),
+        ("len", 3..=3, Subcommand::Length),
+        ("reset", 3..=3, Subcommand::Forget),
     ],
 );
 
@@ -77,14 +77,14 @@ pub(super) fn slowlog(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
 
 pub(super) fn commandlog(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match (COMMANDLOG.choose(arguments)?, capitals(&arguments[arguments.len() - 1]).as_slice()) {
-        (Asked::Help, _) => context.help(COMMANDLOG_HELP),
+        (Subcommand::Help, _) => context.help(COMMANDLOG_HELP),
         (asked, b"SLOW") => run(context, arguments, asked)?,
-        (Asked::Get, b"LARGE-REQUEST" | b"LARGE-REPLY") => {
+        (Subcommand::Get, b"LARGE-REQUEST" | b"LARGE-REPLY") => {
             count(arguments)?;
             context.reply(&Reply::array([]));
         }
-        (Asked::Length, b"LARGE-REQUEST" | b"LARGE-REPLY") => context.reply(&Reply::Integer(0)),
-        (Asked::Forget, b"LARGE-REQUEST" | b"LARGE-REPLY") => context.reply(&Reply::Done),
+        (Subcommand::Length, b"LARGE-REQUEST" | b"LARGE-REPLY") => context.reply(&Reply::Integer(0)),
+        (Subcommand::Forget, b"LARGE-REQUEST" | b"LARGE-REPLY") => context.reply(&Reply::Done),
         _ => return Err(AdminError::LogType.into()),
     }
     Ok(())
@@ -92,17 +92,17 @@ pub(super) fn commandlog(context: &mut Context<'_>, arguments: &Arguments<'_>) -
 
 /// Whether these are the arguments of SLOWLOG RESET or COMMANDLOG RESET.
 pub(crate) fn resets_slow_log(arguments: &Arguments<'_>) -> bool {
-    matches!(SLOWLOG.choose(arguments).or_else(|_| COMMANDLOG.choose(arguments)), Ok(Asked::Forget))
+    matches!(SLOWLOG.choose(arguments).or_else(|_| COMMANDLOG.choose(arguments)), Ok(Subcommand::Forget))
 }
 
-fn run(context: &mut Context<'_>, arguments: &Arguments<'_>, asked: Asked) -> Result<(), CommandError> {
+fn run(context: &mut Context<'_>, arguments: &Arguments<'_>, asked: Subcommand) -> Result<(), CommandError> {
     let before = context.worker.shared.run.next_slow_entry.load(Ordering::Relaxed);
     match asked {
-        Asked::Get => context.ask(Query::SlowLog { count: Some(count(arguments)?), before }),
-        Asked::Length => context.ask(Query::SlowLog { count: None, before }),
-        Asked::Forget => {
+        Subcommand::Get => context.ask(Query::SlowLog { count: Some(count(arguments)?), before }),
+        Subcommand::Length => context.ask(Query::SlowLog { count: None, before }),
+        Subcommand::Forget => {
             context.worker.shared.run.forget_slow_entries();
-            match passing_member(&context.worker.shared, context.session.id) {
+            match proxying_member(&context.worker.shared, context.session.id) {
                 Some(member) => {
                     context.run_cluster_request(ClusterRequest::asking(
                         vec![member],
@@ -112,7 +112,7 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>, asked: Asked) -> Re
                 None => context.reply(&Reply::Done),
             }
         }
-        Asked::Help => context.help(SLOWLOG_HELP),
+        Subcommand::Help => context.help(SLOWLOG_HELP),
     }
     Ok(())
 }
@@ -120,7 +120,7 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>, asked: Asked) -> Re
 /// The number of entries that GET asks for.
 fn count(arguments: &Arguments<'_>) -> Result<usize, CommandError> {
     match arguments.get(2).map(string::parse_integer) {
-        None => Ok(SLOW_ENTRIES_TOLD),
+        None => Ok(SLOW_ENTRIES_REPORTED),
         Some(Some(-1)) => Ok(usize::MAX),
         Some(count) => count.and_then(|count| usize::try_from(count).ok()).ok_or(CommandError::SlowLogCount),
     }

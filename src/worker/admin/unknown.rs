@@ -75,7 +75,7 @@ fn refuse(session: &Session, out: &mut Output, error: &CommandError) {
 }
 
 /// Records whether a refused request begins or ends a transaction.
-pub(crate) fn note_transaction(session: &mut Session, arguments: &Arguments<'_>) {
+pub(crate) fn record_transaction(session: &mut Session, arguments: &Arguments<'_>) {
     let arguments = &behind_levels(arguments);
     if is(arguments, "multi") {
         session.refuse_transaction(session.stage() == Stage::None);
@@ -93,7 +93,7 @@ pub(crate) fn refuse_in_transaction(
     arguments: &Arguments<'_>,
 ) {
     let arguments = &behind_levels(arguments);
-    note_transaction(session, arguments);
+    record_transaction(session, arguments);
     worker.recorder.error(ErrorKind::Command, None);
     let error = match session.refuses_transaction() {
         true => ProgramError::BehindRefusedMulti,

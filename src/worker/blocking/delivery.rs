@@ -54,7 +54,7 @@ pub(super) fn conclude_tries(connections: &mut Connections, worker: &mut WorkerC
         if let Some(command) =
             blocked_command(connections, session).filter(|it| it.wait.waiter.since == since)
         {
-            command.note(worker, looked_at, result);
+            command.record(worker, looked_at, result);
             wake_blocked(connections, session);
         }
     }

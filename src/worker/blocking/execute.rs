@@ -50,7 +50,7 @@ pub(crate) fn begin(
                 out.give(outcome.reply);
                 return Ok(());
             }
-            Tried::Ended(outcome) => wait.note(0, Ok(outcome), worker.now),
+            Tried::Ended(outcome) => wait.record(0, Ok(outcome), worker.now),
             Tried::Waits(_) => wait.take_back_try(),
         }
     }
@@ -73,7 +73,8 @@ pub(super) fn new_wait(
     let keys =
         shape.keys.clone().map(|place| WaitedKey::new(&stored[place], store.hash(&stored[place]))).collect();
     let (node, worker_index) = worker.own_destination();
-    let waiter = Waiter { lane: shape.lane, since, node, worker: worker_index, session: session.id };
+    let waiter =
+        Waiter { wait_queue: shape.wait_queue, since, node, worker: worker_index, session: session.id };
     Wait::new(id, arguments, shape, keys, waiter, worker.has_all_keys, worker.time.now())
 }
 

@@ -15,8 +15,8 @@ use std::sync::atomic::Ordering;
 
 use crate::blocking::delivery::leave;
 use crate::blocking::execute::{Tried, make_try};
-use crate::clients::connection::note_refusal;
-use crate::config::passing::LEASE_CHECK_INTERVAL;
+use crate::clients::connection::record_refusal;
+use crate::config::proxy::LEASE_CHECK_INTERVAL;
 use crate::local::attempt::Attempt;
 use crate::local::command_task::poll_attempt;
 use crate::state::features::{Connections, Features, TaskContext};
@@ -29,7 +29,7 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Timestamp};
 use annulus_execute::replies::{fail, log_if_slow};
 use annulus_execute::worker_context::WorkerContext;
-use annulus_link::trunk::Transport;
+use annulus_link::mux_link::Transport;
 use annulus_program::Outcome;
 use annulus_program::wait::{Next, Wait};
 use annulus_protocol::message::trace::WaitReason;
@@ -52,7 +52,7 @@ pub(crate) struct BlockedCommand {
     /// Whether its worker knows it by the id of its session, and whether it counts among the blocked clients.
     is_registered: bool,
     pub(super) is_counted: bool,
-    /// Whether it has left the queues of its keys, until its trunk has a lease. It keeps its rank.
+    /// Whether it has left the queues of its keys, until its mux link has a lease. It keeps its rank.
     pub(super) is_passed_over: bool,
     /// When its last try began, and how long that took. The time between tries is no latency.
     tried_at: Timestamp,
@@ -73,14 +73,14 @@ impl BlockedCommand {
     }
 
     /// Handles the result of the try that is under way.
-    pub(super) fn note(
+    pub(super) fn record(
         &mut self,
         worker: &WorkerContext,
         looked_at: usize,
         result: Result<Outcome, CommandError>,
     ) {
         self.tried_ns = worker.time.now().nanos_since(self.tried_at);
-        self.wait.note(looked_at, result, worker.now);
+        self.wait.record(looked_at, result, worker.now);
     }
 
     /// Takes it out of the counts of its node.
@@ -108,7 +108,7 @@ impl BlockedCommand {
             attempt.cancel(context.worker);
         }
         match poll_attempt(context, &mut attempt, || self.request()) {
-            Ok(Some((result, _))) => self.note(context.worker, 0, result),
+            Ok(Some((result, _))) => self.record(context.worker, 0, result),
             Ok(None) => self.wait.take_back_try(),
             Err(waits) => {
                 self.attempt = Some(attempt);
@@ -123,7 +123,7 @@ impl BlockedCommand {
         let client = context.client().expect("a client that has left makes no try");
         let connection = context.connections.slab.client(client).expect("it waits for this task");
         let session = &connection.session;
-        if self.wait.is_blocked() && context.connections.service.passing.holds_tries() {
+        if self.wait.is_blocked() && context.connections.service.proxy.holds_tries() {
             // Commands that have begun must end, and the worker wakes all its blocked clients when it serves again.
             context.worker.shared.waiters.release_locks(&self.wait);
             return Some(self.sleep(context, None));
@@ -136,7 +136,7 @@ impl BlockedCommand {
             return Some(self.end(context, Some(Err(error))));
         }
         if let Some(forbidden) = forbidden(session, &self.wait) {
-            note_refusal(connection, context.worker, session.user_name(), refused(&forbidden));
+            record_refusal(connection, context.worker, session.user_name(), refused(&forbidden));
             return Some(self.end(context, Some(Err(UserError::Forbidden(forbidden).into()))));
         }
         if context.worker.has_all_keys && context.worker.budget.is_spent() && !self.wait.is_blocked() {
@@ -146,8 +146,8 @@ impl BlockedCommand {
         self.tried_at = context.worker.time.now();
         match make_try(context.layout, context.worker, session, &mut self.wait)? {
             (_, Ok(Tried::Waits(attempt))) => self.attempt = Some(attempt),
-            (looked_at, Ok(Tried::Ended(outcome))) => self.note(context.worker, looked_at, Ok(outcome)),
-            (looked_at, Err(error)) => self.note(context.worker, looked_at, Err(error)),
+            (looked_at, Ok(Tried::Ended(outcome))) => self.record(context.worker, looked_at, Ok(outcome)),
+            (looked_at, Err(error)) => self.record(context.worker, looked_at, Err(error)),
         }
         None
     }
@@ -231,7 +231,7 @@ impl Task<Features> for BlockedCommand {
     }
 
     fn bytes(&self) -> usize {
-        self.wait.held_bytes() + self.attempt.as_ref().map_or(0, |attempt| attempt.held_bytes())
+        self.wait.allocated_bytes() + self.attempt.as_ref().map_or(0, |attempt| attempt.allocated_bytes())
     }
 
     fn cancel(&mut self, worker: &WorkerContext) -> Cancellation {
@@ -268,10 +268,10 @@ fn level_of(session: &Session, wait: &Wait) -> Level {
     wait.level.unwrap_or(session.context.level)
 }
 
-/// Whether the follower of a passed client may have given it up, so that an element for it would be lost.
+/// Whether the follower of a proxied client may have given it up, so that an element for it would be lost.
 fn lacks_lease(worker: &WorkerContext, transport: &Transport) -> bool {
     seeded_bug!(WaiterServedWithoutLease => return false);
-    matches!(transport, Transport::Circuit(circuit) if !circuit.has_lease(worker.time.now()))
+    matches!(transport, Transport::MuxStream(mux_stream) if !mux_stream.has_lease(worker.time.now()))
 }
 
 /// What the user of a session may no longer do of its blocking command.

@@ -14,7 +14,7 @@ use crate::clients::trace::begin_trace;
 use crate::state::features::{Connection, Connections};
 use annulus_core::config::LOOPBACK_CONNECTIONS;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_link::trunk::Transport;
+use annulus_link::mux_link::Transport;
 use annulus_machine::process::spares_files_and_links;
 use annulus_machine::sockets::{Registry, TcpStream, real};
 use annulus_reactor::acceptor::{Accepted, PortKind};
@@ -142,7 +142,7 @@ fn close_silent(worker: &mut WorkerContext, connections: &mut Connections, addre
     let all = connections.slab.iter().filter(|(_, connection)| silent(connection));
     let oldest = all.min_by_key(|(_, connection)| connection.session.id).map(|(slot, _)| slot);
     let Some(slot) = oldest else { return false };
-    connections.note_cut(worker, slot, "it was silent, and all connections are taken");
+    connections.record_cut(worker, slot, "it was silent, and all connections are taken");
     connections.close(worker, slot);
     true
 }

@@ -39,7 +39,7 @@ fn attribute_commit_wait(
 ) {
     match worker.shared.mirror.as_ref().map(|mirror| mirror.last_of_majority.of(group)) {
         Some(member) => record_wait_for_member(connections, worker, client, since, member),
-        None => record_held_replies(connections, worker, client, since, WaitReason::Log, None),
+        None => record_pending_replies(connections, worker, client, since, WaitReason::Log, None),
     }
 }
 
@@ -53,13 +53,13 @@ pub(crate) fn record_wait_for_member(
     member: Option<NodeNumber>,
 ) {
     if member == worker.shared.cluster.as_ref().map(|cluster| cluster.own.node) {
-        record_held_replies(connections, worker, client, since, WaitReason::Log, None);
+        record_pending_replies(connections, worker, client, since, WaitReason::Log, None);
     } else {
-        record_held_replies(connections, worker, client, since, WaitReason::Replicas, member);
+        record_pending_replies(connections, worker, client, since, WaitReason::Replicas, member);
     }
 }
 
-fn record_held_replies(
+fn record_pending_replies(
     connections: &mut Connections,
     worker: &mut WorkerContext,
     client: ConnectionId,

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::state::features::{Connection, Connections};
-use crate::state::passage::Passage;
+use crate::state::proxying::Proxying;
 use annulus_command::{CommandError, Dialect, refuse};
 use annulus_core::types::Timestamp;
 use annulus_execute::client_line::{self, Traffic};
 use annulus_execute::worker_context::WorkerContext;
-use annulus_link::trunk::Transport;
+use annulus_link::mux_link::Transport;
 use annulus_protocol::codec::resp::RespVersion;
 use annulus_protocol::message::RequestId;
 use annulus_protocol::node::Limits;
 use annulus_shared::Shared;
 use annulus_shared::config::work;
-use annulus_shared::session::passed::Credentials;
+use annulus_shared::session::proxied::Credentials;
 use annulus_shared::session::transaction::Stage;
 use annulus_shared::session::{Protocol, Session};
 use annulus_shared::users::password::Account;
@@ -35,8 +35,8 @@ pub(crate) fn new_connection(
 
 /// How the client has connected, to this node or to the one that has passed it on.
 pub(crate) fn credentials(connection: &Connection) -> Credentials {
-    match connection.attachment.passage.as_deref() {
-        Some(Passage::Arrived { credentials, .. }) => credentials.clone(),
+    match connection.attachment.proxying.as_deref() {
+        Some(Proxying::Arrived { credentials, .. }) => credentials.clone(),
         _ => Credentials {
             is_encrypted: connection.stream.is_encrypted(),
             certificate_names: connection.stream.client_names(),
@@ -128,15 +128,15 @@ pub(crate) fn traffic(connection: &Connection, now: Timestamp, shared: &Shared) 
         idle_s: now.nanos_since(connection.active_at) / 1_000_000_000,
         input_bytes: connection.input.len(),
         output_bytes: connection.waiting_bytes(),
-        output_held_bytes: connection.output.as_ref().map_or(0, |output| output.held_bytes()),
-        held_bytes: size_of::<Connection>() + connection.held_bytes(),
+        output_allocated_bytes: connection.output.as_ref().map_or(0, |output| output.allocated_bytes()),
+        allocated_bytes: size_of::<Connection>() + connection.allocated_bytes(),
         ..Traffic::of(&connection.session, connection.peer, now, shared)
     }
 }
 
 /// Records a refusal for ACL LOG: its reason, and what was refused.
 #[cold]
-pub(crate) fn note_refusal(
+pub(crate) fn record_refusal(
     connection: &Connection,
     worker: &WorkerContext,
     user: &str,
@@ -144,7 +144,7 @@ pub(crate) fn note_refusal(
 ) {
     let client = client_line::describe(&connection.session, &traffic(connection, worker.now, &worker.shared));
     let refusal = Refusal { user, origin: connection.session.origin(), reason, object, count: 1 };
-    worker.shared.users.note_refusal(worker.now, worker.time.wall(), refusal, connection.peer, &client);
+    worker.shared.users.record_refusal(worker.now, worker.time.wall(), refusal, connection.peer, &client);
 }
 
 /// Encodes the error that the node has no room for a client's requests.

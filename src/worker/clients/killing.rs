@@ -1,7 +1,7 @@
 //! Lists or closes the connections of a worker that a filter of CLIENT LIST or CLIENT KILL names.
 //!
 //! Invariant: a connection runs nothing further, and is closed behind the reply to a command that has begun. A client
-//! that is passed on counts only on the node that has its present session.
+//! that is proxied counts only on the node that has its present session.
 
 use std::sync::atomic::Ordering;
 
@@ -82,7 +82,7 @@ pub(crate) fn answer_kill(
 
 /// Gives up the command of a connection, and closes the connection behind its earlier replies.
 pub(crate) fn cut_off(connections: &mut Connections, worker: &mut WorkerContext, slot: usize) {
-    connections.note_cut(worker, slot, "its command has not ended in time for a change of the primary");
+    connections.record_cut(worker, slot, "its command has not ended in time for a change of the primary");
     connections.leave_task(worker.now, slot);
     connections.close_behind_replies(worker, slot);
 }
@@ -94,7 +94,7 @@ pub(crate) fn has_escaped_kill(
     slot: usize,
     after: u64,
 ) -> bool {
-    seeded_bug!(PassedSessionEscapesKill => return false);
+    seeded_bug!(ProxiedSessionEscapesKill => return false);
     let missed = worker.shared.kills.between(after, worker.shared.kills.last());
     let found = missed.iter().find(|(_, kill)| matches_filter(&connections.slab[slot], worker, &kill.filter));
     found.inspect(|(_, kill)| _ = kill.closed[connections.index].fetch_add(1, Ordering::Relaxed)).is_some()

@@ -11,7 +11,7 @@ use crate::clients::killing::has_escaped_kill;
 use crate::state::features::{Connection, Connections};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_link::trunk::Transport;
+use annulus_link::mux_link::Transport;
 use annulus_machine::sockets::Registry;
 use annulus_reactor::connection::{BySession, ConnectionId};
 use annulus_shared::clients::moves::Arrival;
@@ -27,7 +27,7 @@ pub(crate) fn may_move(connections: &Connections, slot: usize) -> bool {
     seeded_bug!(ListenerMoves => let listens = false);
     let ends = session.closing || connection.read_closed || connection.finished || connection.broken;
     let has_socket =
-        stream.own().is_some_and(|it| !it.is_handshaking()) && connection.attachment.passage.is_none();
+        stream.own().is_some_and(|it| !it.is_handshaking()) && connection.attachment.proxying.is_none();
     let is_stopped = session.binding() == Binding::Draining;
     has_socket
         && !listens
@@ -51,7 +51,7 @@ pub(crate) fn depart(
     };
     let (session, is_held) = (&connection.session, connection.unsaved > 0);
     let is_answered = !is_held && connection.waiting_bytes() == 0;
-    seeded_bug!(ConnectionMovesWithHeldReplies => let is_answered = true);
+    seeded_bug!(ConnectionMovesWithPendingReplies => let is_answered = true);
     let is_ready = matches!(session.readiness, Readiness::Ready) && session.stage() != Stage::Replying;
     let stays = is_over || !may_move(connections, client.slot);
     let shared = &worker.shared;
@@ -91,7 +91,7 @@ fn take_out(
         input,
         active_at,
         received_at,
-        applied: connections.service.passing.applied(),
+        applied: connections.service.proxy.applied(),
     })
 }
 
@@ -109,21 +109,20 @@ pub(crate) fn take_arrivals(connections: &mut Connections, worker: &WorkerContex
 }
 
 /// Applies the roles and kills to a connection that its former worker had not
-/// [applied](crate::state::passage::Passing::applied) yet.
+/// [applied](crate::state::proxying::Proxy::applied) yet.
 pub(crate) fn catch_up_on_roles(
     connections: &mut Connections,
     worker: &WorkerContext,
     slot: usize,
     (change, kill): (u64, u64),
 ) {
-    let (passing, is_killed) =
-        (&connections.service.passing, has_escaped_kill(connections, worker, slot, kill));
+    let (proxy, is_killed) = (&connections.service.proxy, has_escaped_kill(connections, worker, slot, kill));
     let session = &mut connections.slab[slot].session;
-    session.closing |= is_killed || passing.closed_in > change && session.is_bound_to_primary();
+    session.closing |= is_killed || proxy.closed_in > change && session.is_bound_to_primary();
     match session.binding() {
-        _ if passing.change <= change => {}
+        _ if proxy.change <= change => {}
         Binding::Refused(_) => session.set_binding(Binding::Unbound),
-        Binding::Bound if !passing.serves() => session.set_binding(Binding::Draining),
+        Binding::Bound if !proxy.serves() => session.set_binding(Binding::Draining),
         _ => {}
     }
 }

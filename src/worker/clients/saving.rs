@@ -7,31 +7,31 @@
 use crate::clients::commit_waits::record_commit_wait;
 use crate::state::confirming::Confirming;
 use crate::state::features::{Connection, Connections};
-use crate::state::held_replies::{HeldReplies, HeldTurn, Waiting};
+use crate::state::unsaved_replies::{PendingTurn, UnsavedReplies, Waiting};
 use annulus_command::counted::operation_name;
 use annulus_core::types::Timestamp;
 use annulus_execute::replies::log_if_slow;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_protocol::metrics::{HeldRequests, Timing};
+use annulus_protocol::metrics::{PendingRequests, Timing};
 use annulus_reactor::connection::{BySession, ConnectionId};
 use annulus_shared::config::work::SLOW_ARGUMENT_BYTES_MAX;
 use annulus_shared::saving::until_saved::UntilSaved;
 use annulus_shared::session::binding::Binding;
 use annulus_shared::session::readiness::{Readiness, Until};
 use annulus_shared::statistics::slow_log::{disk_note, majority_note, shown};
-use annulus_store::config::durability::HELD_TURNS_MAX;
+use annulus_store::config::durability::PENDING_TURNS_MAX;
 
 /// Has the replies of a connection wait for what this thread has changed or seen; returns the new entry, if any.
 pub(crate) fn enqueue<'q>(
-    queue: &'q mut UntilSaved<HeldTurn>,
+    queue: &'q mut UntilSaved<PendingTurn>,
     confirming: &mut Confirming,
     worker: &WorkerContext,
     Connection { session, unsaved, .. }: &mut Connection,
     slot: usize,
-) -> Option<&'q mut HeldTurn> {
+) -> Option<&'q mut PendingTurn> {
     let journal = worker.shared.store.journal();
     if session.awaits_sync {
-        journal.note_all_relied_on();
+        journal.record_all_relied_on();
         // A long command makes further changes.
         session.awaits_sync = session.readiness.waits();
     }
@@ -39,15 +39,15 @@ pub(crate) fn enqueue<'q>(
     let awaited = confirming.take_awaited(worker, client, *unsaved > 0)?;
     // Earlier replies may still wait for all nodes, although their group is committed.
     *unsaved = queue.next_group(awaited).max(*unsaved);
-    Some(queue.push(*unsaved, HeldTurn { client, requests: None }))
+    Some(queue.push(*unsaved, PendingTurn { client, requests: None }))
 }
 
 /// Has the replies of a connection wait for what this thread has changed or seen since the last call.
 #[inline]
-pub(crate) fn hold_replies(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
+pub(crate) fn defer_replies(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
     if worker.shared.store.journal().is_on() {
         enqueue(
-            &mut connections.service.held.queue,
+            &mut connections.service.unsaved.queue,
             &mut connections.service.confirming,
             worker,
             &mut connections.slab[slot],
@@ -61,8 +61,8 @@ pub(crate) fn hold_replies(connections: &mut Connections, worker: &WorkerContext
 #[inline(never)]
 pub(crate) fn bound_held(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
     let connection = &mut connections.slab[slot];
-    let is_crowded =
-        connections.service.held.queue.len() >= HELD_TURNS_MAX || worker.shared.store.journal().is_crowded();
+    let is_crowded = connections.service.unsaved.queue.len() >= PENDING_TURNS_MAX
+        || worker.shared.store.journal().is_crowded();
     if (is_crowded || connection.is_full(&worker.limits)) && !connection.session.readiness.waits() {
         connection.session.readiness.wait(Readiness::BehindReplies(Until::Committed));
     }
@@ -77,22 +77,23 @@ pub(crate) fn record_late(
     operation: u16,
     arrived: Timestamp,
 ) {
-    let (now, HeldReplies { queue, counted, .. }) = (worker.time.now(), &mut connections.service.held);
+    let (now, UnsavedReplies { queue, counted, .. }) = (worker.time.now(), &mut connections.service.unsaved);
     let unsaved = connections.slab.client(client).map_or(0, |it| it.unsaved);
     if unsaved == 0 {
         let replicas_ns = now.nanos_since(arrived);
         let timing = Timing { queue_ns: 0, local_ns: replicas_ns, replicas_ns, disk_ns: 0, flush_ns: 0 };
         return worker.recorder.record_many(operation, None, &timing, 1);
     }
-    counted.push_back(HeldRequests { operation, count: 1, at_one: 0 });
+    counted.push_back(PendingRequests { operation, count: 1, at_one: 0 });
     let requests = Some(Waiting { read_at: arrived, held_at: now, counted: 1, logged: 0..0, about: None });
-    queue.push(unsaved, HeldTurn { client, requests });
+    queue.push(unsaved, PendingTurn { client, requests });
 }
 
 /// Sends the replies that need not wait any more.
 #[inline]
 pub(crate) fn release_saved(connections: &mut Connections, worker: &mut WorkerContext) {
-    while let Some((group, held)) = connections.service.held.queue.pop_saved(worker.shared.store.journal()) {
+    while let Some((group, held)) = connections.service.unsaved.queue.pop_saved(worker.shared.store.journal())
+    {
         release(connections, worker, group, held);
     }
 }
@@ -102,7 +103,7 @@ fn release(
     connections: &mut Connections,
     worker: &mut WorkerContext,
     group: u64,
-    HeldTurn { client, requests }: HeldTurn,
+    PendingTurn { client, requests }: PendingTurn,
 ) {
     if let Some(requests) = &requests {
         log_wait(connections, worker, connections.slab.client(client).map(|_| client.slot), requests);
@@ -123,10 +124,10 @@ fn release(
     };
     connections
         .service
-        .held
+        .unsaved
         .counted
         .drain(..counted)
-        .for_each(|requests| worker.recorder.record_held(requests, &timing));
+        .for_each(|requests| worker.recorder.record_pending(requests, &timing));
 }
 
 /// Sends the replies of a connection whose groups are saved, in one write.
@@ -169,7 +170,7 @@ fn log_wait(
     let note = if worker.shared.commits_by_majority() { majority_note } else { disk_note };
     worker.slow_log.add_wait(requests.logged.clone(), disk_us, note);
     let Some((operation, key_bytes)) = requests.about else { return };
-    let key = connections.service.held.keys.drain(..key_bytes.min(SLOW_ARGUMENT_BYTES_MAX));
+    let key = connections.service.unsaved.keys.drain(..key_bytes.min(SLOW_ARGUMENT_BYTES_MAX));
     let Some(client) = slot.filter(|_| requests.logged.is_empty()).map(|slot| &connections.slab[slot]) else {
         return;
     };

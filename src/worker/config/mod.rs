@@ -4,7 +4,7 @@ pub mod balancing;
 pub mod blocking;
 pub mod capture;
 pub mod channels;
-pub mod passing;
 pub mod program;
+pub mod proxy;
 pub mod turn;
 pub mod work;

@@ -1,8 +1,8 @@
 //! Limits of programs (transactions and scripts), and the timing of transactions in a cluster.
 
-use annulus_ring::config::program::SERIES_REQUESTS_MAX;
+use annulus_ring::config::program::BATCHED_REQUESTS_MAX;
 
-/// In so many turns a request tries a shard that is taken. Then a helper waits for the shard, and runs the request.
+/// In so many turns a request tries a shard that is locked. Then a helper waits for the shard, and runs the request.
 pub const TRIES_ON_WORKER_MAX: u32 = 32;
 
 /// How often a program lets others pass before it goes ahead of them.
@@ -10,7 +10,7 @@ pub const SETBACKS_MAX: u32 = 2;
 
 /// How often a standalone node evaluates a large program on a helper. If other commands have replaced its keys each
 /// time, it is evaluated under the locks of their shards, so that it ends.
-pub const EVALUATIONS_ASIDE_MAX: u32 = 3;
+pub const OFFLOADED_EVALUATIONS_MAX: u32 = 3;
 
-/// The commands of a block are queued while so many replies wait behind a series.
-pub const HELD_REPLIES_MAX: usize = 8 * SERIES_REQUESTS_MAX;
+/// The commands of a block are queued while so many replies wait behind a command batch.
+pub const PENDING_REPLIES_MAX: usize = 8 * BATCHED_REQUESTS_MAX;

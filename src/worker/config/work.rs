@@ -1,7 +1,7 @@
 //! Limits of work on many keys or long values: per turn and per command.
 
 /// Cost of trying the lock of a shard in vain, in steps.
-pub const STEPS_PER_TAKEN_SHARD: usize = 20_000;
+pub const STEPS_PER_LOCKED_SHARD: usize = 20_000;
 
 /// A helper runs these commands if they concern more keys than this, and so it does a flush of a larger store.
 pub const KEYS_ON_WORKER_MAX: usize = 4 << 10;
@@ -19,4 +19,4 @@ pub const CONNECTIONS_COMPARED_MAX: usize = 4 << 10;
 pub const FILTERS_AT_ONCE_MAX: usize = 4;
 
 /// Default number of entries that SLOWLOG GET returns.
-pub const SLOW_ENTRIES_TOLD: usize = 10;
+pub const SLOW_ENTRIES_REPORTED: usize = 10;

@@ -3,22 +3,22 @@
 //!
 //! Invariant: it holds no shard while it waits, and no request waits for ever. One that others have passed a few times
 //! locks its keys or goes ahead, and a helper sleeps in the queue of a shard that stays taken. A large program locks
-//! and claims its keys while a helper evaluates it, so other commands rarely outdate its result; after a few
-//! evaluations the helper runs it under the locks of its shards. The try of a woken client waits for no key lock.
+//! and keeps a read set of its keys while a helper evaluates it, so other commands rarely outdate its result; after a
+//! few evaluations the helper runs it under the locks of its shards. The try of a woken client waits for no key lock.
 
 use std::mem;
 use std::sync::Arc;
 use std::task::Waker;
 
-use crate::config::program::{EVALUATIONS_ASIDE_MAX, SETBACKS_MAX, TRIES_ON_WORKER_MAX};
-use crate::config::work::STEPS_PER_TAKEN_SHARD;
+use crate::config::program::{OFFLOADED_EVALUATIONS_MAX, SETBACKS_MAX, TRIES_ON_WORKER_MAX};
+use crate::config::work::STEPS_PER_LOCKED_SHARD;
 use crate::local::continuation::Continuation;
 use annulus_command::CommandError;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::commit::{ExecutionMode, carry_out};
 use annulus_execute::config::program::HELD_KEYS_MAX;
 use annulus_execute::delegation::Delegated;
-use annulus_execute::snapshot::{Claiming, Evaluated};
+use annulus_execute::snapshot::{Evaluated, ReadSetGuard};
 use annulus_execute::stop::{Obstacle, Stop};
 use annulus_execute::worker_context::WorkerContext;
 use annulus_program::{Outcome, Program};
@@ -27,7 +27,7 @@ use annulus_protocol::message::trace::{Culprit, WaitReason};
 use annulus_reactor::scheduler::commit::CommitState;
 use annulus_reactor::task::Cancellation;
 use annulus_shared::found_store::FoundStore;
-use annulus_shared::offload::Lane;
+use annulus_shared::offload::HelperPool;
 use annulus_shared::session::transaction::Watches;
 use annulus_store::access::accessor::Precedence;
 use annulus_store::key_locks::{Label, Ticket, WouldBlock};
@@ -39,11 +39,11 @@ type Tried = Result<Option<Outcome>, Stop>;
 /// What a command does.
 #[expect(clippy::large_enum_variant, reason = "it is kept in a box")]
 enum Work {
-    /// The claim is that of an evaluation which was outdated.
+    /// The read set is that of an evaluation which was outdated.
     Program {
         program: Program,
         watches: Watches,
-        claiming: Option<Claiming>,
+        read_set_guard: Option<ReadSetGuard>,
     },
     Continuation(Box<dyn Continuation>),
 }
@@ -81,30 +81,30 @@ impl Work {
     /// Evaluates a large program without locks, and stores its result. If that is outdated and it `is_last`, the
     /// program runs under the locks.
     fn evaluate(&mut self, worker: &mut WorkerContext, job: &Job, is_last: bool) -> Tried {
-        let Self::Program { program, claiming, .. } = self else {
+        let Self::Program { program, read_set_guard, .. } = self else {
             unreachable!("only programs are evaluated")
         };
-        let (evaluated, outcome) = Evaluated::of(program, claiming.take(), &worker.shared, worker.time);
+        let (evaluated, outcome) = Evaluated::of(program, read_set_guard.take(), &worker.shared, worker.time);
         let tried = self.commit(worker, job, ExecutionMode::Evaluated(&evaluated), outcome);
-        let Evaluated { claiming: outdated, hashes, .. } = evaluated;
+        let Evaluated { read_set_guard: outdated, hashes, .. } = evaluated;
         match (tried, &mut *self) {
             (Err(Stop::Retry(_)), _) if is_last => {
                 let mode = ExecutionMode::Whole { locks_all: hashes.is_none() };
                 let turns = Arc::clone(&worker.shared.turns);
                 turns.excusing(|| self.commit(worker, job, mode, Outcome::default()))
             }
-            (tried @ Err(Stop::Retry(_)), Self::Program { claiming, .. }) => {
-                *claiming = Some(outdated);
+            (tried @ Err(Stop::Retry(_)), Self::Program { read_set_guard, .. }) => {
+                *read_set_guard = Some(outdated);
                 tried
             }
             (tried, _) => tried,
         }
     }
 
-    fn held_bytes(&self) -> usize {
+    fn allocated_bytes(&self) -> usize {
         match self {
             Self::Program { program, .. } => program.commands.bytes(),
-            Self::Continuation(work) => work.held_bytes(),
+            Self::Continuation(work) => work.allocated_bytes(),
         }
     }
 
@@ -150,14 +150,14 @@ pub(crate) struct Attempt {
     ticket: Option<Ticket>,
     commit: Arc<CommitState>,
     store: FoundStore,
-    /// How often a helper has evaluated it, how often others have passed it, and how often a shard was taken.
+    /// How often a helper has evaluated it, how often others have passed it, and how often a shard was locked.
     evaluations: u32,
     setbacks: u32,
     tries: u32,
     goes_ahead: bool,
     /// Whether it has used this turn already.
     yields: bool,
-    held_bytes: usize,
+    allocated_bytes: usize,
     is_single_step: bool,
     /// Whether it has been too much work for its worker, and its command as the culprit of others' waits.
     is_large: bool,
@@ -175,7 +175,7 @@ impl Attempt {
         watches: Watches,
         obstacle: Obstacle,
     ) -> Self {
-        Self::new(worker, Work::Program { program, watches, claiming: None }, Some(obstacle))
+        Self::new(worker, Work::Program { program, watches, read_set_guard: None }, Some(obstacle))
     }
 
     /// A command that has just met an obstacle, or has used up the budget of its turn.
@@ -199,7 +199,7 @@ impl Attempt {
             tries: 0,
             goes_ahead: false,
             yields: false,
-            held_bytes: 0,
+            allocated_bytes: 0,
             is_single_step: !matches!(&work, Work::Continuation(work) if !work.is_single_step()),
             is_large: false,
             command: None,
@@ -220,8 +220,8 @@ impl Attempt {
     }
 
     /// Bytes of memory that it takes while it waits.
-    pub(crate) const fn held_bytes(&self) -> usize {
-        size_of::<Self>() + size_of::<Work>() + self.held_bytes
+    pub(crate) const fn allocated_bytes(&self) -> usize {
+        size_of::<Self>() + size_of::<Work>() + self.allocated_bytes
     }
 
     pub(crate) const fn is_large(&self) -> bool {
@@ -248,7 +248,7 @@ impl Attempt {
             return Cancellation::Disarmed;
         }
         self.state = State::Ended;
-        self.held_bytes = 0;
+        self.allocated_bytes = 0;
         Cancellation::Dropped
     }
 
@@ -299,7 +299,7 @@ impl Attempt {
 
     /// Keeps the work after a try that has not ended it. It queues for the keys that this try has used.
     fn keep(&mut self, worker: &WorkerContext, work: Box<Work>, obstacle: Option<Obstacle>) {
-        self.held_bytes = work.held_bytes();
+        self.allocated_bytes = work.allocated_bytes();
         self.yields = obstacle.is_none_or(|obstacle| obstacle == Obstacle::SHARD);
         let used = match (&*work, obstacle, &worker.workbench.hashes[..]) {
             (Work::Program { .. }, _, hashes) => hashes,
@@ -317,7 +317,10 @@ impl Attempt {
             // What it has earned by waiting was for the step that it has now taken.
             (None, _) => (self.ticket, self.tries, self.setbacks, self.goes_ahead) = (None, 0, 0, false),
             (Some(Obstacle::SHARD), _) => self.tries += 1,
-            (Some(Obstacle::Large), Work::Continuation(_) | Work::Program { claiming: Some(_), .. }) => {}
+            (
+                Some(Obstacle::Large),
+                Work::Continuation(_) | Work::Program { read_set_guard: Some(_), .. },
+            ) => {}
             (Some(Obstacle::Large), _) => self.ticket.get_or_insert_with(new_ticket).join(used),
             (Some(Obstacle::WouldBlock(cause)), _) => {
                 let ticket = self.ticket.get_or_insert_with(new_ticket);
@@ -327,8 +330,8 @@ impl Attempt {
                 }
             }
         }
-        // An evaluation that has kept its claim is repeated as soon as it has its keys.
-        let is_outdated = matches!(&*work, Work::Program { claiming: Some(_), .. });
+        // An evaluation that has kept its read set is repeated as soon as it has its keys.
+        let is_outdated = matches!(&*work, Work::Program { read_set_guard: Some(_), .. });
         self.state = State::OnWorker(work, if is_outdated { Some(Obstacle::Large) } else { obstacle });
     }
 
@@ -365,14 +368,16 @@ impl Attempt {
 
     /// Whether a large command has locked its keys, or needs not.
     fn has_keys(&mut self, work: &Work, waker: &Waker) -> bool {
-        let (Work::Program { claiming, .. }, Some(ticket)) = (work, &mut self.ticket) else { return true };
+        let (Work::Program { read_set_guard, .. }, Some(ticket)) = (work, &mut self.ticket) else {
+            return true;
+        };
         if self.evaluations == 0 {
             // Pushes would otherwise wait for a whole evaluation, although that usually succeeds beside them.
             ticket.unlock_keyspace();
         }
         let has_locked = ticket.lock_keys(self.command.clone().map(|it| it as Label), waker);
-        // Others wait for its claim, and some of them are before it in the queues.
-        work.is_woken_try() || claiming.is_some() || has_locked && !ticket.sleep_on_wake_locks(waker)
+        // Others wait for its read set, and some of them are before it in the queues.
+        work.is_woken_try() || read_set_guard.is_some() || has_locked && !ticket.sleep_on_wake_locks(waker)
     }
 
     /// Whether the cause of its last try lasts. Each poll finds that later requests have passed it.
@@ -381,11 +386,11 @@ impl Attempt {
         // The order of tickets bounds the waits for other tickets.
         self.setbacks += u32::from(!matches!(cause, WouldBlock::Owned(_) | WouldBlock::Keyspace));
         let is_passed = self.setbacks > SETBACKS_MAX;
-        seeded_bug!(PassedRequestWaitsOn => let is_passed = false);
+        seeded_bug!(ProxiedRequestWaitsOn => let is_passed = false);
         match cause {
             // Its lock keeps further pushes from waking clients at its keys.
             WouldBlock::Woken(_) if is_passed => _ = ticket.lock_keys(None, waker),
-            WouldBlock::Claim(_) => self.goes_ahead |= is_passed,
+            WouldBlock::ReadSet(_) => self.goes_ahead |= is_passed,
             _ => {}
         }
         let sleeps = ticket.sleep_on(&worker.shared.store, cause, waker);
@@ -421,7 +426,7 @@ impl Attempt {
         worker.precedence = Precedence::Normal;
         self.spent_ns += worker.time.now().nanos_since(begun);
         if matches!(tried, Err(Stop::Retry(_))) {
-            worker.budget.charge(STEPS_PER_TAKEN_SHARD);
+            worker.budget.charge(STEPS_PER_LOCKED_SHARD);
         }
         tried
     }
@@ -430,22 +435,23 @@ impl Attempt {
     fn delegate(&mut self, worker: &WorkerContext, mut work: Box<Work>, is_large: bool) {
         let evaluates = is_large && matches!(*work, Work::Program { .. });
         self.evaluations += u32::from(evaluates);
-        let is_last = self.evaluations >= EVALUATIONS_ASIDE_MAX;
+        let is_last = self.evaluations >= OFFLOADED_EVALUATIONS_MAX;
         let precedence = if evaluates { Precedence::Ahead } else { self.precedence() };
         let job =
             Job { commit: Arc::clone(&self.commit), command: self.command.clone().filter(|_| is_large) };
-        let delegated = worker.delegate(if evaluates { Lane::Long } else { Lane::Brief }, move |worker| {
-            worker.precedence = precedence;
-            if matches!(*work, Work::Continuation(_)) {
-                // It returns to its worker after a while, where it can be cancelled.
-                worker.budget = Budget::new(STEPS);
-            }
-            let tried = match evaluates {
-                true => work.evaluate(worker, &job, is_last),
-                false => work.commit(worker, &job, ExecutionMode::Metered, Outcome::default()),
-            };
-            (work, tried)
-        });
+        let delegated =
+            worker.delegate(if evaluates { HelperPool::Long } else { HelperPool::Brief }, move |worker| {
+                worker.precedence = precedence;
+                if matches!(*work, Work::Continuation(_)) {
+                    // It returns to its worker after a while, where it can be cancelled.
+                    worker.budget = Budget::new(STEPS);
+                }
+                let tried = match evaluates {
+                    true => work.evaluate(worker, &job, is_last),
+                    false => work.commit(worker, &job, ExecutionMode::Metered, Outcome::default()),
+                };
+                (work, tried)
+            });
         self.state =
             State::OnHelper(delegated, if is_large { WaitReason::Helper } else { WaitReason::Shard });
     }

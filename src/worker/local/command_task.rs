@@ -7,7 +7,7 @@ use std::mem;
 
 use crate::clients::connection::follow_unsaved;
 use crate::clients::killing::cut_off;
-use crate::clients::saving::{hold_replies, record_late};
+use crate::clients::saving::{defer_replies, record_late};
 use crate::clients::task_context::culprit_of;
 use crate::local::attempt::{Attempt, Step};
 use crate::local::continuation::Continuation;
@@ -54,7 +54,7 @@ pub(crate) fn poll_attempt(
         log_refusals(context.worker, connection.map(|it| (&it.session, it.peer)), &outcome.refusals);
     }
     if let Some(client) = client.filter(|_| !attempt.is_single_step() || matches!(step, Step::Ended(..))) {
-        hold_replies(context.connections, context.worker, client.slot);
+        defer_replies(context.connections, context.worker, client.slot);
     }
     match step {
         Step::Ended(result, finished) => Ok(Some((result, finished))),
@@ -169,7 +169,7 @@ impl Task<Features> for CommandTask {
         // Another worker's part in a hand-over may have killed the script before this one has cancelled it.
         let is_killed = matches!(ended.0, Err(CommandError::Program(ProgramError::Killed(_))));
         if let Some(client) =
-            context.client().filter(|_| is_killed && context.connections.service.passing.hands_over())
+            context.client().filter(|_| is_killed && context.connections.service.proxy.hands_over())
         {
             cut_off(context.connections, context.worker, client.slot);
         }
@@ -177,7 +177,7 @@ impl Task<Features> for CommandTask {
     }
 
     fn bytes(&self) -> usize {
-        self.attempt.held_bytes()
+        self.attempt.allocated_bytes()
     }
 
     fn cancel(&mut self, worker: &WorkerContext) -> Cancellation {

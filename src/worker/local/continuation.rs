@@ -32,7 +32,7 @@ pub(crate) trait Continuation: Send {
     fn answer(&mut self, out: &mut Output);
 
     /// Bytes of memory that it holds.
-    fn held_bytes(&self) -> usize;
+    fn allocated_bytes(&self) -> usize;
 }
 
 /// A command that begins anew with each try.
@@ -43,16 +43,16 @@ pub(crate) struct Retry<F> {
     hash: KeyHash,
     /// The long request whose values it shares.
     long_input: Option<Bytes>,
-    held_bytes: usize,
+    allocated_bytes: usize,
     out: Output,
 }
 
 impl<F> Retry<F> {
     /// The command of this context, which `run` tries again. That holds so many bytes.
-    pub(crate) fn new(local: &LocalContext<'_>, held_bytes: usize, run: F) -> Self {
+    pub(crate) fn new(local: &LocalContext<'_>, allocated_bytes: usize, run: F) -> Self {
         let LocalContext { ref worker, dialect, operation, hash, .. } = *local;
         let long_input = worker.long_input.clone();
-        Self { run, dialect, operation, hash, long_input, held_bytes, out: Output::default() }
+        Self { run, dialect, operation, hash, long_input, allocated_bytes, out: Output::default() }
     }
 }
 
@@ -77,7 +77,7 @@ impl<F: FnMut(&mut LocalContext<'_>) -> Result<(), Stop> + Send> Continuation fo
         out.append(std::mem::take(&mut self.out));
     }
 
-    fn held_bytes(&self) -> usize {
-        self.held_bytes
+    fn allocated_bytes(&self) -> usize {
+        self.allocated_bytes
     }
 }

@@ -26,7 +26,7 @@ use annulus_machine::threads;
 use annulus_program::config::work;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
-use annulus_reactor::net::output::{Mark, Output};
+use annulus_reactor::net::output::{Output, OutputOffset};
 use annulus_store::access::accessor::{Precedence, Reader};
 use annulus_store::config::turn::KEYS_AHEAD;
 use annulus_store::{LiveCell, Need, Store};
@@ -38,7 +38,7 @@ const WOKEN_KEY_PAUSE: Duration = Duration::from_micros(200);
 struct Found<'a> {
     store: &'a Store,
     out: &'a mut Output,
-    mark: Mark,
+    mark: OutputOffset,
     /// The protocol of the values, if they are wanted.
     dialect: Option<Dialect>,
     bytes_max: usize,

@@ -147,7 +147,7 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
 /// `on_error` gets the number of each request that has failed, and the replies from its own on. After an error
 /// nothing was done, and it says why.
 #[inline]
-pub(crate) fn run_series<'a>(
+pub(crate) fn run_command_batch<'a>(
     worker: &mut WorkerContext,
     session: &Session,
     (hashes, requests): (impl Iterator<Item = KeyHash>, impl Iterator<Item = Arguments<'a>>),
@@ -224,7 +224,7 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
     if result.is_ok() {
         flushes::audit(outcome, || flushes::actor(session, worker.peer));
     }
-    session.monitoring.note_exec(result.is_ok().then_some(outcome));
+    session.monitoring.record_exec(result.is_ok().then_some(outcome));
     let transaction = session.transaction.insert(transaction);
     let selected = outcome.selected.filter(|_| result.is_ok());
     if result.is_ok() && !transaction.own_commands.is_empty() {

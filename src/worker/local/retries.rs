@@ -21,12 +21,12 @@ impl Context<'_> {
         &mut self,
         arguments: &Arguments<'_>,
         stop: Stop,
-        held_bytes: usize,
+        allocated_bytes: usize,
         run: impl FnMut(&mut LocalContext<'_>) -> Result<(), Stop> + Send + 'static,
     ) -> Result<(), CommandError> {
         match stop {
             Stop::Failed(error) => return Err(error),
-            Stop::Retry(obstacle) => self.local().retry(obstacle, excerpt(arguments), held_bytes, run),
+            Stop::Retry(obstacle) => self.local().retry(obstacle, excerpt(arguments), allocated_bytes, run),
         }
         Ok(())
     }
@@ -39,10 +39,10 @@ impl LocalContext<'_> {
         &mut self,
         obstacle: Obstacle,
         excerpt: Vec<Vec<u8>>,
-        held_bytes: usize,
+        allocated_bytes: usize,
         run: impl FnMut(&mut LocalContext<'_>) -> Result<(), Stop> + Send + 'static,
     ) {
-        let work = Retry::new(self, held_bytes, run);
+        let work = Retry::new(self, allocated_bytes, run);
         self.continue_later(work, Some(obstacle), excerpt);
     }
 

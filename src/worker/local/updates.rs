@@ -39,7 +39,7 @@ fn put(worker: &mut WorkerContext, hash: KeyHash, key: &[u8], value: &[u8]) -> R
 fn shared<'v>(mutation: Mutation<'v>, shareable: Shareable<'_>, held: &'v mut Option<Bytes>) -> Mutation<'v> {
     let Mutation::Store { value: NewValue::Bytes(value), expires_at, .. } = mutation else { return mutation };
     *held = shareable.slice(value);
-    held.as_ref().map_or(mutation, |held| Mutation::string(NewValue::Held(held), expires_at))
+    held.as_ref().map_or(mutation, |held| Mutation::string(NewValue::Shared(held), expires_at))
 }
 
 /// What has become of a command that changes one key.
@@ -190,7 +190,7 @@ fn change<const ANNOUNCES: bool>(
                 (None, Dialect::Native(_)) => worker.clock.issue_above(Stamp::default()),
                 _ => version.unwrap_or_default(),
             };
-            let reply = if update.tells_version() { versions::setv_reply(reply, version) } else { reply };
+            let reply = if update.returns_version() { versions::setv_reply(reply, version) } else { reply };
             annulus_command::write(dialect, &reply, version, out.bytes());
         }
     }

@@ -77,8 +77,8 @@ impl Continuation for FromStore {
         self.listing.take().into_iter().for_each(|listing| write_keys(listing, out));
     }
 
-    fn held_bytes(&self) -> usize {
-        self.listing.as_ref().map_or(0, Listing::held_bytes)
+    fn allocated_bytes(&self) -> usize {
+        self.listing.as_ref().map_or(0, Listing::allocated_bytes)
     }
 }
 
@@ -186,7 +186,7 @@ impl Continuation for Drawing {
         annulus_command::write(self.dialect, &drawn, Version::default(), out.bytes());
     }
 
-    fn held_bytes(&self) -> usize {
+    fn allocated_bytes(&self) -> usize {
         self.drawn.capacity()
     }
 }

@@ -66,7 +66,7 @@ impl Continuation for Rest {
         reply::ok(out.bytes());
     }
 
-    fn held_bytes(&self) -> usize {
+    fn allocated_bytes(&self) -> usize {
         self.key_bytes + self.keys.len() * size_of::<(Box<[u8]>, Watched)>()
     }
 }

@@ -61,7 +61,7 @@ pub(crate) fn log_in(
     };
     match (checked, account) {
         (Ok(()), Some(account)) => {
-            users.note_login(now, account.user.name(), peer);
+            users.record_login(now, account.user.name(), peer);
             session.log_in(Arc::clone(account));
             Ok(reply)
         }

@@ -7,7 +7,7 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::clients::connection::note_refusal;
+use crate::clients::connection::record_refusal;
 use crate::clients::task_context::{reply_plainly, requester_of};
 use crate::login::greeting::answer_login;
 use crate::state::features::{Connections, Features, TaskContext};
@@ -68,7 +68,7 @@ impl LoginTask {
             return self.check(context, login);
         }
         context.reply(|worker, session, output| {
-            worker.shared.users.note_login(worker.now, account.user.name(), worker.peer);
+            worker.shared.users.record_login(worker.now, account.user.name(), worker.peer);
             session.log_in(account);
             answer_login(worker, session, output.bytes(), login.reply);
         })
@@ -91,7 +91,7 @@ impl Task<Features> for LoginTask {
             Self::Denied { at, user, reply, error } => {
                 if let (Some(user), Some(connection)) = (user.take(), context.connection()) {
                     let user = String::from_utf8_lossy(quoted(&user, work::QUOTED_BYTES_MAX));
-                    note_refusal(connection, context.worker, &user, ("auth", b"AUTH"));
+                    record_refusal(connection, context.worker, &user, ("auth", b"AUTH"));
                 }
                 match context.worker.now < *at {
                     true => context.sleep_until(*at, WaitReason::Login),

@@ -22,7 +22,7 @@ use annulus_program::config::work;
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::client::BatchWriter;
 use annulus_protocol::message::{Envelope, Request, RequestBatch, RequestId};
-use annulus_reactor::net::output::{Mark, Output};
+use annulus_reactor::net::output::{Output, OutputOffset};
 use annulus_store::access::accessor::Precedence;
 use annulus_store::config::turn::BATCH_KEYS_AHEAD;
 use annulus_value::budget::Progress;
@@ -152,7 +152,7 @@ impl Answer {
         worker: &mut WorkerContext,
         out: &mut Output,
         (dialect, operation): (Dialect, u16),
-        mark: Mark,
+        mark: OutputOffset,
         before: usize,
     ) {
         let (bytes_max, shared_bytes) = (self.limits.frame_bytes_max as usize, out.shared_bytes() - before);
@@ -224,8 +224,8 @@ impl Continuation for Rest {
         out.append(mem::take(&mut self.out));
     }
 
-    fn held_bytes(&self) -> usize {
-        let unfinished = self.answer.unfinished.as_ref().map_or(0, |last| last.work.held_bytes());
-        self.frames.len() + self.out.held_bytes() + unfinished
+    fn allocated_bytes(&self) -> usize {
+        let unfinished = self.answer.unfinished.as_ref().map_or(0, |last| last.work.allocated_bytes());
+        self.frames.len() + self.out.allocated_bytes() + unfinished
     }
 }

@@ -202,7 +202,7 @@ fn retry(
     let kept = worker.shareable().share(&input[..frame.bytes_total()]);
     let (limits, asked_at) = (*limits, asked_at.unwrap_or(worker.clock.wall()));
     let Envelope { id, request, .. } = decode_request(frame, &limits).expect(VALID);
-    let (operation, key, held_bytes) = (operation_of(&request), request.key().expect(VALID), kept.len());
+    let (operation, key, allocated_bytes) = (operation_of(&request), request.key().expect(VALID), kept.len());
     let run = move |local: &mut LocalContext<'_>| {
         let Ok(Split::Frame(frame)) = split_frame(&kept, &limits) else { unreachable!("{VALID}") };
         let request = decode_request(frame, &limits).expect(VALID).request;
@@ -211,7 +211,7 @@ fn retry(
     let excerpt = vec![operation_name(usize::from(operation)).into(), cut(key)];
     let (dialect, hash, mut task) = (Dialect::Native(id), worker.shared.store.hash(key), None);
     let mut local = LocalContext { worker, out, dialect, operation, hash, task: &mut task };
-    local.retry(obstacle, excerpt, held_bytes, run);
+    local.retry(obstacle, excerpt, allocated_bytes, run);
     task
 }
 

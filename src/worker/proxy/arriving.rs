@@ -13,34 +13,34 @@ use crate::clients::accept::{connections_max_for, host_of};
 use crate::clients::connection::{new_connection, refuse_connection};
 use crate::clients::killing::has_escaped_kill;
 use crate::clients::trace::begin_trace;
-use crate::config::passing::ENDING_MAX;
+use crate::config::proxy::ENDING_MAX;
 use crate::proxy::kills::{catch_up_on_kills, last_answered_kill};
 use crate::proxy::resuming::resume_session;
-use crate::proxy::sessions::{continue_passed, knows_user};
-use crate::proxy::sockets::{add_trunk, next_trunk_token, tolerate_full_buffers};
+use crate::proxy::sessions::{continue_proxied, knows_user};
+use crate::proxy::sockets::{add_mux_link, next_mux_link_token, tolerate_full_buffers};
 use crate::state::features::{Attachment, Connection, Connections};
-use crate::state::passage::{Inbound, Passage, Side, Trunk};
-use annulus_cluster::link::{Breach, HeldLease};
+use crate::state::proxying::{Inbound, MuxLink, Proxying, Side};
+use annulus_cluster::link::{Breach, PrimaryLease};
 use annulus_command::CommandError;
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_link::trunk::Transport;
+use annulus_link::mux_link::Transport;
 use annulus_machine::sockets::Registry;
 use annulus_protocol::codec::handshake::Handshake;
-use annulus_protocol::codec::passed_session::decode_session;
-use annulus_protocol::codec::trunk::{CircuitId, TrunkFrame};
+use annulus_protocol::codec::mux_link::{MuxFrame, MuxStreamId};
+use annulus_protocol::codec::proxied_session::decode_session;
 use annulus_reactor::connection::{BOTH_WAYS, FIRST_CONNECTION, Received};
 use annulus_reactor::net::stream::Stream;
 use annulus_shared::mirror::WorkerRole;
-use annulus_shared::mirror::trunk_places::TrunkPlace;
+use annulus_shared::mirror::mux_link_places::MuxLinkPlace;
 use annulus_shared::session::binding::Binding;
 use annulus_shared::session::moved::MovedSession;
-use annulus_shared::session::passed::Credentials;
+use annulus_shared::session::proxied::Credentials;
 use annulus_shared::session::readiness::Readiness;
 
 /// Serves one client of a ring's node, or of a follower before protocol 24. It is counted for this worker.
 #[cold]
-pub(crate) fn serve_passed(
+pub(crate) fn serve_proxied(
     connections: &mut Connections,
     worker: &mut WorkerContext,
     registry: &Registry,
@@ -59,27 +59,27 @@ pub(crate) fn serve_passed(
         worker,
         Transport::Socket(stream),
         follower,
-        connections.service.passing.last_kill,
+        connections.service.proxy.last_kill,
     );
     connections.queue(slot);
 }
 
-/// Serves a trunk that was welcomed.
+/// Serves a mux link that was welcomed.
 #[cold]
-pub(crate) fn serve_trunk(
+pub(crate) fn serve_mux_link(
     connections: &mut Connections,
     registry: &Registry,
     (mut stream, follower): (Stream, Handshake),
-    place: TrunkPlace,
+    place: MuxLinkPlace,
 ) {
-    if let Err(error) = registry.register(stream.socket(), next_trunk_token(connections), BOTH_WAYS) {
+    if let Err(error) = registry.register(stream.socket(), next_mux_link_token(connections), BOTH_WAYS) {
         return tracing::warn!(%error, "cannot serve a connection");
     }
     let inbound = Inbound {
         follower,
         is_present: true,
         knock: None,
-        lease: HeldLease::default(),
+        lease: PrimaryLease::default(),
         gathers: 0,
         gathered: None,
         listings: VecDeque::new(),
@@ -88,19 +88,19 @@ pub(crate) fn serve_trunk(
         used_until: Timestamp::default(),
         _place: place,
     };
-    add_trunk(connections, stream, Side::Primary(inbound));
+    add_mux_link(connections, stream, Side::Primary(inbound));
 }
 
-/// On the primary's end of a trunk, renews the lease and answers a knock. A process that has lost its place in the
+/// On the primary's end of a mux link, renews the lease and answers a knock. A process that has lost its place in the
 /// cluster gets only the replies for the clients that it has.
-pub(super) fn attend_follower(connections: &mut Connections, worker: &WorkerContext, key: usize) {
+pub(super) fn poll_follower(connections: &mut Connections, worker: &WorkerContext, key: usize) {
     catch_up_on_kills(connections, worker);
     let gathers =
-        if let WorkerRole::Gathers(term) = connections.service.passing.role { Some(term) } else { None };
-    let serves = (connections.service.passing.serves() || gathers.is_some())
+        if let WorkerRole::Gathers(term) = connections.service.proxy.role { Some(term) } else { None };
+    let serves = (connections.service.proxy.serves() || gathers.is_some())
         && !worker.shared.run.stopping.load(Ordering::Relaxed);
-    let Trunk { end, side: Side::Primary(inbound), kills: Some(_), .. } =
-        &mut connections.service.passing.trunks[key]
+    let MuxLink { end, side: Side::Primary(inbound), kills: Some(_), .. } =
+        &mut connections.service.proxy.mux_links[key]
     else {
         return;
     };
@@ -113,39 +113,39 @@ pub(super) fn attend_follower(connections: &mut Connections, worker: &WorkerCont
             cluster.snapshot().topology.nodes.get(&node).is_some_and(|it| it.process_id == process_id)
         });
         if inbound.is_present {
-            end.send(&TrunkFrame::Probe(worker.now));
+            end.send(&MuxFrame::Probe(worker.now));
         }
     }
     if let Some(knock) = inbound.knock.take_if(|_| serves && inbound.is_present) {
-        end.send(&TrunkFrame::Admit(knock));
+        end.send(&MuxFrame::Admit(knock));
     }
     if let Some(term) = gathers.filter(|term| std::mem::replace(&mut inbound.gathers, *term) != *term) {
-        end.send(&TrunkFrame::Gather(term));
+        end.send(&MuxFrame::Gather(term));
     }
 }
 
-/// Serves the client of a circuit that a follower has opened, for a session that is new or `has_moved`.
-pub(super) fn serve_circuit(
+/// Serves the client of a mux stream that a follower has opened, for a session that is new or `has_moved`.
+pub(super) fn serve_mux_stream(
     connections: &mut Connections,
     worker: &mut WorkerContext,
-    (key, id): (usize, CircuitId),
+    (key, id): (usize, MuxStreamId),
     has_moved: bool,
 ) -> Result<(), Breach> {
-    let (Trunk { end, peer, side, .. }, slot) =
-        (&connections.service.passing.trunks[key], connections.slab.vacant_key());
-    let circuit = end.accept(id, slot)?;
+    let (MuxLink { end, peer, side, .. }, slot) =
+        (&connections.service.proxy.mux_links[key], connections.slab.vacant_key());
+    let mux_stream = end.accept(id, slot)?;
     if matches!(side, Side::Primary(inbound) if inbound.is_present) {
-        worker.shared.clients.passed.fetch_add(1, Ordering::Relaxed);
+        worker.shared.clients.proxied.fetch_add(1, Ordering::Relaxed);
         worker.shared.clients.loads[connections.index].fetch_add(1, Ordering::Relaxed);
         await_session(
             connections,
             worker,
-            Transport::Circuit(circuit),
+            Transport::MuxStream(mux_stream),
             *peer,
             last_answered_kill(connections, key),
         );
         if has_moved {
-            connections.slab[slot].attachment.passage = Some(Box::new(Passage::Resuming));
+            connections.slab[slot].attachment.proxying = Some(Box::new(Proxying::Resuming));
         }
     }
     Ok(())
@@ -162,9 +162,9 @@ fn await_session(
     let mut session = worker.new_session(Binding::Relayed);
     session.readiness.wait(Readiness::AwaitsSession);
     let connection = new_connection(transport, follower, session, worker.now);
-    let passage = Some(Passage::arrived(last_kill));
+    let proxying = Some(Proxying::arrived(last_kill));
     connections.slab.insert(Connection {
-        attachment: Attachment { passage, pending_replies: None },
+        attachment: Attachment { proxying, pending_replies: None },
         readable: true,
         is_told_of_room: true,
         ..connection
@@ -179,7 +179,7 @@ pub(super) fn receive_session(
     space: &mut [u8],
 ) {
     let connection = &mut connections.slab[slot];
-    let has_moved = matches!(connection.attachment.passage.as_deref(), Some(Passage::Resuming));
+    let has_moved = matches!(connection.attachment.proxying.as_deref(), Some(Proxying::Resuming));
     let is_incomplete = |input: &[u8]| match has_moved {
         true => MovedSession::length(input).is_none(),
         false => matches!(decode_session(input), Ok(None)),
@@ -195,7 +195,7 @@ pub(super) fn receive_session(
     let has_arrived = match has_moved {
         _ if is_incomplete(connection.input.bytes()) => Ok(false),
         true => receive_moved(connections, worker, slot),
-        false => receive_passed(connections, worker, slot),
+        false => receive_proxied(connections, worker, slot),
     };
     let connection = &mut connections.slab[slot];
     match has_arrived {
@@ -203,14 +203,14 @@ pub(super) fn receive_session(
         Ok(false) => connection.broken |= connection.finished || connection.session.closing,
         Err(why) => {
             connection.broken = true;
-            connections.note_cut(worker, slot, &why);
+            connections.record_cut(worker, slot, &why);
         }
     }
 }
 
 /// Continues the complete session at the beginning of the input. Returns `false` if that has to wait, or why the
 /// connection must be closed.
-fn receive_passed(
+fn receive_proxied(
     connections: &mut Connections,
     worker: &mut WorkerContext,
     slot: usize,
@@ -220,9 +220,9 @@ fn receive_passed(
     }
     let connection = &mut connections.slab[slot];
     let mut input = connection.take_input();
-    input.use_up(continue_passed(connection, worker, input.bytes())?);
+    input.use_up(continue_proxied(connection, worker, input.bytes())?);
     connection.input = input;
-    admit_passed(connections, worker, slot);
+    admit_proxied(connections, worker, slot);
     Ok(true)
 }
 
@@ -235,11 +235,11 @@ fn receive_moved(
     let input = connections.slab[slot].input.bytes();
     let length = MovedSession::length(input).unwrap_or_default();
     let (moved, _) = MovedSession::decode(&input[..length]).ok_or("its follower sent no session")?;
-    if !knows_user(worker, &moved.passed) {
+    if !knows_user(worker, &moved.proxied) {
         return Ok(false);
     }
     connections.slab[slot].input.use_up(length);
-    connections.slab[slot].attachment.passage = Some(Passage::arrived(connections.service.passing.last_kill));
+    connections.slab[slot].attachment.proxying = Some(Proxying::arrived(connections.service.proxy.last_kill));
     resume_session(connections, worker, slot, moved);
     if worker.shared.traces.is_on() {
         begin_trace(connections, worker, slot);
@@ -248,9 +248,9 @@ fn receive_moved(
 }
 
 /// Holds a client that is now known to the kills on its way, and to the limit of connections if it takes a socket.
-fn admit_passed(connections: &mut Connections, worker: &mut WorkerContext, slot: usize) {
+fn admit_proxied(connections: &mut Connections, worker: &mut WorkerContext, slot: usize) {
     let (peer, protocol) = (connections.slab[slot].peer, connections.slab[slot].session.protocol);
-    if let Some(Passage::Arrived { last_kill, .. }) = connections.slab[slot].attachment.passage.as_deref()
+    if let Some(Proxying::Arrived { last_kill, .. }) = connections.slab[slot].attachment.proxying.as_deref()
         && has_escaped_kill(connections, worker, slot, *last_kill)
     {
         connections.slab[slot].broken = true;
@@ -262,13 +262,13 @@ fn admit_passed(connections: &mut Connections, worker: &mut WorkerContext, slot:
         connections.slab[slot].session.closing = true;
         let mut output = connections.take_output(slot);
         refuse_connection(protocol, &CommandError::TooManyClients, output.bytes());
-        connections.send_unless_held(worker, slot, output);
+        connections.send_unless_pending(worker, slot, output);
     } else if worker.shared.traces.is_on() {
         begin_trace(connections, worker, slot);
     }
 }
 
-impl Passage {
+impl Proxying {
     /// That of a client whose session has yet to be read. Its credentials give no user.
     fn arrived(last_kill: u64) -> Box<Self> {
         let credentials = Credentials { is_encrypted: true, certificate_names: Vec::new() };

@@ -26,13 +26,13 @@ pub(crate) fn ask_to_commit(
     mirroring: &Mirroring,
     registry: &Registry,
 ) {
-    let first = connections.service.held.first_group();
+    let first = connections.service.unsaved.first_group();
     time_commit(connections, first, mirroring.handle(), worker.now);
     if first.is_none() && connections.service.confirming.for_all.is_empty() {
         return;
     }
     let journal = worker.shared.store.journal();
-    worker.shared.saving.note_waiting(connections.index);
+    worker.shared.saving.record_waiting(connections.index);
     if std::mem::replace(&mut connections.service.confirming.sent, journal.last())
         != connections.service.confirming.sent
     {
@@ -97,7 +97,7 @@ fn release_for_all(connections: &mut Connections, worker: &mut WorkerContext, mi
     // These are closed first, because they no longer hold back the replies of their connections.
     for ForAll { client, .. } in ended.drain(held..) {
         if connections.slab.client(client).is_some() {
-            connections.note_cut(
+            connections.record_cut(
                 worker,
                 client.slot,
                 "not all members have confirmed its requests at the level all",

@@ -2,21 +2,22 @@
 //!
 //! Invariant: each byte is sent at most once and in order, and none is interpreted. A side is read only when the other
 //! has taken all its earlier bytes, so each direction buffers one read and one window, and neither waits for the other.
-//! Whatever ends a passage, the client first gets what the primary has sent. Unsent bytes stay in the client's input.
+//! Whatever ends the proxying, the client first gets what the primary has sent. Unsent bytes stay in the client's
+//! input.
 
 use std::io::{ErrorKind, IoSlice, Write};
 use std::mem;
 use std::sync::atomic::Ordering;
 
-use crate::config::passing::{ENDING_INTERVAL, ENDING_MAX, ENDING_SILENCE, TRUNK_SILENCE};
+use crate::config::proxy::{ENDING_INTERVAL, ENDING_MAX, ENDING_SILENCE, MUX_LINK_SILENCE};
 use crate::proxy::handing_back::hold_returned;
 use crate::state::features::{Connection, Connections};
-use crate::state::passage::{Passage, Passing, Recall, Sending, Side, Trunk, Upstream};
-use annulus_cluster::config::passing::SHORT_WRITE_BYTES_MAX;
+use crate::state::proxying::{HandBack, MuxLink, Proxy, Proxying, Sending, Side, Upstream};
+use annulus_cluster::config::proxy::SHORT_WRITE_BYTES_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_link::trunk::Transport;
+use annulus_link::mux_link::Transport;
 use annulus_machine::sockets::Event;
 use annulus_protocol::message::trace::ConnectionStep;
 use annulus_reactor::config::turn::WRITTEN_BYTES;
@@ -27,7 +28,7 @@ use annulus_shared::session::readiness::Readiness;
 
 impl Upstream {
     pub(super) fn new(stream: Transport, primary: PrimaryAddress, session: Vec<u8>) -> Self {
-        let (sending, recall) = (Sending::Open, Recall::None);
+        let (sending, hand_back) = (Sending::Open, HandBack::None);
         Self {
             stream,
             primary,
@@ -36,22 +37,22 @@ impl Upstream {
             readable: false,
             read_closed: false,
             silent_since: None,
-            recall,
-            recalled_bytes: 0,
+            hand_back,
+            handed_back_bytes: 0,
         }
     }
 
-    /// Whether this node or the primary has begun to end the passage.
+    /// Whether this node or the primary has begun to end the proxying.
     pub(super) const fn is_ending(&self) -> bool {
-        self.silent_since.is_some() || !matches!(self.recall, Recall::None)
+        self.silent_since.is_some() || !matches!(self.hand_back, HandBack::None)
     }
 
     /// Whether its session may still come back.
     pub(super) const fn may_return(&self) -> bool {
-        !self.read_closed || !matches!(self.recall, Recall::None)
+        !self.read_closed || !matches!(self.hand_back, HandBack::None)
     }
 
-    pub(super) fn note(&mut self, event: &Event) {
+    pub(super) fn on_event(&mut self, event: &Event) {
         self.readable |= event.is_readable() || event.is_error();
         self.read_closed |= event.is_read_closed();
     }
@@ -88,7 +89,7 @@ impl Upstream {
             (self.sending, self.readable) = (Sending::Closed, true);
         }
         if !client.input.is_empty() || !self.session.is_empty() {
-            seeded_bug!(PassedRequestRepeated =>
+            seeded_bug!(ProxiedRequestRepeated =>
                 return !self.session.is_empty() && self.send(client.input.bytes()) > 0);
             match self.send(client.input.bytes()) {
                 sent if sent == client.input.len() => client.input = Input::default(),
@@ -126,7 +127,7 @@ impl Upstream {
 
     /// Whether to read. The last replies do not wait for a slow client, because its session is behind them.
     fn has_replies_for(&self, client: &Connection) -> bool {
-        self.readable && (client.waiting_bytes() == 0 || !matches!(self.recall, Recall::None))
+        self.readable && (client.waiting_bytes() == 0 || !matches!(self.hand_back, HandBack::None))
     }
 
     /// Reads once; `None` if no more will come.
@@ -135,7 +136,7 @@ impl Upstream {
             Transport::Socket(stream) => {
                 stream.read(space).map(|read| (space[..read.bytes].to_vec(), read.is_full))
             }
-            Transport::Circuit(circuit) => circuit.take().map(|bytes| (bytes, false)),
+            Transport::MuxStream(mux_stream) => mux_stream.take().map(|bytes| (bytes, false)),
         };
         match read {
             Ok((bytes, is_full)) if !bytes.is_empty() => {
@@ -151,16 +152,18 @@ impl Upstream {
         }
     }
 
-    /// Whether this node ends the passage, and waits no longer for the primary to close. A node that stops waits as
+    /// Whether this node ends the proxying, and waits no longer for the primary to close. A node that stops waits as
     /// long as it can, because its primary is well and holds replies until they are committed.
-    fn is_given_up(&self, worker: &WorkerContext, passing: &Passing) -> bool {
+    fn is_given_up(&self, worker: &WorkerContext, proxy: &Proxy) -> bool {
         let Some(since) = self.silent_since else { return false };
         // A primary that is replaced commits nothing more, so its lease does not matter.
-        let is_replaced = || ![WorkerRole::Waits, WorkerRole::Passes(self.primary)].contains(&passing.role);
-        let may_go_on = |trunk: &Trunk| match (&trunk.side, &self.stream) {
-            (Side::Follower(outbound), Transport::Circuit(circuit)) if trunk.end.carries(circuit) => {
+        let is_replaced = || ![WorkerRole::Waits, WorkerRole::Passes(self.primary)].contains(&proxy.role);
+        let may_go_on = |mux_link: &MuxLink| match (&mux_link.side, &self.stream) {
+            (Side::Follower(outbound), Transport::MuxStream(mux_stream))
+                if mux_link.end.carries(mux_stream) =>
+            {
                 let is_heard =
-                    worker.now < trunk.end.heard_at.after(TRUNK_SILENCE).min(since.after(ENDING_MAX));
+                    worker.now < mux_link.end.heard_at.after(MUX_LINK_SILENCE).min(since.after(ENDING_MAX));
                 seeded_bug!(LateReplyGivenUp => let is_heard = false);
                 is_heard || !is_replaced() && !outbound.lease.has_ended(worker.now)
             }
@@ -169,27 +172,25 @@ impl Upstream {
         worker.now >= since.after(ENDING_SILENCE)
             && !self.readable
             && !worker.shared.run.stopping.load(Ordering::Relaxed)
-            && !passing.trunks.iter().any(|(_, trunk)| may_go_on(trunk))
+            && !proxy.mux_links.iter().any(|(_, mux_link)| may_go_on(mux_link))
     }
 }
 
-/// Gives a client that is passed on its turn.
+/// Gives a client that is proxied its turn.
 pub(super) fn forward(
     connections: &mut Connections,
     worker: &mut WorkerContext,
     slot: usize,
     space: &mut [u8],
 ) {
-    let Some(mut passage) = connections.slab[slot].attachment.passage.take() else { return };
-    let Passage::Open(upstream) = &mut *passage else {
-        unreachable!("a client is passed on by an open passage")
-    };
+    let Some(mut proxying) = connections.slab[slot].attachment.proxying.take() else { return };
+    let Proxying::Open(upstream) = &mut *proxying else { unreachable!("only a proxied client is forwarded") };
     let has_requests = upstream.forward_requests(worker, &mut connections.slab[slot], space);
     let is_open = forward_replies(connections, worker, slot, upstream, space)
-        && !upstream.is_given_up(worker, &connections.service.passing);
+        && !upstream.is_given_up(worker, &connections.service.proxy);
     let client = &mut connections.slab[slot];
-    client.working_bytes = upstream.stream.held_bytes();
-    if let Recall::Returning(message) = &upstream.recall {
+    client.working_bytes = upstream.stream.allocated_bytes();
+    if let HandBack::Returning(message) = &upstream.hand_back {
         client.working_bytes += message.capacity();
         if hold_returned(connections, worker, slot, message) {
             return;
@@ -197,16 +198,16 @@ pub(super) fn forward(
     }
     let client = &mut connections.slab[slot];
     if !is_open {
-        seeded_bug!(PassedRequestRepeated => if !client.input.is_empty() {
+        seeded_bug!(ProxiedRequestRepeated => if !client.input.is_empty() {
             client.session.readiness = Readiness::Ready;
             return connections.queue(slot);
         });
         (client.session.readiness, client.session.closing) = (Readiness::Ready, true);
         client.input = Input::default();
-        return connections.service.passing.attend_by(worker.now);
+        return connections.service.proxy.poll_by(worker.now);
     }
     let has_replies = upstream.has_replies_for(client);
-    client.attachment.passage = Some(passage);
+    client.attachment.proxying = Some(proxying);
     if has_requests || has_replies {
         connections.queue(slot);
     }
@@ -224,13 +225,13 @@ pub(super) fn forward_replies(
         return true;
     }
     let Some(bytes) = upstream.receive(worker.now, space) else { return false };
-    if !matches!(upstream.recall, Recall::None) {
-        upstream.recalled_bytes += bytes.len();
+    if !matches!(upstream.hand_back, HandBack::None) {
+        upstream.handed_back_bytes += bytes.len();
     }
-    if let Recall::Returning(message) = &mut upstream.recall {
+    if let HandBack::Returning(message) = &mut upstream.hand_back {
         message.extend(bytes);
     } else if !bytes.is_empty() {
-        seeded_bug!(PassedRequestRepeated => connections.slab[slot].input = Input::default());
+        seeded_bug!(ProxiedRequestRepeated => connections.slab[slot].input = Input::default());
         let mut output = connections.take_output(slot);
         if bytes.len() > SHORT_WRITE_BYTES_MAX {
             output.share(bytes.into());
@@ -242,46 +243,47 @@ pub(super) fn forward_replies(
             // A follower knows no requests, so it counts from the last reply.
             tap.add(ConnectionStep::Waited { time, disk_ns: 0, replica: Some(upstream.primary.node) });
         }
-        connections.send_unless_held(worker, slot, output);
+        connections.send_unless_pending(worker, slot, output);
     }
     true
 }
 
-/// Begins to end all passages but those to the primary `kept`. The primary answers what it has got, and closes.
-pub(crate) fn end_passages(connections: &mut Connections, now: Timestamp, kept: Option<PrimaryAddress>) {
-    connections.service.passing.opening.take_if(|opening| Some(opening.primary) != kept);
+/// Begins to end all proxied connections but those to the primary `kept`. The primary answers what it has got, and
+/// closes.
+pub(crate) fn end_proxying(connections: &mut Connections, now: Timestamp, kept: Option<PrimaryAddress>) {
+    connections.service.proxy.opening.take_if(|opening| Some(opening.primary) != kept);
     if let Some((_, outbound)) =
-        connections.service.passing.outbound().filter(|(_, it)| Some(it.primary) != kept)
+        connections.service.proxy.outbound().filter(|(_, it)| Some(it.primary) != kept)
     {
         outbound.lease.withdraw();
     }
     for (slot, connection) in &mut connections.slab {
-        match connection.attachment.passage.as_deref_mut() {
-            Some(Passage::Opening(opening)) if Some(opening.primary) != kept => {
-                connection.attachment.passage = None;
+        match connection.attachment.proxying.as_deref_mut() {
+            Some(Proxying::Opening(opening)) if Some(opening.primary) != kept => {
+                connection.attachment.proxying = None;
             }
-            Some(Passage::Open(upstream))
+            Some(Proxying::Open(upstream))
                 if Some(upstream.primary) != kept && upstream.silent_since.is_none() =>
             {
                 let was_ending = upstream.is_ending();
                 upstream.stop_sending();
                 upstream.silent_since = Some(now);
-                connections.service.passing.ending.extend((!was_ending).then(|| connection.id(slot)));
+                connections.service.proxy.ending.extend((!was_ending).then(|| connection.id(slot)));
             }
             _ => {}
         }
     }
 }
 
-/// Gives a turn to the passages that this node ends, since a silent primary causes no event.
-pub(crate) fn attend_ending(connections: &mut Connections, now: Timestamp) {
-    for client in mem::take(&mut connections.service.passing.ending) {
-        let passage =
-            connections.slab.client(client).and_then(|connection| connection.attachment.passage.as_deref());
-        if matches!(passage, Some(Passage::Open(upstream)) if upstream.is_ending()) {
+/// Gives a turn to the proxied connections that this node ends, since a silent primary causes no event.
+pub(crate) fn poll_ending(connections: &mut Connections, now: Timestamp) {
+    for client in mem::take(&mut connections.service.proxy.ending) {
+        let proxying =
+            connections.slab.client(client).and_then(|connection| connection.attachment.proxying.as_deref());
+        if matches!(proxying, Some(Proxying::Open(upstream)) if upstream.is_ending()) {
             connections.queue(client.slot);
-            connections.service.passing.ending.push(client);
-            connections.service.passing.attend_by(now.after(ENDING_INTERVAL));
+            connections.service.proxy.ending.push(client);
+            connections.service.proxy.poll_by(now.after(ENDING_INTERVAL));
         }
     }
 }

@@ -5,7 +5,7 @@
 //! not run, because it marks the end of its input first.
 //!
 //! ```text
-//! primary:   Recall ─────────────┐          ┌─► the last replies, Return, the session and the unexecuted bytes ─┐
+//! primary:   HandBack ───────────┐          ┌─► the last replies, Return, the session and the unexecuted bytes ─┐
 //! follower:                      └─► Finish ┘                                                             held ◄┘
 //! ```
 
@@ -14,17 +14,17 @@ use std::time::Duration;
 use crate::blocking::delivery::is_blocked_at_rest;
 use crate::blocking::moving::take_wait;
 use crate::clients::connection::leave_features;
-use crate::config::passing::{BULKY_SESSION_BYTES, BULKY_SESSIONS_BYTES_MAX};
+use crate::config::proxy::{BULKY_SESSION_BYTES, BULKY_SESSIONS_BYTES_MAX};
 use crate::proxy::forwarding::forward_replies;
-use crate::proxy::sessions::encode_passed;
+use crate::proxy::sessions::encode_proxied;
 use crate::push::monitor::send_last_monitor_lines;
 use crate::state::features::{Connection, Connections};
-use crate::state::passage::{Passage, Recall};
+use crate::state::proxying::{HandBack, Proxying};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_link::LinkError;
-use annulus_link::trunk::Transport;
-use annulus_protocol::codec::trunk::{CircuitId, TrunkFrame};
+use annulus_link::mux_link::Transport;
+use annulus_protocol::codec::mux_link::{MuxFrame, MuxStreamId};
 use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::connection::Received;
@@ -80,8 +80,8 @@ fn try_to_leave(
 ) -> bool {
     let Connection { session, unsaved, .. } = &connections.slab[slot];
     let awaits_all = (1..=worker.shared.store.journal().saved()).contains(unsaved);
-    if awaits_all && connections.service.passing.is_overdue(worker.now) {
-        connections.note_cut(
+    if awaits_all && connections.service.proxy.is_overdue(worker.now) {
+        connections.record_cut(
             worker,
             slot,
             "not all members have confirmed its requests before a change of the primary",
@@ -125,7 +125,7 @@ pub(super) fn can_move(
     term: Option<u64>,
 ) -> bool {
     let connection = &connections.slab[slot];
-    let has_way_back = connection.attachment.passage.is_none() || connection.stream.own().is_none();
+    let has_way_back = connection.attachment.proxying.is_none() || connection.stream.own().is_none();
     worker.shared.programs.protocol.get() >= protocol_to_move(&connection.session, term)
         && has_way_back
         && connection.session.can_move()
@@ -137,17 +137,17 @@ fn has_room_for(connections: &mut Connections, worker: &mut WorkerContext, slot:
     let Connection { session, stream, input, .. } = &connections.slab[slot];
     // The input of this node's own client stays where it is.
     let input_bytes = if stream.own().is_some() { 0 } else { input.len() };
-    let bytes = input_bytes + session.transaction.as_ref().map_or(0, |it| it.held_bytes());
+    let bytes = input_bytes + session.transaction.as_ref().map_or(0, |it| it.allocated_bytes());
     if bytes > BULKY_SESSION_BYTES {
-        if connections.service.passing.bulky_bytes + bytes > BULKY_SESSIONS_BYTES_MAX {
-            connections.note_cut(
+        if connections.service.proxy.bulky_bytes + bytes > BULKY_SESSIONS_BYTES_MAX {
+            connections.record_cut(
                 worker,
                 slot,
                 &format!("its {bytes} queued bytes would delay a change of the primary"),
             );
             return false;
         }
-        connections.service.passing.bulky_bytes += bytes;
+        connections.service.proxy.bulky_bytes += bytes;
     }
     true
 }
@@ -163,10 +163,10 @@ fn close_after_replies(connections: &mut Connections, worker: &WorkerContext, sl
     connections.slab[slot].session.set_binding(Binding::Unbound);
     leave_features(connections, worker, slot);
     // The follower then takes the last replies even if its client does not, and sees that no session follows.
-    if let Transport::Circuit(circuit) = &connections.slab[slot].stream
+    if let Transport::MuxStream(mux_stream) = &connections.slab[slot].stream
         && worker.shared.programs.protocol.get() >= ProtocolVersions::V25
     {
-        circuit.signal(TrunkFrame::Recall);
+        mux_stream.signal(MuxFrame::HandBack);
     }
     true
 }
@@ -181,7 +181,7 @@ pub(super) fn detach(
     let wait = take_wait(connections, worker, slot);
     connections.leave_task(worker.now, slot);
     let (connection, now) = (&connections.slab[slot], worker.time.now());
-    let mut moved = Box::new(connection.session.to_moved(encode_passed(connection, worker), now));
+    let mut moved = Box::new(connection.session.to_moved(encode_proxied(connection, worker), now));
     (moved.term, moved.wait, moved.is_recipient) =
         (term, wait, connections.service.tracking.is_recipient(slot));
     moved.subscriptions = connections.service.channels.subscribers.names(slot);
@@ -191,16 +191,16 @@ pub(super) fn detach(
     let connection = &mut connections.slab[slot];
     connection.session = connection.session.emptied(Binding::Unbound);
     (connection.session.readiness, connection.working_bytes) = (Readiness::PassedOn, 0);
-    if let Transport::Circuit(circuit) = &connection.stream {
-        circuit.signal(TrunkFrame::Recall);
-        connection.attachment.passage = Some(Box::new(Passage::Recalled(moved, now)));
+    if let Transport::MuxStream(mux_stream) = &connection.stream {
+        mux_stream.signal(MuxFrame::HandBack);
+        connection.attachment.proxying = Some(Box::new(Proxying::HandedBack(moved, now)));
         connections.queue(slot);
     } else {
         hold_session(connections, worker, slot, moved);
     }
 }
 
-/// Reads a recalled circuit to its end, and returns its session behind its last reply.
+/// Reads a mux stream that is being handed back to its end, and returns its session behind its last reply.
 pub(super) fn return_session(
     connections: &mut Connections,
     worker: &mut WorkerContext,
@@ -218,43 +218,43 @@ pub(super) fn return_session(
     if !is_marked || connection.waiting_bytes() > 0 {
         return;
     }
-    let (Some(Passage::Recalled(mut moved, since)), Transport::Circuit(circuit)) =
-        (connection.attachment.passage.take().map(|passage| *passage), &connection.stream)
+    let (Some(Proxying::HandedBack(mut moved, since)), Transport::MuxStream(mux_stream)) =
+        (connection.attachment.proxying.take().map(|proxying| *proxying), &connection.stream)
     else {
-        unreachable!("only a circuit is recalled")
+        unreachable!("only a mux stream is handed back")
     };
-    circuit.signal(TrunkFrame::Return);
+    mux_stream.signal(MuxFrame::Return);
     moved.pass_time(Duration::from_nanos(worker.now.nanos_since(since)));
     let message = moved.encode(connection.take_input().bytes());
     (connection.session.readiness, connection.session.closing) = (Readiness::Ready, true);
     let mut output = connections.take_output(slot);
     output.give(message);
-    connections.send_unless_held(worker, slot, output);
+    connections.send_unless_pending(worker, slot, output);
 }
 
-/// On a follower, handles a frame that asks for the end of a circuit's input, or that `ends_replies`.
-pub(super) fn handle_recall(
+/// On a follower, handles a frame that asks for the end of a mux stream's input, or that `ends_replies`.
+pub(super) fn handle_hand_back(
     connections: &mut Connections,
     worker: &mut WorkerContext,
-    (key, id): (usize, CircuitId),
+    (key, id): (usize, MuxStreamId),
     ends_replies: bool,
 ) -> Result<(), LinkError> {
-    let Some(slot) = connections.service.passing.trunks[key].end.multiplexer().owner(id) else {
+    let Some(slot) = connections.service.proxy.mux_links[key].end.multiplexer().owner(id) else {
         return Ok(());
     };
-    let mut passage = connections.slab[slot].attachment.passage.take().ok_or(LinkError::Misplaced)?;
-    if let Passage::Open(upstream) = &mut *passage {
+    let mut proxying = connections.slab[slot].attachment.proxying.take().ok_or(LinkError::Misplaced)?;
+    if let Proxying::Open(upstream) = &mut *proxying {
         if !upstream.is_ending() {
-            connections.service.passing.ending.push(connections.slab[slot].id(slot));
+            connections.service.proxy.ending.push(connections.slab[slot].id(slot));
         }
         upstream.stop_sending();
-        upstream.recall = Recall::Asked;
+        upstream.hand_back = HandBack::Invocation;
         if ends_replies {
             forward_replies(connections, worker, slot, upstream, &mut []);
-            upstream.recall = Recall::Returning(Vec::new());
+            upstream.hand_back = HandBack::Returning(Vec::new());
         }
     }
-    connections.slab[slot].attachment.passage = Some(passage);
+    connections.slab[slot].attachment.proxying = Some(proxying);
     connections.activate(slot);
     Ok(())
 }
@@ -283,7 +283,7 @@ fn hold_session(
     moved: Box<MovedSession>,
 ) {
     let connection = &mut connections.slab[slot];
-    connection.attachment.passage = Some(Box::new(Passage::Held(moved, worker.time.now())));
-    connections.service.passing.held.push(connection.id(slot));
-    connections.service.passing.attend_by(worker.now);
+    connection.attachment.proxying = Some(Box::new(Proxying::Held(moved, worker.time.now())));
+    connections.service.proxy.held.push(connection.id(slot));
+    connections.service.proxy.poll_by(worker.now);
 }

@@ -1,37 +1,37 @@
-//! Holds a passed client to the `timeout` of the member that it has connected to.
+//! Holds a proxied client to the `timeout` of the member that it has connected to.
 //!
-//! Invariant: the primary closes the client, because only it knows whether that is blocked or subscribed. A trunk has
-//! the follower's value before its first circuit, and a changed one after the follower's next housekeeping.
+//! Invariant: the primary closes the client, because only it knows whether that is blocked or subscribed. A mux link
+//! has the follower's value before its first mux stream, and a changed one after the follower's next housekeeping.
 
 use std::time::Duration;
 
 use crate::state::features::Connections;
-use crate::state::passage::{Passing, Side, Trunk};
+use crate::state::proxying::{MuxLink, Proxy, Side};
 use annulus_execute::worker_context::WorkerContext;
-use annulus_link::trunk::Transport;
-use annulus_protocol::codec::trunk::TrunkFrame;
+use annulus_link::mux_link::Transport;
+use annulus_protocol::codec::mux_link::MuxFrame;
 use annulus_protocol::message::topology::ProtocolVersions;
 
 /// On a follower, sends the timeout to a primary that lacks it and can read it.
 pub(crate) fn send_idle_timeout(connections: &mut Connections, worker: &WorkerContext) {
     let seconds = worker.shared.settings.idle_timeout().map_or(0, |timeout| timeout.as_secs());
-    if let Some((end, outbound)) = connections.service.passing.outbound()
+    if let Some((end, outbound)) = connections.service.proxy.outbound()
         && outbound.idle_timeout_s != Some(seconds)
         && let Some(cluster) = &worker.shared.cluster
         && let Some(primary) = cluster.snapshot().topology.nodes.get(&outbound.primary.node)
         && primary.protocol.newest >= ProtocolVersions::V26
     {
         outbound.idle_timeout_s = Some(seconds);
-        end.send(&TrunkFrame::IdleTimeout(seconds));
+        end.send(&MuxFrame::IdleTimeout(seconds));
     }
 }
 
-impl Passing {
+impl Proxy {
     /// The timeout of the client with this transport, on a node whose setting is `own`.
     pub(crate) fn idle_timeout(&self, transport: &Transport, own: Option<Duration>) -> Option<Duration> {
-        let Transport::Circuit(circuit) = transport else { return own };
-        let sent = self.trunks.iter().find_map(|(_, Trunk { end, side, .. })| match side {
-            Side::Primary(inbound) if end.carries(circuit) => inbound.idle_timeout_s,
+        let Transport::MuxStream(mux_stream) = transport else { return own };
+        let sent = self.mux_links.iter().find_map(|(_, MuxLink { end, side, .. })| match side {
+            Side::Primary(inbound) if end.carries(mux_stream) => inbound.idle_timeout_s,
             _ => None,
         });
         // No setting is greater, and a greater number could overflow a timestamp.

@@ -1,7 +1,8 @@
-//! Carries CLIENT KILL to the connections that other members have not passed on.
+//! Carries CLIENT KILL to the connections that other members have not proxied.
 //!
-//! Invariant: every trunk carries every kept kill once in each direction, and before the admission of a later client.
-//! A session that was on its way meanwhile is checked when it arrives. So a connection is closed wherever it is.
+//! Invariant: every mux link carries every kept kill once in each direction, and before the admission of a later
+//! client. A session that was on its way meanwhile is checked when it arrives. So a connection is closed wherever it
+//! is.
 
 use std::mem;
 use std::sync::Arc;
@@ -10,12 +11,12 @@ use std::sync::atomic::Ordering;
 use crate::clients::killing::kill_clients;
 use crate::state::features::Connections;
 use crate::state::layout::Layout;
-use crate::state::passage::{SentKill, Side, Trunk};
+use crate::state::proxying::{MuxLink, SentKill, Side};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_link::LinkError;
-use annulus_protocol::codec::trunk::TrunkFrame;
+use annulus_protocol::codec::mux_link::MuxFrame;
 use annulus_shared::messages::ToWorker;
 use annulus_shared::mirror::kills::Kill;
 use annulus_shared::session::client_filter::ClientFilter;
@@ -47,7 +48,7 @@ impl SentKill {
     }
 }
 
-impl Trunk {
+impl MuxLink {
     fn send_kill(&mut self, now: Timestamp, number: u64, kill: &Arc<Kill>) {
         let Some(unanswered) = &mut self.kills else { return };
         // The reply does not wait for a follower that has been silent already.
@@ -55,15 +56,14 @@ impl Trunk {
         kill.outstanding.fetch_add(is_awaited.into(), Ordering::AcqRel);
         unanswered.push_back(SentKill { number, kill: Arc::clone(kill), is_awaited });
         let filter = postcard::to_stdvec(&kill.filter).expect("a vector has room");
-        self.end.send(&TrunkFrame::Kill { id: kill.id, age_ns: kill.age_ns(now), filter: &filter });
+        self.end.send(&MuxFrame::Kill { id: kill.id, age_ns: kill.age_ns(now), filter: &filter });
     }
 }
 
 /// Applies the kills that this worker has not seen, and sends them on.
 pub(super) fn catch_up_on_kills(connections: &mut Connections, worker: &WorkerContext) {
     let (kills, last) = (&worker.shared.kills, worker.shared.kills.last());
-    for (number, kill) in kills.between(mem::replace(&mut connections.service.passing.last_kill, last), last)
-    {
+    for (number, kill) in kills.between(mem::replace(&mut connections.service.proxy.last_kill, last), last) {
         if !kill.is_own {
             let closed = kill_clients(connections, worker, &kill.filter, |session| {
                 kill.concerns(session.details.connected_at)
@@ -72,22 +72,22 @@ pub(super) fn catch_up_on_kills(connections: &mut Connections, worker: &WorkerCo
         }
         connections
             .service
-            .passing
-            .trunks
+            .proxy
+            .mux_links
             .iter_mut()
-            .for_each(|(_, trunk)| trunk.send_kill(worker.now, number, &kill));
+            .for_each(|(_, mux_link)| mux_link.send_kill(worker.now, number, &kill));
         kill.outstanding.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
-/// Sends all kept kills on a trunk, unless it has had them.
+/// Sends all kept kills on a mux link, unless it has had them.
 pub(super) fn send_kept_kills(connections: &mut Connections, worker: &WorkerContext, key: usize) {
-    let trunk = &mut connections.service.passing.trunks[key];
-    if trunk.kills.is_none() {
-        trunk.kills.get_or_insert_default();
+    let mux_link = &mut connections.service.proxy.mux_links[key];
+    if mux_link.kills.is_none() {
+        mux_link.kills.get_or_insert_default();
         seeded_bug!(MissedKillForgotten => return);
-        for (number, kill) in worker.shared.kills.between(0, connections.service.passing.last_kill) {
-            trunk.send_kill(worker.now, number, &kill);
+        for (number, kill) in worker.shared.kills.between(0, connections.service.proxy.last_kill) {
+            mux_link.send_kill(worker.now, number, &kill);
         }
     }
 }
@@ -104,20 +104,20 @@ pub(super) fn handle_kill(
     let kill = publish(worker, id, filter, Some(age_ns));
     catch_up_on_kills(connections, worker);
     let closed = if kill.is_own { 0 } else { kill.closed[connections.index].swap(0, Ordering::Relaxed) };
-    connections.service.passing.trunks[key].end.send(&TrunkFrame::Killed(closed));
+    connections.service.proxy.mux_links[key].end.send(&MuxFrame::Killed(closed));
     Ok(())
 }
 
 pub(super) fn handle_killed(connections: &mut Connections, key: usize, count: u64) -> Result<(), LinkError> {
-    let unanswered = connections.service.passing.trunks[key].kills.as_mut().ok_or(LinkError::Misplaced)?;
+    let unanswered = connections.service.proxy.mux_links[key].kills.as_mut().ok_or(LinkError::Misplaced)?;
     let sent = unanswered.pop_front().ok_or(LinkError::Misplaced)?;
     sent.kill.closed[connections.index].fetch_add(count, Ordering::Relaxed);
     sent.end_wait();
     Ok(())
 }
 
-/// The number of the last kill that the other end of a trunk has applied before its present frame.
+/// The number of the last kill that the other end of a mux link has applied before its present frame.
 pub(super) fn last_answered_kill(connections: &Connections, key: usize) -> u64 {
-    let first = connections.service.passing.trunks[key].kills.iter().flatten().next();
-    first.map_or(connections.service.passing.last_kill, |sent| sent.number - 1)
+    let first = connections.service.proxy.mux_links[key].kills.iter().flatten().next();
+    first.map_or(connections.service.proxy.last_kill, |sent| sent.number - 1)
 }

@@ -4,7 +4,7 @@
 //! Scripts and large commands are cancelled first, so that the commands which have waited for their keys still end.
 
 use crate::clients::killing::cut_off;
-use crate::config::passing::LARGE_COMMAND_WAIT_MAX;
+use crate::config::proxy::LARGE_COMMAND_WAIT_MAX;
 use crate::state::features::{Connections, Running};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::worker_context::WorkerContext;
@@ -14,10 +14,10 @@ use annulus_shared::session::transaction::Stage;
 /// Cancels the commands that have had their time, on a primary that hands over.
 pub(super) fn end_late_commands(connections: &mut Connections, worker: &mut WorkerContext) {
     seeded_bug!(CommandDelaysHandOver => return);
-    if worker.now < connections.service.passing.role_since.after(LARGE_COMMAND_WAIT_MAX) {
+    if worker.now < connections.service.proxy.role_since.after(LARGE_COMMAND_WAIT_MAX) {
         return;
     }
-    let is_overdue = connections.service.passing.is_overdue(worker.now);
+    let is_overdue = connections.service.proxy.is_overdue(worker.now);
     seeded_bug!(LargeCommandsEndLast => if !is_overdue { return });
     worker.shared.programs.kill_scripts();
     connections.cancel_tasks(worker, |it| it.client().is_none() && (is_overdue || it.is_large()));

@@ -1,17 +1,17 @@
-//! Adds to CLIENT LIST the connections that other members have not passed on.
+//! Adds to CLIENT LIST the connections that other members have not proxied.
 //!
-//! Invariant: the followers answer before the primary looks at its own connections, so a client that is passed on
+//! Invariant: the followers answer before the primary looks at its own connections, so a client that is proxied
 //! meanwhile is found by one of them. A follower that has been silent is not asked.
 
 use std::sync::Arc;
 
 use crate::clients::killing::list_clients;
-use crate::config::passing::KILL_WAIT_MAX;
+use crate::config::proxy::KILL_WAIT_MAX;
 use crate::state::features::Connections;
-use crate::state::passage::Side;
+use crate::state::proxying::Side;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_link::LinkError;
-use annulus_protocol::codec::trunk::{PAYLOAD_BYTES_MAX, TrunkFrame};
+use annulus_protocol::codec::mux_link::{MuxFrame, PAYLOAD_BYTES_MAX};
 use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_reactor::connection::ConnectionId;
 use annulus_shared::messages::{ToLayout, ToWorker};
@@ -46,14 +46,14 @@ pub(crate) fn list_others(
     Some(awaited)
 }
 
-/// On the primary, asks on each trunk of this worker.
+/// On the primary, asks on each mux link of this worker.
 pub(crate) fn ask_for_lines(connections: &mut Connections, worker: &WorkerContext, listing: Arc<Listing>) {
-    for (_, trunk) in &mut connections.service.passing.trunks {
-        if let Side::Primary(inbound) = &mut trunk.side
+    for (_, mux_link) in &mut connections.service.proxy.mux_links {
+        if let Side::Primary(inbound) = &mut mux_link.side
             && worker.now < inbound.lease.until()
         {
             inbound.listings.push_back(Arc::clone(&listing));
-            trunk.end.send(&TrunkFrame::List(&listing.filter));
+            mux_link.end.send(&MuxFrame::List(&listing.filter));
         }
     }
     release(worker, listing);
@@ -66,11 +66,11 @@ pub(super) fn handle_list(
     key: usize,
     filter: &[u8],
 ) -> Result<(), LinkError> {
-    let (filter, end) = (postcard::from_bytes(filter), &connections.service.passing.trunks[key].end);
+    let (filter, end) = (postcard::from_bytes(filter), &connections.service.proxy.mux_links[key].end);
     for (_, line) in list_clients(connections, worker, &filter.map_err(|_| LinkError::Misplaced)?) {
-        end.send(&TrunkFrame::Listed(line.as_bytes()));
+        end.send(&MuxFrame::Listed(line.as_bytes()));
     }
-    end.send(&TrunkFrame::Listed(&[]));
+    end.send(&MuxFrame::Listed(&[]));
     Ok(())
 }
 
@@ -80,7 +80,7 @@ pub(super) fn handle_listed(
     key: usize,
     line: &[u8],
 ) -> Result<(), LinkError> {
-    let Side::Primary(inbound) = &mut connections.service.passing.trunks[key].side else {
+    let Side::Primary(inbound) = &mut connections.service.proxy.mux_links[key].side else {
         return Err(LinkError::Misplaced);
     };
     match line {

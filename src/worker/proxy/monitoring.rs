@@ -1,31 +1,32 @@
 //! Shows the monitors of the primary the requests that followers answer themselves.
 //!
-//! Invariant: a follower learns of a monitor no later than it gets the reply to that MONITOR. A line takes the trunk of
-//! its client, so it arrives before that client's later requests. No request waits for a trunk: its line is dropped.
+//! Invariant: a follower learns of a monitor no later than it gets the reply to that MONITOR. A line takes the mux link
+//! of its client, so it arrives before that client's later requests. No request waits for a mux link: its line is
+//! dropped.
 
 use std::mem;
 
 use crate::push::monitor::show_line;
 use crate::state::features::Connections;
-use crate::state::passage::Side;
-use annulus_cluster::config::passing::TRUNK_QUEUED_BYTES_HIGH;
+use crate::state::proxying::Side;
+use annulus_cluster::config::proxy::MUX_LINK_QUEUED_BYTES_HIGH;
 use annulus_command::monitor::{Origin, write_gap};
 use annulus_core::space::Space;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_protocol::codec::trunk::{PAYLOAD_BYTES_MAX, TrunkFrame};
+use annulus_protocol::codec::mux_link::{MuxFrame, PAYLOAD_BYTES_MAX};
 use annulus_protocol::message::topology::ProtocolVersions;
 
-/// Queues what the other ends of the trunks must know for monitors, at the end of a turn.
+/// Queues what the other ends of the mux links must know for monitors, at the end of a turn.
 #[inline]
 pub(super) fn relay_monitoring(connections: &mut Connections, worker: &mut WorkerContext) {
-    for (_, trunk) in &mut connections.service.passing.trunks {
-        if let Side::Primary(inbound) = &mut trunk.side
+    for (_, mux_link) in &mut connections.service.proxy.mux_links {
+        if let Side::Primary(inbound) = &mut mux_link.side
             && inbound.is_monitored != worker.shared.monitors.has_own()
-            && trunk.kills.is_some()
+            && mux_link.kills.is_some()
             && worker.shared.programs.protocol.get() >= ProtocolVersions::V25
         {
             inbound.is_monitored = !inbound.is_monitored;
-            trunk.end.send(&TrunkFrame::Monitored(inbound.is_monitored));
+            mux_link.end.send(&MuxFrame::Monitored(inbound.is_monitored));
         }
     }
     if !worker.publishing.relayed_lines.is_empty() {
@@ -35,17 +36,17 @@ pub(super) fn relay_monitoring(connections: &mut Connections, worker: &mut Worke
 
 #[cold]
 fn relay_lines(connections: &mut Connections, lines: &[Vec<u8>]) {
-    let Some((end, _)) = connections.service.passing.outbound() else { return };
+    let Some((end, _)) = connections.service.proxy.outbound() else { return };
     let mut dropped = 0;
     for line in lines {
-        if line.len() > PAYLOAD_BYTES_MAX || end.multiplexer().unsent().len() > TRUNK_QUEUED_BYTES_HIGH {
+        if line.len() > PAYLOAD_BYTES_MAX || end.multiplexer().unsent().len() > MUX_LINK_QUEUED_BYTES_HIGH {
             dropped += 1;
         } else {
-            end.send(&TrunkFrame::Shown { dropped: mem::take(&mut dropped), line });
+            end.send(&MuxFrame::Shown { dropped: mem::take(&mut dropped), line });
         }
     }
     if dropped > 0 {
-        end.send(&TrunkFrame::Shown { dropped, line: &[] });
+        end.send(&MuxFrame::Shown { dropped, line: &[] });
     }
 }
 

@@ -1,5 +1,5 @@
-//! Opens a follower's trunk to the primary, and passes on the clients that wait. For a primary before protocol 24, each
-//! client gets a connection of its own.
+//! Opens a follower's mux link to the primary, and proxies the clients that wait. For a primary before protocol 24,
+//! each client gets a connection of its own.
 //!
 //! Invariant: no byte of a client is sent before the process that the role names has shown that it lives, after the
 //! client began to wait. Until then a failure costs the client nothing but time, and it can reach the next primary.
@@ -11,23 +11,25 @@ use mio::Token;
 
 use crate::proxy::idle_timeout::send_idle_timeout;
 use crate::proxy::kills::send_kept_kills;
-use crate::proxy::sessions::encode_passed;
-use crate::proxy::sockets::{OPENING, PASSAGES, add_trunk, next_trunk_token, tolerate_full_buffers};
+use crate::proxy::sessions::encode_proxied;
+use crate::proxy::sockets::{
+    OPENING, PROXY_SOCKETS, add_mux_link, next_mux_link_token, tolerate_full_buffers,
+};
 use crate::state::features::Connections;
-use crate::state::passage::{Opening, Outbound, Passage, Side, Upstream};
+use crate::state::proxying::{Opening, Outbound, Proxying, Side, Upstream};
 use annulus_cluster::link::GrantedLease;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_link::config::link::HANDSHAKE_TIMEOUT;
-use annulus_link::trunk::Transport;
+use annulus_link::mux_link::Transport;
 use annulus_link::{LinkError, Wire};
 use annulus_machine::process::spares_files_and_links;
 use annulus_machine::sockets::{Registry, TcpStream};
 use annulus_protocol::codec::handshake::{
     Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
 };
-use annulus_protocol::codec::trunk::TrunkFrame;
+use annulus_protocol::codec::mux_link::MuxFrame;
 use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_reactor::connection::BOTH_WAYS;
 use annulus_reactor::net::stream::Stream;
@@ -35,8 +37,8 @@ use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::mirror::{PrimaryAddress, WorkerRole};
 use annulus_shared::session::readiness::Readiness;
 
-/// Whether a primary's release accepts trunks.
-pub(super) fn has_trunks(worker: &WorkerContext, primary: PrimaryAddress) -> bool {
+/// Whether a primary's release accepts mux links.
+pub(super) fn has_mux_links(worker: &WorkerContext, primary: PrimaryAddress) -> bool {
     let Some(snapshot) = worker.shared.cluster.as_ref().map(|cluster| cluster.snapshot()) else {
         return false;
     };
@@ -56,7 +58,7 @@ impl Opening {
         token: Token,
     ) -> io::Result<Self> {
         let mut socket = TcpStream::connect(primary.peers)?;
-        let purpose = if token == Token(OPENING) { Purpose::Trunk } else { Purpose::Pass };
+        let purpose = if token == Token(OPENING) { Purpose::MuxLink } else { Purpose::Pass };
         if purpose == Purpose::Pass && !spares_files_and_links(&socket) {
             return Err(io::Error::other(
                 "a client of a follower takes two files: raise the limit of open files",
@@ -96,32 +98,32 @@ impl Opening {
     }
 }
 
-/// Sees to it that a follower's worker has a trunk. It needs one without clients too, to learn of kills.
-pub(super) fn keep_trunk(connections: &mut Connections, worker: &WorkerContext, registry: &Registry) {
+/// Sees to it that a follower's worker has a mux link. It needs one without clients too, to learn of kills.
+pub(super) fn keep_mux_link(connections: &mut Connections, worker: &WorkerContext, registry: &Registry) {
     let (WorkerRole::Passes(primary), Some(cluster)) =
-        (connections.service.passing.role, &worker.shared.cluster)
+        (connections.service.proxy.role, &worker.shared.cluster)
     else {
         return;
     };
     let is_stopping = worker.shared.run.stopping.load(Ordering::Relaxed);
-    if connections.service.passing.outbound().is_some() || is_stopping || !has_trunks(worker, primary) {
+    if connections.service.proxy.outbound().is_some() || is_stopping || !has_mux_links(worker, primary) {
         return;
     }
-    if worker.now < connections.service.passing.retry_at {
-        connections.service.passing.attend_by(connections.service.passing.retry_at);
-    } else if let Err(error) = open_trunk(connections, worker, cluster, registry, primary) {
+    if worker.now < connections.service.proxy.retry_at {
+        connections.service.proxy.poll_by(connections.service.proxy.retry_at);
+    } else if let Err(error) = open_mux_link(connections, worker, cluster, registry, primary) {
         pause_after(connections, worker.now, &error);
     }
 }
 
-fn open_trunk(
+fn open_mux_link(
     connections: &mut Connections,
     worker: &WorkerContext,
     cluster: &ClusterHandle,
     registry: &Registry,
     primary: PrimaryAddress,
 ) -> Result<(), LinkError> {
-    let mut opening = match connections.service.passing.opening.take() {
+    let mut opening = match connections.service.proxy.opening.take() {
         Some(opening) => opening,
         None => Box::new(Opening::begin(worker.now, cluster, primary, registry, Token(OPENING))?),
     };
@@ -129,13 +131,13 @@ fn open_trunk(
         if worker.now >= opening.deadline {
             return Err(LinkError::Kernel(ErrorKind::TimedOut.into()));
         }
-        connections.service.passing.attend_by(opening.deadline);
-        connections.service.passing.opening = Some(opening);
+        connections.service.proxy.poll_by(opening.deadline);
+        connections.service.proxy.opening = Some(opening);
         return Ok(());
     }
     let (mut stream, now) = (opening.wire.into_stream().ok_or(LinkError::Hasty)?, worker.now);
     registry.deregister(stream.socket())?;
-    registry.register(stream.socket(), next_trunk_token(connections), BOTH_WAYS)?;
+    registry.register(stream.socket(), next_mux_link_token(connections), BOTH_WAYS)?;
     let outbound = Outbound {
         primary,
         knocked: now,
@@ -145,15 +147,15 @@ fn open_trunk(
         monitor_relay: None,
         idle_timeout_s: None,
     };
-    let key = add_trunk(connections, stream, Side::Follower(outbound));
-    connections.service.passing.trunks[key].end.send(&TrunkFrame::Knock(now));
+    let key = add_mux_link(connections, stream, Side::Follower(outbound));
+    connections.service.proxy.mux_links[key].end.send(&MuxFrame::Knock(now));
     send_kept_kills(connections, worker, key);
     send_idle_timeout(connections, worker);
     Ok(())
 }
 
-/// Passes on a client that has waited `since` then, or knocks for it. Returns whether it is passed on.
-pub(super) fn pass_on_trunk(
+/// Proxies a client that has waited `since` then, or knocks for it. Returns whether it is proxied.
+pub(super) fn pass_on_mux_link(
     connections: &mut Connections,
     worker: &WorkerContext,
     slot: usize,
@@ -161,9 +163,9 @@ pub(super) fn pass_on_trunk(
     is_overdue: bool,
 ) -> bool {
     let is_admitted = is_admitted(connections, worker, since, is_overdue);
-    if let Some((end, outbound)) = connections.service.passing.outbound().filter(|_| is_admitted) {
-        let (circuit, primary) = (end.open(slot), outbound.primary);
-        pass_on(connections, worker, slot, Transport::Circuit(circuit), primary);
+    if let Some((end, outbound)) = connections.service.proxy.outbound().filter(|_| is_admitted) {
+        let (mux_stream, primary) = (end.open(slot), outbound.primary);
+        pass_on(connections, worker, slot, Transport::MuxStream(mux_stream), primary);
     }
     is_admitted
 }
@@ -175,20 +177,20 @@ pub(super) fn is_admitted(
     since: Timestamp,
     is_overdue: bool,
 ) -> bool {
-    let Some((end, outbound)) = connections.service.passing.outbound() else { return false };
+    let Some((end, outbound)) = connections.service.proxy.outbound() else { return false };
     // If the heartbeats go on, the primary's worker is only busy, and the client waits for it as a direct one does.
     let is_heard = || worker.shared.mirror.as_ref().is_some_and(|mirror| mirror.status().is_ready);
     let is_admitted = outbound.admitted.is_some_and(|knock| since <= knock || is_overdue && is_heard());
-    seeded_bug!(PassedWithoutAdmission => let is_admitted = true);
+    seeded_bug!(ProxiedWithoutAdmission => let is_admitted = true);
     if !is_admitted && outbound.knocked < since {
         outbound.knocked = worker.now.max(since);
-        end.send(&TrunkFrame::Knock(outbound.knocked));
+        end.send(&MuxFrame::Knock(outbound.knocked));
     }
     is_admitted
 }
 
 /// Sees to it that a connection to `primary` is being opened for a client, or will be after a pause.
-pub(super) fn open_passage(
+pub(super) fn open_proxying(
     connections: &mut Connections,
     worker: &WorkerContext,
     registry: &Registry,
@@ -196,44 +198,45 @@ pub(super) fn open_passage(
     primary: PrimaryAddress,
 ) {
     let Some(cluster) = &worker.shared.cluster else { return };
-    match connections.slab[slot].attachment.passage.as_deref() {
-        Some(Passage::Opening(opening)) if worker.now < opening.deadline => {
-            connections.service.passing.attend_by(opening.deadline);
+    match connections.slab[slot].attachment.proxying.as_deref() {
+        Some(Proxying::Opening(opening)) if worker.now < opening.deadline => {
+            connections.service.proxy.poll_by(opening.deadline);
         }
         Some(_) => {
             fail_opening(connections, worker.now, slot, &LinkError::Kernel(ErrorKind::TimedOut.into()));
         }
-        None if worker.now < connections.service.passing.retry_at => {
-            connections.service.passing.attend_by(connections.service.passing.retry_at);
+        None if worker.now < connections.service.proxy.retry_at => {
+            connections.service.proxy.poll_by(connections.service.proxy.retry_at);
         }
-        None => match Opening::begin(worker.now, cluster, primary, registry, Token(PASSAGES + slot)) {
+        None => match Opening::begin(worker.now, cluster, primary, registry, Token(PROXY_SOCKETS + slot)) {
             Ok(opening) => {
-                connections.service.passing.attend_by(opening.deadline);
-                connections.slab[slot].attachment.passage =
-                    Some(Box::new(Passage::Opening(Box::new(opening))));
+                connections.service.proxy.poll_by(opening.deadline);
+                connections.slab[slot].attachment.proxying =
+                    Some(Box::new(Proxying::Opening(Box::new(opening))));
             }
             Err(error) => fail_opening(connections, worker.now, slot, &error.into()),
         },
     }
 }
 
-/// Goes on with the handshake for a client, and passes the client on when that is complete.
+/// Goes on with the handshake for a client, and proxies the client when that is complete.
 pub(super) fn greet_primary(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
     let (connection, shared) = (&mut connections.slab[slot], &worker.shared);
-    let (Some(Passage::Opening(opening)), Some(cluster)) =
-        (connection.attachment.passage.as_deref_mut(), &shared.cluster)
+    let (Some(Proxying::Opening(opening)), Some(cluster)) =
+        (connection.attachment.proxying.as_deref_mut(), &shared.cluster)
     else {
         return;
     };
     if connection.session.closing || shared.run.stopping.load(Ordering::Relaxed) {
-        return connections.service.passing.attend_by(worker.now);
+        return connections.service.proxy.poll_by(worker.now);
     }
     match opening.is_welcomed(cluster) {
         Ok(true) => {}
         Ok(false) => return,
         Err(error) => return fail_opening(connections, worker.now, slot, &error),
     }
-    let Some(Passage::Opening(opening)) = connection.attachment.passage.take().map(|passage| *passage) else {
+    let Some(Proxying::Opening(opening)) = connection.attachment.proxying.take().map(|proxying| *proxying)
+    else {
         return;
     };
     let Opening { wire, primary, .. } = *opening;
@@ -253,23 +256,24 @@ pub(crate) fn pass_on(
 ) {
     connections.leave_task(worker.now, slot);
     let connection = &mut connections.slab[slot];
-    let session = encode_passed(connection, worker);
-    connection.attachment.passage = Some(Box::new(Passage::Open(Upstream::new(transport, primary, session))));
+    let session = encode_proxied(connection, worker);
+    connection.attachment.proxying =
+        Some(Box::new(Proxying::Open(Upstream::new(transport, primary, session))));
     connection.session.readiness = Readiness::PassedOn;
 }
 
 fn fail_opening(connections: &mut Connections, now: Timestamp, slot: usize, error: &LinkError) {
-    connections.slab[slot].attachment.passage = None;
+    connections.slab[slot].attachment.proxying = None;
     pause_after(connections, now, error);
 }
 
 fn pause_after(connections: &mut Connections, now: Timestamp, error: &LinkError) {
-    connections.service.passing.pause_opening(now);
+    connections.service.proxy.pause_opening(now);
     let is_usual_in_failover = match error {
         LinkError::Kernel(kernel) => error.is_goodbye() || kernel.kind() == ErrorKind::ConnectionRefused,
         other => matches!(other, LinkError::Refused(LinkRefusal::OtherProcess)),
     };
-    if !is_usual_in_failover && let WorkerRole::Passes(primary) = connections.service.passing.role {
+    if !is_usual_in_failover && let WorkerRole::Passes(primary) = connections.service.proxy.role {
         connections.limited_log.log(now, "the primary", Some(primary.peers), error);
     }
 }

@@ -7,19 +7,19 @@ use mio::Token;
 
 use crate::clients::task_context::reply_plainly;
 use crate::proxy::opening::pass_on;
-use crate::proxy::sockets::{PASSAGES, tolerate_full_buffers};
+use crate::proxy::sockets::{PROXY_SOCKETS, tolerate_full_buffers};
 use crate::state::features::{Connections, Features, TaskContext};
-use crate::state::passage::{Opening, Passage};
+use crate::state::proxying::{Opening, Proxying};
 use annulus_command::Dialect;
 use annulus_command::saving_error::SavingError;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_link::trunk::Transport;
+use annulus_link::mux_link::Transport;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::task::{Poll, Task, WhenSilent};
 use annulus_shared::mirror::PrimaryAddress;
 
-/// The task of such a client, until it is passed on. It has the other node until it has begun to connect.
+/// The task of such a client, until it is proxied. It has the other node until it has begun to connect.
 pub(crate) struct Relay(Option<PrimaryAddress>);
 
 impl Relay {
@@ -33,19 +33,19 @@ impl Task<Features> for Relay {
         context.watch_connection();
         let Some(client) = context.client() else { return Poll::Done };
         let now = context.worker.now;
-        let passage = &mut context.connections.slab[client.slot].attachment.passage;
+        let proxying = &mut context.connections.slab[client.slot].attachment.proxying;
         if let (Some(member), Some(cluster)) = (self.0.take(), &context.worker.shared.cluster) {
             let opening =
-                Opening::begin(now, cluster, member, context.registry, Token(PASSAGES + client.slot));
-            *passage = opening.ok().map(|opening| Box::new(Passage::Opening(Box::new(opening))));
+                Opening::begin(now, cluster, member, context.registry, Token(PROXY_SOCKETS + client.slot));
+            *proxying = opening.ok().map(|opening| Box::new(Proxying::Opening(Box::new(opening))));
         }
-        if let Some(Passage::Opening(opening)) = passage.as_deref()
+        if let Some(Proxying::Opening(opening)) = proxying.as_deref()
             && now < opening.deadline
         {
             let deadline = opening.deadline;
             return context.sleep_until(deadline, WaitReason::Cluster);
         }
-        *passage = None;
+        *proxying = None;
         reply_plainly(context, Dialect::Resp(RespVersion::Two), &Err(SavingError::MemberUnreached.into()))
     }
 
@@ -58,20 +58,21 @@ impl Task<Features> for Relay {
     }
 }
 
-/// Goes on with the handshake, and passes the client on when that is complete. A failure leaves no passage.
+/// Goes on with the handshake, and proxies the client when that is complete. After a failure it is not proxied.
 pub(crate) fn greet_member(connections: &mut Connections, worker: &mut WorkerContext, slot: usize) {
     let connection = &mut connections.slab[slot];
-    let (Some(Passage::Opening(opening)), Some(cluster)) =
-        (connection.attachment.passage.as_deref_mut(), &worker.shared.cluster)
+    let (Some(Proxying::Opening(opening)), Some(cluster)) =
+        (connection.attachment.proxying.as_deref_mut(), &worker.shared.cluster)
     else {
         return;
     };
     match opening.is_welcomed(cluster) {
         Ok(false) => return,
         Ok(true) if !connection.session.closing && connection.session.is_authenticated() => {}
-        _ => connection.attachment.passage = None,
+        _ => connection.attachment.proxying = None,
     }
-    let Some(Passage::Opening(opening)) = connection.attachment.passage.take().map(|passage| *passage) else {
+    let Some(Proxying::Opening(opening)) = connection.attachment.proxying.take().map(|proxying| *proxying)
+    else {
         return;
     };
     let Opening { wire, primary: member, .. } = *opening;
@@ -80,5 +81,5 @@ pub(crate) fn greet_member(connections: &mut Connections, worker: &mut WorkerCon
     pass_on(connections, worker, slot, Transport::Socket(stream), member);
     let mut output = connections.take_output(slot);
     reply::ok(output.bytes());
-    connections.send_unless_held(worker, slot, output);
+    connections.send_unless_pending(worker, slot, output);
 }

@@ -10,18 +10,18 @@ use std::time::Duration;
 use super::handing_back::protocol_to_move;
 use super::waiting::wait_max;
 use crate::blocking::moving::resume_wait;
-use crate::config::passing::{ADOPTION_INTERVAL, BULKY_SESSION_BYTES};
+use crate::config::proxy::{ADOPTION_INTERVAL, BULKY_SESSION_BYTES};
 use crate::proxy::opening::is_admitted;
-use crate::proxy::sessions::{continue_passed, knows_user};
+use crate::proxy::sessions::{continue_proxied, knows_user};
 use crate::push::tracking::moving::resume_recipient;
 use crate::state::features::Connections;
-use crate::state::passage::{Passage, Side, Upstream};
+use crate::state::proxying::{Proxying, Side, Upstream};
 use annulus_cluster::config::mirror::DRAIN_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_execute::worker_context::WorkerContext;
-use annulus_link::trunk::Transport;
-use annulus_protocol::codec::trunk::TrunkFrame;
+use annulus_link::mux_link::Transport;
+use annulus_protocol::codec::mux_link::MuxFrame;
 use annulus_reactor::connection::BySession;
 use annulus_shared::mirror::WorkerRole;
 use annulus_shared::session::binding::Binding;
@@ -29,42 +29,42 @@ use annulus_shared::session::moved::MovedSession;
 use annulus_shared::session::readiness::Readiness;
 
 /// Continues the held sessions here, passes them on, or closes those that have waited too long.
-pub(super) fn attend_held(connections: &mut Connections, worker: &mut WorkerContext) {
+pub(super) fn poll_held(connections: &mut Connections, worker: &mut WorkerContext) {
     let is_stopping = worker.shared.run.stopping.load(Ordering::Relaxed);
-    if connections.service.passing.held.is_empty() {
+    if connections.service.proxy.held.is_empty() {
         return;
     }
     // The last primary may wait for other sessions before it asks for the seal.
     let held_max = DRAIN_MAX + wait_max(&worker.shared);
-    for client in mem::take(&mut connections.service.passing.held) {
-        let (slot, passage) =
-            (client.slot, connections.slab.client_mut(client).and_then(|it| it.attachment.passage.take()));
-        let Some(Passage::Held(mut moved, since)) = passage.map(|passage| *passage) else { continue };
+    for client in mem::take(&mut connections.service.proxy.held) {
+        let (slot, proxying) =
+            (client.slot, connections.slab.client_mut(client).and_then(|it| it.attachment.proxying.take()));
+        let Some(Proxying::Held(mut moved, since)) = proxying.map(|proxying| *proxying) else { continue };
         let (deadline, held) = (since.after(held_max), worker.now.nanos_since(since));
         let is_primary =
-            matches!(connections.service.passing.role, WorkerRole::Gathers(_) | WorkerRole::Serves);
+            matches!(connections.service.proxy.role, WorkerRole::Gathers(_) | WorkerRole::Serves);
         if is_stopping || worker.now >= deadline {
             give_up(connections, worker, slot, (!is_stopping).then_some("no primary has taken its session"));
         } else if worker.shared.programs.protocol.get()
             < protocol_to_move(&connections.slab[slot].session, moved.term)
         {
             give_up(connections, worker, slot, Some("its scripts cannot move until all nodes are upgraded"));
-        } else if is_primary && knows_user(worker, &moved.passed) {
+        } else if is_primary && knows_user(worker, &moved.proxied) {
             moved.pass_time(Duration::from_nanos(held));
             connections.slab[slot].session = connections.slab[slot].session.emptied(Binding::Unbound);
             resume_session(connections, worker, slot, *moved);
         } else if is_admitted(connections, worker, since, false)
-            && let Some((end, outbound)) = connections.service.passing.outbound()
+            && let Some((end, outbound)) = connections.service.proxy.outbound()
         {
             moved.pass_time(Duration::from_nanos(held));
-            let circuit = Transport::Circuit(end.resume(slot));
-            let upstream = Upstream::new(circuit, outbound.primary, moved.encode(&[]));
-            connections.slab[slot].attachment.passage = Some(Box::new(Passage::Open(upstream)));
+            let mux_stream = Transport::MuxStream(end.resume(slot));
+            let upstream = Upstream::new(mux_stream, outbound.primary, moved.encode(&[]));
+            connections.slab[slot].attachment.proxying = Some(Box::new(Proxying::Open(upstream)));
             connections.activate(slot);
         } else {
-            connections.slab[slot].attachment.passage = Some(Box::new(Passage::Held(moved, since)));
-            connections.service.passing.held.push(client);
-            connections.service.passing.attend_by(if is_primary {
+            connections.slab[slot].attachment.proxying = Some(Box::new(Proxying::Held(moved, since)));
+            connections.service.proxy.held.push(client);
+            connections.service.proxy.poll_by(if is_primary {
                 worker.now.after(ADOPTION_INTERVAL)
             } else {
                 deadline
@@ -93,7 +93,7 @@ fn try_resume(
     mut moved: MovedSession,
 ) -> Result<(), String> {
     let connection = &mut connections.slab[slot];
-    continue_passed(connection, worker, &moved.passed)?;
+    continue_proxied(connection, worker, &moved.proxied)?;
     connection.session.continue_moved(&mut moved, worker.now);
     let Some(term) = moved.term else { return Ok(()) };
     let continued =
@@ -119,9 +119,9 @@ fn try_resume(
     if moved.is_recipient {
         resume_recipient(connections, worker, slot);
     }
-    let is_in_time = connections.service.passing.role == WorkerRole::Gathers(term)
+    let is_in_time = connections.service.proxy.role == WorkerRole::Gathers(term)
         && worker.shared.mirror.as_ref().is_some_and(|mirror| {
-            mirror.sessions.gathering().as_mut().map(|it| it.note_arrival(worker.now)).is_some()
+            mirror.sessions.gathering().as_mut().map(|it| it.record_arrival(worker.now)).is_some()
         });
     seeded_bug!(LateSessionResumes => if !is_in_time {
         connections.slab[slot].session.set_binding(Binding::Bound);
@@ -136,7 +136,7 @@ fn try_resume(
 
 /// Closes a connection whose session is lost, after the replies that it still has to get.
 fn give_up(connections: &mut Connections, worker: &mut WorkerContext, slot: usize, why: Option<&str>) {
-    why.into_iter().for_each(|why| connections.note_cut(worker, slot, why));
+    why.into_iter().for_each(|why| connections.record_cut(worker, slot, why));
     let session = &mut connections.slab[slot].session;
     (session.readiness, session.closing) = (Readiness::Ready, true);
     connections.queue(slot);
@@ -145,15 +145,15 @@ fn give_up(connections: &mut Connections, worker: &mut WorkerContext, slot: usiz
 /// Whether the next primary still waits for a session of which so many bytes have arrived.
 fn is_awaited(connections: &Connections, bytes: usize, now: Timestamp) -> bool {
     seeded_bug!(BulkySessionAwaited => return true);
-    bytes <= BULKY_SESSION_BYTES || !connections.service.passing.is_overdue(now)
+    bytes <= BULKY_SESSION_BYTES || !connections.service.proxy.is_overdue(now)
 }
 
 /// Whether a session that the next primary waits for is still on its way from the last one.
 fn awaits_returns(connections: &Connections, now: Timestamp) -> bool {
-    connections.service.passing.ending.iter().any(|client| {
-        let passage = connections.slab.client(*client).and_then(|it| it.attachment.passage.as_deref());
-        let Some(Passage::Open(upstream)) = passage else { return false };
-        upstream.may_return() && is_awaited(connections, upstream.recalled_bytes, now)
+    connections.service.proxy.ending.iter().any(|client| {
+        let proxying = connections.slab.client(*client).and_then(|it| it.attachment.proxying.as_deref());
+        let Some(Proxying::Open(upstream)) = proxying else { return false };
+        upstream.may_return() && is_awaited(connections, upstream.handed_back_bytes, now)
     })
 }
 
@@ -161,30 +161,33 @@ fn awaits_returns(connections: &Connections, now: Timestamp) -> bool {
 pub(super) fn report_gathered(connections: &mut Connections, worker: &WorkerContext) {
     let (Some(mirror), Some(cluster)) = (&worker.shared.mirror, &worker.shared.cluster) else { return };
     let (worker_index, workers) = (connections.index as u16, worker.shared.mailboxes.len() as u16);
-    let has_passed_on =
-        connections.service.passing.held.is_empty() && !awaits_returns(connections, worker.now);
-    if let Some((end, outbound)) = connections.service.passing.outbound()
+    let has_passed_on = connections.service.proxy.held.is_empty() && !awaits_returns(connections, worker.now);
+    if let Some((end, outbound)) = connections.service.proxy.outbound()
         && let Some(term) = outbound.gathers.take_if(|_| has_passed_on)
     {
-        end.send(&TrunkFrame::Gathered { term, worker: worker_index, workers });
+        end.send(&MuxFrame::Gathered { term, worker: worker_index, workers });
         mirror.sessions.passed_on.set(connections.index, term);
         mirror.wake();
     }
-    let WorkerRole::Gathers(term) = connections.service.passing.role else { return };
+    let WorkerRole::Gathers(term) = connections.service.proxy.role else { return };
     let mut arriving =
         connections.slab.iter().filter(|(_, it)| matches!(it.session.readiness, Readiness::AwaitsSession));
     if arriving.any(|(_, it)| is_awaited(connections, it.input.len(), worker.now)) {
-        return connections.service.passing.attend_by(worker.now.after(ADOPTION_INTERVAL));
+        return connections.service.proxy.poll_by(worker.now.after(ADOPTION_INTERVAL));
     }
     let note = |term: u64, node: NodeNumber, worker_index: (u16, u16)| {
-        mirror.sessions.gathering().iter_mut().for_each(|gathering| gathering.note(term, node, worker_index));
+        mirror
+            .sessions
+            .gathering()
+            .iter_mut()
+            .for_each(|gathering| gathering.record(term, node, worker_index));
         mirror.wake();
     };
     if has_passed_on && mirror.sessions.passed_on.set(connections.index, term) {
         note(term, cluster.own.node, (worker_index, workers));
     }
-    for (_, trunk) in &mut connections.service.passing.trunks {
-        if let Side::Primary(inbound) = &mut trunk.side
+    for (_, mux_link) in &mut connections.service.proxy.mux_links {
+        if let Side::Primary(inbound) = &mut mux_link.side
             && let Some((term, worker_index)) = inbound.gathered.take()
         {
             note(term, inbound.follower.node, worker_index);

@@ -1,19 +1,19 @@
 //! The tokens and the options of the sockets between a follower and the primary.
 
 use crate::state::features::Connections;
-use crate::state::passage::Side;
-use crate::state::passage::Trunk;
-use annulus_link::trunk::TrunkEnd;
+use crate::state::proxying::MuxLink;
+use crate::state::proxying::Side;
+use annulus_link::mux_link::MuxLinkEnd;
 use annulus_reactor::net::stream::Stream;
 use mio::Token;
 
 /// The token of the connection to the primary for the client in slot 0. Those of links are far above.
-pub(super) const PASSAGES: usize = 1 << 40;
+pub(super) const PROXY_SOCKETS: usize = 1 << 40;
 
-/// The token of the first trunk, and that of the connection which becomes one.
-pub(super) const TRUNKS: usize = 1 << 39;
+/// The token of the first mux link, and that of the connection which becomes one.
+pub(super) const MUX_LINKS: usize = 1 << 39;
 
-pub(super) const OPENING: usize = TRUNKS - 1;
+pub(super) const OPENING: usize = MUX_LINKS - 1;
 
 /// Lets one client's connection between nodes stay full for any time, because the primary does not read while the
 /// client is blocked. Keepalive still detects a machine that has vanished.
@@ -26,13 +26,18 @@ pub(super) fn tolerate_full_buffers(stream: &mut Stream) {
     let _ = stream;
 }
 
-/// The token of the trunk that is added next.
-pub(super) fn next_trunk_token(connections: &Connections) -> Token {
-    Token(TRUNKS + connections.service.passing.trunks.vacant_key())
+/// The token of the mux link that is added next.
+pub(super) fn next_mux_link_token(connections: &Connections) -> Token {
+    Token(MUX_LINKS + connections.service.proxy.mux_links.vacant_key())
 }
 
-/// Adds a trunk whose socket has that token, and returns its key.
-pub(super) fn add_trunk(connections: &mut Connections, mut stream: Stream, side: Side) -> usize {
+/// Adds a mux link whose socket has that token, and returns its key.
+pub(super) fn add_mux_link(connections: &mut Connections, mut stream: Stream, side: Side) -> usize {
     let peer = stream.socket().peer_addr().ok();
-    connections.service.passing.trunks.insert(Trunk { end: TrunkEnd::new(stream), peer, side, kills: None })
+    connections.service.proxy.mux_links.insert(MuxLink {
+        end: MuxLinkEnd::new(stream),
+        peer,
+        side,
+        kills: None,
+    })
 }

@@ -1,5 +1,5 @@
 //! The connections whose next request has stopped at the gate: binds them, or has them wait for a primary
-//! or for their passage to it.
+//! or to be proxied to it.
 //!
 //! Invariant: a request waits for a bounded time, and is then refused without having run. The requests behind it are
 //! refused at once, so that a pipeline waits only once. A node that stops closes the connection instead. The request
@@ -8,12 +8,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::opening::has_trunks;
-use crate::config::passing::{REFUSAL_PERIOD, WAIT_MIN};
+use super::opening::has_mux_links;
+use crate::config::proxy::{REFUSAL_PERIOD, WAIT_MIN};
 use crate::proxy::handing_back::{can_move, detach};
-use crate::proxy::opening::{open_passage, pass_on_trunk};
+use crate::proxy::opening::{open_proxying, pass_on_mux_link};
 use crate::state::features::{Connections, Features, TaskContext};
-use crate::state::passage::{NEVER, Passage};
+use crate::state::proxying::{NEVER, Proxying};
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::message::trace::WaitReason;
@@ -29,7 +29,7 @@ pub(super) fn wait_max(shared: &Shared) -> Duration {
     Duration::from_millis(timeout_ms.into()).max(WAIT_MIN)
 }
 
-/// The task of a connection whose next request waits for a primary. It is polled whenever the worker attends to its
+/// The task of a connection whose next request waits for a primary. It is polled whenever the worker polls its
 /// role.
 struct AwaitsPrimary {
     since: Timestamp,
@@ -43,13 +43,13 @@ impl Task<Features> for AwaitsPrimary {
         if !waits_on(connections, worker, client.slot, self) {
             return Poll::Done;
         }
-        connections.service.passing.waiting.add(*id);
+        connections.service.proxy.waiting.add(*id);
         if !connections.slab[client.slot].session.is_bound_to_primary() {
-            connections.service.passing.attend_by(self.deadline);
-            if let WorkerRole::Passes(primary) = connections.service.passing.role
-                && !has_trunks(worker, primary)
+            connections.service.proxy.poll_by(self.deadline);
+            if let WorkerRole::Passes(primary) = connections.service.proxy.role
+                && !has_mux_links(worker, primary)
             {
-                open_passage(connections, worker, registry, client.slot, primary);
+                open_proxying(connections, worker, registry, client.slot, primary);
             }
         }
         Poll::Wait(WaitReason::Primary)
@@ -67,31 +67,31 @@ pub(crate) fn admit_at_gate(connections: &mut Connections, worker: &WorkerContex
     if session.binding() == Binding::Draining {
         await_primary(connections, worker, slot, AwaitsPrimary { since: worker.now, deadline: NEVER });
         if worker.shared.run.stopping.load(Ordering::Relaxed) {
-            connections.service.passing.attend_by(worker.now);
+            connections.service.proxy.poll_by(worker.now);
         }
         return false;
     }
-    if connections.service.passing.serves() {
+    if connections.service.proxy.serves() {
         session.set_binding(Binding::Bound);
         return true;
     }
     let deadline = worker.now.after(wait_max(&worker.shared));
     await_primary(connections, worker, slot, AwaitsPrimary { since: worker.time.now(), deadline });
-    let passes = matches!(connections.service.passing.role, WorkerRole::Passes(_) | WorkerRole::HandsBack(_));
+    let passes = matches!(connections.service.proxy.role, WorkerRole::Passes(_) | WorkerRole::HandsBack(_));
     let is_due = passes || worker.shared.run.stopping.load(Ordering::Relaxed);
-    connections.service.passing.attend_by(if is_due { worker.now } else { deadline });
+    connections.service.proxy.poll_by(if is_due { worker.now } else { deadline });
     false
 }
 
 fn await_primary(connections: &mut Connections, worker: &WorkerContext, slot: usize, task: AwaitsPrimary) {
     let id = connections.delay_request(worker, slot, task, WaitReason::Primary, None);
-    connections.service.passing.waiting.add(id);
+    connections.service.proxy.waiting.add(id);
 }
 
 /// Whether the next write of a session would run on this node. If so, the session is bound, as the gate would do.
 pub(crate) fn runs_writes_here(connections: &mut Connections, slot: usize) -> bool {
     let session = &mut connections.slab[slot].session;
-    if session.binding() == Binding::Unbound && connections.service.passing.serves() {
+    if session.binding() == Binding::Unbound && connections.service.proxy.serves() {
         session.set_binding(Binding::Bound);
     }
     matches!(session.binding(), Binding::Needless | Binding::Bound)
@@ -108,8 +108,8 @@ fn waits_on(
     let connection = &connections.slab[slot];
     let is_bound = connection.session.is_bound_to_primary();
     let is_misplaced = !is_bound
-        && matches!(connection.attachment.passage.as_deref(), Some(Passage::Arrived { .. }))
-        && matches!(connections.service.passing.role, WorkerRole::Passes(_) | WorkerRole::HandsBack(_));
+        && matches!(connection.attachment.proxying.as_deref(), Some(Proxying::Arrived { .. }))
+        && matches!(connections.service.proxy.role, WorkerRole::Passes(_) | WorkerRole::HandsBack(_));
     // A client is never passed on twice in a row. It goes back to its follower, or reconnects.
     if is_misplaced && can_move(connections, worker, slot, None) {
         detach(connections, worker, slot, None);
@@ -118,12 +118,12 @@ fn waits_on(
     let session = &mut connections.slab[slot].session;
     session.closing |= is_misplaced;
     // Libraries take an error for the command's result, but look for another node when a connection ends.
-    session.closing |= is_stopping && !connections.service.passing.serves();
-    if connections.service.passing.serves() || session.closing {
+    session.closing |= is_stopping && !connections.service.proxy.serves();
+    if connections.service.proxy.serves() || session.closing {
         end_wait(connections, slot, Binding::Unbound);
     } else if is_bound {
         return true;
-    } else if pass_on_trunk(connections, worker, slot, wait.since, worker.now >= wait.deadline) {
+    } else if pass_on_mux_link(connections, worker, slot, wait.since, worker.now >= wait.deadline) {
         connections.activate(slot);
     } else if worker.now >= wait.deadline {
         end_wait(connections, slot, Binding::Refused(worker.now.after(REFUSAL_PERIOD)));
@@ -139,5 +139,5 @@ fn end_wait(connections: &mut Connections, slot: usize, binding: Binding) {
     if !connection.session.is_bound_to_primary() {
         connection.session.set_binding(binding);
     }
-    connection.attachment.passage.take_if(|passage| matches!(**passage, Passage::Opening(_)));
+    connection.attachment.proxying.take_if(|proxying| matches!(**proxying, Proxying::Opening(_)));
 }

@@ -66,7 +66,7 @@ fn send_backlog(connections: &mut Connections, worker: &mut WorkerContext, slot:
         let (at_us, client) = (worker.time.wall_us(), Some(worker.shared.clients.address.into()));
         write_gap(output.bytes(), Origin { at_us, database: Space::DEFAULT, client }, backlog.dropped);
     }
-    connections.send_unless_held(worker, slot, output);
+    connections.send_unless_pending(worker, slot, output);
 }
 
 /// Whether the user of a monitor still has the permission: its rules may have changed, or it has logged in again.

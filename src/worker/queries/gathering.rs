@@ -119,7 +119,7 @@ impl Collector<'_> {
         let slots = (first..slots).chain(0..first).take(work::CONNECTIONS_COMPARED_MAX);
         let mut found: Vec<(usize, &Connection)> = slots
             .filter_map(|slot| slab.get(slot))
-            .map(|connection| (connection.held_bytes(), connection))
+            .map(|connection| (connection.allocated_bytes(), connection))
             .collect();
         found.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
         found

@@ -255,7 +255,7 @@ pub fn stats_counters(shared: &Shared, now: Timestamp, merged: &Recorder) -> Vec
     let mut counters = vec![
         ("uptime_seconds", now.0 / 1_000_000_000),
         ("connections", shared.clients.count() as u64),
-        ("connections_passed", shared.clients.passed.load(Ordering::Relaxed) as u64),
+        ("connections_passed", shared.clients.proxied.load(Ordering::Relaxed) as u64),
         ("connections_accepted", totals.connections_accepted),
         ("connections_refused", totals.connections_refused),
         ("connections_handed_over", totals.connections_handed_over),

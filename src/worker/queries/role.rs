@@ -7,7 +7,7 @@ use annulus_command::Reply;
 use annulus_protocol::message::endpoint::Endpoint;
 use annulus_protocol::message::topology::{ModeSetting, Standing};
 use annulus_shared::Shared;
-use annulus_shared::addressed::passing_member;
+use annulus_shared::addressed::proxying_member;
 use annulus_shared::description::sentinel::Service;
 use annulus_shared::mirror::FollowerStatus;
 
@@ -31,19 +31,19 @@ impl Role {
             return Self::Master { offset: 0, replicas: Vec::new() };
         };
         let (snapshot, status) = (cluster.snapshot(), mirror.status());
-        let passing = session.and_then(|id| passing_member(shared, id));
+        let proxy = session.and_then(|id| proxying_member(shared, id));
         let master = Service::of_cluster(&snapshot).ok().map(|service| service.master);
-        if master.as_ref().is_some_and(|it| it.node == Some(passing.unwrap_or(cluster.own.node))) {
+        if master.as_ref().is_some_and(|it| it.node == Some(proxy.unwrap_or(cluster.own.node))) {
             let replica = |follower: &FollowerStatus| {
                 Some((snapshot.topology.nodes.get(&follower.node)?.client_address.clone(), *follower))
             };
             let replicas = status.followers.iter().filter_map(replica).collect();
             return Self::Master { offset: status.position.number, replicas };
         }
-        let (offset, is_in_step, standing) = match passing {
+        let (offset, is_in_step, standing) = match proxy {
             None => (status.position.number, status.is_ready, Some(status.standing)),
             Some(node) => match status.followers.iter().find(|it| it.node == node) {
-                Some(it) => (it.held, it.standing == Standing::Whole, Some(it.standing)),
+                Some(it) => (it.held, it.standing == Standing::InSync, Some(it.standing)),
                 None => (0, false, None),
             },
         };
@@ -108,7 +108,7 @@ impl Role {
         fields.push(field("connected_slaves", &replicas.len()));
         for (number, (address, FollowerStatus { standing, held, lag_ms, .. })) in replicas.iter().enumerate()
         {
-            let state = if *standing == Standing::Whole { "online" } else { "send_bulk" };
+            let state = if *standing == Standing::InSync { "online" } else { "send_bulk" };
             let (host, port, lag) = (address.host(), address.port(), lag_ms / 1000);
             let described = format!("ip={host},port={port},state={state},offset={held},lag={lag}");
             fields.push((format!("slave{number}"), described));

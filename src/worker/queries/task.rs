@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use crate::clients::killing::answer_kill;
-use crate::config::passing::{KILL_CHECK_INTERVAL, KILL_WAIT_MAX};
+use crate::config::proxy::{KILL_CHECK_INTERVAL, KILL_WAIT_MAX};
 use crate::config::work;
 use crate::local::context::Context;
 use crate::proxy::listing::list_others;

@@ -4,7 +4,7 @@
 //! Nothing of a judgement is kept, so a request that has waited is judged again.
 
 use crate::admin::unknown;
-use crate::clients::connection::note_refusal;
+use crate::clients::connection::record_refusal;
 use crate::native;
 use crate::proxy::waiting::admit_at_gate;
 use crate::requests::batch::{Kind, Pipeline, Request};
@@ -270,7 +270,7 @@ impl Pipeline<'_> {
             }
             Reason::Forbidden(forbidden) => {
                 let error = command.and_then(|id| unknown::subcommand(id, arguments)).unwrap_or_else(|| {
-                    note_refusal(connection, worker, connection.session.user_name(), refused(&forbidden));
+                    record_refusal(connection, worker, connection.session.user_name(), refused(&forbidden));
                     connection.session.refusal(UserError::Forbidden(forbidden).into())
                 });
                 worker.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
@@ -282,7 +282,7 @@ impl Pipeline<'_> {
                 (error, None)
             }
         };
-        unknown::note_transaction(&mut connection.session, arguments);
+        unknown::record_transaction(&mut connection.session, arguments);
         if let Some(id) = failed {
             error = transactions::refusal(&mut connection.session, id, error);
         }

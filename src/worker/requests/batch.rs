@@ -112,9 +112,9 @@ pub(crate) struct Request {
     pub(crate) hash: Option<KeyHash>,
     /// Whether it is a GET or SET without options.
     pub(crate) is_short: bool,
-    /// Whether its command may be a part of a series, and whether so may the next one of its connection.
-    pub(crate) may_join_series: bool,
-    pub(crate) begins_series: bool,
+    /// Whether its command may be a part of a command batch, and whether so may the next one of its connection.
+    pub(crate) may_join_command_batch: bool,
+    pub(crate) begins_command_batch: bool,
 }
 
 impl Request {
@@ -146,7 +146,7 @@ pub(crate) struct Pipeline<'b> {
     pub(crate) requests: Range<usize>,
     /// Slot of the connection.
     pub(crate) slot: usize,
-    /// The requests before this index run one by one, because their series has failed.
+    /// The requests before this index run one by one, because their command batch has failed.
     pub(super) alone_until: Cell<usize>,
 }
 
@@ -157,19 +157,19 @@ impl From<Failure> for Behind {
 }
 
 impl Span {
-    /// Whether its first request is long, and most of a buffer of `held_bytes`.
-    fn is_long(&self, requests: &[Request], held_bytes: usize) -> bool {
+    /// Whether its first request is long, and most of a buffer of `allocated_bytes`.
+    fn is_long(&self, requests: &[Request], allocated_bytes: usize) -> bool {
         let end = requests.get(self.first + 1).map_or(self.consumed, |second| second.start);
         let bytes = requests.get(self.first).map_or(0, |first| end - first.start);
-        bytes >= LONG_VALUE_BYTES_MIN && bytes >= held_bytes / 4 * 3
+        bytes >= LONG_VALUE_BYTES_MIN && bytes >= allocated_bytes / 4 * 3
     }
 }
 
 impl Batch {
-    /// Records that the latest span is in its connection's own buffer, which takes `held_bytes`.
-    pub(crate) fn note_own(&mut self, held_bytes: usize) {
+    /// Records that the latest span is in its connection's own buffer, which takes `allocated_bytes`.
+    pub(crate) fn record_own(&mut self, allocated_bytes: usize) {
         let Some(span) = self.spans.last_mut() else { return };
-        span.source = if span.is_long(&self.requests, held_bytes) { Source::Held } else { Source::Own };
+        span.source = if span.is_long(&self.requests, allocated_bytes) { Source::Held } else { Source::Own };
     }
 
     pub(crate) fn new(limits: &Limits) -> Self {
@@ -311,10 +311,10 @@ impl Batch {
                 request.hash = Some(hash_in(self.space, key, &mut self.keys, seed));
             }
             match (id, arguments.len()) {
-                _ if spec.may_join_series() => {
+                _ if spec.may_join_command_batch() => {
                     let last = self.requests.last_mut().filter(|last| last.start < at);
-                    last.into_iter().for_each(|last| last.begins_series = last.may_join_series);
-                    request.may_join_series = true;
+                    last.into_iter().for_each(|last| last.begins_command_batch = last.may_join_command_batch);
+                    request.may_join_command_batch = true;
                 }
                 (GET, 2) | (SET, 3) => request.is_short = true,
                 (SELECT, 2) => self.space = database(&arguments[1]).unwrap_or(self.space),
@@ -349,7 +349,8 @@ impl Batch {
     #[inline(always)]
     fn request(&self, kind: Kind, start: usize, hash: Option<KeyHash>) -> Request {
         let (end_argument, space, key_at) = (self.arguments.len(), self.space, self.keys.len());
-        let (first_argument, [is_short, may_join_series, begins_series]) = (end_argument, [false; 3]);
+        let (first_argument, [is_short, may_join_command_batch, begins_command_batch]) =
+            (end_argument, [false; 3]);
         Request {
             kind,
             start,
@@ -359,8 +360,8 @@ impl Batch {
             key_at,
             hash,
             is_short,
-            may_join_series,
-            begins_series,
+            may_join_command_batch,
+            begins_command_batch,
         }
     }
 }
@@ -475,7 +476,7 @@ mod tests {
             (&[&short[..], &long].concat(), long.len() + short.len(), false),
         ] {
             batch.add(0, &mut session, input, ParseProgress::default(), 0);
-            batch.note_own(buffer_bytes);
+            batch.record_own(buffer_bytes);
             let source = batch.spans.last().unwrap().source;
             assert!(matches!(source, Source::Held) == held && !matches!(source, Source::Arena(_)));
         }

@@ -120,9 +120,9 @@ fn native_writes(request: &NativeRequest<'_>, limits: &FrameLimits) -> bool {
 }
 
 /// The task of a connection whose next request is held back.
-struct HeldBack(Arc<Shared>);
+struct PausedClient(Arc<Shared>);
 
-impl Task<Features> for HeldBack {
+impl Task<Features> for PausedClient {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         if !context.connections.service.held_back.contains(context.id) {
             return Poll::Done;
@@ -140,7 +140,7 @@ impl Task<Features> for HeldBack {
     }
 }
 
-impl Drop for HeldBack {
+impl Drop for PausedClient {
     fn drop(&mut self) {
         self.0.clients.pause.waiting.fetch_sub(1, Ordering::Relaxed);
     }
@@ -151,15 +151,15 @@ impl Drop for HeldBack {
 pub(super) fn hold_back(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
     let pause = &worker.shared.clients.pause;
     pause.waiting.fetch_add(1, Ordering::Relaxed);
-    let task = HeldBack(Arc::clone(&worker.shared));
+    let task = PausedClient(Arc::clone(&worker.shared));
     let id = connections.delay_request(worker, slot, task, WaitReason::ClientPause, pause.culprit());
     connections.service.held_back.add(id);
 }
 
 /// Ends a pause whose time is over, looks at the room in the log, and has the waiting clients checked.
-pub(crate) fn attend_client_pause(connections: &mut Connections, worker: &WorkerContext) {
+pub(crate) fn poll_client_pause(connections: &mut Connections, worker: &WorkerContext) {
     worker.shared.end_client_pause(worker.now);
-    worker.shared.attend_audit_room();
+    worker.shared.poll_audit_room();
     for id in connections
         .service
         .held_back

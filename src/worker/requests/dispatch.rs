@@ -3,7 +3,7 @@
 //! Invariant: a command gets one reply, or becomes a task that ends with the reply. It is counted as itself, also after
 //! AT, and is logged if it took long.
 
-use crate::admin::unknown::note_transaction;
+use crate::admin::unknown::record_transaction;
 use crate::blocking::task::BlockedCommand;
 use crate::local::command_task::CommandTask;
 use crate::local::context::{Context, LocalContext};
@@ -158,7 +158,7 @@ fn run_on_keys(
 #[cold]
 fn has_program_events(classes: EventClasses, command: &Command<'_>) -> bool {
     match command {
-        _ if command.tells_version() => false,
+        _ if command.returns_version() => false,
         Command::PerKey { each, .. } if each.changes() && !classes.is_empty() => true,
         Command::Read { .. } | Command::PerKey { .. } => classes.include(KeyEvent::Keymiss),
         _ => false,
@@ -181,7 +181,7 @@ fn retry(
     stop: Stop,
 ) -> Result<(), CommandError> {
     let (space, owned) = (context.session.database(), context.worker.own(arguments));
-    context.retry(arguments, stop, owned.held_bytes(), move |local| {
+    context.retry(arguments, stop, owned.allocated_bytes(), move |local| {
         let mut words = Words::default();
         let stored = words.in_space(space, spec, &owned.arguments());
         while run_parsed(local, parse(parser, &stored, &local.worker.bounds(space))?)? == Change::Outdated {}
@@ -191,7 +191,7 @@ fn retry(
 
 /// Runs the command after AT.
 fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let leveled = Leveled::of(arguments).inspect_err(|_| note_transaction(context.session, arguments))?;
+    let leveled = Leveled::of(arguments).inspect_err(|_| record_transaction(context.session, arguments))?;
     let Leveled { id, spec, durable, level, ref arguments } = leveled;
     context.worker.recorder.recount(AT.0, id.0);
     context.id = id;
@@ -226,7 +226,7 @@ fn run_timed(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(),
     let started = context.worker.time.now();
     let result = run(context, arguments);
     let Context { worker, session, id, task, .. } = context;
-    note_time(worker, session, task, id.0, started, || excerpt(arguments));
+    record_time(worker, session, task, id.0, started, || excerpt(arguments));
     result
 }
 
@@ -249,13 +249,13 @@ pub(super) fn execute_frame(
     if let Some((operation, key)) = native::described(input, limits) {
         let name = || Vec::from(operation_name(usize::from(operation)));
         let words = || [Some(name()), key.map(cut)].into_iter().flatten().collect();
-        note_time(worker, session, &mut task, operation, started, words);
+        record_time(worker, session, &mut task, operation, started, words);
     }
     task
 }
 
 /// Logs a command that started at `started` if it took long: now, or when it is finished.
-fn note_time(
+fn record_time(
     worker: &mut WorkerContext,
     session: &Session,
     task: &mut Option<Box<Spawn>>,

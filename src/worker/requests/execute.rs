@@ -5,14 +5,14 @@
 use std::mem;
 
 use crate::admin::unknown;
-use crate::config::program::HELD_REPLIES_MAX;
+use crate::config::program::PENDING_REPLIES_MAX;
 use crate::local::context::Context;
 use crate::native;
 use crate::push::channels::inbox::subscribe_at_once;
 use crate::requests::admission::{Admission, Later};
 use crate::requests::batch::{Batch, Failure, Kind, Pipeline, Request};
+use crate::requests::command_batch::BatchOutcome;
 use crate::requests::monitored::BeforeMonitored;
-use crate::requests::series::Series;
 use crate::requests::{dispatch, transactions};
 use crate::state::features::{Connection, Connections, Spawn};
 use crate::state::layout::{Dispatch, Layout};
@@ -25,7 +25,7 @@ use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::metrics::ErrorKind;
-use annulus_reactor::net::output::{Mark, Output};
+use annulus_reactor::net::output::{Output, OutputOffset};
 use annulus_shared::session::Session;
 use annulus_shared::session::transaction::Stage;
 use annulus_store::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
@@ -49,13 +49,16 @@ fn looks_here(worker: &WorkerContext, session: &Session) -> bool {
 
 impl Batch {
     /// Prefetches the cells of the requests from this index on, and the slots of those behind them, as far as that has
-    /// not been done. A series prefetches its own, and so do replicas.
+    /// not been done. A command batch prefetches its own, and so do replicas.
     #[inline(never)]
     fn prefetch(&self, worker: &WorkerContext, session: &Session, index: usize) {
         let (store, is_first) = (&worker.shared.store, self.prefetched.get() <= index);
         let some = |from: usize, to: usize| {
             let requests = self.requests.get(from..to.min(self.requests.len())).unwrap_or_default();
-            requests.iter().filter(|it| !it.begins_series).filter_map(|it| Some((it.hash?, it.is_get())))
+            requests
+                .iter()
+                .filter(|it| !it.begins_command_batch)
+                .filter_map(|it| Some((it.hash?, it.is_get())))
         };
         let (first, end) = (self.prefetched.get().max(index), index + SLOTS_AHEAD);
         self.prefetched.set(end);
@@ -118,10 +121,11 @@ impl Pipeline<'_> {
         };
         let is_long = |view: Option<LiveCell<'_>>| view.is_some_and(|view| is_long(view.value()));
         let (store, now) = (&worker.shared.store, worker.clock.wall());
-        let sight =
-            |key| worker.has_all_keys.then(|| store.sight((hash, key), (now, Need::Value), || true, is_long));
+        let read_stamped = |key| {
+            worker.has_all_keys.then(|| store.read_stamped((hash, key), (now, Need::Value), || true, is_long))
+        };
         let peek = |key| store.try_peek((hash, key), now, worker.lock_mode, is_long).unwrap_or(true);
-        key.is_some_and(|key| sight(key).flatten().map_or_else(|| peek(key), |(is_long, _)| is_long))
+        key.is_some_and(|key| read_stamped(key).flatten().map_or_else(|| peek(key), |(is_long, _)| is_long))
     }
 
     /// Runs the requests. Returns the offset of the first one that did not run, if any, and the task that a request
@@ -194,12 +198,13 @@ impl Pipeline<'_> {
                             continue;
                         }
                         None
-                    } else if request.begins_series
-                        && let Some(series) = self.run_series(worker, &mut connection.session, output, index)
+                    } else if request.begins_command_batch
+                        && let Some(command_batch) =
+                            self.run_command_batch(worker, &mut connection.session, output, index)
                     {
-                        let (count, task) = match series {
-                            Series::Ran(count, task) => (count, task),
-                            Series::Waits(task) => return (Some(request.start), Ok(Some(task))),
+                        let (count, task) = match command_batch {
+                            BatchOutcome::Ran(count, task) => (count, task),
+                            BatchOutcome::Waits(task) => return (Some(request.start), Ok(Some(task))),
                         };
                         (indexes.start, runs_short) = (index + count, allows_short(worker));
                         task
@@ -306,7 +311,7 @@ impl Pipeline<'_> {
             // Held messages would never be sent to a client that always has a request under way.
             _ if under_way > 0 && connection.session.channels.holds_messages => Dispatch::AFTER_ALL,
             Admission::Refuse(_) if under_way > 0 => Dispatch::AFTER_ALL,
-            Admission::Queue(_) if under_way > HELD_REPLIES_MAX => Dispatch::AFTER_ALL,
+            Admission::Queue(_) if under_way > PENDING_REPLIES_MAX => Dispatch::AFTER_ALL,
             Admission::Run => layout.dispatch(worker, self, connection, output, request),
             _ => Dispatch::Local,
         };
@@ -413,7 +418,7 @@ impl Pipeline<'_> {
 fn end_command(
     connection: &mut Connection,
     output: &mut Output,
-    mark: Mark,
+    mark: OutputOffset,
     task: Option<Box<Spawn>>,
 ) -> Option<Box<Spawn>> {
     if !connection.session.end_command() {

@@ -13,10 +13,10 @@ use crate::clients::saving::{bound_held, spare_unbound};
 use crate::clients::users::adopt_users;
 use crate::config::turn;
 use crate::local::command_task::CommandTask;
-use crate::proxy::attend_passage;
+use crate::proxy::poll_proxying;
+use crate::requests::awaiting_log::{hold_back_writes, hold_requests};
 use crate::requests::batch::{Batch, Behind, Failure, Kind, Pipeline, Source, Span};
 use crate::requests::execute::fail;
-use crate::requests::holding::{hold_back_writes, hold_requests};
 use crate::state::features::{Connection, Connections, Spawn};
 use crate::state::layout::Layout;
 use annulus_core::types::Timestamp;
@@ -141,7 +141,7 @@ impl Intake {
         if connection.has_requests() {
             let Connection { input, session, .. } = connection;
             self.batch.add(slot, session, input.bytes(), input.progress, seed);
-            self.batch.note_own(input.held_bytes());
+            self.batch.record_own(input.allocated_bytes());
         } else {
             connections.settle(worker, slot);
         }
@@ -289,7 +289,7 @@ impl Intake {
         {
             self.spare_inputs.extend(input.into_buffer());
         }
-        connections.send_unless_held(worker, slot, output);
+        connections.send_unless_pending(worker, slot, output);
         connections.settle(worker, slot);
     }
 }
@@ -297,8 +297,8 @@ impl Intake {
 /// Settles a connection that runs no request now. The event may matter to its task.
 #[inline(never)]
 fn settle_waiting(connections: &mut Connections, worker: &mut WorkerContext, slot: usize, space: &mut [u8]) {
-    if connections.slab[slot].attachment.passage.is_some() {
-        attend_passage(connections, worker, slot, space);
+    if connections.slab[slot].attachment.proxying.is_some() {
+        poll_proxying(connections, worker, slot, space);
     }
     connections.on_connection_event(slot);
     connections.settle(worker, slot);

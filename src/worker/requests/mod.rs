@@ -7,18 +7,18 @@
 
 mod admission;
 mod audit_room;
+mod awaiting_log;
 mod batch;
 mod blame;
 pub(crate) mod client_pause;
+mod command_batch;
 mod dispatch;
 mod execute;
 mod gate;
-mod holding;
 pub(crate) mod intake;
 mod monitored;
 mod outlook;
 mod routing;
-mod series;
 pub(crate) mod traced;
 pub(crate) mod tracked;
 mod transactions;

@@ -44,7 +44,7 @@ pub(crate) fn serve_traced(
     for slot in active.drain(..) {
         let readable = connections.slab.get_mut(slot).filter(|connection| connection.readable);
         if let Some(tap) = readable.and_then(|connection| connection.stream.tap()) {
-            tap.note_readable(tracer.lookout.unseen_since());
+            tap.record_readable(tracer.lookout.unseen_since());
         }
         intake.read(worker, connections, slot);
         if intake.batch.spans.is_empty() {

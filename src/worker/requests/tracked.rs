@@ -40,7 +40,7 @@ impl Pipeline<'_> {
         self.catch_up(worker, connection, output);
         // A cluster takes the commands of a transaction when it begins.
         if stage == Stage::Queuing && self.command(request).is_some_and(|(id, _)| id == EXEC) {
-            note_transaction(worker, self.slot, &connection.session);
+            record_transaction(worker, self.slot, &connection.session);
         }
         Store::set_author(worker.has_all_keys.then_some(connection.session.id));
         (stage, sequence)
@@ -71,7 +71,7 @@ impl Pipeline<'_> {
             worker.tracker.remove(self.slot);
         } else if stage == Stage::None {
             let sequence = (next_sequence(connection) > sequence).then_some(sequence);
-            note_command(worker, self.slot, &mut connection.session, command, sequence);
+            record_command(worker, self.slot, &mut connection.session, command, sequence);
         }
         if query.is_none() {
             self.catch_up(worker, connection, output);
@@ -92,7 +92,7 @@ impl Pipeline<'_> {
 
 /// Records the version of the key that a reply in a cluster is made from.
 #[inline]
-pub(crate) fn note_version(worker: &mut WorkerContext, Finished { reply_to, reply, .. }: &Finished) {
+pub(crate) fn record_version(worker: &mut WorkerContext, Finished { reply_to, reply, .. }: &Finished) {
     if !worker.tracker.has_clients() {
         return;
     }
@@ -106,7 +106,7 @@ pub(crate) fn note_version(worker: &mut WorkerContext, Finished { reply_to, repl
     };
     // A ballot is the version of all changes of its round, also of those that come after this request.
     let version = version.filter(|version| !version.is_ballot());
-    worker.tracker.note_reply(reply_to.client, reply_to.sequence, version);
+    worker.tracker.record_reply(reply_to.client, reply_to.sequence, version);
 }
 
 /// The sequence number of the connection's next request that waits for replicas.
@@ -119,7 +119,7 @@ fn next_sequence(connection: &Connection) -> u64 {
 }
 
 /// Records the keys of a request outside a transaction, which has just begun.
-fn note_command(
+fn record_command(
     worker: &mut WorkerContext,
     slot: usize,
     session: &mut Session,
@@ -138,11 +138,11 @@ fn note_command(
         client.writes = id.is_some_and(|id| entry(id).writes() && !reads(entry(id)));
     }
     let mut keys = Keys { slot, records: tracking.records(is_exception), left: COMMAND_KEYS_MAX };
-    command.into_iter().for_each(|(id, arguments)| keys.note(worker, id, &arguments, sequence));
+    command.into_iter().for_each(|(id, arguments)| keys.record(worker, id, &arguments, sequence));
 }
 
 /// Records the keys of the transaction that an EXEC is about to run.
-fn note_transaction(worker: &mut WorkerContext, slot: usize, session: &Session) {
+fn record_transaction(worker: &mut WorkerContext, slot: usize, session: &Session) {
     let (Some(tracking), Some(transaction)) = (session.tracking(), &session.transaction) else { return };
     // A CLIENT CACHING inside the transaction runs only after its reads, so all of them are recorded.
     let is_caching =
@@ -151,7 +151,7 @@ fn note_transaction(worker: &mut WorkerContext, slot: usize, session: &Session) 
     let records = opts_in || tracking.records(tracking.exception == Exception::Transaction);
     let mut keys = Keys { slot, records, left: COMMAND_KEYS_MAX };
     for arguments in transaction.program.commands.iter() {
-        arguments.get(0).and_then(find).into_iter().for_each(|id| keys.note(worker, id, &arguments, None));
+        arguments.get(0).and_then(find).into_iter().for_each(|id| keys.record(worker, id, &arguments, None));
     }
 }
 
@@ -166,7 +166,7 @@ struct Keys {
 
 impl Keys {
     /// Records the keys of a command, whose reply in a cluster has the number `sequence`.
-    fn note(
+    fn record(
         &mut self,
         worker: &mut WorkerContext,
         id: CommandId,
@@ -186,9 +186,9 @@ impl Keys {
         let names = spec.key_places(arguments).filter_map(|place| arguments.get(place));
         for name in names.filter(|name| name.len() <= limits.key_bytes_max) {
             if reads(spec) {
-                tracker.note_read(self.slot, name, sequence);
+                tracker.record_read(self.slot, name, sequence);
             } else {
-                tracker.note_write(self.slot, name, sequence.filter(|_| replaces(id, arguments)));
+                tracker.record_write(self.slot, name, sequence.filter(|_| replaces(id, arguments)));
             }
         }
     }

@@ -128,7 +128,7 @@ fn check(id: CommandId, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     }
 }
 
-/// Notes that a command was refused with `error`, and returns what its client is told. A refused EXEC ends the
+/// Records that a command was refused with `error`, and returns what its client is told. A refused EXEC ends the
 /// transaction, any other command dooms it, and a refused WATCH dooms the next one.
 #[cold]
 pub(crate) fn refusal(session: &mut Session, id: CommandId, error: CommandError) -> CommandError {
@@ -156,7 +156,7 @@ pub(super) fn reply_to_exec(
     let (mark, is_sent) = (out.mark(), session.replies() == Replies::All);
     let mut transaction = session.transaction.take().unwrap_or_default();
     if transaction.unsent.effects == 0 {
-        session.monitoring.note_exec(Some(&transaction.unsent.outcome));
+        session.monitoring.record_exec(Some(&transaction.unsent.outcome));
         count_inner_errors(&mut worker.recorder, &transaction.unsent.outcome.reply);
     }
     let task = run_effects(worker, session, out, &mut transaction, is_sent);

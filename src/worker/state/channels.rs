@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
-use annulus_cluster::link::{Backlog, StreamMark};
+use annulus_cluster::link::{Backlog, RelayOffset};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::NodeNumber;
 use annulus_execute::worker_context::WorkerContext;
@@ -29,7 +29,7 @@ use subscribers::Subscribers;
 pub(crate) enum Awaited {
     Nothing,
     /// Other nodes must confirm the subscriptions up to these marks.
-    Nodes(Vec<(NodeNumber, StreamMark)>),
+    Nodes(Vec<(NodeNumber, RelayOffset)>),
     /// A route must have room for another message.
     Room(Route),
 }
@@ -90,7 +90,7 @@ impl WorkerChannels {
         self.subscribers.remove(worker, slot);
         let dropped = self.deliveries.take_held(slot).len();
         if dropped > 0 {
-            worker.shared.channels.note_dropped(dropped);
+            worker.shared.channels.on_dropped(dropped);
         }
     }
 }
@@ -106,7 +106,7 @@ pub(crate) struct Held {
 #[derive(Default)]
 pub(crate) struct Deliveries {
     pub(crate) held: BTreeMap<usize, Held>,
-    pub(crate) held_bytes: usize,
+    pub(crate) allocated_bytes: usize,
     /// The connections that have got messages in this turn, and the number of these messages.
     pub(crate) written: BTreeSet<usize>,
     pub(crate) count: u64,
@@ -116,7 +116,7 @@ impl Deliveries {
     /// Removes the held messages of a connection.
     pub(crate) fn take_held(&mut self, slot: usize) -> Vec<(Option<Bytes>, Publication)> {
         let held = self.held.remove(&slot).unwrap_or_default();
-        self.held_bytes -= held.bytes;
+        self.allocated_bytes -= held.bytes;
         held.messages
     }
 }

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::passing::WAIT_MIN;
+use crate::config::proxy::WAIT_MIN;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Timestamp};
 use annulus_execute::worker_context::WorkerContext;

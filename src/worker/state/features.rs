@@ -6,12 +6,12 @@ use crate::state::blocking::BlockedClients;
 use crate::state::channels::WorkerChannels;
 use crate::state::confirming::Confirming;
 use crate::state::gather_rounds::GatherRounds;
-use crate::state::held_replies::HeldReplies;
 use crate::state::layout::PendingReplies;
 use crate::state::monitors::WorkerMonitors;
-use crate::state::passage::{Passage, Passing};
+use crate::state::proxying::{Proxy, Proxying};
 use crate::state::tracer::Tracer;
 use crate::state::tracking::WorkerTracking;
+use crate::state::unsaved_replies::UnsavedReplies;
 use crate::state::users::WorkerUsers;
 use annulus_reactor::scheduler::WaitList;
 use annulus_reactor::{connection, connections, task, tasks};
@@ -27,7 +27,7 @@ pub(crate) type TaskContext<'w> = task::TaskContext<'w, Features>;
 #[derive(Default)]
 pub(crate) struct Features {
     /// The connections whose replies wait until changes are saved.
-    pub(crate) held: HeldReplies,
+    pub(crate) unsaved: UnsavedReplies,
     /// The tasks that wait for the end of CLIENT PAUSE.
     pub(crate) held_back: WaitList,
     pub(crate) gather_rounds: GatherRounds,
@@ -39,7 +39,7 @@ pub(crate) struct Features {
     pub(crate) blocked: BlockedClients,
     /// Present while connections of this worker are traced.
     pub(crate) tracer: Option<Box<Tracer>>,
-    pub(crate) passing: Passing,
+    pub(crate) proxy: Proxy,
 }
 
 /// What the layout keeps with one connection.
@@ -47,6 +47,6 @@ pub(crate) struct Features {
 pub(crate) struct Attachment {
     /// Requests that wait for replicas.
     pub(crate) pending_replies: Option<Box<PendingReplies>>,
-    /// Its part in passing a client on from one node to another, if it has one.
-    pub(crate) passage: Option<Box<Passage>>,
+    /// Its part in proxying a client from one node to another, if it has one.
+    pub(crate) proxying: Option<Box<Proxying>>,
 }

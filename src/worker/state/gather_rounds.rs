@@ -17,11 +17,11 @@ pub(crate) struct Merged {
 impl Merged {
     pub(crate) fn of(mut known: Collected) -> Self {
         known.slow.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.id));
-        let told = |mut list: Vec<(u64, String)>| {
+        let reported = |mut list: Vec<(u64, String)>| {
             list.sort_unstable_by_key(|(id, _)| *id);
             list.iter().map(|(_, line)| line.as_str()).collect::<String>().into()
         };
-        let lists = std::mem::take(&mut known.lists).into_iter().map(told).collect();
+        let lists = std::mem::take(&mut known.lists).into_iter().map(reported).collect();
         Self { known, lists }
     }
 }

@@ -1,7 +1,7 @@
 //! A worker's part in the layout of its node: standalone, a ring or a mirror.
 //!
 //! Invariant: the steps of a turn and the routing of requests call [`Layout`], and do not ask which one it is. State
-//! that follows single connections (`passage`, `confirming`) stays empty in a layout that does not need it.
+//! that follows single connections (`proxying`, `confirming`) stays empty in a layout that does not need it.
 
 use std::sync::Arc;
 

@@ -32,7 +32,7 @@ impl WorkerMonitors {
         session.monitoring.is_monitor = true;
         worker.shared.users.review_sessions();
         if worker.shared.mirror.is_some() {
-            // Each of them tells the followers on its trunks.
+            // Each of them tells the followers on its mux links.
             worker.wake_for_messages(0..worker.shared.mailboxes.len() as u16);
         }
         Ok(())

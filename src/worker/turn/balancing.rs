@@ -72,7 +72,7 @@ impl Balancing {
         }
         let (moves, elapsed_ns) = (&shared.clients.moves, now.nanos_since(self.measured_at));
         (self.load, self.measured_at) = ((mem::take(&mut self.busy_ns) * 1000 / elapsed_ns).min(1000), *now);
-        moves.tell_load(worker, self.load, *now);
+        moves.report_load(worker, self.load, *now);
         let has_gap =
             moves.least_loaded(worker, *now).is_some_and(|(least, _)| least + LOAD_GAP_MIN <= self.load);
         if self.load >= BUSY_LOAD_MIN && has_gap && self.step.is_none() && *now >= self.until {
@@ -173,7 +173,7 @@ fn feigned_departure(worker: &WorkerContext, connections: &Connections) -> Optio
 fn a_connection_is_chosen_only_if_its_move_lowers_the_highest_load() {
     let chosen = |loads: &[u64], times: &[u64]| {
         let (moves, now) = (Moves::new(loads.len() + 1), Timestamp(u64::from(u32::MAX)));
-        loads.iter().enumerate().for_each(|(worker, load)| moves.tell_load(worker, *load, now));
+        loads.iter().enumerate().for_each(|(worker, load)| moves.report_load(worker, *load, now));
         let times = times.iter().enumerate().map(|(slot, ns)| (ConnectionId { slot, session: 0 }, *ns));
         let departures = choose(&moves, (0, loads[0]), times.collect(), |client| client.slot != 9, now);
         Vec::from_iter(departures.iter().map(|(client, to)| (client.slot, *to)))

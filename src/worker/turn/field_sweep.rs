@@ -87,7 +87,7 @@ impl FieldSweep {
             awaits_removals || fields * CELLS_PER_FIELD_MAX > cells || is_announced && is_unfinished;
         let now = worker.time.now();
         let background_ns = now.nanos_since(begun);
-        worker.client_waits.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
+        worker.client_waits.record_other_work(OtherWork { peers_waited_ns: 0, background_ns });
         if continues {
             worker.shared.background.spent(job, now, background_ns);
         } else {
@@ -97,7 +97,7 @@ impl FieldSweep {
     }
 }
 
-/// Runs removals that give up at once if their shard is taken. They then become tasks, as requests do.
+/// Runs removals that give up at once if their shard is locked. They then become tasks, as requests do.
 fn skipping<R>(worker: &mut WorkerContext, remove: impl FnOnce(&mut WorkerContext) -> R) -> R {
     let lock_mode = std::mem::replace(&mut worker.lock_mode, LockMode::Skips);
     let result = remove(worker);

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::clients::connection::{leave_features, refuse_connection};
-use crate::clients::saving::{hold_replies, spare_unbound};
+use crate::clients::saving::{defer_replies, spare_unbound};
 use crate::clients::task_context::culprit_of;
 use crate::clients::users::adopt_users;
 use crate::state::features::{Attachment, Connection, Connections, Features};
@@ -11,7 +11,7 @@ use crate::state::layout::Layout;
 use annulus_command::CommandError;
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_link::trunk::Circuit;
+use annulus_link::mux_link::MuxStream;
 use annulus_protocol::message::trace::Work;
 use annulus_protocol::tls::KEYS;
 use annulus_reactor::connection::{BySession, ConnectionId};
@@ -24,7 +24,7 @@ impl Service for Features {
     type Layout = Layout;
     type Session = Session;
     type Attachment = Attachment;
-    type Circuit = Circuit;
+    type MuxStream = MuxStream;
 
     #[inline]
     fn owes_replies(attachment: &Attachment) -> bool {
@@ -33,7 +33,7 @@ impl Service for Features {
 
     #[inline]
     fn attached_bytes(attachment: &Attachment) -> usize {
-        attachment.pending_replies.as_ref().map_or(0, |pending_replies| pending_replies.held_bytes())
+        attachment.pending_replies.as_ref().map_or(0, |pending_replies| pending_replies.allocated_bytes())
     }
 
     fn refuse(session: &Session, overload: Overload, out: &mut Vec<u8>) {
@@ -47,7 +47,7 @@ impl Service for Features {
     #[inline]
     fn before_send(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
         spare_unbound(connections, worker, slot);
-        hold_replies(connections, worker, slot);
+        defer_replies(connections, worker, slot);
     }
 
     fn on_closing(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
@@ -58,7 +58,7 @@ impl Service for Features {
         let Connection { stream, session, peer, .. } = connection;
         // A client leaves out a certificate that this node could not verify, and then sees nothing but `NOAUTH`.
         if stream.is_encrypted()
-            && connection.attachment.passage.is_none()
+            && connection.attachment.proxying.is_none()
             && !session.is_authenticated()
             && !session.login.has_logged_in
             && session.protocol != Protocol::Unknown
@@ -74,7 +74,7 @@ impl Service for Features {
         }
         worker.shared.clients.loads[connections.index].fetch_sub(1, Ordering::Relaxed);
         if connection.stream.own().is_none() {
-            worker.shared.clients.passed.fetch_sub(1, Ordering::Relaxed);
+            worker.shared.clients.proxied.fetch_sub(1, Ordering::Relaxed);
         }
     }
 

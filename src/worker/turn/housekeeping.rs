@@ -2,7 +2,7 @@
 //! closes connections at their timeouts, and logs warnings.
 //!
 //! Invariant: each round handles a bounded number of slots and connections; a timeout is noticed within about a second.
-//! A round skips the shards that are taken, and leaves those that are always taken to a [helper](overdue).
+//! A round skips the shards that are locked, and leaves those that are always taken to a [helper](overdue).
 
 mod overdue;
 
@@ -41,7 +41,7 @@ pub(super) struct Housekeeping {
     pub(super) fields: FieldSweep,
     /// Announces expired keys whose cells stay for other nodes.
     keys: FieldSweep,
-    /// In how many rounds in a row taken shards have blocked the eviction of a cache's excess.
+    /// In how many rounds in a row locked shards have blocked the eviction of a cache's excess.
     blocked_evictions: u8,
     overdue: Option<OverdueJob>,
     purge: Purge,
@@ -89,7 +89,7 @@ impl Housekeeping {
         let mut sweeps = (frees != Frees::Nothing && self.keys.run(worker, layout, self.job))
             | self.sweep(worker, frees)
             | (frees != Frees::Nothing && self.fields.run(worker, layout, self.job));
-        self.attend_overdue(worker, connections, frees);
+        self.poll_overdue(worker, connections, frees);
         worker.lap(Work::Expiry);
         sweeps |= frees == Frees::Cells && self.evict_excess(worker);
         worker.lap(Work::Eviction);
@@ -116,7 +116,7 @@ impl Housekeeping {
 
     /// Takes the result of the helper that has waited for overdue shards, and gives it the next ones. A worker that
     /// may sleep waits for them itself.
-    fn attend_overdue(&mut self, worker: &mut WorkerContext, connections: &mut Connections, frees: Frees) {
+    fn poll_overdue(&mut self, worker: &mut WorkerContext, connections: &mut Connections, frees: Frees) {
         if let Some(job) = &self.overdue {
             let Some(done) = job.take() else { return };
             self.overdue = None;
@@ -152,7 +152,7 @@ impl Housekeeping {
         }
         if has_evicted {
             let background_ns = worker.time.now().nanos_since(begun);
-            worker.client_waits.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
+            worker.client_waits.record_other_work(OtherWork { peers_waited_ns: 0, background_ns });
         }
         has_evicted
     }
@@ -172,7 +172,7 @@ impl Housekeeping {
         defragmentation.advance(&worker.shared.store, || worker.time.now() < deadline);
         let now = worker.time.now();
         let background_ns = now.nanos_since(begun);
-        worker.client_waits.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
+        worker.client_waits.record_other_work(OtherWork { peers_waited_ns: 0, background_ns });
         worker.shared.background.spent(self.job, now, background_ns);
         true
     }
@@ -225,7 +225,7 @@ impl Housekeeping {
                 let worked_ns = now.nanos_since(begun);
                 worker
                     .client_waits
-                    .note_other_work(OtherWork { peers_waited_ns: 0, background_ns: worked_ns });
+                    .record_other_work(OtherWork { peers_waited_ns: 0, background_ns: worked_ns });
                 // Subscribers wait for the expired keys in the other shards.
                 let is_announced = frees == Frees::Cells
                     && store.listeners().announcements().classes().include(KeyEvent::Expired);
@@ -267,7 +267,7 @@ impl Housekeeping {
         for slot in first..end {
             connections.charge_anew(slot);
             let Some(connection) = connections.slab.get_mut(slot) else { continue };
-            let idle_timeout = connections.service.passing.idle_timeout(&connection.stream, own_timeout);
+            let idle_timeout = connections.service.proxy.idle_timeout(&connection.stream, own_timeout);
             if connection.may_close(worker.now) {
                 connections.close(worker, slot);
             } else if connection.awaits_commit() {

@@ -4,14 +4,14 @@ use std::io;
 use std::time::Duration;
 
 use crate::clients::saving::release_saved;
-use crate::proxy::arriving::{serve_passed, serve_trunk};
+use crate::proxy::arriving::{serve_mux_link, serve_proxied};
 use crate::proxy::committing::ask_to_commit;
-use crate::proxy::forwarding::{attend_ending, end_passages};
-use crate::proxy::handle_passage_event;
+use crate::proxy::forwarding::{end_proxying, poll_ending};
+use crate::proxy::handle_proxying_event;
 use crate::proxy::idle_timeout::send_idle_timeout;
 use crate::proxy::listing::ask_for_lines;
+use crate::proxy::mux_links::{end_turn_of_mux_links, has_finished_mux_links, receive_mux_links};
 use crate::proxy::roles::{follow_role, is_role_due};
-use crate::proxy::trunks::{end_turn_of_trunks, has_finished_trunks, receive_trunks};
 use crate::state::features::{Connections, Host};
 use crate::state::layout::{Frees, Layout};
 use crate::turn::ring_replies;
@@ -29,17 +29,17 @@ impl Layout {
         self.ring_mut().map_or(Ok(()), |ring| ring.start(worker, registry))
     }
 
-    /// Sends the bytes of the clients that are passed on. Returns whether more can be read without an event.
+    /// Sends the bytes of the clients that are proxied. Returns whether more can be read without an event.
     #[inline]
-    pub(crate) fn flush_passed(&self, worker: &mut WorkerContext, connections: &mut Connections) -> bool {
-        matches!(self, Self::Mirror(_)) && end_turn_of_trunks(connections, worker)
+    pub(crate) fn flush_proxied(&self, worker: &mut WorkerContext, connections: &mut Connections) -> bool {
+        matches!(self, Self::Mirror(_)) && end_turn_of_mux_links(connections, worker)
     }
 
     /// How long a worker may sleep whose own work is due at this time.
     #[inline]
     pub(crate) fn idle_for(&self, connections: &Connections, now: Timestamp, due_at: Timestamp) -> Duration {
         let due_at = connections.service.confirming.late_at.map_or(due_at, |late_at| late_at.min(due_at));
-        let idle = Duration::from_nanos(due_at.min(connections.service.passing.next_at).nanos_since(now));
+        let idle = Duration::from_nanos(due_at.min(connections.service.proxy.next_at).nanos_since(now));
         self.ring().map_or(idle, |ring| idle.min(ring.idle_for(now)))
     }
 
@@ -82,15 +82,15 @@ impl Layout {
                 release_saved(connections, worker);
             }
             Self::Ring(ring) if event.token().0 >= LINKS => ring.handle_event(event),
-            _ => handle_passage_event(connections, event.token().0, event),
+            _ => handle_proxying_event(connections, event.token().0, event),
         }
     }
 
-    /// Reads the bytes of the clients that are passed on, and gives those clients a part in this turn.
+    /// Reads the bytes of the clients that are proxied, and gives those clients a part in this turn.
     #[inline]
-    pub(crate) fn receive_passed(&self, worker: &mut WorkerContext, connections: &mut Connections) {
+    pub(crate) fn receive_proxied(&self, worker: &mut WorkerContext, connections: &mut Connections) {
         if let Self::Mirror(_) = self {
-            receive_trunks(connections, worker);
+            receive_mux_links(connections, worker);
         }
     }
 
@@ -115,8 +115,10 @@ impl Layout {
         message: ToLayout,
     ) {
         match (message, self) {
-            (ToLayout::ServePassed(stream), _) => serve_passed(connections, worker, registry, *stream),
-            (ToLayout::ServeTrunk(trunk, place), _) => serve_trunk(connections, registry, *trunk, place),
+            (ToLayout::ServeProxied(stream), _) => serve_proxied(connections, worker, registry, *stream),
+            (ToLayout::ServeMuxLink(mux_link, place), _) => {
+                serve_mux_link(connections, registry, *mux_link, place)
+            }
             (ToLayout::List(listing), _) => ask_for_lines(connections, worker, listing),
             (ToLayout::Forwarded(forwarded), Self::Ring(ring)) => {
                 ring.handle_forwarded(worker.now, &forwarded, &worker.shared.store);
@@ -154,7 +156,7 @@ impl Layout {
     ) {
         if let Self::Mirror(mirror) = self {
             ask_to_commit(connections, worker, mirror, registry);
-        } else if connections.service.held.first_group().is_some()
+        } else if connections.service.unsaved.first_group().is_some()
             || matches!(self, Self::Ring(ring) if ring.awaits_saving())
         {
             worker.shared.saving.ask(connections.index);
@@ -164,7 +166,7 @@ impl Layout {
     /// What the worker may free of expired cells.
     pub(crate) fn frees(&self, worker: &WorkerContext, connections: &Connections) -> Frees {
         match self {
-            Self::Mirror(_) if !connections.service.passing.serves() => Frees::Nothing,
+            Self::Mirror(_) if !connections.service.proxy.serves() => Frees::Nothing,
             Self::Standalone | Self::Mirror(_) => Frees::Cells,
             Self::Ring(ring) => ring
                 .frees_expired_at(worker.now, worker.clock.wall())
@@ -172,19 +174,20 @@ impl Layout {
         }
     }
 
-    /// Does the periodic work for passed clients: it ends the relays of a node that stops, and sends a changed timeout.
+    /// Does the periodic work for proxied clients: it ends the relays of a node that stops, and sends a changed
+    /// timeout.
     pub(crate) fn meet_deadlines(&self, worker: &mut WorkerContext, connections: &mut Connections) {
         match self {
             Self::Standalone => {}
-            Self::Ring(_) => attend_ending(connections, worker.now),
+            Self::Ring(_) => poll_ending(connections, worker.now),
             Self::Mirror(_) => send_idle_timeout(connections, worker),
         }
     }
 
-    /// Ends all passages and waits, because the node stops.
+    /// Ends all proxied connections and waits, because the node stops.
     pub(crate) fn begin_stop(connections: &mut Connections, now: Timestamp) {
-        end_passages(connections, now, None);
-        connections.service.passing.attend_by(now);
+        end_proxying(connections, now, None);
+        connections.service.proxy.poll_by(now);
     }
 
     /// Takes leave of the other nodes, when no client is left. Returns whether the worker may end.
@@ -197,7 +200,7 @@ impl Layout {
         match self {
             Self::Standalone => true,
             Self::Ring(ring) => ring.has_departed(now),
-            Self::Mirror(_) => has_finished_trunks(connections, now) || is_late,
+            Self::Mirror(_) => has_finished_mux_links(connections, now) || is_late,
         }
     }
 }

@@ -34,13 +34,13 @@ use crate::clients::users::adopt_users;
 use crate::login::task::finish_login;
 use crate::queries::gathering::Collector;
 use crate::queries::info;
-use crate::requests::client_pause::attend_client_pause;
+use crate::requests::client_pause::poll_client_pause;
 use crate::requests::intake::Intake;
 use crate::requests::traced::serve_traced;
 use crate::state::features::{Connections, Features, Host};
 use crate::state::layout::Layout;
 use crate::turn::balancing::Balancing;
-use crate::turn::features::attend_features;
+use crate::turn::features::poll_features;
 use crate::turn::housekeeping::Housekeeping;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::sockets::{Event, Events, Poll, Registry};
@@ -135,7 +135,7 @@ impl Worker {
         for _ in 0..turn::MAILBOX_MESSAGES {
             let Some(message) = self.context.shared.mailboxes[self.index].receive() else { return };
             // It has a budget of its own, and may remind the worker again.
-            let is_last = matches!(message, ToWorker::Aside);
+            let is_last = matches!(message, ToWorker::Offloaded);
             self.receive(connections, registry, message);
             if is_last {
                 return;
@@ -169,7 +169,7 @@ impl Worker {
                 context.notices.add_batch(context.own_destination(), batch);
                 context.publishing.set_due(true);
             }
-            ToWorker::Aside => self.attend_aside(),
+            ToWorker::Offloaded => self.poll_offloaded(),
             ToWorker::Woken => connections.tasks.receive_wakes(),
             ToWorker::Channels => context.publishing.set_due(true),
             // These only wake the loop, which checks its scatter-gather, users, what is saved and `stopping` in every
@@ -180,16 +180,16 @@ impl Worker {
 
     /// Takes the results of the jobs that helpers have run for the layout, if one has ended.
     #[cold]
-    fn attend_aside(&mut self) {
+    fn poll_offloaded(&mut self) {
         if self.context.shared.helpers.take_due(self.index) {
             self.layout.take_from_helpers();
         }
     }
 
     fn run_housekeeping(&mut self, connections: &mut Connections) {
-        self.attend_aside();
+        self.poll_offloaded();
         let Self { context, layout, .. } = self;
-        context.shared.turns.note(self.index);
+        context.shared.turns.record(self.index);
         info::sample(context);
         self.balancing.measure(context, self.index);
         self.housekeeping.keep(context, connections, layout);
@@ -200,7 +200,7 @@ impl Worker {
         connections.tasks.receive_wakes();
         context.shared.store.settle_key_locks();
         renew_waiters(connections, context, layout);
-        attend_client_pause(connections, context);
+        poll_client_pause(connections, context);
         layout.meet_deadlines(context, connections);
         if let Some((_, until)) = context.shared.clients.pause.at(context.now) {
             self.housekeeping.next_at = self.housekeeping.next_at.min(until);
@@ -228,7 +228,7 @@ impl Handler<Features> for Worker {
 
     #[inline]
     fn before_sleep(&mut self, connections: &mut Connections, stays_awake: bool) -> Duration {
-        let has_more = self.layout.flush_passed(&mut self.context, connections);
+        let has_more = self.layout.flush_proxied(&mut self.context, connections);
         let mut timeout = if has_more || stays_awake { Duration::ZERO } else { self.idle_for(connections) };
         if connections.service.tracer.is_some() {
             timeout = end_traced_turn(connections, &self.context, timeout);
@@ -259,7 +259,7 @@ impl Handler<Features> for Worker {
 
     #[inline]
     fn after_events(&mut self, connections: &mut Connections) {
-        self.layout.receive_passed(&mut self.context, connections);
+        self.layout.receive_proxied(&mut self.context, connections);
         charge_unread_input(connections, &mut self.context);
     }
 
@@ -301,7 +301,7 @@ impl Handler<Features> for Worker {
     fn end_turn(&mut self, connections: &mut Connections, registry: &Registry) {
         if self.context.publishing.is_due() {
             self.context.lap(Work::Other);
-            attend_features(connections, &mut self.host(registry));
+            poll_features(connections, &mut self.host(registry));
             self.context.lap(Work::Delivery);
         }
     }

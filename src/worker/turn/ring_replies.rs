@@ -7,7 +7,7 @@ use crate::clients::trace::{trace_replies, trace_step};
 use crate::local::flushes;
 use crate::local::programs::publish;
 use crate::push::tracking::delivery::append_invalidations;
-use crate::requests::tracked::note_version;
+use crate::requests::tracked::record_version;
 use crate::state::features::Connections;
 use crate::turn::ring_waits::record_ring_waits;
 use annulus_command::counted::{is_write, operation_name};
@@ -60,7 +60,7 @@ pub(crate) fn run_turn(
     if ring.has_relayed() {
         worker.publishing.set_due(true);
     }
-    worker.client_waits.note_other_work(std::mem::take(&mut ring.other_work));
+    worker.client_waits.record_other_work(std::mem::take(&mut ring.other_work));
     let (mut finished, bytes) = ring.take_finished();
     let searching = ring.take_unscanned();
     if finished.is_empty() && searching.is_empty() {
@@ -76,17 +76,18 @@ pub(crate) fn run_turn(
     for reply in &mut finished {
         let slot = reply.reply_to.client.slot;
         conclude(worker, connections, reply);
-        note_version(worker, reply);
+        record_version(worker, reply);
         count_content(&mut worker.recorder, reply);
         let slow = slow_request(worker, connections, reply);
-        let told = deliver(connections, reply, &bytes[reply.short.clone()], worker.limits.output_bytes_max);
+        let reported =
+            deliver(connections, reply, &bytes[reply.short.clone()], worker.limits.output_bytes_max);
         if let (Some((duration_us, arguments)), Some(_)) = (slow, reply.answers) {
             let client = &connections.slab[slot];
             worker.peer = client.peer;
             log_if_slow(worker, &client.session, reply.reply_to.operation, duration_us, || arguments);
             worker.slow_log.close();
         }
-        if told && touched.last() != Some(&slot) {
+        if reported && touched.last() != Some(&slot) {
             touched.push(slot);
         }
     }
@@ -230,8 +231,8 @@ fn deliver(connections: &mut Connections, finished: &mut Finished, short: &[u8],
         None => connections.spare_outputs.pop().unwrap_or_default(),
     };
     let before = output.waiting_bytes();
-    let told = PartReply { reply, short, dialect: reply_to.dialect };
-    finished.answers = pending_replies.accept(sequence, part, told, bytes_max, &mut output);
+    let reported = PartReply { reply, short, dialect: reply_to.dialect };
+    finished.answers = pending_replies.accept(sequence, part, reported, bytes_max, &mut output);
     if let Some(result) = finished.answers.filter(|_| is_write(reply_to.operation)) {
         connection.session.last_write = connection.session.last_write.after(reply_to.level, result);
     }

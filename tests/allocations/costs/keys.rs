@@ -14,7 +14,7 @@ use annulus::command::users::error::Forbidden;
 use annulus::patch::View;
 use annulus::space::Space;
 use annulus::types::{KeyHash, ValueType, Version, WallTime};
-use annulus_program::evaluate::{Asked, Environment, Evaluator, ProgramLimits, Unfinished};
+use annulus_program::evaluate::{Environment, Evaluator, Invocation, ProgramLimits, Unfinished};
 use annulus_program::overlay::{WriteLimit, Writes};
 use annulus_program::rights::{Caller, Refused};
 use annulus_program::script::{Script, Sha};
@@ -199,7 +199,7 @@ impl Environment for Node {
         true
     }
 
-    fn forbidden(&mut self, _: &Caller, _: Asked<'_>) -> Option<Forbidden> {
+    fn forbidden(&mut self, _: &Caller, _: Invocation<'_>) -> Option<Forbidden> {
         None
     }
 

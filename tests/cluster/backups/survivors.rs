@@ -218,7 +218,7 @@ fn a_key_of_an_outdated_node_counts_as_removed_only_if_an_up_to_date_replica_lac
             merge.add(0, b"both", cell(3, b"newer"));
             merge.add(1, b"both", cell(2, b"older"));
             if is_damaged {
-                merge.note_incomplete(1);
+                merge.record_incomplete(1);
             }
             let mut values: Vec<_> =
                 merge.finish(WallTime(0)).keys.into_iter().map(|key| key.value).collect();

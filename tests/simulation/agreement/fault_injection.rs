@@ -115,7 +115,7 @@ pub(crate) fn plan(
 impl World {
     pub(crate) fn fault(&mut self, index: usize, begins: bool) {
         let Fault { kind, place, other, permille, .. } = self.faults[index];
-        self.note(&[8, index as u64, u64::from(begins)], || {
+        self.record(&[8, index as u64, u64::from(begins)], || {
             format!("{kind:?} {} at {place} (and {other})", if begins { "begins" } else { "ends" })
         });
         self.count.faults[kind as usize] += u64::from(begins);
@@ -171,7 +171,7 @@ impl World {
             process.restarts += 1;
             process.deferred.clear();
             let restarts = process.restarts;
-            self.note(&[6, place as u64], || format!("process {place} ends"));
+            self.record(&[6, place as u64], || format!("process {place} ends"));
             self.plan(self.now_ns + TOLD_OF_NS, Event::TellOf { place, restarts, alive: false });
         }
         let process = &mut self.processes[place];
@@ -203,7 +203,7 @@ impl World {
         (process.up, process.joined) = (true, false);
         process.process_id = ProcessId(NonZeroU64::new(process_id).expect("drawn from one on"));
         let restarts = process.restarts;
-        self.note(&[7, place as u64], || format!("process {place} is started"));
+        self.record(&[7, place as u64], || format!("process {place} is started"));
         self.start(place);
         self.plan(self.now_ns, Event::Join { place, restarts });
         self.plan(self.now_ns + TOLD_OF_NS, Event::TellOf { place, restarts, alive: true });
@@ -227,7 +227,7 @@ impl World {
     }
 
     /// Tells each process which of its known nodes are alive.
-    pub(crate) fn tell_all(&mut self) {
+    pub(crate) fn report_to_all(&mut self) {
         let known = self.processes.iter().filter_map(|process| process.machine.as_ref());
         let numbers: BTreeSet<NodeNumber> =
             known.flat_map(|machine| machine.topology().nodes.keys().copied()).collect();

@@ -219,7 +219,7 @@ fn whatever_votes_are_asked_for_a_leader_stays_and_settings_change() {
             machines.map(|machine| machine.leadership().term).max().expect("they run")
         };
         let (before, mut led_ms, steps) = (term(&world), 0, 60_000 / 5);
-        let told = world.told.len();
+        let reported = world.reported.len();
         for step in 0..steps {
             depose(&mut world);
             if step % 400 == 0 {
@@ -236,7 +236,7 @@ fn whatever_votes_are_asked_for_a_leader_stays_and_settings_change() {
         assert!(led_ms > 42_000, "{processes} voters: one led for {led_ms} of 60000 ms");
         let allowed = processes as u64 * raises_in(60);
         assert!(term(&world) - before <= allowed, "{processes} voters: {before} to {}", term(&world));
-        assert!(world.told.len() > told + 10, "settings are changed meanwhile");
+        assert!(world.reported.len() > reported + 10, "settings are changed meanwhile");
     }
 }
 

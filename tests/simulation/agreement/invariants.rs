@@ -92,7 +92,7 @@ pub(crate) fn lost_agreement(world: &World) -> Option<String> {
             process.name, process.joined
         ));
     }
-    let lost = world.told.iter().find(|command| match command {
+    let lost = world.reported.iter().find(|command| match command {
         // A process that has ended may have been followed by another.
         TopologyChange::Join(join_request) => agreed.node_named(&join_request.name).is_none(),
         TopologyChange::Remove { node } => agreed.nodes.contains_key(node),

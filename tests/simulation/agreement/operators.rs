@@ -31,7 +31,7 @@ impl World {
                     return false;
                 }
                 Some(ChangeStatus::Done) => {
-                    self.told.push(command.clone());
+                    self.reported.push(command.clone());
                     self.count.carried_out += 1;
                     return true;
                 }
@@ -46,7 +46,7 @@ impl World {
         let command = TopologyChange::Set(Setting::DriftMaxMs(ms));
         // A later command may have been applied already; then this one is not repeated.
         let superseded = self
-            .told
+            .reported
             .iter()
             .any(|other| matches!(other, TopologyChange::Set(Setting::DriftMaxMs(later)) if *later >= ms));
         let behind = |process: &Process| {
@@ -87,7 +87,7 @@ impl World {
         };
         let topology = machines().find(knows).expect("somebody said so").topology().clone();
         let (number, _) = topology.node_named(&name).expect("it is there");
-        self.note(&[5, place as u64, u64::from(number.0)], || {
+        self.record(&[5, place as u64, u64::from(number.0)], || {
             format!("process {place} is let in as {number:?}")
         });
         self.processes[place].joined = true;

@@ -133,7 +133,7 @@ pub(crate) struct World {
     can_elect_since_ns: Option<u64>,
     pub(crate) next_setting: u32,
     /// Confirmed commands.
-    pub(crate) told: Vec<TopologyChange>,
+    pub(crate) reported: Vec<TopologyChange>,
     leaders: Leaders,
     pub(crate) agreed: Agreed,
     given: Given,
@@ -188,7 +188,7 @@ impl World {
             upheaval: false,
             can_elect_since_ns: None,
             next_setting: 500,
-            told: Vec::new(),
+            reported: Vec::new(),
             leaders: Leaders::default(),
             agreed: Agreed::default(),
             given: Given::default(),
@@ -212,7 +212,7 @@ impl World {
     /// Runs all events and checks the result.
     pub(crate) fn run(&mut self) {
         self.run_until(FAULTS_UNTIL_NS);
-        self.note(&[1], || "healing begins");
+        self.record(&[1], || "healing begins");
         self.crash_midway = None;
         (0..self.processes.len()).for_each(|place| self.restart(place));
         for later in 1..4 {
@@ -267,7 +267,7 @@ impl World {
         self.digest.digest()
     }
 
-    pub(crate) fn note<L: Display>(&mut self, numbers: &[u64], line: impl FnOnce() -> L) {
+    pub(crate) fn record<L: Display>(&mut self, numbers: &[u64], line: impl FnOnce() -> L) {
         self.digest.update(&self.now_ns.to_le_bytes());
         numbers.iter().for_each(|number| self.digest.update(&number.to_le_bytes()));
         if self.prints {
@@ -326,7 +326,7 @@ impl World {
                     self.tell_of(place, alive);
                 }
             }
-            Event::TellAll => self.tell_all(),
+            Event::TellAll => self.report_to_all(),
             Event::Begin { fault } => self.fault(fault, true),
             Event::End { fault } => self.fault(fault, false),
             Event::Check => self.check(),
@@ -414,7 +414,7 @@ impl World {
             RaftEffect::Changed | RaftEffect::Rejected { .. } => {}
             RaftEffect::Elected(leadership) => {
                 let leader = leadership.leader.map_or(0, |leader| u64::from(leader.0));
-                self.note(&[3, place as u64, leader, leadership.term], || {
+                self.record(&[3, place as u64, leader, leadership.term], || {
                     format!("process {place} finds {leader} to lead in term {}", leadership.term)
                 });
             }
@@ -437,7 +437,7 @@ impl World {
             (Invariant::UniqueIncarnations, restarts),
         ] {
             if let Some(why) = why {
-                self.note(&[4], || why.clone());
+                self.record(&[4], || why.clone());
                 self.broken.entry(invariant).or_insert(why);
             }
         }

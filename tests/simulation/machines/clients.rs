@@ -115,8 +115,8 @@ impl Clients {
         let command = if fastrand::bool() { "FLUSHALL" } else { "FLUSHDB" };
         let send = || {
             let (began, reply) = (self.now(), self.collections.flush(|| open.call(&[command])));
-            self.transactions.note_flush(began, reply.as_ref().ok());
-            self.queue.note_flush(reply.as_ref().ok());
+            self.transactions.on_flush(began, reply.as_ref().ok());
+            self.queue.on_flush(reply.as_ref().ok());
             Ok(self.outcomes_of(reply?, &removals))
         };
         matches!(self.record(CLIENTS, Level::Linearizable, &removals, send), Ok(true))

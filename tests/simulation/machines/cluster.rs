@@ -368,7 +368,7 @@ impl Cluster {
             },
         };
         let is_standalone = self.layout.is_standalone;
-        // With few shards, workers meet often. With many, a series of pipelined commands may have several keys.
+        // With few shards, workers meet often. With many, a command batch of pipelined commands may have several keys.
         let shards = if is_standalone { [16, 16, 512][fastrand::usize(..3)] } else { 4 };
         let shards = ShardCount::new(shards).expect("it is a power of two");
         Config {

@@ -66,7 +66,7 @@ impl Collections {
             Ok(Reply::Error(text)) if is_refusal(text) => Ending::Refused,
             _ => Ending::Unknown,
         };
-        self.workload.note_flush(began, ending);
+        self.workload.on_flush(began, ending);
         reply
     }
 

@@ -70,7 +70,7 @@ pub(crate) fn judge(history: &History, scans: &[Scan]) -> Verdict<u64> {
 }
 
 /// The operations that were told a version, each with that version and its number.
-fn told<'h>(key: &KeyHistory<'h>) -> Vec<(VersionRank, u64, &'h Operation)> {
+fn reported<'h>(key: &KeyHistory<'h>) -> Vec<(VersionRank, u64, &'h Operation)> {
     let of = |operation: &'h Operation| match (operation.ask, operation.outcome) {
         (_, ObservedOutcome::Done { answer: Answer::Holds(value), version }) => {
             Some((version?, key.values.as_number(value)?, operation))
@@ -87,19 +87,20 @@ fn told<'h>(key: &KeyHistory<'h>) -> Vec<(VersionRank, u64, &'h Operation)> {
 /// client was told, nothing is built on that write any more. Values alone cannot show this, because a write may take
 /// effect twice, before and after another one; the version that its client is told is the later one.
 fn nothing_told_is_passed_over(key: &KeyHistory<'_>) -> Verdict {
-    let told = told(key);
-    for &(version, number, operation) in &told {
+    let reported = reported(key);
+    for &(version, number, operation) in &reported {
         let is_later_and_lower = |other: &&(VersionRank, u64, &Operation)| {
             other.2.invoked_at > operation.returned_at && other.0 < version
         };
-        if let Some((.., later)) = told.iter().find(is_later_and_lower) {
+        if let Some((.., later)) = reported.iter().find(is_later_and_lower) {
             return Err(format!("{later:?} has a lower version than {operation:?}"));
         }
-        let replacing = told.iter().filter(|other| other.0 > version && other.1 / CHAIN != number / CHAIN);
+        let replacing =
+            reported.iter().filter(|other| other.0 > version && other.1 / CHAIN != number / CHAIN);
         if let (Invocation::Write { .. }, Some(between)) =
             (operation.ask, replacing.min_by_key(|other| other.0))
             && let Some((.., built)) =
-                told.iter().find(|other| other.0 > between.0 && other.1 / CHAIN == number / CHAIN)
+                reported.iter().find(|other| other.0 > between.0 && other.1 / CHAIN == number / CHAIN)
         {
             return Err(format!("{built:?} is built on {operation:?}, and passes over {:?}", between.2));
         }
@@ -113,13 +114,13 @@ fn expired_stays_expired(key: &KeyHistory<'_>) -> Verdict {
         ObservedOutcome::Done { answer: Answer::Holds(value), .. } => key.values.length(value) == 0,
         _ => false,
     };
-    let told = told(key);
-    for (version, _, known) in &told {
+    let reported = reported(key);
+    for (version, _, known) in &reported {
         let after =
             key.operations.iter().filter(is_absent).filter(|read| read.invoked_at > known.returned_at);
         if let Some(gone) = after.min_by_key(|read| read.returned_at)
             && let Some((.., back)) =
-                told.iter().find(|other| other.0 == *version && other.2.invoked_at > gone.returned_at)
+                reported.iter().find(|other| other.0 == *version && other.2.invoked_at > gone.returned_at)
         {
             return Err(format!("{back:?} comes back after {gone:?}"));
         }

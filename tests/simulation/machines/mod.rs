@@ -1,5 +1,5 @@
 //! Whole nodes on simulated machines. The code under test is everything between a client's bytes and the disk: the
-//! start, the workers, the control thread and the saver.
+//! start, the workers, the control thread and the log writer.
 //!
 //! `system`, `cluster`, `connection`, `clients`, `transactions`, `queue`, `collections`, `faults`, `traps`, `logs`
 //! and `operator` are the machinery, and `invariants` judges a run. `scenarios` has the tests of clusters, `mirror` the

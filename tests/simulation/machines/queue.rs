@@ -84,7 +84,7 @@ impl Queue {
     }
 
     /// Records a flush that has ended now.
-    pub(crate) fn note_flush(&self, reply: Option<&Reply>) {
+    pub(crate) fn on_flush(&self, reply: Option<&Reply>) {
         let until = match reply {
             Some(Reply::Simple(_)) => self.cluster.system.elapsed(),
             Some(Reply::Error(text)) if is_refusal(text) => return,

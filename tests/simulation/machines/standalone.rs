@@ -165,7 +165,7 @@ fn histories_find(bug: SeededBug, words: &str) {
         let judge = move || with_bug(bug, || run(seed, false));
         let verdict = match bug {
             // An assertion may stop the node before a client sees anything. Such a seed has not found the bug.
-            SeededBug::ClaimedChangeIgnored => {
+            SeededBug::ReadSetChangeIgnored => {
                 let thread = std::thread::spawn(move || unless_asserted("with their own base", judge));
                 thread.join().expect("nothing else panics")
             }
@@ -185,7 +185,7 @@ fn histories_find(bug: SeededBug, words: &str) {
 fn histories_show_a_command_that_has_seen_several_moments() {
     histories_find(SeededBug::KeysHandledOneByOne, "a read is torn");
     histories_find(SeededBug::KeysListedShardByShard, "KEYS");
-    histories_find(SeededBug::ClaimedChangeIgnored, "is_large: true");
+    histories_find(SeededBug::ReadSetChangeIgnored, "is_large: true");
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn a_key_that_was_found_expired_stays_so_for_a_script_that_has_not_declared_it()
     );
 }
 
-/// Scripts follow a chain of keys, each of which names the next, while shards are taken.
+/// Scripts follow a chain of keys, each of which names the next, while shards are locked.
 fn follow_a_chain(cluster: &Rc<Cluster>) -> Verdict {
     const SCRIPT: &str =
         "local key = KEYS[1] for _ = 1, 3 do key = redis.call('GET', key) or 'none' end return key";
@@ -312,7 +312,7 @@ fn follow_a_chain(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_script_finds_its_keys_although_their_shards_are_taken() {
-    holds_and_finds(follow_a_chain, SeededBug::TakenShardIgnored, "a key was missed");
+    holds_and_finds(follow_a_chain, SeededBug::LockedShardIgnored, "a key was missed");
 }
 
 /// A helper runs a write, because its shard is always taken. The power fails as soon as the client has the reply.
@@ -454,10 +454,10 @@ fn pop_behind_a_push(cluster: &Rc<Cluster>, before: &[&[&str]]) -> Verdict {
 #[test]
 fn a_pipeline_takes_nothing_from_a_blocked_client() {
     let fault = "a pop has passed a blocked client";
-    holds_and_finds(|cluster| pop_behind_a_push(cluster, &[]), SeededBug::SeriesPassesBlockedClients, fault);
+    holds_and_finds(|cluster| pop_behind_a_push(cluster, &[]), SeededBug::BatchPassesBlockedClients, fault);
     let behind_a_hash =
         |cluster: &Rc<Cluster>| pop_behind_a_push(cluster, &[&["HSET", "job", "state", "new"]]);
-    holds_and_finds(behind_a_hash, SeededBug::SeriesLooksAtOneKey, fault);
+    holds_and_finds(behind_a_hash, SeededBug::BatchLooksAtOneKey, fault);
 }
 
 #[test]

@@ -148,7 +148,7 @@ impl World {
     }
 
     pub(crate) fn run(&mut self) {
-        self.note(&[self.nodes.len() as u64], |world| {
+        self.record(&[self.nodes.len() as u64], |world| {
             format!("{:?}, {} nodes, {:#?}", world.workload, world.nodes.len(), world.faults)
         });
         self.run_until(END_NS);
@@ -185,7 +185,7 @@ impl World {
         self.events.insert((at_ns, self.put), event);
     }
 
-    fn note(&mut self, numbers: &[u64], line: impl FnOnce(&Self) -> String) {
+    fn record(&mut self, numbers: &[u64], line: impl FnOnce(&Self) -> String) {
         self.digest.update(&self.now_ns.to_le_bytes());
         for number in numbers {
             self.digest.update(&number.to_le_bytes());
@@ -269,13 +269,13 @@ impl World {
     fn begin(&mut self, index: usize) {
         let fault_injection = self.faults[index].clone();
         self.count.faults[fault_injection.kind as usize] += 1;
-        self.note(&[1, index as u64], |_| format!("{:?} begins", fault_injection.kind));
+        self.record(&[1, index as u64], |_| format!("{:?} begins", fault_injection.kind));
         self.set(&fault_injection, true);
     }
 
     fn end(&mut self, index: usize) {
         let fault_injection = self.faults[index].clone();
-        self.note(&[2, index as u64], |_| format!("{:?} ends", fault_injection.kind));
+        self.record(&[2, index as u64], |_| format!("{:?} ends", fault_injection.kind));
         self.set(&fault_injection, false);
     }
 
@@ -396,7 +396,7 @@ impl World {
                 GossipEffect::Changed { node: of, liveness } => self.changed(node, of.0, liveness),
                 GossipEffect::Renewed(peer) => {
                     self.count.renewed += 1;
-                    self.note(&[3, u64::from(peer.renewal)], |_| format!("{node} is now {peer:?}"));
+                    self.record(&[3, u64::from(peer.renewal)], |_| format!("{node} is now {peer:?}"));
                 }
                 GossipEffect::CloseLink(_) => panic!("nodes speak gossip"),
             }
@@ -437,7 +437,7 @@ impl World {
     }
 
     fn changed(&mut self, node: usize, of: u16, liveness: Liveness) {
-        self.note(&[4, node as u64, u64::from(of)], |_| format!("{node} takes {of} for {liveness:?}"));
+        self.record(&[4, node as u64, u64::from(of)], |_| format!("{node} takes {of} for {liveness:?}"));
         match liveness {
             Liveness::Alive if self.crashed.is_none() && self.now_ns > FAULTS_END_NS => {
                 let healed_ms = (self.now_ns - FAULTS_END_NS) / 1_000_000;
@@ -485,7 +485,7 @@ impl World {
 
     fn crash_for_good(&mut self) {
         let (node, noticed) = (self.random.usize(..self.nodes.len()), self.random.bool());
-        self.note(&[5, node as u64], |_| format!("{node} crashes for good, noticed: {noticed}"));
+        self.record(&[5, node as u64], |_| format!("{node} crashes for good, noticed: {noticed}"));
         self.crashed = Some((node, noticed));
         if noticed {
             self.at(CRASH_NS + DEAD_WITHIN_NS, Event::CrashIsKnown);

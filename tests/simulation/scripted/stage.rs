@@ -60,7 +60,7 @@ pub(crate) struct Sink {
     /// The length of the last value for which the local replica was to evict.
     pub(crate) wanted_bytes: usize,
     pub(crate) sent: Vec<(NodeNumber, Vec<u8>)>,
-    pub(crate) told: Vec<String>,
+    pub(crate) reported: Vec<String>,
     /// The versions that writes were told.
     pub(crate) versions: Vec<Version>,
     /// Changes that are forwarded to the key's proposer.
@@ -117,19 +117,19 @@ impl Effects for Sink {
             }
             Effect::Respond { .. } | Effect::Leave { .. } | Effect::Forget { .. } => {}
             Effect::ChangeDone { reply, .. } => {
-                self.told.push(format!("told {}", String::from_utf8_lossy(reply)));
+                self.reported.push(format!("told {}", String::from_utf8_lossy(reply)));
             }
             Effect::Reply { outcome: Ok(KeyReply::Value { value, .. }), .. } => {
-                self.told.push(format!("reads {}", String::from_utf8_lossy(value)));
+                self.reported.push(format!("reads {}", String::from_utf8_lossy(value)));
             }
             Effect::Reply { outcome: Ok(KeyReply::Written { version }), .. } => {
                 self.versions.push(version);
-                self.told.push("written".into());
+                self.reported.push("written".into());
             }
-            Effect::Reply { outcome: Ok(KeyReply::Absent), .. } => self.told.push("absent".into()),
-            Effect::Reply { outcome: Err(Failure::Unknown(_)), .. } => self.told.push("unknown".into()),
-            Effect::Reply { outcome: Err(Failure::Refused(_)), .. } => self.told.push("refused".into()),
-            Effect::Reply { outcome, .. } => self.told.push(format!("{outcome:?}")),
+            Effect::Reply { outcome: Ok(KeyReply::Absent), .. } => self.reported.push("absent".into()),
+            Effect::Reply { outcome: Err(Failure::Unknown(_)), .. } => self.reported.push("unknown".into()),
+            Effect::Reply { outcome: Err(Failure::Refused(_)), .. } => self.reported.push("refused".into()),
+            Effect::Reply { outcome, .. } => self.reported.push(format!("{outcome:?}")),
             Effect::Propose { proposal, .. } => {
                 let mut bytes = Vec::new();
                 encode_proposal(&proposal, &mut bytes);
@@ -390,7 +390,7 @@ impl Stage {
         let (mut reader, mut read) = coordinator(view, 100 + ahead_ms, u64::from(ahead_ms));
         begin((&mut reader, &mut read), key, Level::Quorum, Action::Get);
         self.deliver(&mut reader, &mut read, &reached.repeat(4));
-        read.told
+        read.reported
     }
 
     /// Applies the recovery fence to a node that has received its data.

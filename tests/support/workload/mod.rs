@@ -115,7 +115,7 @@ impl Workload {
     }
 
     /// Records a flush that has removed each key at a moment of its own.
-    pub fn note_flush(&self, began: u64, ending: Ending) {
+    pub fn on_flush(&self, began: u64, ending: Ending) {
         self.record().flushes.push((began, ending));
     }
 

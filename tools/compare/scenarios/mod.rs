@@ -44,7 +44,7 @@ use crate::{Fallible, TARGET_MISSED};
 
 /// What `run` is asked for.
 #[derive(Args, Debug, Serialize)]
-pub(crate) struct Asked {
+pub(crate) struct ScenarioOptions {
     /// Scenarios or aliases that `list` describes, or `all`.
     #[arg(required = true, value_name = "SCENARIO", value_parser = names())]
     scenarios: Vec<String>,
@@ -53,7 +53,7 @@ pub(crate) struct Asked {
     how: RunOptions,
 }
 
-impl Asked {
+impl ScenarioOptions {
     /// What the command `machine` asks for.
     pub(crate) fn machine(how: RunOptions) -> Self {
         let html = how.html.clone().or_else(|| Some("machine.html".into()));
@@ -138,8 +138,8 @@ pub(crate) fn list() -> Fallible<ExitCode> {
 }
 
 /// Runs scenarios, and prints the table of each when it has ended.
-pub(crate) fn run(asked: &Asked) -> Fallible<ExitCode> {
-    let Asked { scenarios: words, how: options } = asked;
+pub(crate) fn run(asked: &ScenarioOptions) -> Fallible<ExitCode> {
+    let ScenarioOptions { scenarios: words, how: options } = asked;
     let unwritable = |path: &str, error: io::Error| format!("cannot write {path}: {error}");
     let path = options.json.as_deref().filter(|path| *path != "-");
     for path in path.into_iter().chain(options.html.as_deref()) {

@@ -22,7 +22,7 @@ use crate::report::Disturbed;
 use crate::resp::{Connection, Reply};
 
 use options::Action;
-pub(crate) use options::{Asked, Disturbance};
+pub(crate) use options::{Disturbance, DisturbanceOptions};
 
 /// The time before a disturbance that follows another one, and before the end of a run that ends with them.
 const GAP: Duration = Duration::from_millis(200);

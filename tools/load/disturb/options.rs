@@ -38,7 +38,7 @@ const OWN_HEADINGS: [&str; 3] = ["Load", "Length", "Work"];
 /// A table `[[disturb]]`.
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Asked {
+pub(crate) struct DisturbanceOptions {
     name: String,
     at: Option<String>,
     lasts: Option<String>,
@@ -69,7 +69,7 @@ pub(super) enum Action {
     Connect(usize),
 }
 
-impl FromStr for Asked {
+impl FromStr for DisturbanceOptions {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -91,7 +91,7 @@ fn is_harmful(command: &Template) -> bool {
     commands.any(|words| HARMFUL.iter().any(|name| is_named(words, name)))
 }
 
-impl Asked {
+impl DisturbanceOptions {
     /// The disturbance of these servers. A second load may have as many `errors` as the first.
     pub(crate) fn of(
         &self,

@@ -91,7 +91,7 @@ impl Follower {
         follower
     }
 
-    /// Whether the target passes its clients on to the primary of a mirror.
+    /// Whether the target proxies its clients to the primary of a mirror.
     pub(super) fn has_primary(&self) -> bool {
         locked(&self.joiner).follows
     }

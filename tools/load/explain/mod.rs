@@ -80,7 +80,7 @@ fn traced_nanos(at: Timestamp) -> i64 {
 #[derive(Default)]
 pub(crate) struct Explainer {
     targets: Vec<Arc<Follower>>,
-    /// That of a mirror's primary, if a target passes its clients on to it.
+    /// That of a mirror's primary, if a target proxies its clients to it.
     primary: Option<Arc<Follower>>,
 }
 

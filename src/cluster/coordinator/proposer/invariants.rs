@@ -44,7 +44,7 @@ mod tests {
         let config =
             CoordinatorConfig { proposers_max: 2, operations_max: 3, ..CoordinatorConfig::default() };
         let proposer = || Proposer::new(OperationContext::of_three().replicas);
-        let told = |change: &dyn Fn(&mut Proposers)| {
+        let reported = |change: &dyn Fn(&mut Proposers)| {
             let mut proposers = Proposers::default();
             let slot = proposers.proposers.insert(proposer()) as u32;
             proposers.places.insert(KeyHash(0), slot);
@@ -53,23 +53,23 @@ mod tests {
             change(&mut proposers);
             proposers.first_violation(slot, &config).unwrap_or("nothing")
         };
-        let told = [
-            told(&|proposers| proposers.proposers[0].pretend(0, true)),
-            told(&|proposers| proposers.proposers[0].pretend(1, false)),
-            told(&|proposers| proposers.proposers[0].pretend(2, true)),
-            told(&|proposers| proposers.count = 0),
-            told(&|proposers| proposers.count = 4),
-            told(&|proposers| _ = proposers.places.remove(&KeyHash(0))),
-            told(&|proposers| {
+        let reported = [
+            reported(&|proposers| proposers.proposers[0].pretend(0, true)),
+            reported(&|proposers| proposers.proposers[0].pretend(1, false)),
+            reported(&|proposers| proposers.proposers[0].pretend(2, true)),
+            reported(&|proposers| proposers.count = 0),
+            reported(&|proposers| proposers.count = 4),
+            reported(&|proposers| _ = proposers.places.remove(&KeyHash(0))),
+            reported(&|proposers| {
                 for hash in 1..6 {
                     let slot = proposers.proposers.insert(proposer()) as u32;
                     proposers.places.insert(KeyHash(hash), slot);
                 }
             }),
-            told(&|proposers| proposers.idle.extend([(0, 0); 21])),
+            reported(&|proposers| proposers.idle.extend([(0, 0); 21])),
         ];
         assert_eq!(
-            told,
+            reported,
             [
                 "a proposer is idle only without waiting changes",
                 "a proposer is idle only without waiting changes",

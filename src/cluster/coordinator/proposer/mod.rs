@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use crate::config::coordinator::HISTORY_BYTES_MAX;
 use crate::config::link::EXTENSION_MAX;
 use crate::coordinator::ask::ClientTag;
-use crate::coordinator::effects::{Effect, Effects, EvaluatedAside};
+use crate::coordinator::effects::{Effect, Effects, OffloadedEvaluation};
 use crate::coordinator::env::Env;
 use crate::coordinator::replicas::Replicas;
 use crate::coordinator::timers::Timers;
@@ -226,7 +226,7 @@ impl Proposers {
         &mut self,
         slot: u32,
         round: u32,
-        result: Box<EvaluatedAside>,
+        result: Box<OffloadedEvaluation>,
         env: &mut Env<'_, O>,
     ) {
         self.with(slot, env, |proposer, env| proposer.take_evaluated(round, result, env));

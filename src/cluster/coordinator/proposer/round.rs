@@ -17,7 +17,6 @@
 //! ```
 
 mod acceptances;
-mod aside;
 mod catch_up;
 mod copies;
 mod decide;
@@ -27,6 +26,7 @@ mod invariants;
 mod lag;
 mod late;
 mod made;
+mod offloaded;
 mod opening;
 mod parked;
 mod promises;
@@ -392,7 +392,7 @@ impl Proposer {
         if self.acceptances.is_patched {
             self.acceptances.patch = Bytes::new();
         }
-        self.evaluated.aside = None;
+        self.evaluated.offloaded = None;
         self.release_value(env);
     }
 
@@ -406,7 +406,7 @@ impl Proposer {
         self.round.parked.remove(place);
         self.round.pending.insert(place);
         if self.phase == Phase::Accepting {
-            self.acceptances.copies.note_sent(place);
+            self.acceptances.copies.record_sent(place);
         }
         let operation = OperationId::Proposal { slot: env.slot, round: self.round.number };
         let (remaining_ms, durable) = (env.remaining_ms, self.durable > 0);
@@ -430,25 +430,25 @@ impl Proposer {
         if let ReplicaResult::Refused(ReplicaRefusal::Epoch(_)) | ReplicaResult::Superseded { .. } = result
             && place.is_some()
         {
-            self.note_refusal(from, round);
+            self.record_refusal(from, round);
         }
         if !self.succession.sent.is_empty() {
-            self.note_owed_answer(from, round, result);
+            self.record_owed_answer(from, round, result);
         }
         if let Some(place) = place.filter(|_| self.queue.front().is_some_and(Change::is_write)) {
-            self.note_nothing_above(place, round, result);
+            self.record_nothing_above(place, round, result);
         }
         if self.former.is_some() && self.handle_former(from, round, result, env) {
             return self.resume(env);
         }
         let Some(place) = place else { return };
-        self.note_lag(place, round, result, env.now);
+        self.record_lag(place, round, result, env.now);
         if round == self.round.number {
             if self.precedes_value(place, result) {
                 return;
             }
             if self.phase == Phase::Accepting {
-                self.acceptances.copies.note_answer(place, result);
+                self.acceptances.copies.record_answer(place, result);
             }
             if !self.round.pending.remove(place) {
                 if self.is_lost() {
@@ -460,7 +460,7 @@ impl Proposer {
             }
             self.promises.whole.remove(place);
             if !self.is_idle() && from != env.view.own && self.value_bytes() < LONG_VALUE_BYTES_MIN {
-                env.patience.note_answer(self.round.asked_at, env.now);
+                env.patience.record_answer(self.round.asked_at, env.now);
             }
             match self.phase {
                 Phase::Preparing => self.handle_promise(place, result, env),
@@ -526,7 +526,7 @@ impl Proposer {
         self.round.parked.remove(place);
         self.promises.whole.remove(place);
         self.lags.get_mut(place).into_iter().for_each(|lag| lag.link_lost(env.now));
-        self.acceptances.copies.note_link_lost(place);
+        self.acceptances.copies.record_link_lost(place);
         if self.round.pending.remove(place) || self.is_lost() {
             match self.phase {
                 Phase::Preparing => self.judge_promises(env),
@@ -570,7 +570,7 @@ impl Proposer {
         self.quorum = self.replicas.quorum(Level::Linearizable);
         self.forget_promises();
         self.queue.iter_mut().chain(&mut self.parked).for_each(|change| change.report = None);
-        self.note_lags_left(&before, env);
+        self.record_lags_left(&before, env);
         // The history stays: a node that returns begins a new epoch, and may lack just these patches.
         self.lags.clear();
         for attempt in &mut self.attempts {

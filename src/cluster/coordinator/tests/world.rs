@@ -163,7 +163,7 @@ pub(super) struct World {
     maps: Vec<Map>,
     packets: Vec<Packet>,
     waiting: BTreeMap<u64, Finished>,
-    pub(super) told: Vec<Finished>,
+    pub(super) reported: Vec<Finished>,
     /// One packet in `faults` is lost, and as many are duplicated; 0: none.
     faults: u32,
 }
@@ -199,7 +199,7 @@ impl World {
             maps: (0..NODES).map(|_| Map::default()).collect(),
             packets: Vec::new(),
             waiting: BTreeMap::new(),
-            told: Vec::new(),
+            reported: Vec::new(),
             faults,
         }
     }
@@ -243,8 +243,8 @@ impl World {
             self.send(packet);
         }
         for (client, done) in replies {
-            let told = self.waiting.remove(&client).expect("one reply to each operation");
-            self.told.push(Finished { ended: self.step, done, ..told });
+            let reported = self.waiting.remove(&client).expect("one reply to each operation");
+            self.reported.push(Finished { ended: self.step, done, ..reported });
         }
     }
 
@@ -367,9 +367,9 @@ impl World {
 /// Checks the guarantees of quorums. A read that begins after another operation on its key was done returns that
 /// version or a higher one. A write that does so gets a higher version. Every value that is read was written by an
 /// operation that had begun.
-pub(super) fn check(told: &[Finished], seed: u64) {
-    let writer = |value: u64| told.iter().find(|other| other.wrote == Some(value));
-    for later in told {
+pub(super) fn check(reported: &[Finished], seed: u64) {
+    let writer = |value: u64| reported.iter().find(|other| other.wrote == Some(value));
+    for later in reported {
         let Some((version, value)) = later.done else { continue };
         if let Some(value) = value {
             let writer = writer(value).unwrap_or_else(|| panic!("seed {seed}: {value} was never written"));
@@ -378,7 +378,7 @@ pub(super) fn check(told: &[Finished], seed: u64) {
                 "seed {seed}: {later:?} {writer:?}"
             );
         }
-        for before in told.iter().filter(|before| before.key == later.key && before.ended < later.begun) {
+        for before in reported.iter().filter(|before| before.key == later.key && before.ended < later.begun) {
             let Some((earlier, _)) = before.done else { continue };
             let in_order = if later.wrote.is_some() { version > earlier } else { version >= earlier };
             assert!(in_order, "seed {seed}: {later:?} does not come after {before:?}");

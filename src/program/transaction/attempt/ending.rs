@@ -89,7 +89,8 @@ impl Attempt {
         }
     }
 
-    /// Notes what a `setback` says about the keys that a program has `used`, and returns what it means for the program.
+    /// Records what a `setback` says about the keys that a program has `used`, and returns what it means for the
+    /// program.
     fn learn(
         &self,
         job: &mut Job,
@@ -106,7 +107,7 @@ impl Attempt {
         let used = used.iter().map(|place| &keys[*place]);
         if let Setback::Elsewhere(route) = setback {
             let large: Vec<&Key> = used.filter(|key| key.long_bytes().is_some()).collect();
-            note_home(job, &large, |name| sink.homes.put(name, route, now, LARGE_FOR));
+            record_home(job, &large, |name| sink.homes.put(name, route, now, LARGE_FOR));
             return if large.is_empty() { Setback::Conflict } else { setback };
         }
         let contended: Vec<&Key> = used.filter(|key| key.is_contended).collect();
@@ -120,7 +121,7 @@ impl Attempt {
         job.first = first.map(|key| (key.key.clone(), key.new.is_some() || key.locking != Locking::No));
         job.needs_home = true;
         let route = Route::of_contended(&lowest.key);
-        note_home(job, &contended, |name| {
+        record_home(job, &contended, |name| {
             sink.homes.put(name, sink.homes.get(name, now).unwrap_or(route), now, CONTENDED_FOR);
         });
         setback
@@ -128,7 +129,7 @@ impl Attempt {
 }
 
 /// Passes the names to `note` by which later programs can tell that they will use some of these `keys` too.
-fn note_home(job: &Job, keys: &[&Key], note: impl FnMut(KeyHash)) {
+fn record_home(job: &Job, keys: &[&Key], note: impl FnMut(KeyHash)) {
     let declared = keys.iter().map(|key| key.hash).filter(|hash| job.declares(*hash));
     let script = keys.first().filter(|_| declared.clone().next().is_none()).and_then(|_| job.script());
     declared.take(NOTES_OF_CONFLICT_MAX).chain(script).for_each(note);

@@ -9,7 +9,7 @@ use super::keys::{Key, View};
 use super::{Attempt, Member};
 use crate::Outcome;
 use crate::config::program::{
-    ALLOWANCE_MAX, BATCH_TIME_MAX, BATCH_TIME_ON_WORKER_MAX, SERIES_TIME_MAX, SLOW_GROUP_PARTS,
+    ALLOWANCE_MAX, BATCH_TIME_MAX, BATCH_TIME_ON_WORKER_MAX, COMMAND_BATCH_TIME_MAX, SLOW_GROUP_PARTS,
 };
 use crate::evaluate::{Environment, Evaluator, Unfinished};
 use crate::overlay::WriteLimit;
@@ -26,7 +26,7 @@ impl Attempt {
     }
 
     /// Makes the evaluation that was too large, in an `environment` without that limit.
-    pub(in crate::transaction) fn evaluate_aside(
+    pub(in crate::transaction) fn evaluate_offloaded(
         &mut self,
         evaluator: &mut Evaluator,
         environment: &mut dyn Environment,
@@ -80,7 +80,8 @@ impl Attempt {
             {
                 let place = keys.place(written.hash(), &written.key);
                 let new = written.new_value().cloned();
-                written_bytes += written.key.len() + new.as_ref().map_or(0, |new| new.edits.held_bytes());
+                written_bytes +=
+                    written.key.len() + new.as_ref().map_or(0, |new| new.edits.allocated_bytes());
                 (keys.all[place].new, keys.all[place].is_used) = (Some(new), true);
             }
             *share = evaluator.writes.share().min(*share);
@@ -102,7 +103,7 @@ impl Attempt {
             let is_slow = elapsed > BATCH_TIME_MAX
                 || matches!(result, Err(Unfinished::Failed(ProgramError::TooSlow(_))));
             if !is_alone && is_slow {
-                self.divide((environment.elapsed() > SERIES_TIME_MAX).then_some(number));
+                self.divide((environment.elapsed() > COMMAND_BATCH_TIME_MAX).then_some(number));
                 return true;
             }
             let is_much = limits.writes.exceeded_by(written_bytes, 0).is_some();

@@ -10,8 +10,8 @@ use std::time::Duration;
 use super::keys::{Key, Locking, Miss};
 use super::{Attempt, Member};
 use crate::config::program::{
-    CANDIDATES_MAX, DEADLINE_TENTHS, DOUBLINGS_MAX, FETCHED_FOR_SERIES_BYTES_MAX, RANK_HUNDREDTHS, RANKS_MAX,
-    TIME_PER_KEY, TIME_PER_KIB, TIMEOUTS_MAX,
+    CANDIDATES_MAX, DEADLINE_TENTHS, DOUBLINGS_MAX, FETCHED_FOR_COMMAND_BATCH_BYTES_MAX, RANK_HUNDREDTHS,
+    RANKS_MAX, TIME_PER_KEY, TIME_PER_KIB, TIMEOUTS_MAX,
 };
 use crate::transaction::homes::Route;
 use crate::transaction::interface::Surroundings;
@@ -32,7 +32,7 @@ pub(super) enum Gathered {
     /// The last evaluation has had all keys at hand.
     All,
     Some,
-    /// Its programs must be evaluated aside, on the values that it has borrowed.
+    /// Its programs must be evaluated on a helper, on the values that it has borrowed.
     Large,
 }
 
@@ -189,7 +189,8 @@ impl Attempt {
         if let Some(route) = may_travel.then(|| Route::of_values(&long, surroundings)).flatten() {
             return self.set_back(Setback::Elsewhere(route));
         }
-        if bytes > FETCHED_FOR_SERIES_BYTES_MAX && self.members.iter().any(|member| member.job.is_divisible())
+        if bytes > FETCHED_FOR_COMMAND_BATCH_BYTES_MAX
+            && self.members.iter().any(|member| member.job.is_divisible())
         {
             // Its connection then sends each command to its value.
             return self.fail(ProgramError::Contended);

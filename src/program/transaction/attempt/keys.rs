@@ -172,7 +172,7 @@ impl Key {
             if patch::View::new(base, Some(&new.edits)).as_patch(&mut bytes).is_some() {
                 self.patch = Some(bytes);
             } else {
-                patch::Draft::new(base, &mut new.edits).whole_mut();
+                patch::Draft::new(base, &mut new.edits).contiguous_mut();
             }
         }
         self.value.iter_mut().filter(|value| value.is_local).for_each(|value| value.bytes = None);

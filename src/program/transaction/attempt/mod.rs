@@ -15,7 +15,7 @@ use crate::Outcome;
 use crate::config::program::TIMED_PASSES_MAX;
 use crate::evaluate::Unfinished;
 use crate::time::ProgramTime;
-use crate::transaction::batches::Claim;
+use crate::transaction::batches::DeclaredKeys;
 use crate::transaction::interface::{Output, Surroundings};
 use crate::transaction::job::{Job, Setback};
 use crate::transaction::room::{Need, Room};
@@ -65,7 +65,7 @@ struct Member {
 
 pub(super) struct Attempt {
     members: Vec<Member>,
-    pub(super) claim: Option<Claim>,
+    pub(super) declaration: Option<DeclaredKeys>,
     /// `None` until it locks a key.
     id: Option<AttemptId>,
     durable: bool,
@@ -102,7 +102,7 @@ impl Attempt {
         Self {
             durable: jobs.iter().any(|job| job.program.setting.durable),
             members: jobs.into_iter().map(member).collect(),
-            claim: None,
+            declaration: None,
             id: None,
             keys: Keys::default(),
             window: Window::default(),
@@ -118,15 +118,15 @@ impl Attempt {
         }
     }
 
-    pub(super) fn claiming(jobs: Vec<Job>, claim: Claim) -> Self {
-        Self { claim: Some(claim), ..Self::new(jobs) }
+    pub(super) fn declaring(jobs: Vec<Job>, declaration: DeclaredKeys) -> Self {
+        Self { declaration: Some(declaration), ..Self::new(jobs) }
     }
 
     /// Handles the answer to the step for the key at `place`.
     pub(super) fn answer(&mut self, place: usize, answer: Result<Answer<'_>, Failure>, tail: AnswerTail) {
-        self.window.note_answer();
+        self.window.record_answer();
         match (self.phase, answer) {
-            (Phase::Gathering, answer) => self.note_gathered(place, &answer, tail),
+            (Phase::Gathering, answer) => self.record_gathered(place, &answer, tail),
             // If the replicas have not confirmed the version, the proposer decides.
             (Phase::Validating, answer) if self.keys.all[place].version.take().is_some() => {
                 if answer.is_err() {
@@ -154,7 +154,7 @@ impl Attempt {
         }
     }
 
-    fn note_gathered(&mut self, place: usize, answer: &Result<Answer<'_>, Failure>, tail: AnswerTail) {
+    fn record_gathered(&mut self, place: usize, answer: &Result<Answer<'_>, Failure>, tail: AnswerTail) {
         // A script that makes the names of keys from its time would otherwise never find them all.
         if self.passes < TIMED_PASSES_MAX {
             self.changed_at = self.changed_at.max(tail.time);
@@ -263,7 +263,7 @@ impl Attempt {
                 Phase::Gathering => match self.gather(surroundings, sink) {
                     Gathered::All => self.read_all_again(),
                     Gathered::Some => Phase::Gathering,
-                    Gathered::Large => return Progress::Aside,
+                    Gathered::Large => return Progress::Offloaded,
                 },
                 Phase::Validating => self.commit(surroundings, sink),
                 Phase::Committing => self.release(Phase::Applying),

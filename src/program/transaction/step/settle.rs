@@ -57,7 +57,7 @@ impl<'a> Records<'a> {
         let new = self.0.get(&(lock.attempt, key)).and_then(|new| new.apply(&mut draft, value_type));
         let value = match new {
             Some(Kind::Value { expires_at, value_type }) => {
-                Some((std::mem::take(draft.whole_mut()), expires_at, value_type))
+                Some((std::mem::take(draft.contiguous_mut()), expires_at, value_type))
             }
             Some(_) => None,
             None => lock.under.map(|(value, expires_at)| (value.to_vec(), expires_at, value_type)),
@@ -108,7 +108,7 @@ fn what_a_standalone_node_has_written_over_a_lock_stays() {
     let attempt = AttemptId { number, deadline: WallTime(begun.0 + 300), flushed: Epoch(0), durable: false };
     let mut edits = Edits::default();
     Lock::put(attempt, Some(Some(WallTime(77))), &mut Draft::new(&[], &mut edits));
-    let lock = std::mem::take(Draft::new(&[], &mut edits).whole_mut());
+    let lock = std::mem::take(Draft::new(&[], &mut edits).contiguous_mut());
     let (name, record) =
         (record_key(&attempt), Record(vec![(Blob(b"k"), Some(Value::String(Blob(b"new"), None)))]));
     let record = record.encode();
@@ -152,7 +152,7 @@ fn a_collection_that_has_grown_behind_its_lock_is_whole_again() {
     let attempt = AttemptId { number, deadline, flushed: Epoch(0), durable: false };
     let marker = Lock::put(attempt, Some(None), &mut Draft::new(&[], &mut edits));
     grow(&mut edits, 2000..3000);
-    let grown = std::mem::take(Draft::new(&[], &mut edits).whole_mut());
+    let grown = std::mem::take(Draft::new(&[], &mut edits).contiguous_mut());
     for expires_at in [Some(marker), None] {
         let (value, expiry, _) =
             without_traces(&grown, expires_at, ValueType::Hash).flatten().expect("it exists");

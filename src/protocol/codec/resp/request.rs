@@ -607,7 +607,7 @@ mod tests {
     }
 
     #[test]
-    fn lies_are_told_apart() {
+    fn lies_are_reported_apart() {
         let cases: [(&[u8], RequestError); 8] = [
             (b"*1048577\r\n", RequestError::ArgumentCount),
             (b"*x\r\n", RequestError::ArgumentCount),

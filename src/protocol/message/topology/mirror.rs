@@ -44,22 +44,24 @@ pub struct MemberProcess {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Standing {
     /// Its store has every group up to its position.
-    Whole,
+    #[serde(rename = "Whole")]
+    InSync,
     /// Its store is being replaced. It knows the position that it had, but cannot become the primary.
     Witness {
         /// Whether it can return to files that have that position.
         has_files: bool,
     },
     /// It may have lost groups for which it counted.
-    Forgetful,
+    #[serde(rename = "Forgetful")]
+    Recovering,
 }
 
 impl std::fmt::Display for Standing {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.write_str(match self {
-            Self::Whole => "whole",
+            Self::InSync => "whole",
             Self::Witness { .. } => "witness",
-            Self::Forgetful => "forgetful",
+            Self::Recovering => "forgetful",
         })
     }
 }

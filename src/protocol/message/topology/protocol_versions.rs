@@ -53,7 +53,7 @@ impl ProtocolVersions {
     /// The version that adds the addresses for clients with TLS.
     pub const V23: u8 = 23;
 
-    /// The version that adds a mirror's links for heartbeats and for passed clients, and commands of Redis 8.
+    /// The version that adds a mirror's links for heartbeats and for proxied clients, and commands of Redis 8.
     pub const V24: u8 = 24;
 
     /// The version that adds sessions that move with a mirror's primary, and the settings that a mirror shares.

@@ -21,7 +21,7 @@ impl Topology {
     }
 
     /// Remembers a node as it is, before it gets another process or begins to recover.
-    pub(super) fn note_predecessor(&mut self, node: NodeNumber) {
+    pub(super) fn record_predecessor(&mut self, node: NodeNumber) {
         let Some(present) = self.nodes.get(&node) else { return };
         let Lineage { predecessors, keeps_values } = self.lineages.entry(node).or_default();
         predecessors.truncate(PREDECESSORS_MAX - 1);

@@ -45,7 +45,7 @@ impl Topology {
             return;
         });
         // The process may end before it has dropped its values, and its successor must not take them for valid ones.
-        self.note_predecessor(node);
+        self.record_predecessor(node);
         self.nodes.entry(node).and_modify(|node| node.state = NodeState::Recovering);
         self.epoch.0 += 1;
     }

@@ -89,13 +89,13 @@ impl Mirror {
     /// Whether the `needed` number of members has reported positions up to that of this report.
     fn is_eligible(&self, report: &MemberReport, needed: usize) -> bool {
         let counts = |other: &&MemberReport| {
-            seeded_bug!(ForgetfulReports => return other.position <= report.position);
+            seeded_bug!(RecoveringReports => return other.position <= report.position);
             seeded_bug!(NumberBeforeTerm => return other.position.number <= report.position.number);
-            other.standing != Standing::Forgetful && other.position <= report.position
+            other.standing != Standing::Recovering && other.position <= report.position
         };
         seeded_bug!(MinorityReports => let needed = needed - 1);
-        let is_whole = report.standing == Standing::Whole;
-        seeded_bug!(WitnessChosen => let is_whole = report.standing != Standing::Forgetful);
+        let is_whole = report.standing == Standing::InSync;
+        seeded_bug!(WitnessChosen => let is_whole = report.standing != Standing::Recovering);
         is_whole && self.told().map(|(_, report)| report).filter(counts).count() >= needed
     }
 
@@ -108,7 +108,7 @@ impl Mirror {
     fn best(&self, allowed: impl Fn(NodeNumber, &MemberReport) -> bool) -> Option<NodeNumber> {
         let last = self.last_primary.map(|reign| reign.process.node);
         let rank = |&(node, report): &(NodeNumber, &MemberReport)| {
-            (report.position, report.standing == Standing::Whole, Some(node) == last, Reverse(node))
+            (report.position, report.standing == Standing::InSync, Some(node) == last, Reverse(node))
         };
         self.told().filter(|(node, report)| allowed(*node, report)).max_by_key(rank).map(|(node, _)| node)
     }
@@ -116,7 +116,7 @@ impl Mirror {
     /// The outcome of the reports. The members that are `given_up` are neither awaited nor chosen.
     fn choice(&self, given_up: &BTreeSet<NodeNumber>) -> Option<Choice> {
         let Succession { prefers, avoids } = self.succession;
-        let have_all_told = self.members.difference(given_up).all(|node| self.reports.contains_key(node));
+        let have_all_reported = self.members.difference(given_up).all(|node| self.reports.contains_key(node));
         let best = |allowed: &dyn Fn(NodeNumber, &MemberReport) -> bool| {
             self.best(|node, report| !given_up.contains(&node) && allowed(node, report))
         };
@@ -124,7 +124,7 @@ impl Mirror {
             best(&|node, report| allowed(node) && self.is_eligible(report, self.majority()))
         };
         let wished = eligible(&|node| Some(node) != avoids && prefers.is_none_or(|prefers| prefers == node));
-        if wished.is_some() || !have_all_told {
+        if wished.is_some() || !have_all_reported {
             return wished.map(Choice::Safe);
         }
         if let Some(node) = eligible(&|node| Some(node) != avoids).or_else(|| eligible(&|_| true)) {

@@ -65,7 +65,7 @@ impl Doubted {
         self.were_recovering.extend(replicas.filter(|node| !view.in_quorum(**node)));
     }
 
-    pub(super) fn note_answered(&mut self, node: NodeNumber) {
+    pub(super) fn record_answered(&mut self, node: NodeNumber) {
         self.answered.insert(node);
     }
 

@@ -25,8 +25,8 @@ pub(in crate::collection) fn compacted(
         let mut copier = Copier { source: Tree { view, root: *root }, out: &mut out, bytes_max: used_bytes };
         root.place = copier.copy_node(node, root.height)? as u32;
     }
-    head.write(out.whole_mut());
-    Ok(std::mem::take(out.whole_mut()))
+    head.write(out.contiguous_mut());
+    Ok(std::mem::take(out.contiguous_mut()))
 }
 
 struct Copier<'c, 'a> {

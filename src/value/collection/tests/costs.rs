@@ -84,13 +84,13 @@ fn a_huge_entry_is_written_once() {
         let mut stored = Stored::default();
         let touched_bytes =
             |stored: &mut Stored, change: &dyn Fn(&mut Editor<'_>) -> CollectionResult<bool>| {
-                let mut held_bytes = 0;
+                let mut allocated_bytes = 0;
                 stored.change(|editor| {
                     assert!(change(editor)?);
-                    held_bytes = editor.read().view.parts().1.map_or(0, Edits::held_bytes);
+                    allocated_bytes = editor.read().view.parts().1.map_or(0, Edits::allocated_bytes);
                     Ok(())
                 });
-                held_bytes
+                allocated_bytes
             };
         assert!(touched_bytes(&mut stored, &|editor| editor.put(ANY, key, value)) < huge.len() + 2000);
         for number in 0..500 {

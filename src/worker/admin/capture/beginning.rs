@@ -44,7 +44,7 @@ impl Pass {
         applied.filter(|applied| *applied > earliest).ok_or(SavingError::FollowerBehind)
     }
 
-    /// Begins it, unless a shard is taken.
+    /// Begins it, unless a shard is locked.
     pub(super) fn try_begin(
         self,
         worker: &WorkerContext,
@@ -76,7 +76,7 @@ pub(super) fn reply_with_page(out: &mut Vec<u8>, moment: WallTime, is_end: bool,
     parts.iter().map(|part| &part[..]).chain([reply::END]).for_each(|part| out.extend_from_slice(part));
 }
 
-/// A pass that has found a shard taken.
+/// A pass that has found a shard locked.
 struct Beginning {
     pass: Pass,
     /// It returns to the session in the end.
@@ -105,7 +105,7 @@ impl Continuation for Beginning {
         }
     }
 
-    fn held_bytes(&self) -> usize {
+    fn allocated_bytes(&self) -> usize {
         0
     }
 }

@@ -40,7 +40,7 @@ enum Verb {
     Follow,
     Local,
     Next,
-    Mark,
+    OutputOffset,
     Hold,
     Release,
     Scripts,
@@ -56,7 +56,7 @@ fn verb(arguments: &Arguments<'_>) -> Option<Verb> {
         (b"FOLLOW", 2) => Verb::Follow,
         (b"LOCAL", 3) => Verb::Local,
         (b"NEXT", 2) => Verb::Next,
-        (b"MARK", 2) => Verb::Mark,
+        (b"MARK", 2) => Verb::OutputOffset,
         (b"HOLD", 2) => Verb::Hold,
         (b"RELEASE", 2) => Verb::Release,
         (b"SCRIPTS", 2) => Verb::Scripts,
@@ -73,7 +73,13 @@ pub(crate) fn capture_needs_primary(arguments: &Arguments<'_>) -> bool {
     matches!(
         verb(arguments),
         Some(
-            Verb::Begin | Verb::Follow | Verb::Mark | Verb::Scripts | Verb::Count | Verb::Own | Verb::Uncount
+            Verb::Begin
+                | Verb::Follow
+                | Verb::OutputOffset
+                | Verb::Scripts
+                | Verb::Count
+                | Verb::Own
+                | Verb::Uncount
         )
     )
 }
@@ -93,7 +99,7 @@ pub(crate) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
             Pass::FirstAfter(WallTime(integer(&arguments[2])?.max(0) as u64)),
         ),
         Verb::Next => next(context),
-        Verb::Mark => {
+        Verb::OutputOffset => {
             if shared.commits_by_majority() {
                 shared.store.journal().begin_group();
             }

@@ -8,7 +8,7 @@ use crate::config::capture::REPLY_BYTES_MAX;
 use crate::state::features::{Features, TaskContext};
 use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::task::{Poll, Task, WhenSilent};
-use annulus_shared::offload::{Aside, Lane};
+use annulus_shared::offload::{HelperPool, Offloaded};
 
 /// The next bytes, and whether they are the last; or why there are none.
 type Part = Result<(Vec<u8>, bool), String>;
@@ -16,7 +16,7 @@ type Part = Result<(Vec<u8>, bool), String>;
 /// It has either the file or the job of the helper that has it.
 pub(super) struct RdbTransfer {
     copy: Option<Box<RdbCopy>>,
-    encoding: Option<Aside<(Box<RdbCopy>, Part)>>,
+    encoding: Option<Offloaded<(Box<RdbCopy>, Part)>>,
 }
 
 impl RdbTransfer {
@@ -40,7 +40,7 @@ impl Task<Features> for RdbTransfer {
                 return context.wait_for_worker(WaitReason::Receivers);
             }
             if let Some(mut copy) = self.copy.take() {
-                self.encoding = Some(context.worker.shared.run_in_lane(Lane::Long, move |shared| {
+                self.encoding = Some(context.worker.shared.run_in_pool(HelperPool::Long, move |shared| {
                     let part = copy.next(&shared.store);
                     (copy, part)
                 }));
@@ -50,7 +50,7 @@ impl Task<Features> for RdbTransfer {
             };
             let (bytes, is_last) = part.unwrap_or_else(|why| {
                 let why = format!("its RDB file is incomplete: {why}");
-                context.connections.note_cut(context.worker, client.slot, &why);
+                context.connections.record_cut(context.worker, client.slot, &why);
                 (Vec::new(), true)
             });
             if is_last {

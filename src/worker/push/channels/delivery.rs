@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use crate::clients::connection::delays_messages;
-use crate::clients::saving::hold_replies;
+use crate::clients::saving::defer_replies;
 use crate::clients::users::adopt_users;
 use crate::config::channels::{DELIVERED_BYTES_PER_STEP, STEPS_PER_DELIVERY};
 use crate::state::features::Connections;
@@ -59,10 +59,10 @@ fn hand_over(
     let bytes = MESSAGE_BYTES + publication.bytes.len();
     let unread_bytes = connection.waiting_bytes() + deliveries.held.get(&slot).map_or(0, |held| held.bytes);
     let waits = connection.session.channels.holds_messages || delays_messages(connection);
-    let holds_too_much = waits && deliveries.held_bytes > worker.shared.clients.buffers.bytes_max();
+    let holds_too_much = waits && deliveries.allocated_bytes > worker.shared.clients.buffers.bytes_max();
     if unread_bytes + bytes > worker.limits.output_bytes_max || holds_too_much {
-        worker.shared.channels.note_dropped(1);
-        connections.note_cut(
+        worker.shared.channels.on_dropped(1);
+        connections.record_cut(
             worker,
             slot,
             &format!("it has subscribed, and {unread_bytes} bytes for it are unread"),
@@ -73,7 +73,7 @@ fn hand_over(
         let held = deliveries.held.entry(slot).or_default();
         held.messages.push((pattern, publication.clone()));
         held.bytes += bytes;
-        deliveries.held_bytes += bytes;
+        deliveries.allocated_bytes += bytes;
     } else {
         write_message(connections, slot, pattern.as_deref(), publication);
     }
@@ -120,9 +120,9 @@ pub(crate) fn send_messages(connections: &mut Connections, worker: &mut WorkerCo
             let is_tracking = connections.slab[slot].session.tracking().is_some();
             if is_tracking || connections.service.tracking.is_recipient(slot) {
                 worker.await_commit_of_changes();
-                hold_replies(connections, worker, slot);
+                defer_replies(connections, worker, slot);
             }
-            connections.send_unless_held(worker, slot, output);
+            connections.send_unless_pending(worker, slot, output);
             connections.settle(worker, slot);
         }
     }

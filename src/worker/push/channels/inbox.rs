@@ -1,6 +1,6 @@
 //! The end of a worker's turn for channels: its inbox, changes of subscriptions, and the replies that have waited.
 
-use crate::clients::connection::{is_within_reply, note_refusal};
+use crate::clients::connection::{is_within_reply, record_refusal};
 use crate::config::channels::STEPS_PER_SUBSCRIPTION;
 use crate::push::channels::delivery::deliver_message;
 use crate::push::channels::task::ChannelTask;
@@ -21,15 +21,15 @@ use annulus_shared::users::registry::refused;
 use annulus_value::budget::Budget;
 
 /// Delivers the messages of this node and of others, and changes subscriptions; returns `true` if some may be left.
-pub(crate) fn attend_channels(connections: &mut Connections, host: &mut Host<'_>) -> bool {
+pub(crate) fn poll_channels(connections: &mut Connections, host: &mut Host<'_>) -> bool {
     let Host { worker, layout, .. } = host;
     if worker.shared.store.listeners().announcements().are_waiting() {
         worker.publish_announced();
     }
-    connections.service.channels.subscribers.tell(worker);
+    connections.service.channels.subscribers.notify(worker);
     layout.receive_relayed(worker, |stream| connections.service.channels.subscribers.introduce(stream));
     let is_unfinished = empty_inbox(connections, host);
-    connections.service.channels.subscribers.tell(host.worker);
+    connections.service.channels.subscribers.notify(host.worker);
     is_unfinished
 }
 
@@ -144,7 +144,7 @@ fn apply_query(
         }
         ChannelQuery::Room(route) => return Ok(Awaited::Room(route)),
         ChannelQuery::Forbidden(forbidden) => {
-            note_refusal(connection, worker, connection.session.user_name(), refused(&forbidden));
+            record_refusal(connection, worker, connection.session.user_name(), refused(&forbidden));
             return Err(CommandError::User(UserError::Forbidden(forbidden)));
         }
         ChannelQuery::Subscribe(..) | ChannelQuery::Track(..) | ChannelQuery::Monitor(_) if is_gone => {
@@ -176,6 +176,6 @@ fn apply_query(
         }
     }
     connection.session.set_subscriptions(subscribers.counts(slot));
-    subscribers.tell(worker);
+    subscribers.notify(worker);
     Ok(Awaited::all_nodes(worker))
 }

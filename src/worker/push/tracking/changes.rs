@@ -62,7 +62,7 @@ pub(crate) fn begin_tracking(
         worker.tracker.invalidate_client(slot);
     }
     session.set_tracking(Some(tracking));
-    connections.service.tracking.coverage.tell(worker);
+    connections.service.tracking.coverage.notify(worker);
     Ok(())
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn follow_changes(connections: &mut Connections, worker: &mut WorkerC
         follows |= is_followed;
         tracking.coverage.check(worker, epoch);
     }
-    tracking.coverage.tell(worker);
+    tracking.coverage.notify(worker);
     set_follows(connections, worker, follows);
     worker.count_tracked();
 }

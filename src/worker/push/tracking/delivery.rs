@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::clients::connection::is_within_reply;
 use crate::push::channels::delivery::release_messages;
 use crate::state::features::Connections;
-use annulus_command::config::tracking::{UNREAD_BYTES_HIGH, WORKER_HELD_BYTES_MAX};
+use annulus_command::config::tracking::{UNREAD_BYTES_HIGH, WORKER_ALLOCATED_BYTES_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::{RespVersion, reply};
@@ -25,7 +25,7 @@ const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 /// Writes the invalidations of all connections that are between two replies.
 pub(crate) fn send_invalidations(connections: &mut Connections, worker: &mut WorkerContext) {
-    let mut held_bytes = 0;
+    let mut allocated_bytes = 0;
     for slot in mem::take(&mut worker.tracker.due) {
         let Some(connection) = connections.slab.get(slot) else { continue };
         let id = connection.id(slot);
@@ -35,7 +35,7 @@ pub(crate) fn send_invalidations(connections: &mut Connections, worker: &mut Wor
             release_invalidations(connections, worker, slot);
             connections.service.channels.deliveries.written.insert(slot);
         } else {
-            held_bytes += worker.tracker.client(id).map_or(0, |client| client.held.bytes());
+            allocated_bytes += worker.tracker.client(id).map_or(0, |client| client.held.bytes());
             worker.tracker.due.insert(slot);
         }
     }
@@ -50,13 +50,13 @@ pub(crate) fn send_invalidations(connections: &mut Connections, worker: &mut Wor
             continue;
         }
         let mut held = lock(&recipient.held);
-        if held_bytes >= WORKER_HELD_BYTES_MAX {
+        if allocated_bytes >= WORKER_ALLOCATED_BYTES_MAX {
             held.add_everything();
         }
-        held_bytes += held.bytes();
+        allocated_bytes += held.bytes();
         connections.service.tracking.due_recipients.insert(slot);
     }
-    worker.tracker.held_bytes = held_bytes;
+    worker.tracker.allocated_bytes = allocated_bytes;
 }
 
 /// Whether invalidations may be written to a connection now. If it waits for replicas, it begins no further request

@@ -23,7 +23,7 @@ const NATIVE_WRITES: [&str; 5] =
 pub(crate) fn sample(WorkerContext { recorder, shared, .. }: &mut WorkerContext) {
     let writes = |number| is_write(number) || NATIVE_WRITES.contains(&operation_name(usize::from(number)));
     shared.saving.writes_since_snapshot.fetch_add(recorder.take_new_writes(writes), Ordering::Relaxed);
-    shared.run.note_used(shared.store.memory().used_bytes());
+    shared.run.record_used(shared.store.memory().used_bytes());
 }
 
 /// A size as Redis writes it for people, such as `1.50M`.
@@ -84,10 +84,10 @@ pub(super) struct Sizes {
 
 pub(super) fn memory(node: &Facts<'_>, Sizes { used, tables, resident, scripts }: Sizes) -> Fields {
     let shared = node.shared;
-    let (peak, values) = (shared.run.note_used(used), used.saturating_sub(tables));
+    let (peak, values) = (shared.run.record_used(used), used.saturating_sub(tables));
     let links = shared.cluster.as_ref().map_or(0, |cluster| cluster.link_buffers.total());
     let [backlog, replication] = shared.mirror.as_ref().map_or([0; 2], |mirror| {
-        [&mirror.backlog_bytes, &mirror.held_bytes].map(|bytes| bytes.load(Ordering::Relaxed))
+        [&mirror.backlog_bytes, &mirror.allocated_bytes].map(|bytes| bytes.load(Ordering::Relaxed))
     });
     let mut fields = vec![
         ("used_memory_human", human(used)),

@@ -21,7 +21,7 @@ use annulus_shared::channels::Load;
 use annulus_shared::session::channels::SubscriptionCounts;
 
 /// Number of changes for which room is kept.
-const UNTOLD_KEPT: usize = 16;
+const UNREPORTED_KEPT: usize = 16;
 
 /// The subscriptions of one connection, by their kind.
 #[derive(Default)]
@@ -207,18 +207,24 @@ impl Subscribers {
     }
 
     /// Passes the latest changes to the streams for other nodes.
-    pub(crate) fn tell(&mut self, worker: &mut WorkerContext) {
+    pub(crate) fn notify(&mut self, worker: &mut WorkerContext) {
         for (kind, name, subscribers) in self.untold.drain(..) {
-            worker.publishing.streams.values_mut().for_each(|stream| stream.tell(kind, &name, subscribers));
+            worker
+                .publishing
+                .streams
+                .values_mut()
+                .for_each(|stream| stream.set_subscribers(kind, &name, subscribers));
         }
-        self.untold.shrink_to(UNTOLD_KEPT);
+        self.untold.shrink_to(UNREPORTED_KEPT);
     }
 
     /// Tells a new stream all subscriptions. The other node has forgotten them with the last link, or never knew them.
     pub(crate) fn introduce(&self, stream: &mut StreamSender) {
-        seeded_bug!(SubscriptionsNotToldAgain => return);
+        seeded_bug!(SubscriptionsNotReportedAgain => return);
         for kind in Subscription::ALL {
-            self.audience.all(kind).for_each(|(name, slots)| stream.tell(kind, name, slots.len() as u32));
+            self.audience
+                .all(kind)
+                .for_each(|(name, slots)| stream.set_subscribers(kind, name, slots.len() as u32));
         }
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use annulus_cluster::link::StreamMark;
+use annulus_cluster::link::RelayOffset;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber};
 use annulus_execute::worker_context::WorkerContext;
@@ -16,23 +16,23 @@ use annulus_execute::worker_context::WorkerContext;
 pub(crate) struct Coverage {
     epoch: Epoch,
     /// The number of the stream on which each node was told the prefixes.
-    told: BTreeMap<NodeNumber, u64>,
+    reported: BTreeMap<NodeNumber, u64>,
     /// The nodes that clients read from although they have not confirmed the prefixes up to these marks.
-    unconfirmed: BTreeMap<NodeNumber, StreamMark>,
+    unconfirmed: BTreeMap<NodeNumber, RelayOffset>,
 }
 
 impl Coverage {
     /// Passes the latest changes of the prefixes to the streams that have the earlier ones.
-    pub(crate) fn tell(&self, worker: &mut WorkerContext) {
+    pub(crate) fn notify(&self, worker: &mut WorkerContext) {
         for (prefix, follows) in mem::take(&mut worker.tracker.untold) {
             let streams = worker.publishing.streams.iter_mut();
-            let told = streams.filter(|(node, stream)| self.told.get(node) == Some(&stream.number()));
-            told.for_each(|(_, stream)| stream.follow(&prefix, follows));
+            let reported = streams.filter(|(node, stream)| self.reported.get(node) == Some(&stream.number()));
+            reported.for_each(|(_, stream)| stream.follow(&prefix, follows));
         }
     }
 
     /// Records that a client was answered before the nodes have confirmed these marks.
-    pub(crate) fn doubt(&mut self, worker: &WorkerContext, marks: &[(NodeNumber, StreamMark)]) {
+    pub(crate) fn doubt(&mut self, worker: &WorkerContext, marks: &[(NodeNumber, RelayOffset)]) {
         for (node, mark) in marks {
             let stream = worker.publishing.streams.get(node).filter(|stream| stream.awaits(*mark));
             self.unconfirmed.extend(stream.map(|stream| (*node, stream.mark())));
@@ -42,9 +42,10 @@ impl Coverage {
     /// Tells new streams all prefixes, and invalidates everything if a change may have gone unreported.
     pub(crate) fn check(&mut self, worker: &mut WorkerContext, epoch: Epoch) {
         let WorkerContext { tracker, publishing, .. } = worker;
-        let (streams, before) = (&mut publishing.streams, self.told.len());
-        self.told.retain(|node, number| streams.get(node).is_some_and(|stream| stream.number() == *number));
-        let has_lost = self.told.len() < before;
+        let (streams, before) = (&mut publishing.streams, self.reported.len());
+        self.reported
+            .retain(|node, number| streams.get(node).is_some_and(|stream| stream.number() == *number));
+        let has_lost = self.reported.len() < before;
         seeded_bug!(LostLinkKeepsCaches => let has_lost = false);
         let before = self.unconfirmed.len();
         self.unconfirmed.retain(|node, mark| streams.get(node).is_some_and(|stream| stream.awaits(*mark)));
@@ -53,8 +54,8 @@ impl Coverage {
             tracker.invalidate_everything();
         }
         for (node, stream) in streams {
-            if self.told.insert(*node, stream.number()).is_none() && tracker.has_clients() {
-                seeded_bug!(PrefixesNotToldAgain => continue);
+            if self.reported.insert(*node, stream.number()).is_none() && tracker.has_clients() {
+                seeded_bug!(PrefixesNotReportedAgain => continue);
                 tracker.followed.all().for_each(|prefix| stream.follow(prefix, true));
                 self.unconfirmed.insert(*node, stream.mark());
             }

@@ -15,7 +15,7 @@ use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::scheduler::commit::CommitState;
 use annulus_reactor::task::{Cancellation, Poll, Task};
 use annulus_shared::Shared;
-use annulus_shared::offload::{Aside, Lane};
+use annulus_shared::offload::{HelperPool, Offloaded};
 use annulus_store::config::store::FREED_AT_ONCE_MAX;
 use annulus_store::expiry::expired_fields::{DueHash, Expiring};
 use annulus_store::{LockMode, Sweeper};
@@ -49,7 +49,7 @@ impl OverdueJob {
 }
 
 struct OverdueTask {
-    job: Aside<OverdueDone>,
+    job: Offloaded<OverdueDone>,
     commit: Arc<CommitState>,
     result: OverdueJob,
 }
@@ -83,7 +83,7 @@ impl OverdueWork {
         }
         let (commit, result) = (Arc::<CommitState>::default(), OverdueJob::default());
         let (state, now) = (Arc::clone(&commit), worker.clock.wall());
-        let job = worker.shared.run_in_lane(Lane::Brief, move |shared| self.run(shared, &state, now));
+        let job = worker.shared.run_in_pool(HelperPool::Brief, move |shared| self.run(shared, &state, now));
         connections.spawn_background(worker, OverdueTask { job, commit, result: result.clone() });
         Some(result)
     }

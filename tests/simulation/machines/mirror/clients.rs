@@ -149,8 +149,8 @@ impl Clients {
         let described = (node < self.cluster.len()).then(|| self.cluster.describe(node)).flatten();
         let Some(mirror) = described.and_then(|it| it.mirror) else { return };
         let MemberDescription { copies, rewinds, differences, .. } = mirror.own;
-        for (seen, told) in self.seen.borrow_mut()[node].iter_mut().zip([copies, rewinds, differences]) {
-            *seen = told.max(*seen);
+        for (seen, reported) in self.seen.borrow_mut()[node].iter_mut().zip([copies, rewinds, differences]) {
+            *seen = reported.max(*seen);
         }
     }
 
@@ -164,17 +164,17 @@ impl Clients {
         let cluster = &self.cluster;
         self.histories.conclude(&mut self.connect().ok_or("a healthy node does not accept")?)?;
         self.subscribers.take().into_iter().for_each(|thread| cluster.system.join(thread));
-        count.note("entries", self.ledger.judge(cluster)?);
-        count.note("scripts found", self.scripts.judge()?);
+        count.record("entries", self.ledger.judge(cluster)?);
+        count.record("scripts found", self.scripts.judge()?);
         cluster.members().into_iter().for_each(|node| self.look_at(node));
         for (node, [copies, rewinds, differences]) in self.seen.take().into_iter().enumerate() {
             if differences > 0 {
                 return Err(format!("n{node} has found that it differs from its primary"));
             }
-            count.note("copies", copies);
-            count.note("rewinds", rewinds);
+            count.record("copies", copies);
+            count.record("rewinds", rewinds);
         }
-        count.note(
+        count.record(
             "evicted",
             cluster.members().iter().filter_map(|it| cluster.info(*it, "evicted_keys")).sum(),
         );

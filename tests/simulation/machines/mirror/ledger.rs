@@ -46,7 +46,7 @@ impl Ledger {
         let before: &[&str] = if fastrand::u8(..16) == 0 { &["AT", "LINEARIZABLE"] } else { &[] };
         match open.call(&[before, &["APPEND", "ledger", &entry]].concat()).ok()? {
             Reply::Integer(length) => {
-                self.note_length(length, known + ENTRY_BYTES as i64);
+                self.record_length(length, known + ENTRY_BYTES as i64);
                 self.acknowledged.borrow_mut().push((entry, length));
             }
             Reply::Error(text) if text.starts_with("TIMEOUT") => {}
@@ -59,7 +59,7 @@ impl Ledger {
         let (known, known_us) = (self.length.get(), self.time_us.get());
         open.post(&[&["STRLEN", "ledger"], &["TIME"]]).ok()?;
         if let Reply::Integer(length) = open.reply().ok()? {
-            self.note_length(length, known);
+            self.record_length(length, known);
         }
         if let Reply::List(parts) = open.reply().ok()? {
             let number = |part: &Reply| match part {
@@ -76,7 +76,7 @@ impl Ledger {
         Some(())
     }
 
-    fn note_length(&self, length: i64, least: i64) {
+    fn record_length(&self, length: i64, least: i64) {
         if length < least {
             self.violate(format!("the ledger has {length} bytes, and must have at least {least}"));
         }
@@ -97,7 +97,7 @@ impl Ledger {
             Some(Reply::Null) => Vec::new(),
             _ => return Err(format!("the ledger is {read:?}")),
         };
-        self.note_length(bytes.len() as i64, self.length.get());
+        self.record_length(bytes.len() as i64, self.length.get());
         self.violation.take().map_or(Ok(()), Err)?;
         let entries: BTreeSet<&[u8]> = bytes.chunks(ENTRY_BYTES).collect();
         if entries.len() * ENTRY_BYTES != bytes.len() {

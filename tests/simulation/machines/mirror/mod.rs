@@ -45,7 +45,7 @@ struct Count {
 }
 
 impl Count {
-    fn note(&mut self, what: &str, count: u64) {
+    fn record(&mut self, what: &str, count: u64) {
         *self.events.entry(what.to_owned()).or_default() += count;
     }
 
@@ -57,7 +57,7 @@ impl Count {
 impl Total for Count {
     fn add(&mut self, other: &Self) {
         self.requests.add(&other.requests);
-        other.events.iter().for_each(|(what, count)| self.note(what, *count));
+        other.events.iter().for_each(|(what, count)| self.record(what, *count));
     }
 }
 
@@ -100,7 +100,7 @@ fn inject_faults(cluster: &Rc<Cluster>, count: &Rc<RefCell<Count>>) -> Verdict {
         for _ in 0..4 {
             let hit = fastrand::choice(Hit::all()).expect("there are some");
             if hits.inject(cluster, hit)? {
-                count.borrow_mut().note(&hit.to_string(), 1);
+                count.borrow_mut().record(&hit.to_string(), 1);
                 break;
             }
         }
@@ -146,9 +146,9 @@ fn suffer(cluster: &Rc<Cluster>) -> Verdict<Count> {
         return Err("a loss of data was counted although only one node at a time has lost its own".into());
     }
     clients.judge(&mut count)?;
-    count.note("keys compared", stores::compare(cluster)?);
-    count.note("terms", described[0].mirror.as_ref().map_or(0, |mirror| mirror.term));
-    count.note("seconds", cluster.system.elapsed().as_secs());
+    count.record("keys compared", stores::compare(cluster)?);
+    count.record("terms", described[0].mirror.as_ref().map_or(0, |mirror| mirror.term));
+    count.record("seconds", cluster.system.elapsed().as_secs());
     Ok(Count { digest: cluster.system.state.borrow().network.digest, ..count })
 }
 

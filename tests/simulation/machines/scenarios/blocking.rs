@@ -80,7 +80,7 @@ fn a_waiter_that_leaves_passes_its_turn_on_although_the_shard_is_taken() {
         leave_beside_a_taken_shard,
     )
     .holds()
-    .finds(SeededBug::TakenShardEndsWakeUps, NOT_WOKEN);
+    .finds(SeededBug::LockedShardEndsWakeUps, NOT_WOKEN);
 }
 
 /// The try after a wake-up is still on its way when the time of the client is over.

@@ -79,5 +79,5 @@ fn publish_through_partitions(cluster: &Rc<Cluster>) -> Verdict {
 fn messages_arrive_once_and_in_order_and_again_after_a_partition() {
     Scenario(two_workers(), publish_through_partitions)
         .holds()
-        .finds(SeededBug::SubscriptionsNotToldAgain, UNKNOWN);
+        .finds(SeededBug::SubscriptionsNotReportedAgain, UNKNOWN);
 }

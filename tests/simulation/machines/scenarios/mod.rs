@@ -2,10 +2,12 @@
 
 mod addresses;
 mod all_keys;
+mod batching;
 mod blocking;
 mod cache;
 mod clocks;
 mod collection;
+mod contended_shards;
 mod databases;
 mod delays;
 mod exchanges;
@@ -14,7 +16,6 @@ mod goodbyes;
 mod healthy;
 mod healthy_world;
 mod homes;
-mod lane;
 mod large_commands;
 mod large_moves;
 mod levels;
@@ -33,7 +34,6 @@ mod ring;
 mod round_trips;
 mod starts;
 mod stops;
-mod taken_shards;
 mod tracking;
 mod transactions;
 mod waiting;

@@ -53,11 +53,11 @@ fn count_in_pipelines(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-fn a_connection_moves_only_when_its_held_replies_have_left() {
+fn a_connection_moves_only_when_its_pending_replies_have_left() {
     for layout in [node(Durability::Always), Layout { is_mirror: true, workers: 2, ..Layout::default() }] {
         Scenario(layout, count_in_pipelines)
             .holds()
-            .finds(SeededBug::ConnectionMovesWithHeldReplies, UNANSWERED);
+            .finds(SeededBug::ConnectionMovesWithPendingReplies, UNANSWERED);
     }
 }
 

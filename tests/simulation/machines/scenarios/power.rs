@@ -61,7 +61,7 @@ fn read_what_is_not_saved(cluster: &Rc<Cluster>) -> Verdict {
 fn a_value_is_read_only_when_it_is_on_disk() {
     Scenario(saving(Durability::Always), read_what_is_not_saved)
         .holds()
-        .finds(SeededBug::UnsavedCellTold, "is gone");
+        .finds(SeededBug::UnsavedCellReturned, "is gone");
 }
 
 /// Keys with one replica move to a node whose log is not synced, which then loses power.

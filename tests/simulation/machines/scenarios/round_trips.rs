@@ -143,7 +143,7 @@ fn run_scripts(cluster: &Rc<Cluster>, [clients, scripts, micros]: [usize; 3], mo
 fn scripts_that_take_time_share_their_round_trips() {
     Scenario(nodes(3, 1), |cluster| run_scripts(cluster, [1, 64, 150], 15.0))
         .holds()
-        .finds(SeededBug::SeriesTimedAsOneScript, SLOW);
+        .finds(SeededBug::BatchTimedAsOneScript, SLOW);
     Scenario(nodes(3, 1), |cluster| run_scripts(cluster, [8, 32, 150], 20.0))
         .holds()
         .finds(SeededBug::LargeScriptSharesNoAttempt, SLOW);
@@ -157,7 +157,7 @@ fn scripts_that_take_time_share_their_round_trips() {
 fn scripts_that_are_too_slow_together_run_in_smaller_groups() {
     Scenario(nodes(3, 1), |cluster| run_scripts(cluster, [1, 64, 600], 40.0))
         .holds()
-        .finds(SeededBug::SlowSeriesRunsOneByOne, SLOW);
+        .finds(SeededBug::SlowBatchRunsOneByOne, SLOW);
     Scenario(nodes(3, 1), |cluster| run_scripts(cluster, [64, 1, 2_000], 50.0))
         .holds()
         .finds(SeededBug::SlowAttemptRunsOneByOne, SLOW);

@@ -93,7 +93,7 @@ fn a_lost_link_invalidates_everything_and_changes_are_reported_again_afterwards(
     Scenario(Layout { nodes: 4, workers: 2, ..Layout::default() }, write_behind_a_partition)
         .holds()
         .finds(SeededBug::LostLinkKeepsCaches, STALE)
-        .finds(SeededBug::PrefixesNotToldAgain, STALE);
+        .finds(SeededBug::PrefixesNotReportedAgain, STALE);
 }
 
 /// A key is written while a read of it, alone or with others, waits for workers that stand still.

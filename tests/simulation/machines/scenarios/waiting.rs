@@ -148,7 +148,7 @@ fn a_request_for_many_busy_keys_gets_its_turn() {
     let exists = |cluster: &Rc<Cluster>| {
         wait_among_busy_queues(cluster, "EXISTS q0 q1 q2 q3 q4 q5 q6 q7 q8 q9 q10 q11")
     };
-    Scenario(node(), exists).holds().finds(SeededBug::PassedRequestWaitsOn, STARVED);
+    Scenario(node(), exists).holds().finds(SeededBug::ProxiedRequestWaitsOn, STARVED);
     Scenario(node(), |cluster| wait_among_busy_queues(cluster, "KEYS *"))
         .holds()
         .finds(SeededBug::ScanNeverGetsItsTurn, STARVED);

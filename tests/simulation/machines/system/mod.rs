@@ -244,7 +244,7 @@ impl Kernel for System {
         }
     }
 
-    fn is_shard_taken(&self) -> bool {
+    fn is_shard_locked(&self) -> bool {
         let percent = self.state.borrow().machines[self.machine()].taken_shards_percent;
         percent > 0 && fastrand::u32(..100) < percent
     }

@@ -94,7 +94,7 @@ impl Transactions {
             3..6 => sender.script(&draw_keys(fastrand::usize(1..=3))),
             6 | 7 => sender.watch_and_write(),
             8 => sender.rename(),
-            9 => sender.sight(),
+            9 => sender.read_stamped(),
             10 => sender.read_together(&draw_keys(3)),
             11..14 => {
                 let key = Key(fastrand::u64(KEYS));
@@ -114,7 +114,7 @@ impl Transactions {
     }
 
     /// Records a flush.
-    pub(crate) fn note_flush(&self, began: u64, reply: Option<&Reply>) {
+    pub(crate) fn on_flush(&self, began: u64, reply: Option<&Reply>) {
         let ending = self.ending_of(reply);
         self.observed.borrow_mut().flushes.extend((ending != Ending::Refused).then_some((began, ending)));
     }
@@ -125,7 +125,7 @@ impl Transactions {
         self.cluster.wait_until("a healthy cluster serves transactions", || {
             Connection::resp(&self.cluster.system, self.cluster.any_member()).is_ok_and(|mut open| {
                 let mut sender = Sender { all: self, client: ClientId(0), open: &mut open };
-                sender.read_together(&keys) && sender.sight()
+                sender.read_together(&keys) && sender.read_stamped()
             })
         })?;
         self.observed.borrow().judge().map(u64::from)
@@ -329,7 +329,7 @@ impl Sender<'_> {
         }
     }
 
-    fn sight(&mut self) -> bool {
+    fn read_stamped(&mut self) -> bool {
         let began = self.all.now();
         let command = ["EVAL", SIGHT, "3"].into_iter().chain(BATONS).map(String::from).collect();
         let reply = self.call("QUORUM", command);

@@ -15,8 +15,8 @@ fn start_beside_two_times() -> Vec<String> {
     let (mut clock, now) = (ClusterClock::new(Duration::from_secs(10)), Timestamp(MS));
     clock.show(now, WALL);
     for (node, ahead_ms) in [(2, 15_000), (3, 0)] {
-        let told = ClockReadings { machine: WALL, in_use: Some(WallTime(WALL.0 + ahead_ms)) };
-        clock.add_readings(NodeNumber(node), now, told, now);
+        let reported = ClockReadings { machine: WALL, in_use: Some(WallTime(WALL.0 + ahead_ms)) };
+        clock.add_readings(NodeNumber(node), now, reported, now);
     }
     clock.set();
     clock.catch_up(Duration::from_millis(500));

@@ -20,10 +20,10 @@ use crate::scripted::stage::{
 fn acceptances_that_are_asked_for_again() -> [Vec<String>; 2] {
     let stage = Stage::holding(cell(400, b"0"));
     let [n0, n1, _] = replicas();
-    let (mut first, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
-    increment(&mut first, &mut told, KEY);
-    stage.deliver(&mut first, &mut told, &[n0, n1]);
-    for (to, bytes) in std::mem::take(&mut told.sent) {
+    let (mut first, mut reported) = coordinator(view(n0, &[n0, n1]), 2, 0);
+    increment(&mut first, &mut reported, KEY);
+    stage.deliver(&mut first, &mut reported, &[n0, n1]);
+    for (to, bytes) in std::mem::take(&mut reported.sent) {
         stage.serve(to, &bytes);
     }
     println!("a second increment");
@@ -33,17 +33,17 @@ fn acceptances_that_are_asked_for_again() -> [Vec<String>; 2] {
     println!("the first is asked for again");
     // The second timer ends the wait for the answers that were lost.
     for times in [1, 3] {
-        first.handle_timeout(Timestamp(10_000_000).after(times * ACCEPT_REPEATED_AFTER), &mut told);
-        stage.deliver(&mut first, &mut told, &[n0, n1].repeat(6));
+        first.handle_timeout(Timestamp(10_000_000).after(times * ACCEPT_REPEATED_AFTER), &mut reported);
+        stage.deliver(&mut first, &mut reported, &[n0, n1].repeat(6));
     }
-    [told.told, second_told.told]
+    [reported.reported, second_told.reported]
 }
 
 #[test]
 fn an_acceptance_that_is_refused_when_asked_for_again_may_have_been_given_before() {
     assert_eq!(acceptances_that_are_asked_for_again(), [["unknown"], ["told 2"]]);
-    let told = with_bug(SeededBug::LaterCopyCountsAsFirst, acceptances_that_are_asked_for_again);
-    assert_eq!(told, [["told 3"], ["told 2"]], "two increments of 0 make 3");
+    let reported = with_bug(SeededBug::LaterCopyCountsAsFirst, acceptances_that_are_asked_for_again);
+    assert_eq!(reported, [["told 3"], ["told 2"]], "two increments of 0 make 3");
 }
 
 /// An accept request arrives twice at n0, which promises a higher ballot in between. n1 has promised that before the
@@ -51,27 +51,27 @@ fn an_acceptance_that_is_refused_when_asked_for_again_may_have_been_given_before
 fn an_acceptance_that_is_held_below_a_promise() -> [Vec<String>; 2] {
     let stage = Stage::holding(cell(400, b"0"));
     let [n0, n1, _] = replicas();
-    let (mut first, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
-    increment(&mut first, &mut told, KEY);
-    stage.deliver(&mut first, &mut told, &[n0, n1]);
-    let (_, copy) = told.sent.iter().find(|(to, _)| *to == n0).expect("it has promised");
+    let (mut first, mut reported) = coordinator(view(n0, &[n0, n1]), 2, 0);
+    increment(&mut first, &mut reported, KEY);
+    stage.deliver(&mut first, &mut reported, &[n0, n1]);
+    let (_, copy) = reported.sent.iter().find(|(to, _)| *to == n0).expect("it has promised");
     stage.serve(n0, copy);
     println!("a second increment is promised by both");
     let (mut second, mut second_told) = coordinator(view(n1, &[n0, n1]), 3, 50);
     increment(&mut second, &mut second_told, KEY);
     stage.deliver(&mut second, &mut second_told, &[n0, n1]);
     println!("the second copy, and what follows");
-    stage.deliver(&mut first, &mut told, &[n0, n1].repeat(6));
+    stage.deliver(&mut first, &mut reported, &[n0, n1].repeat(6));
     stage.deliver(&mut second, &mut second_told, &[n0, n1].repeat(6));
-    [told.told, second_told.told]
+    [reported.reported, second_told.reported]
 }
 
 #[test]
 fn a_replica_that_holds_a_version_below_a_promise_has_not_refused_it() {
     let right = an_acceptance_that_is_held_below_a_promise();
     assert_eq!(right, [["told 1"], ["told 2"]]);
-    let told = with_bug(SeededBug::HeldCountsAsRefused, an_acceptance_that_is_held_below_a_promise);
-    assert_eq!(told, [["told 2"], ["told 3"]], "two increments of 0 make 3");
+    let reported = with_bug(SeededBug::HeldCountsAsRefused, an_acceptance_that_is_held_below_a_promise);
+    assert_eq!(reported, [["told 2"], ["told 3"]], "two increments of 0 make 3");
 }
 
 /// Only n2 has the removal of a key. A change that requires the key to be absent is accepted there, and refused by the
@@ -81,18 +81,18 @@ fn a_condition_that_held_for_one_replica() -> Vec<String> {
     let [n0, n1, n2] = replicas();
     stage.put(&[n0, n1], KEY, cell(4_000, b"5"));
     stage.put(&[n2], KEY, Cell { version: version(3_000), content: Content::Tombstone });
-    let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1, n2]), 2, 0);
-    change(&mut proposer, &mut told, KEY, b"!");
-    stage.deliver(&mut proposer, &mut told, &[n0, n2]);
+    let (mut proposer, mut reported) = coordinator(view(n0, &[n0, n1, n2]), 2, 0);
+    change(&mut proposer, &mut reported, KEY, b"!");
+    stage.deliver(&mut proposer, &mut reported, &[n0, n2]);
     println!("a higher ballot comes between");
     stage.promise(&[n0, n1], 1);
-    stage.deliver(&mut proposer, &mut told, &[n2]);
+    stage.deliver(&mut proposer, &mut reported, &[n2]);
     for hedge_after in 1..20 {
-        told.sent.retain(|(to, _)| *to != n2);
-        stage.deliver(&mut proposer, &mut told, &[n0, n1]);
-        proposer.handle_timeout(Timestamp(hedge_after * 20_000_000), &mut told);
+        reported.sent.retain(|(to, _)| *to != n2);
+        stage.deliver(&mut proposer, &mut reported, &[n0, n1]);
+        proposer.handle_timeout(Timestamp(hedge_after * 20_000_000), &mut reported);
     }
-    [told.told, look_twice(&stage, [view(n1, &[n1, n2]), view(n0, &[n0, n1])])].concat()
+    [reported.reported, look_twice(&stage, [view(n1, &[n1, n2]), view(n0, &[n0, n1])])].concat()
 }
 
 #[test]
@@ -109,16 +109,16 @@ fn a_look_behind_a_write_that_one_replica_missed() -> Vec<String> {
     let ring = ring(5, 5);
     let all = ring.preference_list(store().hash(KEY).token()).to_vec();
     let view = RoutingView::new(Epoch(1), ring, all[0], all.iter().copied());
-    let (mut proposer, mut told) = coordinator(view, 2, 0);
-    change(&mut proposer, &mut told, KEY, b"?");
-    stage.deliver(&mut proposer, &mut told, &all);
+    let (mut proposer, mut reported) = coordinator(view, 2, 0);
+    change(&mut proposer, &mut reported, KEY, b"?");
+    stage.deliver(&mut proposer, &mut reported, &all);
     stage.put(&all[1..], KEY, plain_cell(WallTime(WALL.0 + 550), b"5"));
     println!("another look");
     stage.wall = WallTime(WALL.0 + 600);
     proposer.observe(Timestamp(600_000_000), stage.wall);
-    change(&mut proposer, &mut told, KEY, b"?");
-    stage.deliver(&mut proposer, &mut told, &all.repeat(4));
-    told.told
+    change(&mut proposer, &mut reported, KEY, b"?");
+    stage.deliver(&mut proposer, &mut reported, &all.repeat(4));
+    reported.reported
 }
 
 #[test]
@@ -132,9 +132,9 @@ fn that_a_key_is_not_there_is_told_when_most_replicas_say_so() {
 fn looks_at_what_one_replica_holds() -> Vec<String> {
     let stage = Stage::holding(cell(400, b"0"));
     let [n0, n1, n2] = replicas();
-    let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
-    increment(&mut proposer, &mut told, KEY);
-    stage.deliver(&mut proposer, &mut told, &[n0, n1, n0]);
+    let (mut proposer, mut reported) = coordinator(view(n0, &[n0, n1]), 2, 0);
+    increment(&mut proposer, &mut reported, KEY);
+    stage.deliver(&mut proposer, &mut reported, &[n0, n1, n0]);
     look_twice(&stage, [view(n0, &[n0, n1]), view(n1, &[n1, n2])])
 }
 
@@ -145,15 +145,15 @@ fn look_twice(stage: &Stage, views: [RoutingView; 2]) -> Vec<String> {
         let list = view.ring.preference_list(store().hash(KEY).token());
         let reached: Vec<NodeNumber> = list.iter().copied().filter(|node| view.is_reachable(*node)).collect();
         println!("a look at {reached:?}");
-        let (mut looker, mut told) = coordinator(view, writer, 10 * u64::from(writer));
-        change(&mut looker, &mut told, KEY, b"?");
+        let (mut looker, mut reported) = coordinator(view, writer, 10 * u64::from(writer));
+        change(&mut looker, &mut reported, KEY, b"?");
         // The looker ends as soon as it has answered.
         for node in reached.repeat(3) {
-            if told.told.is_empty() {
-                stage.deliver(&mut looker, &mut told, &[node]);
+            if reported.reported.is_empty() {
+                stage.deliver(&mut looker, &mut reported, &[node]);
             }
         }
-        all.extend(told.told);
+        all.extend(reported.reported);
     }
     all
 }
@@ -171,12 +171,12 @@ fn looks_at_what_was_streamed() -> Vec<String> {
     let mut stage = Stage::new(4);
     let ([n0, n1, n2], new) = (replicas(), NodeNumber(4));
     stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
-    let (mut first, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
-    increment(&mut first, &mut told, KEY);
-    stage.deliver(&mut first, &mut told, &[n0, n1, n0]);
-    let (mut second, mut told) = coordinator(view(n2, &[n1, n2]), 3, 50);
-    change(&mut second, &mut told, KEY, b"*");
-    stage.deliver(&mut second, &mut told, &[n1, n2, n2]);
+    let (mut first, mut reported) = coordinator(view(n0, &[n0, n1]), 2, 0);
+    increment(&mut first, &mut reported, KEY);
+    stage.deliver(&mut first, &mut reported, &[n0, n1, n0]);
+    let (mut second, mut reported) = coordinator(view(n2, &[n1, n2]), 3, 50);
+    change(&mut second, &mut reported, KEY, b"*");
+    stage.deliver(&mut second, &mut reported, &[n1, n2, n2]);
     stage.hand_over(n0, new);
     stage.hand_over(n1, new);
     let promised = WallTime(WALL.0 + 50);
@@ -216,12 +216,12 @@ fn a_promise_that_is_evicted() -> Vec<String> {
         assert!(Cells::prepare(stage.store(n1), &[other], ballot, |found| found.is_ok()));
     }
     println!("an increment at n0 and n1");
-    let (mut second, mut told) = coordinator(view(n0, &[n0, n1]), 3, 0);
-    increment(&mut second, &mut told, KEY);
-    stage.deliver(&mut second, &mut told, &[n0, n1].repeat(6));
+    let (mut second, mut reported) = coordinator(view(n0, &[n0, n1]), 3, 0);
+    increment(&mut second, &mut reported, KEY);
+    stage.deliver(&mut second, &mut reported, &[n0, n1].repeat(6));
     println!("the addition is accepted at n2, and its proposer ends");
     stage.deliver(&mut first, &mut first_told, &[n1, n2]);
-    [told.told, stage.read(view(n1, &[n2]), KEY, 300)].concat()
+    [reported.reported, stage.read(view(n1, &[n2]), KEY, 300)].concat()
 }
 
 #[test]
@@ -241,42 +241,43 @@ fn acceptances_of_an_old_epoch() -> [Vec<String>; 2] {
     let [goes, n0, n1] = former_owners(key);
     stage.put(&[goes, n0, n1], key, cell(400, b"0"));
     let first_view = RoutingView::new(Epoch(1), old.clone(), n0, [n0, goes]);
-    let (mut first, mut told) = coordinator(first_view, 2, 0);
-    increment(&mut first, &mut told, key);
-    stage.deliver(&mut first, &mut told, &[n0, goes]);
+    let (mut first, mut reported) = coordinator(first_view, 2, 0);
+    increment(&mut first, &mut reported, key);
+    stage.deliver(&mut first, &mut reported, &[n0, goes]);
     println!("the key has moved");
     stage.epoch = Epoch(3);
     stage.hand_over(goes, comes);
     stage.hand_over(n1, comes);
     stage.raise_fence(comes, WALL);
-    stage.deliver(&mut first, &mut told, &[n0, goes]);
+    stage.deliver(&mut first, &mut reported, &[n0, goes]);
     let second_view = RoutingView::new(Epoch(3), new.clone(), n1, [n1, comes]);
     let (mut second, mut second_told) = coordinator(second_view, 3, 50);
     increment(&mut second, &mut second_told, key);
     stage.deliver(&mut second, &mut second_told, &[n1, comes, n1, comes]);
     println!("the first proposer adopts the epoch");
-    first.adopt(RoutingView::new(Epoch(3), new.clone(), n0, [n0, n1]).into(), &mut told);
-    stage.deliver(&mut first, &mut told, &[n0, n1].repeat(6));
-    [told.told, second_told.told]
+    first.adopt(RoutingView::new(Epoch(3), new.clone(), n0, [n0, n1]).into(), &mut reported);
+    stage.deliver(&mut first, &mut reported, &[n0, n1].repeat(6));
+    [reported.reported, second_told.reported]
 }
 
 #[test]
 fn a_replica_accepts_nothing_of_another_epoch() {
     assert_eq!(acceptances_of_an_old_epoch(), [["told 2"], ["told 1"]]);
-    let told = with_bug(SeededBug::EpochIgnored, acceptances_of_an_old_epoch);
-    assert_eq!(told, [["told 1"], ["told 1"]], "the seeded bug is found");
+    let reported = with_bug(SeededBug::EpochIgnored, acceptances_of_an_old_epoch);
+    assert_eq!(reported, [["told 1"], ["told 1"]], "the seeded bug is found");
 }
 
 /// A value expires before it is stored, and its client gets a version. Returns how many replicas hold that version.
 fn replicas_that_hold_the_version_of_an_expired_value() -> usize {
     let stage = Stage::new(3);
     let [n0, n1, n2] = replicas();
-    let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1, n2]), 2, 0);
-    change(&mut proposer, &mut told, KEY, b"e");
-    stage.deliver(&mut proposer, &mut told, &[n0, n1, n2].repeat(3));
-    let [told] = told.told.try_into().expect("the client is told once");
+    let (mut proposer, mut reported) = coordinator(view(n0, &[n0, n1, n2]), 2, 0);
+    change(&mut proposer, &mut reported, KEY, b"e");
+    stage.deliver(&mut proposer, &mut reported, &[n0, n1, n2].repeat(3));
+    let [reported] = reported.reported.try_into().expect("the client is told once");
     let version = |cell: Option<Cell<'_>>| cell.map(|cell| format!("told {}", cell.version));
-    let holds = |node: &NodeNumber| Cells::inspect(stage.store(*node), KEY, version).as_ref() == Some(&told);
+    let holds =
+        |node: &NodeNumber| Cells::inspect(stage.store(*node), KEY, version).as_ref() == Some(&reported);
     [n0, n1, n2].iter().filter(|node| holds(node)).count()
 }
 

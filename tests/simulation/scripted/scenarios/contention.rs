@@ -33,7 +33,7 @@ struct Sink {
     whole_promises_asked: u64,
     acceptances_asked: u64,
     /// Results for clients; `None` if the outcome is unknown.
-    told: Vec<Option<u64>>,
+    reported: Vec<Option<u64>>,
 }
 
 impl Effects for Sink {
@@ -50,9 +50,9 @@ impl Effects for Sink {
                 self.sent.push((to, bytes));
             }
             Effect::ChangeDone { reply, .. } => {
-                self.told.push(Some(String::from_utf8_lossy(reply).parse().expect("a number")));
+                self.reported.push(Some(String::from_utf8_lossy(reply).parse().expect("a number")));
             }
-            Effect::Reply { outcome: Err(Failure::Unknown(_)), .. } => self.told.push(None),
+            Effect::Reply { outcome: Err(Failure::Unknown(_)), .. } => self.reported.push(None),
             Effect::Reply { outcome, .. } => panic!("{outcome:?}"),
             Effect::Propose { .. }
             | Effect::Respond { .. }
@@ -176,12 +176,12 @@ fn a_change_that_nobody_disturbs_takes_one_round_trip() {
     let mut table = Table::new(1, 1);
     for number in 1..=CHANGES {
         table.increment(0);
-        while table.proposers[0].1.told.len() < number as usize {
+        while table.proposers[0].1.reported.len() < number as usize {
             table.step();
         }
     }
     let sink = &table.proposers[0].1;
-    assert_eq!(sink.told.last(), Some(&Some(CHANGES)));
+    assert_eq!(sink.reported.last(), Some(&Some(CHANGES)));
     println!(
         "{CHANGES} increments: {} promises and {} acceptances asked for",
         sink.promises_asked, sink.acceptances_asked
@@ -200,24 +200,24 @@ fn sixteen_proposers_of_one_key_all_get_on() {
         let mut table = Table::new(PROPOSERS, seed);
         let mut began_ns = [0; PROPOSERS as usize];
         (0..usize::from(PROPOSERS)).for_each(|number| table.increment(number));
-        let mut told = [0; PROPOSERS as usize];
-        while told.iter().any(|told| *told < EACH) {
+        let mut reported = [0; PROPOSERS as usize];
+        while reported.iter().any(|reported| *reported < EACH) {
             table.step();
             for number in 0..usize::from(PROPOSERS) {
-                if table.proposers[number].1.told.len() > told[number] {
+                if table.proposers[number].1.reported.len() > reported[number] {
                     worst_ns = worst_ns.max(table.now_ns - began_ns[number]);
-                    told[number] += 1;
+                    reported[number] += 1;
                     began_ns[number] = table.now_ns;
-                    if told[number] < EACH {
+                    if reported[number] < EACH {
                         table.increment(number);
                     }
                 }
             }
-            assert!(table.now_ns < 3_600_000_000_000, "nobody gets on any more: {told:?}");
+            assert!(table.now_ns < 3_600_000_000_000, "nobody gets on any more: {reported:?}");
         }
-        let outcomes = || table.proposers.iter().flat_map(|(_, sink)| &sink.told);
+        let outcomes = || table.proposers.iter().flat_map(|(_, sink)| &sink.reported);
         let (done, unknown) =
-            (outcomes().flatten().count(), outcomes().filter(|told| told.is_none()).count());
+            (outcomes().flatten().count(), outcomes().filter(|reported| reported.is_none()).count());
         let mut seen: Vec<u64> = outcomes().flatten().copied().collect();
         seen.sort_unstable();
         seen.dedup();

@@ -27,10 +27,11 @@ fn a_value_that_a_read_has_found_expired_is_gone_for_slower_clocks() {
 fn a_value_that_a_change_has_found_expired_is_gone_for_slower_clocks() {
     let [n0, n1, n2] = replicas();
     let look_and_read = || {
-        let (stage, (mut proposer, mut told)) = (stage(&replicas()), coordinator(view(n0, &[n0, n1]), 2, 70));
-        change(&mut proposer, &mut told, KEY, b"?");
-        stage.deliver(&mut proposer, &mut told, &[n0, n1].repeat(3));
-        [told.told, stage.read(view(n1, &[n2]), KEY, 0)].concat()
+        let (stage, (mut proposer, mut reported)) =
+            (stage(&replicas()), coordinator(view(n0, &[n0, n1]), 2, 70));
+        change(&mut proposer, &mut reported, KEY, b"?");
+        stage.deliver(&mut proposer, &mut reported, &[n0, n1].repeat(3));
+        [reported.reported, stage.read(view(n1, &[n2]), KEY, 0)].concat()
     };
     differs(look_and_read, &["told 0", "absent"], SeededBug::ExpiryByTwoClocks, &["told 0", "reads 5"]);
 }
@@ -40,11 +41,11 @@ fn a_value_that_a_change_has_found_expired_is_gone_for_slower_clocks() {
 fn a_value_that_a_change_has_found_expired_in_the_round_of_its_write_is_gone_for_slower_clocks() {
     let [n0, n1, n2] = replicas();
     let write_look_and_read = || {
-        let (stage, (mut proposer, mut told)) = (stage(&[]), coordinator(view(n0, &[n0, n1]), 2, 70));
-        change(&mut proposer, &mut told, KEY, b"brief");
-        change(&mut proposer, &mut told, KEY, b"?");
-        stage.deliver(&mut proposer, &mut told, &[n0, n1].repeat(5));
-        [told.told, stage.read(view(n1, &[n2]), KEY, 0)].concat()
+        let (stage, (mut proposer, mut reported)) = (stage(&[]), coordinator(view(n0, &[n0, n1]), 2, 70));
+        change(&mut proposer, &mut reported, KEY, b"brief");
+        change(&mut proposer, &mut reported, KEY, b"?");
+        stage.deliver(&mut proposer, &mut reported, &[n0, n1].repeat(5));
+        [reported.reported, stage.read(view(n1, &[n2]), KEY, 0)].concat()
     };
     let [right, wrong] = ["absent", "reads 7"].map(|read| ["told 7", "told 0", read]);
     differs(write_look_and_read, &right, SeededBug::ExpiredWithinRound, &wrong);

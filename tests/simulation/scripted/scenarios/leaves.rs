@@ -62,7 +62,7 @@ fn a_write_while_a_node_leaves(leaves: bool) -> Vec<String> {
     let mut view =
         RoutingView::new(after.epoch, Arc::new(after.ring()), n0, [if leaves { comes } else { goes }]);
     view.set_streamed(after.streamed());
-    [written.told, stage.read(view, KEY, 60)].concat()
+    [written.reported, stage.read(view, KEY, 60)].concat()
 }
 
 #[test]
@@ -80,18 +80,18 @@ fn a_round_keeps_the_link_to_a_stopping_node_whose_earlier_promise_it_uses() {
         let (mut stage, ring) = (Stage::new(5), ring(5, 5));
         let all = ring.preference_list(store().hash(KEY).token()).to_vec();
         let view = RoutingView::new(Epoch(1), ring, all[0], all.iter().copied());
-        let (mut proposer, mut told) = coordinator(view, 2, 0);
-        increment(&mut proposer, &mut told, KEY);
-        stage.deliver(&mut proposer, &mut told, &all.repeat(3));
+        let (mut proposer, mut reported) = coordinator(view, 2, 0);
+        increment(&mut proposer, &mut reported, KEY);
+        stage.deliver(&mut proposer, &mut reported, &all.repeat(3));
         stage.wall = WallTime(WALL.0 + 600);
         proposer.observe(Timestamp(600 * MS), stage.wall);
-        increment(&mut proposer, &mut told, KEY);
-        assert!(told.sent.iter().all(|(to, _)| *to == all[0]), "only the local replica is asked");
+        increment(&mut proposer, &mut reported, KEY);
+        assert!(reported.sent.iter().all(|(to, _)| *to == all[0]), "only the local replica is asked");
         for _ in 0..2 {
-            told.told.push(if proposer.has_round_with(all[1]) { "needed" } else { "free" }.into());
-            stage.deliver(&mut proposer, &mut told, &all.repeat(3));
+            reported.reported.push(if proposer.has_round_with(all[1]) { "needed" } else { "free" }.into());
+            stage.deliver(&mut proposer, &mut reported, &all.repeat(3));
         }
-        told.told
+        reported.reported
     };
     let [right, wrong] = ["needed", "free"].map(|link| ["told 1", link, "told 2", "free"]);
     differs(recall, &right, SeededBug::GoodbyeCutsOffPromises, &wrong);

@@ -33,7 +33,7 @@ fn a_late_replica_that_refuses(refusal: ReplicaRefusal) -> bool {
     let (mut proposer, mut sink) = coordinator(view(n0, &[n0, n1, n2]), 2, 0);
     increment(&mut proposer, &mut sink, KEY);
     stage.deliver(&mut proposer, &mut sink, &[n0, n1, n0, n1, n0]);
-    assert_eq!(sink.told, ["told 2"]);
+    assert_eq!(sink.reported, ["told 2"]);
     let operation = operation_of(&sink, n2);
     sink.sent.retain(|(to, _)| *to != n2);
     let refusal = ReplicaResponse { operation, result: ReplicaResult::Refused(refusal) };
@@ -66,11 +66,11 @@ fn a_long_value_is_not_sent_again_while_it_is_on_its_way() {
     sink.moving = true;
     let hedge_after = |times: u64| Timestamp(times * 1_000_000_000);
     proposer.handle_timeout(hedge_after(1), &mut sink);
-    assert!(sink.sent.is_empty() && sink.told.is_empty(), "it takes its time, and its client waits");
+    assert!(sink.sent.is_empty() && sink.reported.is_empty(), "it takes its time, and its client waits");
     sink.moving = false;
     proposer.handle_timeout(hedge_after(2), &mut sink);
     assert!(
-        !sink.sent.is_empty() || sink.told == ["unknown"],
+        !sink.sent.is_empty() || sink.reported == ["unknown"],
         "what is lost is asked for again, or given up"
     );
 }

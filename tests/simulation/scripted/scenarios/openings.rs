@@ -42,20 +42,20 @@ fn increment_at_the_proposer(stage: &Stage) -> (Vec<String>, usize) {
     let (mut proposer, mut sink) = quick_coordinator(view(n0, &replicas()), 2, 0);
     increment(&mut proposer, &mut sink, KEY);
     let prepares = finish(stage, &mut proposer, &mut sink);
-    (sink.told, prepares)
+    (sink.reported, prepares)
 }
 
 /// The same for any change, through another replica.
 fn forward(stage: &Stage, change: &[u8]) -> (Vec<String>, usize) {
     let [n0, n1, _] = replicas();
-    let ((mut proposer, mut sink), (mut other, mut told)) =
+    let ((mut proposer, mut sink), (mut other, mut reported)) =
         (quick_coordinator(view(n0, &replicas()), 2, 0), quick_coordinator(view(n1, &replicas()), 3, 0));
-    begin((&mut other, &mut told), KEY, Level::Linearizable, Action::Change { change });
-    stage.deliver(&mut other, &mut told, &[n1]);
-    stage.hand_on((&mut other, &mut told), n0, (&mut proposer, &mut sink));
+    begin((&mut other, &mut reported), KEY, Level::Linearizable, Action::Change { change });
+    stage.deliver(&mut other, &mut reported, &[n1]);
+    stage.hand_on((&mut other, &mut reported), n0, (&mut proposer, &mut sink));
     let prepares = finish(stage, &mut proposer, &mut sink);
-    stage.hand_on((&mut other, &mut told), n0, (&mut proposer, &mut sink));
-    (told.told, prepares)
+    stage.hand_on((&mut other, &mut reported), n0, (&mut proposer, &mut sink));
+    (reported.reported, prepares)
 }
 
 /// Has the forwarding node's replica promise a ballot just now, so that it reports its cell without a promise.
@@ -68,15 +68,15 @@ fn busy(stage: Stage) -> Stage {
 #[test]
 fn no_other_node_is_asked_for_a_promise_if_the_replicas_agree() {
     let agreeing = || Stage::holding(cell(300, b"5"));
-    let told = |reply: &str| (vec![format!("told {reply}")], 0);
-    assert_eq!(increment_at_the_proposer(&Stage::new(3)), told("1"));
-    assert_eq!(increment_at_the_proposer(&agreeing()), told("6"));
-    assert_eq!(forward(&Stage::new(3), b"+"), told("1"));
-    assert_eq!(forward(&Stage::new(3), b"?"), told("0"));
+    let reported = |reply: &str| (vec![format!("told {reply}")], 0);
+    assert_eq!(increment_at_the_proposer(&Stage::new(3)), reported("1"));
+    assert_eq!(increment_at_the_proposer(&agreeing()), reported("6"));
+    assert_eq!(forward(&Stage::new(3), b"+"), reported("1"));
+    assert_eq!(forward(&Stage::new(3), b"?"), reported("0"));
     for stage in [agreeing, || busy(Stage::new(3))] {
         assert_eq!(forward(&stage(), b"+").1, 0);
     }
-    assert_eq!(forward(&busy(agreeing()), b"?"), told("5"));
+    assert_eq!(forward(&busy(agreeing()), b"?"), reported("5"));
     assert_eq!(forward(&busy(Stage::new(3)), b"?").1, 2, "absence needs promises");
 }
 
@@ -116,7 +116,7 @@ fn refusals_after_the_deadline() -> Vec<String> {
     stage.deliver(&mut proposer, &mut sink, &[n0, n0]);
     proposer.handle_timeout(Timestamp(2_000_000_000), &mut sink);
     stage.deliver(&mut proposer, &mut sink, &[n1, n2, n1, n2]);
-    [sink.told, stage.read(view(n1, &[n1, n2]), KEY, 0)].concat()
+    [sink.reported, stage.read(view(n1, &[n1, n2]), KEY, 0)].concat()
 }
 
 #[test]
@@ -128,14 +128,14 @@ fn a_cell_that_no_majority_has_backed_is_sent_to_nobody_as_a_repair() {
 #[test]
 fn a_replica_whose_promise_is_not_used_gets_the_cell_under_a_higher_ballot() {
     let (stage, [n0, n1, _]) = (Stage::new(3), replicas());
-    let ((mut proposer, mut sink), (mut other, mut told)) =
+    let ((mut proposer, mut sink), (mut other, mut reported)) =
         (quick_coordinator(view(n0, &replicas()), 2, 0), quick_coordinator(view(n1, &replicas()), 3, 20));
     increment(&mut proposer, &mut sink, KEY);
     stage.deliver(&mut proposer, &mut sink, &[n0]);
     increment(&mut proposer, &mut sink, KEY);
-    begin((&mut other, &mut told), KEY, Level::Linearizable, Action::Change { change: b"+" });
-    stage.deliver(&mut other, &mut told, &[n1]);
-    stage.hand_on((&mut other, &mut told), n0, (&mut proposer, &mut sink));
+    begin((&mut other, &mut reported), KEY, Level::Linearizable, Action::Change { change: b"+" });
+    stage.deliver(&mut other, &mut reported, &[n1]);
+    stage.hand_on((&mut other, &mut reported), n0, (&mut proposer, &mut sink));
     finish(&stage, &mut proposer, &mut sink);
     let value = Cells::inspect(stage.store(n1), KEY, |cell| cell.map(|cell| cell.value().to_vec()));
     assert_eq!(value.as_deref(), Some(&b"3"[..]));
@@ -157,7 +157,7 @@ fn races_of_two_keys() -> Vec<String> {
     finish(&stage, &mut proposer, &mut sink);
     proposer.handle_timeout(repeated_at.after(2 * ACCEPT_REPEATED_AFTER), &mut sink);
     finish(&stage, &mut proposer, &mut sink);
-    sink.told
+    sink.reported
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn race_at_the_end_of_a_rebalance() -> Vec<String> {
     (stage.epoch, after.epoch) = (Epoch(2), Epoch(2));
     proposer.adopt(Arc::new(after), &mut sink);
     finish(&stage, &mut proposer, &mut sink);
-    sink.told
+    sink.reported
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn lose_the_only_holder(ask: impl Fn(&mut Coordinator, &mut Sink)) -> Vec<String
     node.link_lost(n1, &mut sink);
     stage.deliver(&mut node, &mut sink, &[n0, n2].repeat(4));
     node.handle_timeout(Timestamp(2_000_000_000), &mut sink);
-    sink.told
+    sink.reported
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn fetch_from_late_holders() -> Vec<String> {
     stage.deliver(&mut node, &mut sink, &[n1, n2]);
     let fetches = format!("fetches {}", sink.sent.len());
     finish(&stage, &mut node, &mut sink);
-    [vec![fetches], sink.told].concat()
+    [vec![fetches], sink.reported].concat()
 }
 
 #[test]
@@ -246,12 +246,12 @@ fn a_proposer_checks_its_promised_ballot_after_a_deputy_may_have_proposed() {
         increment(&mut proposer, &mut sink, KEY);
         finish(&stage, &mut proposer, &mut sink);
         proposer.adopt(Arc::new(view(n0, &replicas())), &mut sink);
-        let (mut deputy, mut told) = coordinator(view(n1, &[n0, n1]), 3, 20);
-        increment(&mut deputy, &mut told, KEY);
-        stage.deliver(&mut deputy, &mut told, &[n0, n1].repeat(3));
+        let (mut deputy, mut reported) = coordinator(view(n1, &[n0, n1]), 3, 20);
+        increment(&mut deputy, &mut reported, KEY);
+        stage.deliver(&mut deputy, &mut reported, &[n0, n1].repeat(3));
         increment(&mut proposer, &mut sink, KEY);
         stage.deliver(&mut proposer, &mut sink, &[n0, n1, n2].repeat(6));
-        sink.told
+        sink.reported
     };
     differs(come_back, &["told 1", "told 3"], SeededBug::BallotOutlastsDeputy, &["told 1", "unknown"]);
 }
@@ -272,7 +272,7 @@ fn promise_before_the_copy(action: Action<'_>, second: usize) -> Vec<String> {
             None => "nothing".to_string(),
         })
     });
-    [&sink.told[..], &held].concat()
+    [&sink.reported[..], &held].concat()
 }
 
 #[test]

@@ -21,7 +21,7 @@ struct Node<'s> {
 impl Effects for Node<'_> {
     fn emit(&mut self, effect: Effect<'_>) {
         match effect {
-            Effect::Reply { outcome: Ok(KeyReply::Same), .. } => self.sink.told.push("confirmed".into()),
+            Effect::Reply { outcome: Ok(KeyReply::Same), .. } => self.sink.reported.push("confirmed".into()),
             _ => self.sink.emit(effect),
         }
     }
@@ -70,8 +70,8 @@ impl<'s> Reader<'s> {
             self.coordinator.answer(to, &decode_answer(&self.stage.serve(to, &request)), &mut self.node);
             requests += 1;
         }
-        self.node.sink.told.push(format!("{requests} asked"));
-        self.node.sink.told
+        self.node.sink.reported.push(format!("{requests} asked"));
+        self.node.sink.reported
     }
 }
 

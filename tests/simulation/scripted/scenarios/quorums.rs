@@ -21,7 +21,7 @@ fn write(stage: &Stage, value: &[u8], ahead_ms: u32) -> Vec<String> {
     let (mut writer, mut written) = coordinator(view(FAR, &replicas()), 2 + ahead_ms, ahead_ms.into());
     begin((&mut writer, &mut written), KEY, Level::Quorum, put(value));
     stage.deliver(&mut writer, &mut written, &replicas().repeat(2));
-    written.told
+    written.reported
 }
 
 #[test]
@@ -33,11 +33,11 @@ fn a_read_writes_back_what_only_one_replica_holds() {
         let (mut reader, mut read) = coordinator(view(n0, &[n1]), 2, 0);
         begin((&mut reader, &mut read), KEY, Level::Quorum, Action::Get);
         println!("the reader ends when it has replied");
-        while read.told.is_empty() {
+        while read.reported.is_empty() {
             let next = read.sent[0].0;
             stage.deliver(&mut reader, &mut read, &[next]);
         }
-        [read.told, stage.read(view(n1, &[n2]), KEY, 0)].concat()
+        [read.reported, stage.read(view(n1, &[n2]), KEY, 0)].concat()
     };
     differs(read_twice, &["reads 5", "reads 5"], SeededBug::WriteBackSkipped, &["reads 5", "reads 0"]);
 }
@@ -60,12 +60,12 @@ fn a_write_back_that_a_promise_keeps_out_is_not_done() {
         let stage = stage();
         stage.put(&[n0], KEY, cell(300, b"5"));
         println!("an increment of 0 is promised by n1 and n2, and accepted after a read");
-        let (mut proposer, mut told) = coordinator(view(n1, &[n1, n2]), 2, 0);
-        increment(&mut proposer, &mut told, KEY);
-        stage.deliver(&mut proposer, &mut told, &[n1, n2]);
+        let (mut proposer, mut reported) = coordinator(view(n1, &[n1, n2]), 2, 0);
+        increment(&mut proposer, &mut reported, KEY);
+        stage.deliver(&mut proposer, &mut reported, &[n1, n2]);
         let read = stage.read(view(n0, &[n1]), KEY, 50);
-        stage.deliver(&mut proposer, &mut told, &[n1, n2].repeat(6));
-        [read, told.told].concat()
+        stage.deliver(&mut proposer, &mut reported, &[n1, n2].repeat(6));
+        [read, reported.reported].concat()
     };
     differs(
         read_during_an_increment,
@@ -105,7 +105,7 @@ fn answers_to_an_earlier_operation_count_for_no_later_one() {
                 .for_each(|(from, bytes)| writer.answer(*from, &decode_answer(bytes), &mut written));
             begin((&mut writer, &mut written), KEY, Level::All, put(b"reaches no replica"));
         }
-        written.told
+        written.reported
     };
     differs(answer_twice, &["written"], SeededBug::OldRoundsCounted, &["written", "written"]);
 }
@@ -141,7 +141,7 @@ fn a_write_that_may_have_been_applied_before_a_flush_is_not_sent_again() {
         stage.deliver(&mut writer, &mut written, &replicas().repeat(2));
         let after =
             Cells::inspect(stage.store(n0), KEY, |cell| if cell.is_some() { "it is back" } else { "absent" });
-        [before, written.told, vec![after.into()]].concat()
+        [before, written.reported, vec![after.into()]].concat()
     };
     let (right, wrong) = (["reads 1", "unknown", "absent"], ["reads 1", "written", "it is back"]);
     differs(read_before_and_after, &right, SeededBug::WritesOutliveFlush, &wrong);

@@ -35,7 +35,7 @@ fn silent_holder(begins: impl Fn(&mut Coordinator, &mut Sink)) -> Vec<String> {
         stage.deliver(&mut coordinator, &mut sink, &[n0, n2]);
         coordinator.handle_timeout(Timestamp(hedge_after * 20_000_000), &mut sink);
     }
-    sink.told
+    sink.reported
 }
 
 #[test]
@@ -52,9 +52,9 @@ fn an_increment_of_a_value_that_expires() -> Vec<String> {
     let content = Content::string(b"5", Some(WallTime(WALL.0 + 20)));
     stage.put(&[n0, n1, n2], KEY, Cell { version: version(400), content });
     println!("an increment: promised by n1 and n2 while the value is there");
-    let (mut proposer, mut told) = coordinator(view(n1, &[n1, n2]), 2, 15);
-    increment(&mut proposer, &mut told, KEY);
-    stage.deliver(&mut proposer, &mut told, &[n1, n2]);
+    let (mut proposer, mut reported) = coordinator(view(n1, &[n1, n2]), 2, 15);
+    increment(&mut proposer, &mut reported, KEY);
+    stage.deliver(&mut proposer, &mut reported, &[n1, n2]);
     println!("it expires");
     stage.wall = WallTime(WALL.0 + 70);
     for node in [n0, n1, n2] {
@@ -62,8 +62,8 @@ fn an_increment_of_a_value_that_expires() -> Vec<String> {
     }
     let read = stage.read(view(n0, &[n1]), KEY, 70);
     println!("the acceptances arrive");
-    stage.deliver(&mut proposer, &mut told, &[n1, n2, n1, n2]);
-    [read, told.told].concat()
+    stage.deliver(&mut proposer, &mut reported, &[n1, n2, n1, n2]);
+    [read, reported.reported].concat()
 }
 
 #[test]
@@ -100,9 +100,9 @@ fn a_repair_of_what_was_streamed() -> Vec<String> {
     begin((&mut writer, &mut written), key, Level::Quorum, put(b"100"));
     stage.deliver(&mut writer, &mut written, &[n0]);
     println!("an increment is promised by three others, and accepted at n3 = {n3:?}");
-    let (mut proposer, mut told) = coordinator(view(goes, &[goes, n1, n3]), 3, 50);
-    increment(&mut proposer, &mut told, key);
-    stage.deliver(&mut proposer, &mut told, &[goes, n1, n3, n3]);
+    let (mut proposer, mut reported) = coordinator(view(goes, &[goes, n1, n3]), 3, 50);
+    increment(&mut proposer, &mut reported, key);
+    stage.deliver(&mut proposer, &mut reported, &[goes, n1, n3, n3]);
     println!("the key moves");
     for source in [n0, n1, goes] {
         stage.hand_over(source, joining);
@@ -122,7 +122,7 @@ fn a_repair_of_what_was_streamed() -> Vec<String> {
     reader.adopt(Arc::new(view(n0, &[n2, joining])), &mut read);
     reader.link_lost(n1, &mut read);
     stage.deliver(&mut reader, &mut read, &[n0, n2, joining].repeat(4));
-    [read.told, stage.read(view(n3, &[n1, n2]), key, LATER_MS)].concat()
+    [read.reported, stage.read(view(n3, &[n1, n2]), key, LATER_MS)].concat()
 }
 
 #[test]
@@ -158,9 +158,9 @@ fn reads_after_a_movement_was_called_off() -> Vec<String> {
     let (mut writer, mut written) = coordinator(view(FAR, &list), 2, 0);
     begin((&mut writer, &mut written), KEY, Level::Quorum, put(b"100"));
     stage.deliver(&mut writer, &mut written, &[n0]);
-    let (mut proposer, mut told) = coordinator(view(n1, &[n1, n2, n3]), 3, 50);
-    increment(&mut proposer, &mut told, KEY);
-    stage.deliver(&mut proposer, &mut told, &[n1, n2, n3, n2]);
+    let (mut proposer, mut reported) = coordinator(view(n1, &[n1, n2, n3]), 3, 50);
+    increment(&mut proposer, &mut reported, KEY);
+    stage.deliver(&mut proposer, &mut reported, &[n1, n2, n3, n2]);
     stage.hand_over(n0, n1);
     println!("the movement is called off");
     stage.epoch = after.epoch;
@@ -183,19 +183,19 @@ fn what_a_movement_streamed_does_not_count_when_it_is_called_off() {
 fn a_repair_that_comes_too_late() -> Vec<String> {
     let stage = Stage::holding(cell(400, b"0"));
     let [n0, n1, n2] = replicas();
-    let (mut first, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
-    increment(&mut first, &mut told, KEY);
-    stage.deliver(&mut first, &mut told, &[n0, n1, n0]);
-    let (mut second, mut told) = coordinator(view(n1, &[n1, n2]), 3, 50);
-    change(&mut second, &mut told, KEY, b"*");
-    stage.deliver(&mut second, &mut told, &[n1, n2]);
+    let (mut first, mut reported) = coordinator(view(n0, &[n0, n1]), 2, 0);
+    increment(&mut first, &mut reported, KEY);
+    stage.deliver(&mut first, &mut reported, &[n0, n1, n0]);
+    let (mut second, mut reported) = coordinator(view(n1, &[n1, n2]), 3, 50);
+    change(&mut second, &mut reported, KEY, b"*");
+    stage.deliver(&mut second, &mut reported, &[n1, n2]);
     let (mut reader, mut read) = coordinator(view(n0, &[n1]), 4, LATER_MS.into());
     begin((&mut reader, &mut read), KEY, Level::Quorum, Action::Get);
     stage.deliver(&mut reader, &mut read, &[n0, n1]);
     println!("the addition is accepted before the repair arrives");
-    stage.deliver(&mut second, &mut told, &[n1, n2]);
+    stage.deliver(&mut second, &mut reported, &[n1, n2]);
     stage.deliver(&mut reader, &mut read, &[n0, n1].repeat(4));
-    read.told
+    read.reported
 }
 
 #[test]
@@ -220,11 +220,11 @@ fn a_read_at_a_worker_that_does_not_propose(level: Level) -> [Vec<String>; 2] {
     });
     begin((&mut reader, &mut read), KEY, level, Action::Get);
     stage.deliver(&mut reader, &mut read, &[n0, n1].repeat(6));
-    let before = read.told.clone();
+    let before = read.reported.clone();
     stage.hand_on((&mut reader, &mut read), n0, (&mut proposer, &mut proposed));
     stage.deliver(&mut proposer, &mut proposed, &[n0, n1].repeat(6));
     stage.hand_on((&mut reader, &mut read), n0, (&mut proposer, &mut proposed));
-    [before, read.told]
+    [before, read.reported]
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn reads_of_an_only_copy_that_expires(level: Level) -> Vec<String> {
     let (mut reader, mut read) = coordinator(view(), 2, 70);
     begin((&mut reader, &mut read), KEY, level, Action::Get);
     stage.deliver(&mut reader, &mut read, &[n0].repeat(4));
-    [read.told, stage.read(view(), KEY, 10)].concat()
+    [read.reported, stage.read(view(), KEY, 10)].concat()
 }
 
 #[test]
@@ -285,13 +285,13 @@ fn a_confirmed_value_that_one_replica_missed() -> (Vec<String>, Vec<Stamp>) {
         let hash = store().hash(KEY);
         stage.store(node).get(hash, KEY, WALL, |cell| cell.map(|cell| cell.version().stamp))
     };
-    (read.told, nodes.into_iter().filter_map(held).collect())
+    (read.reported, nodes.into_iter().filter_map(held).collect())
 }
 
 #[test]
 fn all_replicas_have_what_a_read_at_level_all_returns() {
-    let (told, held) = a_confirmed_value_that_one_replica_missed();
-    assert_eq!(told, ["reads 5"]);
+    let (reported, held) = a_confirmed_value_that_one_replica_missed();
+    assert_eq!(reported, ["reads 5"]);
     assert!(held.iter().all(|stamp| *stamp == held[0] && *stamp > version(400).stamp), "{held:?}");
 }
 
@@ -300,10 +300,10 @@ fn all_replicas_have_what_a_read_at_level_all_returns() {
 fn a_read_during_a_round(meets_write: bool) -> Vec<String> {
     let stage = Stage::holding(changed_cell(400, b"0"));
     let [n0, n1, n2] = replicas();
-    let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
+    let (mut proposer, mut reported) = coordinator(view(n0, &[n0, n1]), 2, 0);
     for nodes in [&[n0, n1, n0, n1][..], &[n0]] {
-        increment(&mut proposer, &mut told, KEY);
-        stage.deliver(&mut proposer, &mut told, nodes);
+        increment(&mut proposer, &mut reported, KEY);
+        stage.deliver(&mut proposer, &mut reported, nodes);
     }
     let (mut writer, mut written) = coordinator(view(FAR, &[n0, n1, n2]), 3, 50);
     begin((&mut writer, &mut written), KEY, Level::Quorum, put(b"100"));
@@ -313,8 +313,8 @@ fn a_read_during_a_round(meets_write: bool) -> Vec<String> {
     begin((&mut reader, &mut read), KEY, Level::Quorum, Action::Get);
     stage.deliver(&mut reader, &mut read, &pair.repeat(4));
     stage.deliver(&mut writer, &mut written, &[n1]);
-    stage.deliver(&mut proposer, &mut told, &[n1, n0].repeat(4));
-    told.told
+    stage.deliver(&mut proposer, &mut reported, &[n1, n0].repeat(4));
+    reported.reported
 }
 
 #[test]

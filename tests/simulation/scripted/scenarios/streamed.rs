@@ -99,7 +99,7 @@ fn read_twice() -> Vec<String> {
         }
     }
     assert!(sink.proposed.is_empty(), "the reader proposes for the key itself");
-    sink.told
+    sink.reported
 }
 
 #[test]

@@ -55,7 +55,7 @@ impl Log {
     /// These nodes report that they have the groups of the first term up to `number`.
     fn report(&mut self, nodes: &[u16], number: u64) {
         let position = GroupPosition { term: 1, number };
-        let report = MemberReport { position, standing: Standing::Whole, time: BEAT.time };
+        let report = MemberReport { position, standing: Standing::InSync, time: BEAT.time };
         for node in nodes {
             let process = self.0.process_of(NodeNumber(*node)).expect("it has joined");
             self.apply(MirrorChange::Report { term: self.mirror().term, process, report });
@@ -66,10 +66,10 @@ impl Log {
 /// The tally of the first primary, when the node 2 holds its second group.
 fn first_tally(log: &Log) -> Tally {
     let mut tally = Tally::new(NodeNumber(1), log.mirror().members.clone(), 1);
-    let (standing, memory_bytes_max) = (Standing::Whole, None);
+    let (standing, memory_bytes_max) = (Standing::InSync, None);
     let state =
         FollowerState { standing, held: 2, beat: BEAT, saves: false, is_full: false, memory_bytes_max };
-    tally.note(NodeNumber(2), state, 2);
+    tally.record(NodeNumber(2), state, 2);
     tally
 }
 
@@ -78,7 +78,7 @@ fn first_lease(log: &Log) -> Lease {
     let mut grants = Grants::new(NodeNumber(1), log.mirror().members.clone());
     grants.open();
     grants.begin(BEAT, BEAT.sent);
-    grants.note_answer(NodeNumber(2), BEAT);
+    grants.record_answer(NodeNumber(2), BEAT);
     grants.lease()
 }
 
@@ -103,11 +103,11 @@ fn a_primary_that_has_not_opened_its_term_releases_no_lease() {
 fn a_new_primary_begins_after_every_time_that_the_last_one_may_have_told() {
     let time_goes_back = || {
         let mut log = Log::new();
-        let told = first_lease(&log).time;
+        let reported = first_lease(&log).time;
         log.seal(None, None);
         log.report(&[2, 3], 2);
         assert_eq!(log.primary(), Some(2));
-        log.mirror().earliest_time() < told
+        log.mirror().earliest_time() < reported
     };
     assert!(!time_goes_back());
     assert!(with_bug(SeededBug::TimeOfLeaseForgotten, time_goes_back));

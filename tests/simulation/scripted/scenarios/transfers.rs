@@ -35,7 +35,7 @@ fn receive_a_key() -> Vec<String> {
         let mut asked = Vec::new();
         recovery.resume(now, &view, |node, fetch| asked.push((node, fetch)));
         for (node, fetch) in asked {
-            let held = own.bulk().held_spans(fetch.from, |_| true);
+            let held = own.bulk().span_digests(fetch.from, |_| true);
             let merge = |key: &[u8], cell: Cell<'_>| {
                 own.replica().merge_streamed(own.hash(key), key, cell, WALL).is_ok()
             };

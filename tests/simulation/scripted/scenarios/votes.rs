@@ -49,8 +49,8 @@ fn increments_around_a_page() -> [Vec<String>; 2] {
     world.deliver(&mut first, &mut first_sink, &[n1]);
     println!("second: accepted");
     world.deliver(&mut second, &mut second_sink, &[n1, n2, n4]);
-    println!("{:?} {:?}", first_sink.told, second_sink.told);
-    [first_sink.told, second_sink.told]
+    println!("{:?} {:?}", first_sink.reported, second_sink.reported);
+    [first_sink.reported, second_sink.reported]
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn a_write_that_was_handed_over_to_a_new_owner() -> Vec<String> {
     world.deliver(&mut proposer, &mut proposed, &[b, c]);
     proposed.sent.retain(|(to, _)| *to == c);
     world.deliver(&mut proposer, &mut proposed, &[c]);
-    assert!(proposed.told.is_empty(), "{:?}", proposed.told);
+    assert!(proposed.reported.is_empty(), "{:?}", proposed.reported);
     println!("keys move: d is to take b's place, and is handed what a and b have");
     world.epoch = Epoch(2);
     writer.adopt(Arc::new(view(2, 100)), &mut written);
@@ -114,8 +114,8 @@ fn a_write_that_was_handed_over_to_a_new_owner() -> Vec<String> {
     let (mut reader, mut read) = coordinator(view(3, after[0].0), 4, 3);
     begin((&mut reader, &mut read), key, Level::Quorum, Action::Get);
     world.deliver(&mut reader, &mut read, &[a, d, c].repeat(8));
-    println!("{:?} {:?}", written.told, read.told);
-    [written.told, read.told].concat()
+    println!("{:?} {:?}", written.reported, read.reported);
+    [written.reported, read.reported].concat()
 }
 
 #[test]
@@ -181,13 +181,13 @@ fn a_page_that_comes_after_it_was_reported_up_to_when_cells_were_streamed() {
     }
     println!("the movement has ended; those who proposed have ended too");
     world.epoch = Epoch(3);
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for (own, other) in [(d, c), (a, d)] {
         let (mut reader, mut read) = coordinator(view(3, own, &[other], latest), 3 + u32::from(own.0), 4);
         begin((&mut reader, &mut read), key, Level::Quorum, Action::Get);
         world.deliver(&mut reader, &mut read, &[own, other].repeat(8));
-        println!("{:?}", read.told);
-        told.extend(read.told);
+        println!("{:?}", read.reported);
+        reported.extend(read.reported);
     }
-    assert_ne!(told, ["reads 1", "reads 10"], "10 was made of 0, though 1 had been read");
+    assert_ne!(reported, ["reads 1", "reads 10"], "10 was made of 0, though 1 had been read");
 }

@@ -20,26 +20,26 @@ fn a_late_copy_of_a_write_that_was_handed_over() -> Vec<String> {
     let stage = Stage::holding(changed_cell(400, b"0"));
     let [n0, n1, n2] = replicas();
     println!("an increment: accepted at n0 and n1, which promise the next ballot");
-    let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
-    increment(&mut proposer, &mut told, KEY);
-    stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n1]);
+    let (mut proposer, mut reported) = coordinator(view(n0, &[n0, n1]), 2, 0);
+    increment(&mut proposer, &mut reported, KEY);
+    stage.deliver(&mut proposer, &mut reported, &[n0, n1, n0, n1]);
     println!("a put of 100, of a later clock: n0 and n1 have promised, n2's copy is late");
     let (mut writer, mut written) = coordinator(view(FAR, &[n0, n1, n2]), 3, 50);
     begin((&mut writer, &mut written), KEY, Level::Quorum, put(b"100"));
     let late = written.sent.iter().find(|(to, _)| *to == n2).expect("it is sent to all").1.clone();
     stage.deliver(&mut writer, &mut written, &[n0, n1]);
-    stage.hand_on((&mut writer, &mut written), n0, (&mut proposer, &mut told));
-    stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n1]);
-    stage.hand_on((&mut writer, &mut written), n0, (&mut proposer, &mut told));
-    assert_eq!(written.told, ["written"]);
+    stage.hand_on((&mut writer, &mut written), n0, (&mut proposer, &mut reported));
+    stage.deliver(&mut proposer, &mut reported, &[n0, n1, n0, n1]);
+    stage.hand_on((&mut writer, &mut written), n0, (&mut proposer, &mut reported));
+    assert_eq!(written.reported, ["written"]);
     println!("a put of 200, of a clock between the two; then the late copy");
     let (mut other, mut done) = coordinator(view(FAR, &[n0, n1]), 4, 10);
     begin((&mut other, &mut done), KEY, Level::Quorum, put(b"200"));
     stage.deliver(&mut other, &mut done, &[n0, n1]);
-    stage.hand_on((&mut other, &mut done), n0, (&mut proposer, &mut told));
-    stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n1]);
-    stage.hand_on((&mut other, &mut done), n0, (&mut proposer, &mut told));
-    assert_eq!(done.told, ["written"]);
+    stage.hand_on((&mut other, &mut done), n0, (&mut proposer, &mut reported));
+    stage.deliver(&mut proposer, &mut reported, &[n0, n1, n0, n1]);
+    stage.hand_on((&mut other, &mut done), n0, (&mut proposer, &mut reported));
+    assert_eq!(done.reported, ["written"]);
     stage.serve(n2, &late);
     stage.read(view(n2, &[n1]), KEY, LATER_MS)
 }
@@ -66,23 +66,23 @@ fn a_write_below_a_ballot_and_a_later_write() -> Vec<String> {
     begin((&mut writer, &mut written), KEY, Level::Quorum, put(b"100"));
     stage.deliver(&mut writer, &mut written, &[n0, n1, n0]);
     println!("an increment: promised by n1 and n2, accepted at n1");
-    let (mut proposer, mut told) = coordinator(view(n2, &[n1, n2]), 3, 50);
-    increment(&mut proposer, &mut told, KEY);
-    stage.deliver(&mut proposer, &mut told, &[n1, n2, n1]);
+    let (mut proposer, mut reported) = coordinator(view(n2, &[n1, n2]), 3, 50);
+    increment(&mut proposer, &mut reported, KEY);
+    stage.deliver(&mut proposer, &mut reported, &[n1, n2, n1]);
     println!("a put of 7, of a later clock, is applied at n1");
     let (mut later, mut later_sink) = coordinator(view(FAR, &all), 4, 100);
     begin((&mut later, &mut later_sink), KEY, Level::Quorum, put(b"7"));
     stage.deliver(&mut later, &mut later_sink, &[n1]);
     println!("the put of 100 reaches n1, then n2 accepts the increment");
     stage.deliver(&mut writer, &mut written, &[n1]);
-    stage.deliver(&mut proposer, &mut told, &[n2]);
-    assert_eq!(told.told, ["told 1"]);
+    stage.deliver(&mut proposer, &mut reported, &[n2]);
+    assert_eq!(reported.reported, ["told 1"]);
     println!("the put of 100 reaches n2, and is proposed if it is not done");
     stage.deliver(&mut writer, &mut written, &[n2]);
-    stage.hand_on((&mut writer, &mut written), n0, (&mut proposer, &mut told));
-    stage.deliver(&mut proposer, &mut told, &[n1, n2].repeat(4));
-    stage.hand_on((&mut writer, &mut written), n0, (&mut proposer, &mut told));
-    [written.told, stage.read(view(n0, &[n2]), KEY, 110)].concat()
+    stage.hand_on((&mut writer, &mut written), n0, (&mut proposer, &mut reported));
+    stage.deliver(&mut proposer, &mut reported, &[n1, n2].repeat(4));
+    stage.hand_on((&mut writer, &mut written), n0, (&mut proposer, &mut reported));
+    [written.reported, stage.read(view(n0, &[n2]), KEY, 110)].concat()
 }
 
 #[test]
@@ -114,10 +114,10 @@ fn a_write_that_is_overtaken_in_both_rounds_is_done_after_two() {
     let (mut writer, mut written) = coordinator(view(FAR, &all), 2, 0);
     begin((&mut writer, &mut written), KEY, Level::Quorum, put(b"1"));
     stage.deliver(&mut writer, &mut written, &[n0, n1]);
-    assert!(written.told.is_empty(), "the first version may be below what was done before it");
+    assert!(written.reported.is_empty(), "the first version may be below what was done before it");
     overtake(40, b"4");
     stage.deliver(&mut writer, &mut written, &[n0, n1]);
-    assert_eq!(written.told, ["written"]);
+    assert_eq!(written.reported, ["written"]);
 }
 
 /// The only replica of a key applies a write, and its response is lost when the epoch changes. The value is read, then
@@ -141,8 +141,8 @@ fn a_write_that_is_refused_in_the_next_epoch() -> Vec<String> {
     stage.store(n0).memory().set_bytes_max(Some(stage.store(n0).memory().used_bytes()));
     writer.adopt(Arc::new(view(2)), &mut written);
     stage.deliver(&mut writer, &mut written, &[n0, n0]);
-    assert!(other_sink.told[0].starts_with("reads 111"));
-    written.told
+    assert!(other_sink.reported[0].starts_with("reads 111"));
+    written.reported
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn a_write_that_runs_out_of_time() -> Vec<String> {
     begin((&mut writer, &mut written), KEY, Level::Quorum, put(b"100"));
     stage.deliver(&mut writer, &mut written, &[n0]);
     writer.handle_timeout(Timestamp(5_000_000_000), &mut written);
-    [written.told, stage.read(view(n0, &[n1]), KEY, 10)].concat()
+    [written.reported, stage.read(view(n0, &[n1]), KEY, 10)].concat()
 }
 
 #[test]
@@ -176,18 +176,18 @@ fn puts_are_refused_everywhere_once_one_was_applied_where_there_was_room() {
     let [n0, n1, n2] = replicas();
     [n1, n2].iter().for_each(|node| stage.store(*node).memory().set_bytes_max(Some(100)));
     let (mut writer, mut written) = coordinator(view(FAR, &[n0, n1, n2]), 2, 0);
-    let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1, n2]), 3, 0);
+    let (mut proposer, mut reported) = coordinator(view(n0, &[n0, n1, n2]), 3, 0);
     for value in [&b"1"[..], b"2"] {
         begin((&mut writer, &mut written), KEY, Level::Quorum, put(&value.repeat(200)));
         stage.deliver(&mut writer, &mut written, &[n0, n1, n2]);
-        stage.hand_on((&mut writer, &mut written), n0, (&mut proposer, &mut told));
-        stage.deliver(&mut proposer, &mut told, &[n0, n1, n2]);
-        stage.hand_on((&mut writer, &mut written), n0, (&mut proposer, &mut told));
+        stage.hand_on((&mut writer, &mut written), n0, (&mut proposer, &mut reported));
+        stage.deliver(&mut proposer, &mut reported, &[n0, n1, n2]);
+        stage.hand_on((&mut writer, &mut written), n0, (&mut proposer, &mut reported));
     }
-    assert_eq!(written.told, ["unknown", "refused"]);
+    assert_eq!(written.reported, ["unknown", "refused"]);
     begin((&mut writer, &mut written), b"another", Level::One, put(&[b'3'; 200]));
     stage.deliver(&mut writer, &mut written, &[n0, n1, n2]);
-    assert_eq!(written.told[2], "written", "one is enough");
+    assert_eq!(written.reported[2], "written", "one is enough");
 }
 
 /// A put of 200 bytes in a cache that evicts for at most `evicted_bytes_max`. The replicas at the places `full` have no
@@ -207,8 +207,8 @@ fn a_put_in_a_cache(
         full.iter().for_each(|&place| stage.store(all[place]).memory().set_bytes_max(limit));
         writer.handle_timeout(Timestamp(1 + ms * 1_000_000), &mut written);
         stage.deliver(&mut writer, &mut written, &[all[1], all[2], all[0]]);
-        if let Some(told) = written.told.pop() {
-            return (told, ms);
+        if let Some(reported) = written.reported.pop() {
+            return (reported, ms);
         }
     }
     panic!("it has no outcome");
@@ -228,8 +228,8 @@ fn a_put_waits_for_the_replicas_of_a_cache_that_it_needs_and_not_until_its_deadl
         (Level::Quorum, &[1, 2], 1_000, never, ("refused", 760)),
         (Level::Quorum, &[1, 2], 100, 100, ("refused", 0)),
     ] {
-        let (told, ms) = a_put_in_a_cache(level, full, evicted_bytes_max, room_at_ms);
-        assert_eq!((told.as_str(), ms), outcome, "at {level:?}, with {full:?} full");
+        let (reported, ms) = a_put_in_a_cache(level, full, evicted_bytes_max, room_at_ms);
+        assert_eq!((reported.as_str(), ms), outcome, "at {level:?}, with {full:?} full");
     }
 }
 
@@ -245,7 +245,7 @@ fn a_put_in_a_cache_asks_a_full_replica_again_while_another_is_silent() {
     stage.store(n1).memory().set_bytes_max(None);
     writer.handle_timeout(Timestamp(20_000_000), &mut written);
     stage.deliver(&mut writer, &mut written, &[n1, n0]);
-    assert_eq!(written.told, ["written"]);
+    assert_eq!(written.reported, ["written"]);
 }
 
 /// A put at `all` in a cache meets a ballot, and is proposed. Each replica has no memory until its time in
@@ -253,9 +253,9 @@ fn a_put_in_a_cache_asks_a_full_replica_again_while_another_is_silent() {
 fn a_proposed_put_in_a_cache(room_at_ms: [u64; 3]) -> (String, u64) {
     let (stage, all) = (Stage::new(3), replicas());
     stage.put(&all, KEY, changed_cell(400, b"0"));
-    let (mut proposer, mut told) = coordinator(view(all[0], &all), 3, 50);
-    increment(&mut proposer, &mut told, KEY);
-    stage.deliver(&mut proposer, &mut told, &all.repeat(3));
+    let (mut proposer, mut reported) = coordinator(view(all[0], &all), 3, 50);
+    increment(&mut proposer, &mut reported, KEY);
+    stage.deliver(&mut proposer, &mut reported, &all.repeat(3));
     let (mut writer, mut written) = coordinator(view(FAR, &all), 2, 0);
     writer.set_evicted_bytes_max(Some(1 << 20));
     proposer.set_evicted_bytes_max(Some(1 << 20));
@@ -266,14 +266,14 @@ fn a_proposed_put_in_a_cache(room_at_ms: [u64; 3]) -> (String, u64) {
         }
         let now = Timestamp(1 + ms * 1_000_000);
         writer.handle_timeout(now, &mut written);
-        proposer.handle_timeout(now, &mut told);
+        proposer.handle_timeout(now, &mut reported);
         for _ in 0..4 {
             stage.deliver(&mut writer, &mut written, &all);
-            stage.hand_on((&mut writer, &mut written), all[0], (&mut proposer, &mut told));
-            stage.deliver(&mut proposer, &mut told, &all);
+            stage.hand_on((&mut writer, &mut written), all[0], (&mut proposer, &mut reported));
+            stage.deliver(&mut proposer, &mut reported, &all);
         }
-        if let Some(outcome) = written.told.pop() {
-            assert_eq!(told.wanted_bytes, 2_000, "the proposer's replica evicts for it");
+        if let Some(outcome) = written.reported.pop() {
+            assert_eq!(reported.wanted_bytes, 2_000, "the proposer's replica evicts for it");
             return (outcome, ms);
         }
     }
@@ -295,9 +295,9 @@ fn a_proposed_put_waits_for_the_replicas_of_a_cache_and_not_until_its_deadline()
 fn a_removal_that_is_handed_over_tells_what_it_had_removed() {
     let stage = Stage::holding(cell(400, b"5"));
     let [n0, n1, n2] = replicas();
-    let (mut proposer, mut told) = coordinator(view(n1, &[n1, n2]), 2, 50);
-    increment(&mut proposer, &mut told, KEY);
-    stage.deliver(&mut proposer, &mut told, &[n1, n2]);
+    let (mut proposer, mut reported) = coordinator(view(n1, &[n1, n2]), 2, 50);
+    increment(&mut proposer, &mut reported, KEY);
+    stage.deliver(&mut proposer, &mut reported, &[n1, n2]);
     let (mut writer, mut written) = coordinator(view(FAR, &[n0, n1, n2]), 3, 0);
     begin((&mut writer, &mut written), KEY, Level::Quorum, Action::Remove);
     stage.deliver(&mut writer, &mut written, &[n0, n1, n2]);
@@ -305,5 +305,5 @@ fn a_removal_that_is_handed_over_tells_what_it_had_removed() {
     stage.hand_on((&mut writer, &mut written), n0, (&mut other, &mut sink));
     stage.deliver(&mut other, &mut sink, &[n0, n1, n2, n0, n1, n2]);
     stage.hand_on((&mut writer, &mut written), n0, (&mut other, &mut sink));
-    assert_eq!(written.told, ["Ok(Removed { existed: true })"]);
+    assert_eq!(written.reported, ["Ok(Removed { existed: true })"]);
 }

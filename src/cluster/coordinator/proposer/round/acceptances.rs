@@ -44,7 +44,7 @@ pub(super) struct Acceptances {
     pub(super) decided_on: Option<Rank>,
     /// Replicas that lack that cell.
     pub(super) lacking: Set,
-    /// Whether the round sends a patch, and until the round ends the series with that patch.
+    /// Whether the round sends a patch, and until the round ends the chain with that patch.
     pub(super) is_patched: bool,
     pub(super) patch: Bytes,
     /// Replicas that lack the base of the patch, and were asked again with all that they need.
@@ -160,7 +160,7 @@ impl Proposer {
         self.acceptances.held_back = self.acceptances.held_back.filter(|&last| last != place);
         if self.acceptances.tells == Some(place) {
             self.round.pending.insert(place);
-            self.acceptances.copies.note_sent(place);
+            self.acceptances.copies.record_sent(place);
             return self.leave(env);
         }
         let Some(decided_on) = self.acceptances.decided_on.filter(|_| self.acceptances.is_patched) else {
@@ -327,7 +327,7 @@ impl Proposer {
         self.evaluated.reply = replies.first;
         self.round.before = self.round.number;
         self.ride(next, promised_by, env);
-        self.note_chosen();
+        self.record_chosen();
         if !self.acceptances.is_patched {
             self.catch_up(asked, env);
         }

@@ -50,10 +50,16 @@ impl Proposer {
         }
     }
 
-    /// Notes what an answer to any round says about the cell of a replica.
-    pub(super) fn note_lag(&mut self, place: usize, round: u32, result: &ReplicaResult<'_>, now: Timestamp) {
+    /// Records what an answer to any round says about the cell of a replica.
+    pub(super) fn record_lag(
+        &mut self,
+        place: usize,
+        round: u32,
+        result: &ReplicaResult<'_>,
+        now: Timestamp,
+    ) {
         let Some(lag) = self.lags.get_mut(place) else { return };
-        lag.note(round, result, now);
+        lag.record(round, result, now);
         let lags = &self.lags;
         self.history.drop_unneeded(|round| lags.iter().any(|lag| lag.needs(round)));
     }
@@ -75,14 +81,14 @@ impl Proposer {
 
     /// Records that these replicas have promised a ballot without holding the chosen cell. If that is a fresh write,
     /// they will refuse its copy. They get it in the same version, because a new one would fail the watches of the key.
-    pub(super) fn note_overtaken<O>(&mut self, behind: Set, env: &Env<'_, O>) {
+    pub(super) fn record_overtaken<O>(&mut self, behind: Set, env: &Env<'_, O>) {
         if !behind.is_empty() && self.chosen.is_some_and(|chosen| self.is_fresh(chosen, env)) {
             behind.iter().for_each(|place| self.fall_behind(place, None));
         }
     }
 
     /// Records that a majority holds the present cell.
-    pub(super) fn note_chosen(&mut self) {
+    pub(super) fn record_chosen(&mut self) {
         self.chosen = self.base.filter(|base| matches!(base.kind, Kind::Value { .. } | Kind::Tombstone));
         self.succession.chosen = self.chosen;
     }
@@ -107,9 +113,17 @@ impl Proposer {
                 continue;
             }
             let round = env.next_round();
-            self.begin_transfer(place, round, cell, missed.as_ref().map(|(_, series)| series.len()), env);
+            self.begin_transfer(
+                place,
+                round,
+                cell,
+                missed.as_ref().map(|(_, patch_chain)| patch_chain.len()),
+                env,
+            );
             let task = match &missed {
-                Some((base, series)) => ReplicaTask::CatchUp { base: Some(*base), cell: cell.with(series) },
+                Some((base, patch_chain)) => {
+                    ReplicaTask::CatchUp { base: Some(*base), cell: cell.with(patch_chain) }
+                }
                 None => {
                     self.value.announce_shareable(env.out);
                     ReplicaTask::CatchUp { base: None, cell: cell.with(self.value.bytes()) }
@@ -132,25 +146,26 @@ impl Proposer {
         self.lags[place].prolong(env.now.after(env.config.timeout), is_under_way);
     }
 
-    /// The version that a replica holds and the series of patches that makes `cell` of it, if the history has them.
+    /// The version that a replica holds and the chain of patches that makes `cell` of it, if the history has them.
     fn missed(&self, place: usize, cell: Summary) -> Option<(Version, Vec<u8>)> {
         let base = self.lags.get(place)?.base()?;
-        Some((base, self.history.series(base, cell.rank.version)?))
+        Some((base, self.history.patch_chain(base, cell.rank.version)?))
     }
 
-    /// Records a transfer of a series of so many bytes, or of the present value.
+    /// Records a transfer of a chain of so many bytes, or of the present value.
     fn begin_transfer<O>(
         &mut self,
         place: usize,
         round: u32,
         cell: Summary,
-        series_bytes: Option<usize>,
+        patch_chain_bytes: Option<usize>,
         env: &mut Env<'_, O>,
     ) {
-        let (is_whole, is_acceptance) = (series_bytes.is_none(), round == self.round.number);
+        let (is_whole, is_acceptance) = (patch_chain_bytes.is_none(), round == self.round.number);
         env.counts.catch_ups_whole += u64::from(is_whole);
         env.counts.catch_ups_by_patches += u64::from(!is_whole);
-        let until = env.now.after(env.config.timeout_for(series_bytes.unwrap_or(self.value.bytes().len())));
+        let until =
+            env.now.after(env.config.timeout_for(patch_chain_bytes.unwrap_or(self.value.bytes().len())));
         self.lags[place].begin(Transfer { round, cell, is_whole, is_acceptance, until });
     }
 
@@ -179,15 +194,16 @@ impl Proposer {
             if missed.is_none() && !self.hold_patched(env) {
                 continue;
             }
-            let series_bytes = missed.as_ref().map(|(_, series)| series.len());
-            self.begin_transfer(place, self.round.number, cell, series_bytes, env);
-            self.extend(series_bytes.unwrap_or(self.value.bytes().len()), env);
+            let patch_chain_bytes = missed.as_ref().map(|(_, patch_chain)| patch_chain.len());
+            self.begin_transfer(place, self.round.number, cell, patch_chain_bytes, env);
+            self.extend(patch_chain_bytes.unwrap_or(self.value.bytes().len()), env);
             self.acceptances.supplied.insert(place);
             self.acceptances.never.remove(place);
             self.acceptances.refused.remove(place);
             match missed {
-                Some((base, series)) => {
-                    let task = ReplicaTask::Patch { base, cell: cell.with(&series), next: self.next.ballot };
+                Some((base, patch_chain)) => {
+                    let task =
+                        ReplicaTask::Patch { base, cell: cell.with(&patch_chain), next: self.next.ballot };
                     self.send(place, task, env);
                 }
                 None => self.send_whole(place, env),

@@ -16,13 +16,13 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    pub(super) fn note_sent(&mut self, place: usize) {
+    pub(super) fn record_sent(&mut self, place: usize) {
         seeded_bug!(RepeatedRoundProvesNothing => self.is_in_doubt |= self.open[place] > 0);
         self.open[place] += 1;
         seeded_bug!(LaterCopyCountsAsFirst => self.open[place] = 1);
     }
 
-    pub(super) fn note_answer(&mut self, place: usize, result: &ReplicaResult<'_>) {
+    pub(super) fn record_answer(&mut self, place: usize, result: &ReplicaResult<'_>) {
         // A replica that holds the version below a promise may have accepted it.
         let is_held = matches!(result, ReplicaResult::Superseded { what: Supersession::Held, .. });
         seeded_bug!(HeldCountsAsRefused => let is_held = false);
@@ -37,7 +37,7 @@ impl Copies {
     }
 
     /// Records that the answers of a replica will not arrive.
-    pub(super) const fn note_link_lost(&mut self, place: usize) {
+    pub(super) const fn record_link_lost(&mut self, place: usize) {
         self.is_in_doubt |= self.open[place] > 0;
     }
 

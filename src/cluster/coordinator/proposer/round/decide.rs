@@ -79,7 +79,7 @@ impl Proposer {
         };
         replies.built_on = top.filter(|top| !top.is_ballot());
         if !matches!(self.round.opening, Opening::Promised) && reported == 0 {
-            env.note_decision(decided == CellAction::Keep);
+            env.record_decision(decided == CellAction::Keep);
         }
         match decided {
             // Only the local replica has the lock for sure, and it may have missed its removal.
@@ -113,7 +113,7 @@ impl Proposer {
                 self.reply(&mut RoundReplies { built_on: None, ..replies }, env);
             }
             _ if reported > 0 && !told => {
-                self.note_chosen();
+                self.record_chosen();
                 self.reply(&mut replies, env);
                 if let Opening::Recalled { given, over, .. } = opening {
                     self.next =
@@ -129,9 +129,9 @@ impl Proposer {
             }
             Opening::Prepared => {
                 let (ballot, promised) = (self.round.ballot, self.with_ample_room());
-                self.note_chosen();
-                self.note_if_fetched(env);
-                self.note_overtaken(self.promises.given.without(self.promises.newest.holders), env);
+                self.record_chosen();
+                self.record_if_fetched(env);
+                self.record_overtaken(self.promises.given.without(self.promises.newest.holders), env);
                 self.reply(&mut replies, env);
                 // The promised ballot can be used for the next change.
                 self.ride(Some(ballot), promised, env);
@@ -216,12 +216,12 @@ impl Proposer {
             self.evaluated.is_edited &= matches!(decided, CellAction::Store(Kind::Value { .. }));
             // Only edits of the stored value can become a patch.
             if !(self.is_large() && current.is_some() && (made.kind.is_none() || edits.is_some())) {
-                self.evaluated.make_whole(input.view().parts().0);
+                self.evaluated.make_contiguous(input.view().parts().0);
             }
             let waits = matches!(decided, CellAction::Wait { .. } | CellAction::Large);
             if place == 0 && decided == CellAction::Large {
                 self.value.announce_shareable(env.out);
-                env.out.evaluate_aside(
+                env.out.evaluate_offloaded(
                     OperationId::Proposal { slot: env.slot, round: self.round.number },
                     &input,
                 );
@@ -348,7 +348,7 @@ impl Proposer {
         if live.is_none() {
             self.add_expiry(&mut replies);
         }
-        self.note_if_fetched(env);
+        self.record_if_fetched(env);
         let sent = self.advance_value(live, new, env);
         self.base = Some(Summary { rank: Rank { version: self.round.ballot, expired: false }, kind });
         seeded_bug!(LastRoundRemembered => self.attempts.clear());
@@ -424,7 +424,7 @@ impl Proposer {
     /// Becomes idle: the forwarding node has replied to its client.
     pub(super) fn drop_replied<O: Effects>(&mut self, replies: &RoundReplies, env: &mut Env<'_, O>) {
         self.announce(replies, env);
-        replies.built_on.into_iter().for_each(|version| self.note_built_on(version, env));
+        replies.built_on.into_iter().for_each(|version| self.record_built_on(version, env));
         self.phase = Phase::Idle;
         let Some(front) = self.take(0) else { return };
         env.out.emit(Effect::Forget { client: front.client });
@@ -444,7 +444,7 @@ impl Proposer {
         } else {
             self.reply_to_others(replies, env);
         }
-        replies.built_on.into_iter().for_each(|version| self.note_built_on(version, env));
+        replies.built_on.into_iter().for_each(|version| self.record_built_on(version, env));
     }
 
     /// Replies to a read, or to the changes of a round.

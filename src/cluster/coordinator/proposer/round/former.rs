@@ -50,7 +50,7 @@ impl Proposer {
         self.former.take_if(|former| !is_open || last != Some(former.version));
         let Some(former) = self.former.as_mut().filter(|former| former.round == round) else { return false };
         let Some(place) = former.replicas.place_of(from) else { return false };
-        former.copies.note_answer(place, result);
+        former.copies.record_answer(place, result);
         if let ReplicaResult::Accepted { .. } = result {
             former.given.insert(place);
         }

@@ -14,7 +14,7 @@ struct KeptPatch {
     version: Version,
     /// The round that asked replicas to accept it.
     round: u32,
-    /// A series of one patch.
+    /// A chain of one patch.
     patch: Bytes,
 }
 
@@ -59,8 +59,8 @@ impl PatchHistory {
         self.entries.iter().rfind(|entry| entry.round == round).map(|entry| entry.base)
     }
 
-    /// The series of patches that makes `version` from `base`, if all of them are here.
-    pub(super) fn series(&self, base: Version, version: Version) -> Option<Vec<u8>> {
+    /// The chain of patches that makes `version` from `base`, if all of them are here.
+    pub(super) fn patch_chain(&self, base: Version, version: Version) -> Option<Vec<u8>> {
         let first = self.entries.binary_search_by_key(&base, |entry| entry.base).ok()?;
         let last = self.entries.binary_search_by_key(&version, |entry| entry.version).ok()?;
         let entries = (first <= last).then(|| self.entries.range(first..=last))?;
@@ -100,19 +100,20 @@ mod tests {
         for (base, new) in [(1, 2), (2, 3), (3, 4), (3, 5), (5, 6)] {
             history.push(version(base), version(new), new.into(), vec![new].into());
         }
-        let series = |history: &PatchHistory, base, new| history.series(version(base), version(new));
+        let patch_chain =
+            |history: &PatchHistory, base, new| history.patch_chain(version(base), version(new));
         assert_eq!(
-            (series(&history, 1, 6), series(&history, 2, 5)),
+            (patch_chain(&history, 1, 6), patch_chain(&history, 2, 5)),
             (Some(vec![2, 3, 5, 6]), Some(vec![3, 5]))
         );
         for (base, new) in [(0, 6), (4, 6), (1, 4), (5, 5), (5, 3)] {
-            assert_eq!(series(&history, base, new), None, "{base} to {new}");
+            assert_eq!(patch_chain(&history, base, new), None, "{base} to {new}");
         }
         history.drop_unneeded(|round| round > 2);
-        assert_eq!((series(&history, 1, 6), series(&history, 2, 6)), (None, Some(vec![3, 5, 6])));
+        assert_eq!((patch_chain(&history, 1, 6), patch_chain(&history, 2, 6)), (None, Some(vec![3, 5, 6])));
         history.shorten_to(history.bytes() - 1);
-        assert_eq!((series(&history, 2, 6), series(&history, 3, 6)), (None, Some(vec![5, 6])));
+        assert_eq!((patch_chain(&history, 2, 6), patch_chain(&history, 3, 6)), (None, Some(vec![5, 6])));
         history.push(version(7), version(8), 8, vec![8].into());
-        assert_eq!((series(&history, 5, 8), history.bytes()), (None, size_of::<KeptPatch>() + 1));
+        assert_eq!((patch_chain(&history, 5, 8), history.bytes()), (None, size_of::<KeptPatch>() + 1));
     }
 }

@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn each_round_invariant_is_checked() {
-        let told = |change: fn(&mut Proposer)| {
+        let reported = |change: fn(&mut Proposer)| {
             let mut proposer = Proposer::new(OperationContext::of_three().replicas);
             (proposer.phase, proposer.round.ballot, proposer.base) = (Phase::Accepting, ballot(7), holds(7));
             (proposer.promises.given, proposer.acceptances.asked) = (Set::first(3), Set::first(2));
@@ -96,18 +96,18 @@ mod tests {
             change(&mut proposer);
             proposer.first_violation().unwrap_or("nothing")
         };
-        let told = [
-            told(|proposer| proposer.round.parked.insert(1)),
-            told(|proposer| proposer.round.pending.insert(3)),
-            told(|proposer| proposer.acceptances.given.insert(3)),
-            told(|proposer| proposer.acceptances.supplied.insert(3)),
-            told(|proposer| proposer.acceptances.given.insert(2)),
-            told(|proposer| proposer.promises.whole.insert(0)),
-            told(|proposer| proposer.round.ballot.writer = WriterId(1)),
-            told(|proposer| proposer.base = holds(8)),
-            told(|proposer| proposer.base = holds(6)),
-            told(|proposer| proposer.next.ballot = Some(ballot(7))),
-            told(|proposer| {
+        let reported = [
+            reported(|proposer| proposer.round.parked.insert(1)),
+            reported(|proposer| proposer.round.pending.insert(3)),
+            reported(|proposer| proposer.acceptances.given.insert(3)),
+            reported(|proposer| proposer.acceptances.supplied.insert(3)),
+            reported(|proposer| proposer.acceptances.given.insert(2)),
+            reported(|proposer| proposer.promises.whole.insert(0)),
+            reported(|proposer| proposer.round.ballot.writer = WriterId(1)),
+            reported(|proposer| proposer.base = holds(8)),
+            reported(|proposer| proposer.base = holds(6)),
+            reported(|proposer| proposer.next.ballot = Some(ballot(7))),
+            reported(|proposer| {
                 let attempt = |stamp| AcceptAttempt {
                     version: ballot(stamp),
                     replies: RoundReplies::default(),
@@ -118,7 +118,7 @@ mod tests {
             }),
         ];
         assert_eq!(
-            told,
+            reported,
             [
                 "a replica that will be asked again is not awaited",
                 "only replicas of the key are asked",

@@ -52,7 +52,7 @@ pub(super) struct Succession {
     pub(super) sent: Vec<OwedPatches>,
 }
 
-/// A series of patches that leads from `base` to `version`.
+/// A chain of patches that leads from `base` to `version`.
 pub(super) struct OwedPatches {
     pub(super) to: NodeNumber,
     pub(super) round: u32,
@@ -132,7 +132,7 @@ impl Lag {
 
     /// Uses its answer to any round. Short messages overtake a long transfer, so the replica refuses the patches that
     /// are sent meanwhile. It stays behind then, and gets those in the next transfer, which is shorter.
-    pub(super) fn note(&mut self, round: u32, result: &ReplicaResult<'_>, now: Timestamp) {
+    pub(super) fn record(&mut self, round: u32, result: &ReplicaResult<'_>, now: Timestamp) {
         if is_before(round, self.since) {
             return;
         }

@@ -90,7 +90,7 @@ impl Proposer {
             ReplicaResult::Promised(Promise { summary, room, .. }) if self.phase == Phase::Idle => {
                 let has = summary.map(|summary| summary.rank);
                 if has < self.chosen.map(|chosen| chosen.rank) {
-                    self.note_overtaken(Set::default().with(place), env);
+                    self.record_overtaken(Set::default().with(place), env);
                 }
                 if room.takes(ample_bytes(self.value.bytes().len()))
                     && self.next.ballot.is_some()

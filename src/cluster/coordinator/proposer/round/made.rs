@@ -60,7 +60,7 @@ impl Made {
     /// Whether it has long edits, or a whole value of more than `whole_bytes_max` bytes.
     pub(super) fn is_long(&self, whole_bytes_max: usize) -> bool {
         self.whole.len() > whole_bytes_max
-            || self.edits.as_ref().is_some_and(|edits| edits.held_bytes() >= LONG_VALUE_BYTES_MIN)
+            || self.edits.as_ref().is_some_and(|edits| edits.allocated_bytes() >= LONG_VALUE_BYTES_MIN)
     }
 
     /// Makes it the result of all changes together.

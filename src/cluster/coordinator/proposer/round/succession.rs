@@ -49,7 +49,7 @@ impl Proposer {
     }
 
     /// Records that a replica has refused the request of a round for its epoch or its ballot.
-    pub(super) fn note_refusal(&mut self, node: NodeNumber, round: u32) {
+    pub(super) fn record_refusal(&mut self, node: NodeNumber, round: u32) {
         seeded_bug!(PatchesEndWithTheEpoch => return);
         if let Some(base) = self.history.base_of(round) {
             self.succession.owe(node, base);
@@ -59,7 +59,7 @@ impl Proposer {
     /// Records which of the replicas `before` this epoch are behind, if another node proposes from now on. That node
     /// has no patches for them, and may be one of them. A replica whose version is unknown is sent the last patch, and
     /// names its version in the answer.
-    pub(super) fn note_lags_left<O>(&mut self, before: &Replicas, env: &Env<'_, O>) {
+    pub(super) fn record_lags_left<O>(&mut self, before: &Replicas, env: &Env<'_, O>) {
         seeded_bug!(LagsEndWithTheEpoch => return);
         let last = self.succession.chosen.and_then(|cell| self.history.patch_of(cell.rank.version));
         let Some((last_base, _)) = last else { return };
@@ -78,7 +78,7 @@ impl Proposer {
     /// Handles an answer if it belongs to owed patches. A replica that holds an older version than their base is owed
     /// the patches from that version on.
     #[cold]
-    pub(super) fn note_owed_answer(&mut self, from: NodeNumber, round: u32, result: &ReplicaResult<'_>) {
+    pub(super) fn record_owed_answer(&mut self, from: NodeNumber, round: u32, result: &ReplicaResult<'_>) {
         let is_answered = |sent: &OwedPatches| sent.to == from && sent.round == round;
         let Some(place) = self.succession.sent.iter().position(is_answered) else { return };
         let sent = self.succession.sent.swap_remove(place);
@@ -97,13 +97,13 @@ impl Proposer {
             let Some(cell) = self.succession.chosen.filter(|_| env.view.is_reachable(to)) else { continue };
             let lag = self.replicas.place_of(to).and_then(|place| self.lags.get(place));
             let base = lag.and_then(|lag| lag.awaited(env.now)).map_or(base, |awaited| awaited.max(base));
-            let Some(series) = self.history.series(base, cell.rank.version) else { continue };
+            let Some(patch_chain) = self.history.patch_chain(base, cell.rank.version) else { continue };
             let round = env.next_round();
             self.succession.sent.retain(|sent| sent.to != to);
             self.succession.sent.push(OwedPatches { to, round, base, version: cell.rank.version });
             let operation = OperationId::Proposal { slot: env.slot, round };
             let (epoch, task) =
-                (self.epoch, ReplicaTask::CatchUp { base: Some(base), cell: cell.with(&series) });
+                (self.epoch, ReplicaTask::CatchUp { base: Some(base), cell: cell.with(&patch_chain) });
             let request = ReplicaRequest {
                 operation,
                 epoch,

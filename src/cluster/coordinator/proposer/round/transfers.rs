@@ -68,8 +68,8 @@ impl Proposer {
             && !self.is_value_local
             && self.is_settled(env)
         {
-            self.note_chosen();
-            self.note_if_fetched(env);
+            self.record_chosen();
+            self.record_if_fetched(env);
             self.send_chosen(env);
         }
     }

@@ -11,11 +11,11 @@ use crate::coordinator::env::Env;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::patch::{PATCHED_BYTES_ABOVE, View};
 use annulus_core::types::ValueType;
-use annulus_protocol::message::peer::{Kind, Rank, Series, Summary};
+use annulus_protocol::message::peer::{Kind, PatchChain, Rank, Summary};
 
 /// How the new cell of a round is sent.
 pub(super) enum Sent {
-    /// As this series of one patch, which makes a value of so many bytes.
+    /// As this chain of one patch, which makes a value of so many bytes.
     Patch(Bytes, usize),
     /// As the present value.
     Whole,
@@ -61,7 +61,7 @@ impl Proposer {
     fn hold_made<O: Effects>(
         &mut self,
         base: Rank,
-        series: &[u8],
+        patch_chain: &[u8],
         cell: Summary,
         env: &mut Env<'_, O>,
     ) -> bool {
@@ -69,7 +69,7 @@ impl Proposer {
             return false;
         }
         let mut value = self.value.bytes().to_vec();
-        let patches = Series::decode(series).into_iter().flat_map(Series::patches);
+        let patches = PatchChain::decode(patch_chain).into_iter().flat_map(PatchChain::patches);
         patches.for_each(|patch| patch.apply(&mut value));
         self.value.share(value.into());
         (self.held, self.is_value_local) = (Some(cell.rank), false);
@@ -93,7 +93,7 @@ impl Proposer {
 
     /// Has the local replica brought up to date if a large value had to be fetched from another node, so that it is not
     /// fetched for every round.
-    pub(super) fn note_if_fetched<O>(&mut self, env: &Env<'_, O>) {
+    pub(super) fn record_if_fetched<O>(&mut self, env: &Env<'_, O>) {
         if !self.is_value_local
             && self.held.is_some()
             && self.is_large()
@@ -125,21 +125,21 @@ impl Proposer {
         }
         let (base, edits, mut buffer) = (self.value.bytes(), &self.evaluated.edits, Vec::new());
         let keeps_type = new.or(live).and_then(type_of) == live.and_then(type_of);
-        let is_rewritten = edits.held_bytes() > LONG_VALUE_BYTES_MIN.max(edits.value_bytes() / 2);
+        let is_rewritten = edits.allocated_bytes() > LONG_VALUE_BYTES_MIN.max(edits.value_bytes() / 2);
         let patch = if keeps_type && !is_rewritten {
             View::new(base, Some(edits)).as_patch(&mut buffer)
         } else {
             None
         };
-        let sent =
-            patch.map_or(Sent::Whole, |patch| Sent::Patch(Series::encode(patch).into(), patch.new_bytes()));
+        let sent = patch
+            .map_or(Sent::Whole, |patch| Sent::Patch(PatchChain::encode(patch).into(), patch.new_bytes()));
         // A read is answered with the string when the round has ended.
         let is_read = self.queue.front().is_some_and(|front| !front.changes())
             && !live.is_some_and(Kind::is_collection);
         if matches!(sent, Sent::Patch(..)) && is_local && !is_read {
             self.release_value(env);
         } else if new.is_some() {
-            self.evaluated.make_whole(base);
+            self.evaluated.make_contiguous(base);
             self.value.take(&mut self.evaluated);
         }
         self.evaluated.drop_edits(env.config.spare_bytes_max);

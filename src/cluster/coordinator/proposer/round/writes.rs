@@ -62,7 +62,7 @@ fn sort_by_kind(requests: &mut [Change]) {
 
 impl Proposer {
     /// Remembers the plain write on which a successful round was based, as long as that may be handed over.
-    pub(super) fn note_built_on<O>(&mut self, version: Version, env: &Env<'_, O>) {
+    pub(super) fn record_built_on<O>(&mut self, version: Version, env: &Env<'_, O>) {
         let kept_for = env.config.timeout + EXTENSION_MAX + env.config.drift_max;
         seeded_bug!(ExtendedWriteForgotten => let kept_for = kept_for - EXTENSION_MAX);
         let is_over = |version: &Version| version.stamp.wall().after(kept_for) < env.clock.wall();
@@ -145,7 +145,7 @@ impl Proposer {
 
     /// Makes the last attempt count as prepared once a majority has accepted it, or has reported nothing above it to a
     /// later round. Both show what a replica held after its writes had arrived.
-    pub(super) fn note_nothing_above(&mut self, place: usize, round: u32, result: &ReplicaResult<'_>) {
+    pub(super) fn record_nothing_above(&mut self, place: usize, round: u32, result: &ReplicaResult<'_>) {
         seeded_bug!(LaterAnswersPrepareNothing => return);
         let Some(AcceptAttempt { version, is_prepared, shown: Some(shown), .. }) = self.attempts.last_mut()
         else {

@@ -24,7 +24,7 @@ fn mirror() -> Topology {
     for (name, process_id) in [("a", 1), ("b", 2), ("c", 3)] {
         join(&mut topology, &join_request(name, process_id)).unwrap();
     }
-    (1..=3).for_each(|node| report(&mut topology, node, Standing::Forgetful, 0));
+    (1..=3).for_each(|node| report(&mut topology, node, Standing::Recovering, 0));
     topology.apply(&TopologyChange::Mirror(MirrorChange::Opened { term: 1 })).unwrap();
     assert_eq!(state(&topology).primary_node(), Some(NodeNumber(1)));
     topology
@@ -36,10 +36,10 @@ fn a_member_that_is_given_up_is_neither_awaited_nor_chosen_and_the_loss_is_count
     assert!(!topology.has(&give_up));
     topology.apply(&give_up).unwrap();
     assert_eq!((state(&topology).term, state(&topology).primary), (2, None), "its term has ended");
-    report(&mut topology, 2, Standing::Forgetful, 0);
+    report(&mut topology, 2, Standing::Recovering, 0);
     topology.apply(&give_up).unwrap();
     assert!(!topology.has(&give_up), "a live member has not reported");
-    report(&mut topology, 3, Standing::Forgetful, 0);
+    report(&mut topology, 3, Standing::Recovering, 0);
     // It has died just after its report.
     let mut reported = topology.clone();
     let last = state(&reported).reports[&NodeNumber(2)];
@@ -84,7 +84,7 @@ fn the_last_node_of_a_mirror_becomes_its_only_member() {
     topology.nodes.retain(|node, _| node.0 == 2);
     topology.skip_terms(100);
     assert_eq!(topology.fault(), None);
-    report(&mut topology, 2, Standing::Whole, 7);
+    report(&mut topology, 2, Standing::InSync, 7);
     assert_eq!((state(&topology).primary_node(), state(&topology).term), (Some(NodeNumber(2)), 102));
 }
 
@@ -98,12 +98,12 @@ fn toggle(topology: &mut Topology, node: u16) {
 fn one_whole_member_of_two_has_every_committed_group() {
     let mut topology = mirror();
     toggle(&mut topology, 3);
-    (1..=2).for_each(|node| report(&mut topology, node, Standing::Whole, 7));
+    (1..=2).for_each(|node| report(&mut topology, node, Standing::InSync, 7));
     topology.apply(&TopologyChange::Mirror(MirrorChange::Opened { term: 2 })).unwrap();
     let seal = MirrorChange::Seal { term: 2, succession: Succession::default(), toggles: None };
     topology.apply(&TopologyChange::Mirror(seal)).unwrap();
-    report(&mut topology, 1, Standing::Forgetful, 0);
-    report(&mut topology, 2, Standing::Whole, 8);
+    report(&mut topology, 1, Standing::Recovering, 0);
+    report(&mut topology, 2, Standing::InSync, 8);
     assert_eq!((state(&topology).primary_node(), topology.losses), (Some(NodeNumber(2)), 0));
 }
 
@@ -112,10 +112,10 @@ fn a_departure_that_has_not_opened_is_undone_before_a_loss_is_accepted() {
     let mut topology = mirror();
     for _ in 0..2 {
         toggle(&mut topology, 3);
-        report(&mut topology, 1, Standing::Forgetful, 0);
-        report(&mut topology, 2, Standing::Whole, 7);
+        report(&mut topology, 1, Standing::Recovering, 0);
+        report(&mut topology, 2, Standing::InSync, 7);
         assert_eq!(state(&topology).primary, None);
     }
-    report(&mut topology, 3, Standing::Whole, 8);
+    report(&mut topology, 3, Standing::InSync, 8);
     assert_eq!((state(&topology).primary_node(), topology.losses), (Some(NodeNumber(3)), 0));
 }

@@ -107,7 +107,7 @@ fn commit_for_over_a_minute(cluster: &Rc<Cluster>) -> Verdict {
 fn no_timeout_closes_a_client_whose_reply_waits_for_its_commit() {
     Scenario(mirror(Durability::None), commit_for_over_a_minute)
         .holds()
-        .finds(SeededBug::HeldReplyTimesOut, DISTURBED);
+        .finds(SeededBug::PendingReplyTimesOut, DISTURBED);
 }
 
 /// The queue of the network is so long that each lease has ended when it is granted.

@@ -77,7 +77,7 @@ fn restart_the_primary(cluster: &Rc<Cluster>) -> Verdict {
 fn a_primary_that_restarts_without_its_groups_neither_leads_nor_counts() {
     Scenario(mirror(Durability::None), restart_the_primary)
         .holds()
-        .finds(SeededBug::ForgetfulReports, LOST)
+        .finds(SeededBug::RecoveringReports, LOST)
         .finds(SeededBug::RestartedCounts, LOST)
         .finds(SeededBug::ActsBeforeJoined, LOST);
 }
@@ -121,5 +121,5 @@ fn lose_the_primary_while_catching_up(cluster: &Rc<Cluster>) -> Verdict {
 fn a_member_that_has_lost_power_counts_only_when_it_has_caught_up() {
     Scenario(mirror(Durability::Interval), lose_the_primary_while_catching_up)
         .holds()
-        .finds(SeededBug::WholeBeforeCaughtUp, LOST);
+        .finds(SeededBug::InSyncBeforeCaughtUp, LOST);
 }

@@ -34,7 +34,7 @@ fn no_client_learns_of_a_write_that_only_the_primary_has() {
     Scenario(mirror(Durability::None), write_and_read_alone)
         .holds()
         .finds(SeededBug::CommittedByPrimaryAlone, LOST)
-        .finds(SeededBug::UnsavedCellTold, UNDONE);
+        .finds(SeededBug::UnsavedCellReturned, UNDONE);
 }
 
 /// A write reaches a majority only two terms later. The primary of the term between has a higher position without it.
@@ -83,7 +83,7 @@ fn lose_a_passed_reply(cluster: &Rc<Cluster>) -> Verdict {
 fn a_follower_sends_no_request_again() {
     Scenario(mirror(Durability::None), lose_a_passed_reply)
         .holds()
-        .finds(SeededBug::PassedRequestRepeated, "has not run once");
+        .finds(SeededBug::ProxiedRequestRepeated, "has not run once");
 }
 
 /// Clients go on writing long values to a primary that no follower hears.

@@ -43,7 +43,7 @@ fn a_patch_that_only_one_replica_has_accepted_is_completed_in_the_next_epoch() {
         let stage = stage();
         let mut proposer = interrupt_a_patch(&stage);
         proposer.deliver_all(&replicas());
-        assert_eq!(proposer.told(), [format!(":{BUSY_VALUE_BYTES_MIN}")]);
+        assert_eq!(proposer.reported(), [format!(":{BUSY_VALUE_BYTES_MIN}")]);
         outcome(&proposer)
     };
     let [right, wrong] = ["0 whole", "1 whole"].map(|sent| ["a---", "a---", "a---", sent]);
@@ -58,7 +58,7 @@ fn a_silent_replica_that_may_have_accepted_a_patch_only_delays_the_change() {
         proposer.coordinator.handle_timeout(Timestamp(now_ms * MS), &mut proposer.node);
         proposer.deliver_all(&replicas()[..2]);
     }
-    assert_eq!(proposer.told(), [format!(":{BUSY_VALUE_BYTES_MIN}")]);
+    assert_eq!(proposer.reported(), [format!(":{BUSY_VALUE_BYTES_MIN}")]);
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn the_next_proposer_gets_a_patch_whose_acceptances_arrive_in_the_next_epoch() {
         for (node, answer) in answers {
             proposer.answer(node, &answer);
         }
-        assert_eq!(proposer.told(), [format!(":{BUSY_VALUE_BYTES_MIN}")]);
+        assert_eq!(proposer.reported(), [format!(":{BUSY_VALUE_BYTES_MIN}")]);
         proposer.deliver_all(&replicas());
         outcome(&proposer)
     };

@@ -35,7 +35,7 @@ impl Effects for Node<'_> {
     fn emit(&mut self, effect: Effect<'_>) {
         match effect {
             Effect::ChangeDone { reply, .. } => {
-                self.sink.told.push(String::from_utf8_lossy(&resp_reply(reply)).trim().into());
+                self.sink.reported.push(String::from_utf8_lossy(&resp_reply(reply)).trim().into());
             }
             effect => self.sink.emit(effect),
         }
@@ -121,8 +121,8 @@ impl<'s> Proposer<'s> {
         }
     }
 
-    fn told(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.node.sink.told)
+    fn reported(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.node.sink.reported)
     }
 }
 
@@ -156,16 +156,16 @@ fn changes_of_a_large_value_share_one_patch_which_takes_one_round_trip_and_moves
     proposer.deliver(&all[..2]);
     proposer.take(all[2]).iter().skip(1).for_each(|patch| assert!(stage.serve(all[2], patch).len() < 20));
     proposer.deliver(&all[..2]);
-    assert_eq!(proposer.told(), [":100000", ":0", ":1"]);
+    assert_eq!(proposer.reported(), [":100000", ":0", ":1"]);
     assert_eq!(beginnings(&stage), ["am--"; 3], "a replica needs no request for its promise");
 
     proposer.propose("SETRANGE key 3 d");
     let lengths: Vec<usize> = proposer.node.sink.sent.iter().map(|(_, bytes)| bytes.len()).collect();
     assert!(lengths.len() == 3 && lengths.iter().all(|bytes| *bytes < 120), "{lengths:?}");
     proposer.deliver(&all);
-    assert_eq!(proposer.told(), [":100000"]);
+    assert_eq!(proposer.reported(), [":100000"]);
     proposer.run("SETNX key v", &all);
-    assert_eq!(proposer.told(), [":0"]);
+    assert_eq!(proposer.reported(), [":0"]);
     assert_eq!(
         proposer.coordinator.counts().rounds_patched,
         2,
@@ -216,7 +216,7 @@ fn a_patch_does_not_pass_a_higher_promise() {
         other.deliver(&[n2, n1]);
         one.deliver(&[n0, n1]);
         (0..6).for_each(|_| other.deliver(&[n2, n1]));
-        [one.told(), other.told()].concat()
+        [one.reported(), other.reported()].concat()
     };
     differs(with_two_proposers, &[":100001"], SeededBug::PatchPassesPromise, &[":100001"; 2]);
 }
@@ -267,7 +267,7 @@ fn a_replica_that_a_round_needs_is_sent_what_it_lacks_at_once() {
     assert!(proposer.take(n1).is_empty(), "the third replica may have the base");
     proposer.coordinator.handle_timeout(Timestamp(20_000_000), &mut proposer.node);
     proposer.deliver(&[n1]);
-    assert_eq!((proposer.told(), proposer.wholes), (vec![":100000".into()], 1));
+    assert_eq!((proposer.reported(), proposer.wholes), (vec![":100000".into()], 1));
 
     proposer.deliver(&[n2, n2]);
     proposer.run("SETRANGE key 1 b", &[n0, n1]);
@@ -276,7 +276,7 @@ fn a_replica_that_a_round_needs_is_sent_what_it_lacks_at_once() {
     proposer.take(n1);
     proposer.coordinator.link_lost(n1, &mut proposer.node);
     proposer.deliver(&[n0, n2, n2]);
-    assert_eq!(proposer.told(), [":100000"; 2]);
+    assert_eq!(proposer.reported(), [":100000"; 2]);
     assert_eq!(outcome(&proposer), ["abc-", "ab--", "abc-", "2 whole"]);
 }
 
@@ -304,7 +304,7 @@ fn a_lost_round_is_completed_without_the_value() {
     }
     all[1..].iter().for_each(|node| proposer.coordinator.link_lost(*node, &mut proposer.node));
     proposer.run("APPEND key b", &all);
-    assert_eq!((proposer.told(), proposer.wholes), (vec![":100001".into(), ":100002".into()], 0));
+    assert_eq!((proposer.reported(), proposer.wholes), (vec![":100001".into(), ":100002".into()], 0));
 }
 
 #[test]
@@ -350,7 +350,7 @@ fn a_replica_is_brought_only_to_a_cell_that_a_majority_holds() {
         one.deliver(&[n2]);
         let between = beginnings(&stage);
         other.deliver(&[n1, n2, n2]);
-        [between, beginnings(&stage), other.told()].concat()
+        [between, beginnings(&stage), other.reported()].concat()
     };
     let right = ["ab--", "a---", "a---", "ab--", "a-c-", "a-c-", ":100000"];
     assert_eq!(with_a_failed_change(), right);
@@ -372,12 +372,12 @@ fn a_change_that_keeps_the_value_is_not_answered_from_earlier_promises() {
         one.deliver(&[n0]);
         let promise = stage.serve(n1, &one.take(n1)[0]);
         other.run("GETSET key short", &[n2, n1]);
-        other.told();
+        other.reported();
         other.run("PEXPIRE key -1", &[n2, n1]);
         one.propose("SETNX key w");
         one.answer(n1, &promise);
         (0..4).for_each(|_| one.deliver(&[n0, n1]));
-        [other.told(), one.told()].concat()
+        [other.reported(), one.reported()].concat()
     };
     differs(with_a_late_promise, &[":1", ":0", ":1"], SeededBug::LateReadCombined, &[":1", ":0", ":0"]);
 }

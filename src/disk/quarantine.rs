@@ -21,13 +21,13 @@ pub(super) const OUTDATED: &str = "outdated";
 impl Directory {
     /// Links all files into the directory `name` beside this one, or into `name-2`, `name-3`, … if that has other
     /// files. Returns a path that can be inspected like a `--data-dir`.
-    pub(super) fn keep_aside(&self, name: &str) -> io::Result<PathBuf> {
-        let (mut aside, mut number) = (self.path().with_file_name(name), 1);
-        while !has_only_links(&aside.join(VALUES), self.path())? {
+    pub(super) fn quarantine(&self, name: &str) -> io::Result<PathBuf> {
+        let (mut quarantine, mut number) = (self.path().with_file_name(name), 1);
+        while !has_only_links(&quarantine.join(VALUES), self.path())? {
             number += 1;
-            aside.set_file_name(format!("{name}-{number}"));
+            quarantine.set_file_name(format!("{name}-{number}"));
         }
-        link(names_in(self.path())?, self.path(), &aside.join(VALUES)).map(|()| aside)
+        link(names_in(self.path())?, self.path(), &quarantine.join(VALUES)).map(|()| quarantine)
     }
 
     /// Keeps the files, with their marks, until the next [`validate`](Self::validate).

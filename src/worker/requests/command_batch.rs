@@ -1,14 +1,14 @@
 //! Runs the commands on collections that a client has pipelined as one program. They share the setup of a program and
 //! the record in the commit log, and those of one key its lock and the copies of its pages.
 //!
-//! Invariant: no client can tell that from running them one by one. So a series has no key on which a client is
+//! Invariant: no client can tell that from running them one by one. So a command batch has no key on which a client is
 //! blocked, and one that meets a limit or a key lock has changed nothing, and leaves its requests to run alone. If
-//! only a shard is taken, it first tries again in a few later turns.
+//! only a shard is locked, it first tries again in a few later turns.
 
 use crate::config::program::TRIES_ON_WORKER_MAX;
-use crate::config::turn::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_MEET_ONE_IN};
-use crate::config::work::STEPS_PER_TAKEN_SHARD;
-use crate::local::programs::run_series;
+use crate::config::turn::{BATCHED_COMMANDS_MAX, COMMAND_BATCH_BYTES_MAX, COMMAND_BATCH_MEET_ONE_IN};
+use crate::config::work::STEPS_PER_LOCKED_SHARD;
+use crate::local::programs::run_command_batch;
 use crate::push::channels::task::ChannelTask;
 use crate::requests::batch::{Kind, Pipeline, Request};
 use crate::requests::dispatch::time_request;
@@ -28,15 +28,15 @@ use annulus_shared::session::Session;
 use annulus_shared::statistics::slow_log::excerpt;
 use annulus_store::Access;
 
-/// What has become of the requests that could form a series.
-pub(super) enum Series {
+/// What has become of the requests that could form a command batch.
+pub(super) enum BatchOutcome {
     /// So many have run, and have become this task.
     Ran(usize, Option<Box<Spawn>>),
     /// They stay in the input until this task has ended.
     Waits(Box<Spawn>),
 }
 
-/// The task of a series that has found a shard taken. It lets one turn pass.
+/// The task of a command batch that has found a shard locked. It lets one turn pass.
 #[derive(Default)]
 struct ShardWait {
     has_yielded: bool,
@@ -52,28 +52,30 @@ impl Task<Features> for ShardWait {
     }
 }
 
-impl Series {
+impl BatchOutcome {
     #[cold]
     fn waits() -> Self {
         Self::Waits(Spawn::new(ShardWait::default()))
     }
 }
 
-/// The command of a request that may be a part of a series.
+/// The command of a request that may be a part of a command batch.
 fn command_of(request: &Request) -> Option<CommandId> {
     let Kind::Command(id) = request.kind else { return None };
     let words = request.end_argument - request.first_argument;
-    Some(id).filter(|id| request.may_join_series && entry(*id).fits(words))
+    Some(id).filter(|id| request.may_join_command_batch && entry(*id).fits(words))
 }
 
-/// Whether a series may lock so many keys. Other workers must rarely meet them with their own.
+/// Whether a command batch may lock so many keys. Other workers must rarely meet them with their own.
 fn may_lock(shared: &Shared, keys: usize) -> bool {
-    keys == 1 || keys * keys * (shared.mailboxes.len() - 1) * SERIES_MEET_ONE_IN <= shared.store.shard_count()
+    keys == 1
+        || keys * keys * (shared.mailboxes.len() - 1) * COMMAND_BATCH_MEET_ONE_IN
+            <= shared.store.shard_count()
 }
 
 impl Pipeline<'_> {
-    /// The series that begins with the admitted request at this index, if there is one. None of its commands changes
-    /// the session, so all can be admitted before the first one runs.
+    /// The command batch that begins with the admitted request at this index, if there is one. None of its commands
+    /// changes the session, so all can be admitted before the first one runs.
     fn series_at(&self, worker: &WorkerContext, session: &Session, index: usize) -> Option<&[Request]> {
         if index < self.alone_until.get() || worker.times_all {
             return None;
@@ -86,59 +88,66 @@ impl Pipeline<'_> {
             bytes += arguments.iter().map(|argument| argument.copied_bytes()).sum::<usize>();
             keys += usize::from(last.replace(hash) != Some(hash));
             let is_awaited = shared.waiters.may_wait_for(hash);
-            seeded_bug!(SeriesPassesBlockedClients => let is_awaited = false);
-            seeded_bug!(SeriesLooksAtOneKey => let is_awaited = is_awaited && keys == 1);
+            seeded_bug!(BatchPassesBlockedClients => let is_awaited = false);
+            seeded_bug!(BatchLooksAtOneKey => let is_awaited = is_awaited && keys == 1);
             let is_admitted =
                 || request.start == requests[0].start || self.is_admitted_at_once(session, request);
-            bytes <= SERIES_BYTES_MAX && !is_awaited && may_lock(shared, keys) && is_admitted()
+            bytes <= COMMAND_BATCH_BYTES_MAX && !is_awaited && may_lock(shared, keys) && is_admitted()
         };
-        let count = requests.iter().take(SERIES_COMMANDS_MAX).take_while(is_part).count();
+        let count = requests.iter().take(BATCHED_COMMANDS_MAX).take_while(is_part).count();
         (count > 1).then(|| &requests[..count])
     }
 
-    /// Runs the series of a plain session that begins at this index. Returns `None` if its requests must run alone.
+    /// Runs the command batch of a plain session that begins at this index. Returns `None` if its requests must run
+    /// alone.
     #[inline(never)]
-    pub(super) fn run_series(
+    pub(super) fn run_command_batch(
         &self,
         worker: &mut WorkerContext,
         session: &mut Session,
         output: &mut Output,
         index: usize,
-    ) -> Option<Series> {
-        let series = self.series_at(worker, session, index)?;
-        self.alone_until.set(index + series.len());
-        let may_wait = u32::from(session.series_tries) < TRIES_ON_WORKER_MAX;
-        // However many clients wait for a taken shard, their tries end with the budget of the turn.
-        if may_wait && session.series_tries > 0 && worker.budget.is_spent() {
-            session.series_tries += 1;
-            return Some(Series::waits());
+    ) -> Option<BatchOutcome> {
+        let command_batch = self.series_at(worker, session, index)?;
+        self.alone_until.set(index + command_batch.len());
+        let may_wait = u32::from(session.command_batch_tries) < TRIES_ON_WORKER_MAX;
+        // However many clients wait for a locked shard, their tries end with the budget of the turn.
+        if may_wait && session.command_batch_tries > 0 && worker.budget.is_spent() {
+            session.command_batch_tries += 1;
+            return Some(BatchOutcome::waits());
         }
-        let (started, first) = (worker.time.now(), &series[0]);
+        let (started, first) = (worker.time.now(), &command_batch[0]);
         let operation = |request: &Request| command_of(request).expect("it is a part of a series").0;
-        let commands = series.iter().map(|request| self.arguments(request));
-        let hashes = series.iter().filter_map(|request| request.hash);
+        let commands = command_batch.iter().map(|request| self.arguments(request));
+        let hashes = command_batch.iter().filter_map(|request| request.hash);
         let only_reads =
-            series.iter().filter_map(command_of).all(|id| access_of(entry(id)) == Access::Shared);
+            command_batch.iter().filter_map(command_of).all(|id| access_of(entry(id)) == Access::Shared);
         let access = if only_reads { Access::Shared } else { Access::Exclusive };
-        let result =
-            run_series(worker, session, (hashes, commands), access, output, |worker, number, error| {
-                worker.recorder.error_reply(ErrorKind::State, Some(operation(&series[number])), error);
-            });
-        // Alone, each request would meet the taken shard too, and make a commit of its own.
+        let result = run_command_batch(
+            worker,
+            session,
+            (hashes, commands),
+            access,
+            output,
+            |worker, number, error| {
+                worker.recorder.error_reply(ErrorKind::State, Some(operation(&command_batch[number])), error);
+            },
+        );
+        // Alone, each request would meet the locked shard too, and make a commit of its own.
         let waits = matches!(result, Err(Stop::Retry(Obstacle::SHARD))) && may_wait;
-        seeded_bug!(TakenShardEndsSeries => let waits = false);
-        session.series_tries = if waits { session.series_tries + 1 } else { 0 };
+        seeded_bug!(LockedShardEndsBatch => let waits = false);
+        session.command_batch_tries = if waits { session.command_batch_tries + 1 } else { 0 };
         if result.is_err() {
-            worker.budget.charge(if waits { STEPS_PER_TAKEN_SHARD } else { 0 });
-            return waits.then(Series::waits);
+            worker.budget.charge(if waits { STEPS_PER_LOCKED_SHARD } else { 0 });
+            return waits.then(BatchOutcome::waits);
         }
-        series.iter().for_each(|request| worker.recorder.count(operation(request)));
-        // A series is small work, so a slow one has waited, as its first request would have.
+        command_batch.iter().for_each(|request| worker.recorder.count(operation(request)));
+        // A command batch is small work, so a slow one has waited, as its first request would have.
         let words = || excerpt(&self.arguments(first));
         let spent_us = time_request(worker, session, operation(first), started, words) / 1000;
         log_if_slow(worker, session, operation(first), spent_us, words);
-        Some(Series::Ran(
-            series.len(),
+        Some(BatchOutcome::Ran(
+            command_batch.len(),
             worker.room_after_program().map(|query| Spawn::new(ChannelTask::new(query))),
         ))
     }

@@ -10,10 +10,10 @@ use crate::patch::{Draft, Edits, Patch};
 
 /// One or more well-formed patches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Series<'a>(&'a [u8]);
+pub struct PatchChain<'a>(&'a [u8]);
 
-impl<'a> Series<'a> {
-    /// Returns the bytes of a series with one patch. Such bytes can be concatenated.
+impl<'a> PatchChain<'a> {
+    /// Returns the bytes of a chain with one patch. Such bytes can be concatenated.
     ///
     /// # Panics
     /// If the patch has 4 GiB or more.
@@ -23,7 +23,7 @@ impl<'a> Series<'a> {
         [&length.to_le_bytes(), patch.bytes()].concat()
     }
 
-    /// The series in these bytes; `None` if they are malformed.
+    /// The chain in these bytes; `None` if they are malformed.
     #[must_use]
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         let mut rest = split(bytes)?.1;
@@ -76,14 +76,17 @@ mod tests {
                 draft.resize(random.usize(..300));
                 draft.write(random.usize(..300), &[random.u8(..3); 40][..random.usize(..40)]);
                 let patch = edits.patch(&value, &mut buffer);
-                bytes.extend(Series::encode(patch));
+                bytes.extend(PatchChain::encode(patch));
                 patch.apply(&mut value);
             }
-            let (series, mut joined) = (Series::decode(&bytes).unwrap(), first.clone());
-            assert_eq!(series.join(&[&first[..], b"x"].concat(), &mut buffer), None, "seed {seed}");
-            series.join(&first, &mut buffer).unwrap().apply(&mut joined);
+            let (patch_chain, mut joined) = (PatchChain::decode(&bytes).unwrap(), first.clone());
+            assert_eq!(patch_chain.join(&[&first[..], b"x"].concat(), &mut buffer), None, "seed {seed}");
+            patch_chain.join(&first, &mut buffer).unwrap().apply(&mut joined);
             assert_eq!(joined, value, "seed {seed}");
-            assert_eq!((Series::decode(&bytes[..bytes.len() - 1]), Series::decode(&[])), (None, None));
+            assert_eq!(
+                (PatchChain::decode(&bytes[..bytes.len() - 1]), PatchChain::decode(&[])),
+                (None, None)
+            );
         }
     }
 }

@@ -56,7 +56,7 @@ fn write_a_full_cache(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_full_cache_takes_all_writes_although_shards_are_taken() {
-    Scenario(cache(), write_a_full_cache).holds().finds(SeededBug::TakenShardRefusesWrite, REFUSED);
+    Scenario(cache(), write_a_full_cache).holds().finds(SeededBug::LockedShardRefusesWrite, REFUSED);
 }
 
 fn let_keys_expire(cluster: &Rc<Cluster>) -> Verdict {

@@ -1,4 +1,4 @@
-//! The commands, scripts and blocks that have joined the lane of a connection: they take effect in their order, and
+//! The commands, scripts and blocks that have joined the batch of a connection: they take effect in their order, and
 //! share programs.
 //!
 //! Invariant: a connection has one such program in progress. It is made of the next commands, and each of them gets its
@@ -13,14 +13,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::clients::local_reads::LocalReads;
-use crate::config::program::{SERIES_ACROSS_KEYS_LEAST, SERIES_ACROSS_KEYS_MIN};
+use crate::config::program::{COMMAND_BATCH_ACROSS_KEYS_LEAST, COMMAND_BATCH_ACROSS_KEYS_MIN};
 use crate::coordinating::operations::Operations;
 use crate::operation::reply_to::ReplyTo;
 use annulus_command::CommandError;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
-use annulus_program::config::program::{SERIES_SCRIPTS_MAX, SLOW_GROUP_PARTS};
+use annulus_program::config::program::{BATCHED_SCRIPTS_MAX, SLOW_GROUP_PARTS};
 use annulus_program::evaluate::SLOW_GROUP;
 use annulus_program::{Effect, Microseconds, Outcome, Program, Setting};
 use annulus_protocol::codec::resp::reply::array_head;
@@ -30,13 +30,13 @@ use annulus_protocol::metrics::ErrorKind;
 use annulus_store::Store;
 
 /// So many commands in a row with the same key, or the same replicas, are worth a round of their own.
-pub(super) const FEW_ALIKE: usize = SERIES_ACROSS_KEYS_MIN / 4;
+pub(super) const FEW_ALIKE: usize = COMMAND_BATCH_ACROSS_KEYS_MIN / 4;
 
 /// The result of a command.
-type Ran = Result<Outcome, CommandError>;
+type CommandResult = Result<Outcome, CommandError>;
 
-/// A command of a series.
-pub(super) struct SeriesCommand {
+/// A command of a command batch.
+pub(super) struct BatchedCommand {
     /// The command as a program of its own. One that runs alone has given that away.
     pub(super) program: Program,
     pub(super) reply_to: ReplyTo,
@@ -51,7 +51,7 @@ pub(super) struct SeriesCommand {
     pub(super) group_max: usize,
 }
 
-impl SeriesCommand {
+impl BatchedCommand {
     /// Its key, if it reads one and does nothing else.
     pub(super) fn read_key(&self) -> Option<(&[u8], KeyHash)> {
         self.key.as_ref().filter(|_| self.reads).map(|(hash, key)| (&key[..], *hash))
@@ -60,8 +60,8 @@ impl SeriesCommand {
 
 /// The commands of one connection, the oldest first.
 #[derive(Default)]
-pub(super) struct CommandSeries {
-    pub(super) commands: VecDeque<SeriesCommand>,
+pub(super) struct CommandBatch {
+    pub(super) commands: VecDeque<BatchedCommand>,
     /// Number of those in progress.
     pub(super) running: usize,
     /// Number of those that are left to their proposers, because a local cell was not confirmed.
@@ -69,7 +69,7 @@ pub(super) struct CommandSeries {
     pub(super) local_reads: LocalReads,
 }
 
-impl CommandSeries {
+impl CommandBatch {
     /// Begins the next commands, and returns their program with the destination of the first reply. Its time is `now`,
     /// because they may have waited long. They are a transaction if that saves at least `runs_min` programs.
     fn begin_next(
@@ -82,7 +82,7 @@ impl CommandSeries {
             self.running == 0,
             "a connection has one program in progress"
         )]));
-        let SeriesCommand { program: first, reply_to, key, group_max, .. } = self.commands.front()?;
+        let BatchedCommand { program: first, reply_to, key, group_max, .. } = self.commands.front()?;
         seeded_bug!(ScriptKeepsEarlyTime => let now = first.setting.now);
         // Those without exactly one key are transactions anyway.
         let alike = self.commands.iter().take_while(|other| other.key == *key);
@@ -93,10 +93,10 @@ impl CommandSeries {
         // A program is judged by one revision of the user's rules, at one level, and is in the samples of monitors
         // as a whole.
         let (judged, mut scripts) = ((&first.user, first.setting.level, first.setting.lot), 0);
-        let fits = |other: &&SeriesCommand| {
+        let fits = |other: &&BatchedCommand| {
             let fits = (&other.program.user, other.program.setting.level, other.program.setting.lot)
                 == judged
-                && scripts < SERIES_SCRIPTS_MAX;
+                && scripts < BATCHED_SCRIPTS_MAX;
             scripts += usize::from(fits && other.is_script);
             fits
         };
@@ -110,7 +110,7 @@ impl CommandSeries {
             return Some((only, reply_to));
         }
         let mut all = Program { user: first.user.clone(), ..Program::default() };
-        for SeriesCommand { program, .. } in self.commands.iter().take(self.running) {
+        for BatchedCommand { program, .. } in self.commands.iter().take(self.running) {
             if !all.commands.is_empty() {
                 all.commands.push([]);
             }
@@ -126,20 +126,20 @@ impl CommandSeries {
     /// arrives only as text.
     fn divide(&mut self, commands: usize, error: &[u8]) {
         let was_slow = error.trim_ascii_end().ends_with(SLOW_GROUP.to_string().as_bytes());
-        seeded_bug!(SlowSeriesRunsOneByOne => let was_slow = false);
+        seeded_bug!(SlowBatchRunsOneByOne => let was_slow = false);
         let group_max = if was_slow { commands.div_ceil(SLOW_GROUP_PARTS) } else { 1 };
         self.commands.iter_mut().take(commands).for_each(|command| command.group_max = group_max);
     }
 
     /// Passes the results of the commands in progress to `reply`, unless they must run again.
-    fn end(&mut self, result: Ran, mut reply: impl FnMut(ReplyTo, Ran)) {
+    fn end(&mut self, result: CommandResult, mut reply: impl FnMut(ReplyTo, CommandResult)) {
         let running = std::mem::take(&mut self.running);
         assert_invariants(first_violation!([
             (running > 0, "a result belongs to commands in progress"),
             (running <= self.commands.len(), "a command stays in its series until it has its reply"),
         ]));
-        let mut reply_to_next = |mut result: Ran| {
-            let SeriesCommand { program, reply_to, .. } = self.commands.pop_front()?;
+        let mut reply_to_next = |mut result: CommandResult| {
+            let BatchedCommand { program, reply_to, .. } = self.commands.pop_front()?;
             if let (Ok(outcome), true) = (&mut result, program.setting.is_block) {
                 let mut head = Vec::new();
                 array_head(&mut head, program.commands.len());
@@ -179,29 +179,34 @@ impl CommandSeries {
     }
 }
 
-/// The series of a worker's connections, by their sessions.
+/// The command batches of a worker's connections, by their sessions.
 #[derive(Default)]
-pub(super) struct AllSeries {
-    series: BTreeMap<u64, CommandSeries>,
+pub(super) struct CommandBatches {
+    command_batch: BTreeMap<u64, CommandBatch>,
     /// The sessions whose next commands are to begin. That waits for the end of the turn, so that more can join them.
     due: Vec<u64>,
     microseconds: Microseconds,
 }
 
-impl AllSeries {
+impl CommandBatches {
     /// Whether the last command of a connection has not begun, and has the key with this hash.
     pub(super) fn takes_along(&self, session: u64, hash: KeyHash) -> bool {
-        let waiting = self.series.get(&session).filter(|series| series.commands.len() > series.running);
-        waiting.and_then(|series| series.commands.back()?.key.as_ref()).is_some_and(|key| key.0 == hash)
+        let waiting = self
+            .command_batch
+            .get(&session)
+            .filter(|command_batch| command_batch.commands.len() > command_batch.running);
+        waiting
+            .and_then(|command_batch| command_batch.commands.back()?.key.as_ref())
+            .is_some_and(|key| key.0 == hash)
     }
 
     /// Adds a command.
-    pub(super) fn add(&mut self, command: SeriesCommand) {
-        let series = self.series.entry(command.reply_to.client.session).or_insert_with(|| {
+    pub(super) fn add(&mut self, command: BatchedCommand) {
+        let command_batch = self.command_batch.entry(command.reply_to.client.session).or_insert_with(|| {
             self.due.push(command.reply_to.client.session);
-            CommandSeries::default()
+            CommandBatch::default()
         });
-        series.commands.push_back(command);
+        command_batch.commands.push_back(command);
     }
 
     /// Whether [`begin_due`](Self::begin_due) has something to do.
@@ -219,35 +224,41 @@ impl AllSeries {
     ) -> Vec<(Program, ReplyTo)> {
         let mut compared = std::mem::take(&mut operations.outbox.compared);
         for (session, place, agrees) in compared.drain(..) {
-            let series = self.series.get_mut(&session).expect("it waits for the comparison");
-            if series.note_compared(place, agrees) {
-                series.end_local_reads(operations, store, &is_late);
+            let command_batch = self.command_batch.get_mut(&session).expect("it waits for the comparison");
+            if command_batch.record_compared(place, agrees) {
+                command_batch.end_local_reads(operations, store, &is_late);
                 self.due.push(session);
             }
         }
         operations.outbox.compared = compared;
         let (mut programs, now) = (Vec::new(), WallTime(operations.outbox.turn.wall_ms));
         // A transaction saves round trips, but takes three times the work. On a busy worker it must save more.
-        let runs_min = self.series.len().clamp(SERIES_ACROSS_KEYS_LEAST, SERIES_ACROSS_KEYS_MIN);
+        let runs_min =
+            self.command_batch.len().clamp(COMMAND_BATCH_ACROSS_KEYS_LEAST, COMMAND_BATCH_ACROSS_KEYS_MIN);
         for session in self.due.drain(..) {
-            let series = self.series.get_mut(&session).expect("a series is due once");
-            if series.commands.is_empty() {
-                self.series.remove(&session);
-            } else if !series.begin_local_reads(session, operations, store) {
-                programs.extend(series.begin_next(runs_min, now, &mut self.microseconds));
+            let command_batch = self.command_batch.get_mut(&session).expect("a series is due once");
+            if command_batch.commands.is_empty() {
+                self.command_batch.remove(&session);
+            } else if !command_batch.begin_local_reads(session, operations, store) {
+                programs.extend(command_batch.begin_next(runs_min, now, &mut self.microseconds));
             }
         }
         programs
     }
 
-    /// Passes the result of a program to `reply`, divided among its commands if it belongs to a series.
-    pub(super) fn end(&mut self, reply_to: ReplyTo, result: Ran, mut reply: impl FnMut(ReplyTo, Ran)) {
-        let Some(series) = self.series.get_mut(&reply_to.client.session) else {
+    /// Passes the result of a program to `reply`, divided among its commands if it belongs to a command batch.
+    pub(super) fn end(
+        &mut self,
+        reply_to: ReplyTo,
+        result: CommandResult,
+        mut reply: impl FnMut(ReplyTo, CommandResult),
+    ) {
+        let Some(command_batch) = self.command_batch.get_mut(&reply_to.client.session) else {
             return reply(reply_to, result);
         };
-        series.end(result, reply);
-        if series.commands.is_empty() {
-            self.series.remove(&reply_to.client.session);
+        command_batch.end(result, reply);
+        if command_batch.commands.is_empty() {
+            self.command_batch.remove(&reply_to.client.session);
         } else {
             self.due.push(reply_to.client.session);
         }

@@ -1,6 +1,6 @@
-//! The socket of a trunk, and the handles through which the connections of its worker use their circuits.
+//! The socket of a mux link, and the handles through which the connections of its worker use their mux streams.
 //!
-//! Invariant: a worker reads a trunk at the start of a turn and writes it at the end, so all clients of a turn share
+//! Invariant: a worker reads a mux link at the start of a turn and writes it at the end, so all clients of a turn share
 //! two system calls, unless they have many bytes. [`Multiplexer`] decides what may be sent.
 
 use std::cell::{Cell, RefCell, RefMut};
@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use socket2::SockRef;
 
-use annulus_cluster::config::passing::TRUNK_READ_BYTES;
+use annulus_cluster::config::proxy::MUX_LINK_READ_BYTES;
 use annulus_cluster::link::{Breach, Multiplexer};
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::{Event, real};
-use annulus_protocol::codec::trunk::{CircuitId, TrunkFrame};
+use annulus_protocol::codec::mux_link::{MuxFrame, MuxStreamId};
 use annulus_reactor::net::stream::{Read, Stream};
 use annulus_reactor::net::tap::Tap;
 use annulus_reactor::net::transport::{self, VirtualSocket};
@@ -25,7 +25,7 @@ struct Socket {
     is_congested: bool,
     /// Whether its sending direction is closed.
     is_finished: bool,
-    /// Why a write has failed. What has arrived is read before the trunk ends for that.
+    /// Why a write has failed. What has arrived is read before the mux link ends for that.
     failure: Option<io::Error>,
 }
 
@@ -49,7 +49,7 @@ impl Socket {
     }
 }
 
-/// What a trunk shares with its circuits, which may outlive it.
+/// What a mux link shares with its mux streams, which may outlive it.
 struct Common {
     socket: RefCell<Socket>,
     multiplexer: RefCell<Multiplexer>,
@@ -57,8 +57,8 @@ struct Common {
     leased_until: Cell<Timestamp>,
 }
 
-/// One end of a trunk.
-pub struct TrunkEnd {
+/// One end of a mux link.
+pub struct MuxLinkEnd {
     common: Rc<Common>,
     /// Received bytes that were not decoded.
     pub input: Vec<u8>,
@@ -69,14 +69,14 @@ pub struct TrunkEnd {
     read_closed: bool,
 }
 
-impl TrunkEnd {
+impl MuxLinkEnd {
     pub fn new(stream: Stream) -> Self {
         let socket = RefCell::new(Socket { stream, is_congested: false, is_finished: false, failure: None });
         // A short reply would otherwise wait behind megabytes of other clients in the kernel.
         #[cfg(target_os = "linux")]
         if let Some(socket) = real(socket.borrow_mut().stream.socket()) {
             let _ = SockRef::from(socket)
-                .set_tcp_notsent_lowat(annulus_cluster::config::passing::TRUNK_UNSENT_BYTES_MAX);
+                .set_tcp_notsent_lowat(annulus_cluster::config::proxy::MUX_LINK_UNSENT_BYTES_MAX);
         }
         let common =
             Rc::new(Common { socket, multiplexer: RefCell::default(), leased_until: Cell::default() });
@@ -87,36 +87,36 @@ impl TrunkEnd {
         self.common.multiplexer.borrow_mut()
     }
 
-    pub fn send(&self, frame: &TrunkFrame<'_>) {
+    pub fn send(&self, frame: &MuxFrame<'_>) {
         self.multiplexer().send(frame);
     }
 
-    pub fn open(&self, owner: usize) -> Box<Circuit> {
-        self.circuit(self.multiplexer().open(owner))
+    pub fn open(&self, owner: usize) -> Box<MuxStream> {
+        self.mux_stream(self.multiplexer().open(owner))
     }
 
-    /// Opens a circuit for a session that a primary has handed back.
-    pub fn resume(&self, owner: usize) -> Box<Circuit> {
-        self.circuit(self.multiplexer().open_with(owner, TrunkFrame::Resume))
+    /// Opens a mux stream for a session that a primary has handed back.
+    pub fn resume(&self, owner: usize) -> Box<MuxStream> {
+        self.mux_stream(self.multiplexer().open_with(owner, MuxFrame::Resume))
     }
 
-    pub fn accept(&self, id: CircuitId, owner: usize) -> Result<Box<Circuit>, Breach> {
-        self.multiplexer().accept(id, owner).map(|()| self.circuit(id))
+    pub fn accept(&self, id: MuxStreamId, owner: usize) -> Result<Box<MuxStream>, Breach> {
+        self.multiplexer().accept(id, owner).map(|()| self.mux_stream(id))
     }
 
-    fn circuit(&self, id: CircuitId) -> Box<Circuit> {
-        Box::new(Circuit { common: Rc::clone(&self.common), id, tap: None })
+    fn mux_stream(&self, id: MuxStreamId) -> Box<MuxStream> {
+        Box::new(MuxStream { common: Rc::clone(&self.common), id, tap: None })
     }
 
-    pub fn carries(&self, circuit: &Circuit) -> bool {
-        Rc::ptr_eq(&self.common, &circuit.common)
+    pub fn carries(&self, mux_stream: &MuxStream) -> bool {
+        Rc::ptr_eq(&self.common, &mux_stream.common)
     }
 
     pub fn set_lease(&self, until: Timestamp) {
         self.common.leased_until.set(until);
     }
 
-    pub fn note(&mut self, event: &Event) {
+    pub fn on_event(&mut self, event: &Event) {
         self.readable |= event.is_readable() || event.is_error();
         self.read_closed |= event.is_read_closed();
         self.common.socket.borrow_mut().is_congested = false;
@@ -134,8 +134,8 @@ impl TrunkEnd {
     pub fn receive(&mut self, now: Timestamp) -> io::Result<()> {
         let mut socket = self.common.socket.borrow_mut();
         self.readable |= socket.failure.is_some();
-        self.input.reserve_exact(TRUNK_READ_BYTES.saturating_sub(self.input.len()));
-        while self.readable && self.input.len() < TRUNK_READ_BYTES {
+        self.input.reserve_exact(MUX_LINK_READ_BYTES.saturating_sub(self.input.len()));
+        while self.readable && self.input.len() < MUX_LINK_READ_BYTES {
             match socket.stream.receive(&mut self.input) {
                 Ok(Read { bytes: 0, .. }) => return Err(ErrorKind::UnexpectedEof.into()),
                 Ok(Read { is_full, .. }) => {
@@ -171,8 +171,8 @@ impl TrunkEnd {
         }
     }
 
-    /// Ends the trunk, and has the kernel drop what it could not deliver. Otherwise the end of a partition would bring
-    /// the primary the requests of clients that were closed long before.
+    /// Ends the mux link, and has the kernel drop what it could not deliver. Otherwise the end of a partition would
+    /// bring the primary the requests of clients that were closed long before.
     pub fn abandon(self) {
         if let Some(socket) = real(self.common.socket.borrow_mut().stream.socket()) {
             let _ = SockRef::from(socket).set_linger(Some(Duration::ZERO));
@@ -180,8 +180,8 @@ impl TrunkEnd {
     }
 }
 
-impl Drop for TrunkEnd {
-    /// A circuit whose client reads slowly keeps the socket, but the other end must not wait for that.
+impl Drop for MuxLinkEnd {
+    /// A mux stream whose client reads slowly keeps the socket, but the other end must not wait for that.
     fn drop(&mut self) {
         if Rc::strong_count(&self.common) > 1 {
             let _ = self.common.socket.borrow_mut().stream.shut_down();
@@ -189,19 +189,19 @@ impl Drop for TrunkEnd {
     }
 }
 
-/// One client's share of a trunk. It behaves as a non-blocking socket, and is closed when it is dropped.
-pub struct Circuit {
+/// One client's share of a mux link. It behaves as a non-blocking socket, and is closed when it is dropped.
+pub struct MuxStream {
     common: Rc<Common>,
-    id: CircuitId,
+    id: MuxStreamId,
     tap: Option<Box<Tap>>,
 }
 
-impl VirtualSocket for Circuit {
+impl VirtualSocket for MuxStream {
     #[inline(never)]
     fn read(&mut self, space: &mut [u8]) -> io::Result<Read> {
         let read = self.common.multiplexer.borrow_mut().read(self.id, space);
         let read = read.map(|bytes| Read { bytes, is_full: bytes == space.len() });
-        self.tap.iter_mut().for_each(|tap| tap.note_read(&read));
+        self.tap.iter_mut().for_each(|tap| tap.record_read(&read));
         read
     }
 
@@ -220,8 +220,8 @@ impl VirtualSocket for Circuit {
     }
 
     #[inline(never)]
-    fn held_bytes(&self) -> usize {
-        self.common.multiplexer.borrow().held_bytes(self.id)
+    fn allocated_bytes(&self) -> usize {
+        self.common.multiplexer.borrow().allocated_bytes(self.id)
     }
 
     fn descriptor(&self) -> i32 {
@@ -233,14 +233,14 @@ impl VirtualSocket for Circuit {
     }
 }
 
-impl Circuit {
+impl MuxStream {
     /// Takes all bytes that have arrived; none at their end.
     pub fn take(&mut self) -> io::Result<Vec<u8>> {
         self.common.multiplexer.borrow_mut().take(self.id)
     }
 
-    /// Sends a frame about this circuit, behind the bytes that were written.
-    pub fn signal(&self, frame: fn(CircuitId) -> TrunkFrame<'static>) {
+    /// Sends a frame about this mux stream, behind the bytes that were written.
+    pub fn signal(&self, frame: fn(MuxStreamId) -> MuxFrame<'static>) {
         self.common.multiplexer.borrow_mut().send(&frame(self.id));
     }
 
@@ -250,11 +250,11 @@ impl Circuit {
     }
 }
 
-impl Drop for Circuit {
+impl Drop for MuxStream {
     fn drop(&mut self) {
         self.common.multiplexer.borrow_mut().close(self.id);
     }
 }
 
 /// What carries the bytes of a client.
-pub type Transport = transport::Transport<Circuit>;
+pub type Transport = transport::Transport<MuxStream>;

@@ -1,20 +1,20 @@
-//! The lease of a trunk, under which a primary hands elements to the follower's blocked clients.
+//! The lease of a mux link, under which a primary hands elements to the follower's blocked clients.
 //!
 //! Invariant: the primary counts from the sending of a probe, and the follower from its arrival and for longer. So when
 //! a follower gives up its clients for silence, the primary has ceased to serve them, and a later job is not lost.
 
-use crate::config::passing::{PROBE_INTERVAL, TRUNK_LEASE, TRUNK_LEASE_WAIT};
+use crate::config::proxy::{MUX_LINK_LEASE, MUX_LINK_LEASE_WAIT, PROBE_INTERVAL};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 
 /// The primary's side.
 #[derive(Default)]
-pub struct HeldLease {
+pub struct PrimaryLease {
     probed_at: Option<Timestamp>,
     until: Timestamp,
 }
 
-impl HeldLease {
+impl PrimaryLease {
     /// Returns whether a probe is to be sent now.
     pub fn poll_probe(&mut self, now: Timestamp) -> bool {
         let is_due = self.probed_at.is_none_or(|at| now >= at.after(PROBE_INTERVAL));
@@ -27,7 +27,7 @@ impl HeldLease {
     /// Handles the answer to the probe that was `sent` then.
     pub fn handle_grant(&mut self, sent: Timestamp) {
         if Some(sent) <= self.probed_at {
-            self.until = sent.after(TRUNK_LEASE);
+            self.until = sent.after(MUX_LINK_LEASE);
         }
     }
 
@@ -49,7 +49,7 @@ impl GrantedLease {
     /// Returns whether a probe that has arrived by `now` is answered.
     pub fn handle_probe(&mut self, now: Timestamp) -> bool {
         if !self.is_withdrawn {
-            self.until = now.after(TRUNK_LEASE_WAIT);
+            self.until = now.after(MUX_LINK_LEASE_WAIT);
         }
         !self.is_withdrawn
     }
@@ -68,7 +68,7 @@ impl GrantedLease {
     /// Whether the primary has no lease, and will get none.
     #[must_use]
     pub fn has_ended(&self, now: Timestamp) -> bool {
-        seeded_bug!(TrunkLeaseNotWaitedOut => return true);
+        seeded_bug!(MuxLinkLeaseNotWaitedOut => return true);
         self.is_withdrawn && now >= self.until
     }
 }
@@ -76,7 +76,7 @@ impl GrantedLease {
 #[test]
 fn a_lease_counts_from_the_probe_and_ends_before_the_follower_gives_up() {
     let at = |ms: u64| Timestamp(ms * 1_000_000);
-    let (mut held, mut granted) = (HeldLease::default(), GrantedLease::default());
+    let (mut held, mut granted) = (PrimaryLease::default(), GrantedLease::default());
     assert_eq!([100, 299, 300].map(|ms| held.poll_probe(at(ms))), [true, false, true]);
     assert!(granted.handle_probe(at(100)));
     held.handle_grant(at(100));

@@ -8,7 +8,7 @@ use super::{Writer, get, spawn_sleeper, store};
 use crate::access::accessor::Precedence;
 use crate::access::read_shards::ReadShards;
 use crate::key_locks::WouldBlock;
-use crate::{LockMode, OutOfMemory, ShardTaken, Shareable, Store};
+use crate::{LockMode, OutOfMemory, ShardWouldBlock, Shareable, Store};
 use annulus_core::config::Eviction;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::types::{WallTime, WriterId};
@@ -86,7 +86,7 @@ fn a_write_that_may_not_sleep_finds_the_shards_taken_and_is_not_refused() {
         let store = full_cache();
         let others = take_other_shards(&store);
         assert_eq!(write(&store, LockMode::Spins), Err(WouldBlock::Shard));
-        assert_eq!(store.cache().try_make_room(VALUE.len(), LockMode::Spins), Err(ShardTaken));
+        assert_eq!(store.cache().try_make_room(VALUE.len(), LockMode::Spins), Err(ShardWouldBlock));
         assert!(!is_stored(&store));
         drop(others);
         assert_eq!(write(&store, LockMode::Spins), Ok(Ok(())));
@@ -151,7 +151,7 @@ fn the_excess_over_a_lowered_limit_and_a_replicas_victim_are_found_in_taken_shar
     for find in finds {
         scope(|scope| {
             let others = take_other_shards(&store);
-            assert_eq!(store.cache().evict_excess(LockMode::Skips), Err(ShardTaken));
+            assert_eq!(store.cache().evict_excess(LockMode::Skips), Err(ShardWouldBlock));
             let finder = spawn_sleeper(scope, &store, || find(&store));
             drop(others);
             assert!(finder.join().unwrap());

@@ -1,4 +1,4 @@
-//! The thread that writes the commit log, and attends to snapshots and checks of the files.
+//! The thread that writes the commit log, and polls snapshots and checks of the files.
 //!
 //! Invariant: what arrives while a group is being written is the next group, so the cost of a sync is shared by all
 //! clients that wait for it. While the disk is full, new values are refused, and what was recorded before waits.
@@ -28,7 +28,7 @@ use annulus_store::config::durability::CROWDED_BYTES;
 use annulus_store::config::store::DOMAINS;
 
 /// The state of the thread.
-pub(super) struct Saver {
+pub(super) struct LogThread {
     shared: Arc<Shared>,
     clock: Clock,
     disk: Directory,
@@ -40,7 +40,7 @@ pub(super) struct Saver {
     scrubs: Scrubs,
 }
 
-impl Saver {
+impl LogThread {
     pub(super) fn new(shared: Arc<Shared>, clock: Clock, opened: Opened) -> Self {
         let Opened { disk, log, snapshot: manifest, .. } = opened;
         Self {
@@ -71,7 +71,7 @@ impl Saver {
             if ends && !has_saved {
                 break true;
             }
-            self.attend()?;
+            self.poll()?;
             if has_saved {
                 continue;
             }
@@ -107,14 +107,14 @@ impl Saver {
     }
 
     /// Does what is due beside the commit log.
-    fn attend(&mut self) -> io::Result<()> {
+    fn poll(&mut self) -> io::Result<()> {
         self.shared.saving.synced_group.store(self.log.writer.log().synced(), Ordering::Relaxed);
-        self.snapshots.attend_space(self.log.writer.log())?;
-        self.attend_mark()?;
+        self.snapshots.poll_space(self.log.writer.log())?;
+        self.poll_marker()?;
         let is_saving = self.durability != Durability::None;
-        self.scrubs.attend(&mut self.snapshots, self.log.writer.log_mut(), is_saving)?;
-        self.snapshots.attend(self.log.writer.log_mut(), is_saving, self.scrubs.running.is_some())?;
-        self.attend_first_snapshot()
+        self.scrubs.poll(&mut self.snapshots, self.log.writer.log_mut(), is_saving)?;
+        self.snapshots.poll(self.log.writer.log_mut(), is_saving, self.scrubs.running.is_some())?;
+        self.poll_first_snapshot()
     }
 
     /// Saves what has changed; returns whether there was anything.
@@ -129,7 +129,7 @@ impl Saver {
                 break;
             }
         }
-        self.attend_setting()?;
+        self.poll_setting()?;
         is_relied_on |= group.is_some_and(|group| self.shared.store.journal().is_relied_on(group));
         if self.durability == Durability::Always || is_relied_on {
             self.log.sync()?;
@@ -163,7 +163,7 @@ impl Saver {
     }
 
     /// Applies a changed setting. The mark on disk never promises more than writers can rely on.
-    fn attend_setting(&mut self) -> io::Result<()> {
+    fn poll_setting(&mut self) -> io::Result<()> {
         let Shared { saving, store, cluster, .. } = &*self.shared;
         let (wanted, marked) = (saving.wanted(), saving.marked());
         if wanted == self.durability || wanted == Durability::None || self.durability == Durability::None {
@@ -189,17 +189,17 @@ impl Saver {
             store.journal().begin_synced_group();
             self.durability = wanted;
         }
-        self.note_setting();
+        self.record_setting();
         Ok(())
     }
 
-    fn note_setting(&self) {
+    fn record_setting(&self) {
         self.shared.saving.set_durability(self.durability, self.clock.wall());
         tracing::info!("changed durability to {}", self.durability.name());
     }
 
     /// Lets the files count once the first snapshot is complete.
-    fn attend_first_snapshot(&mut self) -> io::Result<()> {
+    fn poll_first_snapshot(&mut self) -> io::Result<()> {
         let wanted = self.shared.saving.wanted();
         if self.durability != Durability::None
             || self.snapshots.policy.manifest().parts.is_empty()
@@ -211,11 +211,11 @@ impl Saver {
         self.durability = wanted;
         // The mark comes first, because the previous files lose theirs when these count.
         self.shared.saving.mark_again();
-        self.attend_mark()?;
+        self.poll_marker()?;
         self.disk.validate()?;
-        self.shared.mirror.iter().for_each(|mirror| mirror.handover.note_left_files_gone());
+        self.shared.mirror.iter().for_each(|mirror| mirror.handover.record_left_files_gone());
         self.shared.store.journal().set_partial(false);
-        self.note_setting();
+        self.record_setting();
         Ok(())
     }
 
@@ -230,7 +230,7 @@ impl Saver {
             match self.disk.reserve().spend(kept_bytes, write) {
                 Err(error) if is_full(&error) && !self.shared.saving.ends() => {
                     is_blocked = true;
-                    self.snapshots.note_no_space();
+                    self.snapshots.record_no_space();
                     self.log.sync()?;
                     pause(SPACE_INTERVAL);
                 }
@@ -240,9 +240,9 @@ impl Saver {
     }
 
     /// Marks the values as the control thread has asked for.
-    fn attend_mark(&self) -> io::Result<()> {
+    fn poll_marker(&self) -> io::Result<()> {
         let Shared { saving, .. } = &*self.shared;
-        if let Some(mark) = saving.wanted_mark().filter(|_| self.durability != Durability::None) {
+        if let Some(mark) = saving.wanted_marker().filter(|_| self.durability != Durability::None) {
             match self.disk.mark(mark, self.durability) {
                 // It is tried again.
                 Err(error) if is_full(&error) => return Ok(()),

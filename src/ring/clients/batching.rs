@@ -1,12 +1,13 @@
-//! Decides which requests of a connection join its series: its one lane for all that must keep its order.
+//! Decides which requests of a connection join its command batch, which has all that must keep their order.
 //!
-//! Invariant: a request joins only if all earlier ones that have no reply are in the series, so the requests take
-//! effect in their order. Scripts, commands of collections and `MULTI` blocks always join. A command of a string or a
-//! message joins at `linearizable`, and otherwise only where it would often have to wait: by itself it costs far less.
+//! Invariant: a request joins only if all earlier ones that have no reply are in the command batch, so the requests
+//! take effect in their order. Scripts, commands of collections and `MULTI` blocks always join. A command of a string
+//! or a message joins at `linearizable`, and otherwise only where it would often have to wait: by itself it costs far
+//! less.
 
 use crate::clients::requests::{Dispatch, Dispatcher};
 use crate::config::program::{
-    JOINING_REQUEST_BYTES_MAX, SERIES_BYTES_MAX, SERIES_REQUESTS_MAX, STALL_EVERY_MAX, STALLS_MIN,
+    BATCHED_REQUESTS_MAX, COMMAND_BATCH_BYTES_MAX, JOINING_REQUEST_BYTES_MAX, STALL_EVERY_MAX, STALLS_MIN,
 };
 use crate::operation::given::Given;
 use annulus_command::blocking::Shape;
@@ -22,7 +23,7 @@ use annulus_shared::session::readiness::Until;
 /// The requests of a connection that were read and have not begun, from the present one on.
 #[derive(Clone, Copy, Default)]
 pub struct Outlook {
-    /// Number of those in a row that could be in a series. A block counts as one.
+    /// Number of those in a row that could be in a command batch. A block counts as one.
     pub requests: u32,
     /// How often one of them would wait for an earlier one, if each ran by itself.
     pub stalls: u32,
@@ -47,23 +48,28 @@ fn may_join(command: &Command<'_>, keys_max: usize) -> bool {
         | Command::Scan(_)
         | Command::Help(_)
         | Command::Memory(_) => false,
-        _ => !command.tells_version(),
+        _ => !command.returns_version(),
     }
 }
 
 impl Dispatcher<'_, '_> {
-    /// Whether the connection has requests in progress, and all are in its series.
-    pub(super) fn is_in_series(&self) -> bool {
-        self.client.pending_replies.as_ref().is_some_and(|pending| pending.is_series && !pending.is_empty())
+    /// Whether the connection has requests in progress, and all are in its command batch.
+    pub(super) fn is_in_command_batch(&self) -> bool {
+        self.client
+            .pending_replies
+            .as_ref()
+            .is_some_and(|pending| pending.is_command_batch && !pending.is_empty())
     }
 
-    /// What a request must wait for before it joins the series, if anything.
-    pub(super) fn obstacle_to_series(&self) -> Option<Until> {
+    /// What a request must wait for before it joins the command batch, if anything.
+    pub(super) fn obstacle_to_command_batch(&self) -> Option<Until> {
         let pending = self.client.pending_replies.as_ref().filter(|pending| !pending.is_empty())?;
         seeded_bug!(ProgramsOvertakeWrites => return None);
-        let count_max = SERIES_REQUESTS_MAX.min(pending.window());
-        match pending.is_series {
-            true if pending.request_bytes() >= SERIES_BYTES_MAX || pending.under_way() >= count_max => {
+        let count_max = BATCHED_REQUESTS_MAX.min(pending.window());
+        match pending.is_command_batch {
+            true if pending.request_bytes() >= COMMAND_BATCH_BYTES_MAX
+                || pending.under_way() >= count_max =>
+            {
                 Some(Until::Room { under_way: pending.under_way() / 2, request_bytes: 0 })
             }
             true => None,
@@ -71,7 +77,7 @@ impl Dispatcher<'_, '_> {
         }
     }
 
-    /// Starts a command of strings, in the series or by itself.
+    /// Starts a command of strings, in the command batch or by itself.
     #[inline]
     pub(super) fn begin_plain(
         &mut self,
@@ -82,18 +88,18 @@ impl Dispatcher<'_, '_> {
         if self.worker.shared.store.listeners().announcements().classes().include(KeyEvent::Keymiss)
             && self.is_program_of_reads(&command)
         {
-            return Ok(self.begin_in_series(arguments, given));
+            return Ok(self.begin_in_command_batch(arguments, given));
         }
         let keeps_order =
             [given.context.level, self.client.session.context.level] == [Level::Linearizable; 2];
         seeded_bug!(LinearizablePipelinesOverlap => let keeps_order = false);
         let is_expected =
-            self.client.pending_replies.as_ref().is_some_and(|it| it.is_series || it.expected > 0);
+            self.client.pending_replies.as_ref().is_some_and(|it| it.is_command_batch || it.expected > 0);
         if (keeps_order || is_expected)
             && may_join(&command, self.worker.shared.settings.program_keys_max())
             && self.joins(arguments, given, keeps_order)
         {
-            return Ok(self.begin_in_series(arguments, given));
+            return Ok(self.begin_in_command_batch(arguments, given));
         }
         if keeps_order && self.waits_for_all() {
             return Ok(Dispatch::AFTER_ALL);
@@ -103,7 +109,7 @@ impl Dispatcher<'_, '_> {
             self.expect(0);
         }
         let stalls = matches!(dispatch, Dispatch::Deferred(Until::Free(_)));
-        Ok(if stalls && self.expects_series(given) { Dispatch::AFTER_ALL } else { dispatch })
+        Ok(if stalls && self.expects_command_batch(given) { Dispatch::AFTER_ALL } else { dispatch })
     }
 
     /// Whether a command only reads keys, and can run as a program, which tells the keys that it misses.
@@ -113,19 +119,19 @@ impl Dispatcher<'_, '_> {
             && may_join(command, self.worker.shared.settings.program_keys_max())
     }
 
-    /// Starts PUBLISH in the series, or leaves it to the worker, which has it wait if its receivers are behind.
+    /// Starts PUBLISH in the command batch, or leaves it to the worker, which has it wait if its receivers are behind.
     pub(super) fn begin_publish(&mut self, spec: &Spec, arguments: &Arguments<'_>, given: Given) -> Dispatch {
-        if self.joins(arguments, given, self.is_in_series()) {
+        if self.joins(arguments, given, self.is_in_command_batch()) {
             if !self.worker.is_congested(spec, arguments) {
-                return self.begin_in_series(arguments, given);
+                return self.begin_in_command_batch(arguments, given);
             }
         } else if self.waits_for_all() {
-            self.expects_series(given);
+            self.expects_command_batch(given);
         }
         self.begin_other()
     }
 
-    /// Whether a request that could run by itself joins the series.
+    /// Whether a request that could run by itself joins the command batch.
     fn joins(&mut self, arguments: &Arguments<'_>, given: Given, keeps_order: bool) -> bool {
         seeded_bug!(PlainCommandsStayApart => return false);
         let bytes = arguments.iter_from(1, 1).map(<[u8]>::len).sum::<usize>();
@@ -133,13 +139,13 @@ impl Dispatcher<'_, '_> {
             return false;
         }
         if keeps_order {
-            return self.is_in_series() || (self.client.outlook)().requests > 1;
+            return self.is_in_command_batch() || (self.client.outlook)().requests > 1;
         }
         // The reply of a program has no version, by which a client that caches would tell its own write.
         if self.client.session.tracking().is_some_and(|tracking| tracking.skips_own) {
             return false;
         }
-        if self.is_in_series() && !self.has_expected() {
+        if self.is_in_command_batch() && !self.has_expected() {
             let outlook = (self.client.outlook)();
             self.expect(if outlook.stalls_often() && outlook.stalls >= STALLS_MIN {
                 outlook.requests
@@ -147,12 +153,12 @@ impl Dispatcher<'_, '_> {
                 0
             });
         }
-        self.has_expected() || self.is_in_series() && self.rides_along(given.hash)
+        self.has_expected() || self.is_in_command_batch() && self.rides_along(given.hash)
     }
 
-    /// Whether a command of this key would share the next program of the series, and so cost no round trip.
+    /// Whether a command of this key would share the next program of the command batch, and so cost no round trip.
     fn rides_along(&self, hash: KeyHash) -> bool {
-        self.programs.series.takes_along(self.client.session.id, hash)
+        self.programs.command_batch.takes_along(self.client.session.id, hash)
     }
 
     fn has_expected(&self) -> bool {
@@ -163,16 +169,17 @@ impl Dispatcher<'_, '_> {
         self.client.pending_replies.get_or_insert_default().expected = requests;
     }
 
-    /// Has a request that must wait begin a series, if many that follow would have to wait too. Returns whether so.
+    /// Has a request that must wait begin a command batch, if many that follow would have to wait too. Returns whether
+    /// so.
     #[cold]
-    fn expects_series(&mut self, given: Given) -> bool {
+    fn expects_command_batch(&mut self, given: Given) -> bool {
         let outlook = if is_of_majority(given) { (self.client.outlook)() } else { Outlook::default() };
         let pays = outlook.stalls_often() && outlook.stalls >= STALLS_MIN;
         self.expect(if pays { outlook.requests } else { 0 });
         pays
     }
 
-    /// Whether the queued commands would do the same between the other commands of a series.
+    /// Whether the queued commands would do the same between the other commands of a command batch.
     pub(super) fn block_may_join(&self) -> bool {
         let session = &*self.client.session;
         let Some(transaction) = session.transaction.as_deref() else { return false };

@@ -1,4 +1,4 @@
-//! The state of passing clients on to another node. The folder `proxy` acts on it.
+//! The state of proxying clients to another node. The folder `proxy` acts on it.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -7,43 +7,43 @@ use std::sync::atomic::Ordering;
 
 use slab::Slab;
 
-use crate::config::passing::{CONNECTION_WAIT_MAX, IDLE_RETRY_INTERVAL, RETRY_INTERVAL};
-use annulus_cluster::link::{GrantedLease, HeldLease};
+use crate::config::proxy::{CONNECTION_WAIT_MAX, IDLE_RETRY_INTERVAL, RETRY_INTERVAL};
+use annulus_cluster::link::{GrantedLease, PrimaryLease};
 use annulus_core::types::Timestamp;
 use annulus_link::Wire;
-use annulus_link::trunk::{Transport, TrunkEnd};
+use annulus_link::mux_link::{MuxLinkEnd, Transport};
 use annulus_protocol::codec::handshake::Handshake;
 use annulus_reactor::connection::ConnectionId;
 use annulus_reactor::scheduler::WaitList;
 use annulus_shared::Shared;
 use annulus_shared::mirror::kills::Kill;
 use annulus_shared::mirror::listing::Listing;
-use annulus_shared::mirror::trunk_places::TrunkPlace;
+use annulus_shared::mirror::mux_link_places::MuxLinkPlace;
 use annulus_shared::mirror::{PrimaryAddress, WorkerRole};
 use annulus_shared::session::moved::MovedSession;
-use annulus_shared::session::passed::Credentials;
+use annulus_shared::session::proxied::Credentials;
 
 pub(crate) const NEVER: Timestamp = Timestamp(u64::MAX);
 
-/// A connection's part in passing a client on.
-pub(crate) enum Passage {
-    /// On a follower, while the client waits for a connection of its own to a primary that has no trunks. A ring
+/// A connection's part in proxying a client.
+pub(crate) enum Proxying {
+    /// On a follower, while the client waits for a connection of its own to a primary that has no mux links. A ring
     /// relays a client in the same three states.
     Opening(Box<Opening>),
-    /// On a follower, once the client is passed on.
+    /// On a follower, once the client is proxied.
     Open(Upstream),
     /// On the primary, with what the follower has seen of the client, and the last kill that it had applied.
     Arrived { credentials: Credentials, last_kill: u64 },
     /// On the primary, until a session that has moved has arrived.
     Resuming,
     /// On a primary that hands over, until the follower has marked the end of the client's bytes.
-    Recalled(Box<MovedSession>, Timestamp),
+    HandedBack(Box<MovedSession>, Timestamp),
     /// On the node of the client, with the session that a primary has handed back at this time.
     Held(Box<MovedSession>, Timestamp),
 }
 
 /// What a worker knows of the primary, and its clients that depend on it.
-pub(crate) struct Passing {
+pub(crate) struct Proxy {
     /// The role that the worker acts on, and the number of the change that brought it.
     pub(crate) role: WorkerRole,
     pub(crate) change: u64,
@@ -59,22 +59,22 @@ pub(crate) struct Passing {
     pub(crate) has_served: bool,
     /// The tasks of the connections whose next request waits for a primary.
     pub(crate) waiting: WaitList,
-    /// The clients whose passage this node or their primary is ending.
+    /// The clients whose proxying this node or their primary is ending.
     pub(crate) ending: Vec<ConnectionId>,
     /// The clients whose sessions wait for the next primary.
     pub(crate) held: Vec<ConnectionId>,
-    pub(crate) trunks: Slab<Trunk>,
-    /// The connection that becomes this worker's trunk to the primary.
+    pub(crate) mux_links: Slab<MuxLink>,
+    /// The connection that becomes this worker's mux link to the primary.
     pub(crate) opening: Option<Box<Opening>>,
     /// The number of the last kill that the worker has applied and sent on.
     pub(crate) last_kill: u64,
     /// No connection to the primary is opened before this time, because one has failed.
     pub(crate) retry_at: Timestamp,
-    /// When the worker attends to all this without an event.
+    /// When the worker polls all this without an event.
     pub(crate) next_at: Timestamp,
 }
 
-impl Default for Passing {
+impl Default for Proxy {
     fn default() -> Self {
         Self {
             role: WorkerRole::default(),
@@ -87,7 +87,7 @@ impl Default for Passing {
             waiting: WaitList::default(),
             ending: Vec::new(),
             held: Vec::new(),
-            trunks: Slab::new(),
+            mux_links: Slab::new(),
             opening: None,
             last_kill: 0,
             retry_at: Timestamp::default(),
@@ -96,7 +96,7 @@ impl Default for Passing {
     }
 }
 
-impl Passing {
+impl Proxy {
     /// The last change of roles and the last kill that the worker has applied.
     pub(crate) const fn applied(&self) -> (u64, u64) {
         (self.change, self.last_kill)
@@ -122,14 +122,14 @@ impl Passing {
         now >= self.role_since.after(CONNECTION_WAIT_MAX)
     }
 
-    pub(crate) fn attend_by(&mut self, at: Timestamp) {
+    pub(crate) fn poll_by(&mut self, at: Timestamp) {
         self.next_at = self.next_at.min(at);
     }
 
-    /// The trunk on which a follower passes further clients on.
-    pub(crate) fn outbound(&mut self) -> Option<(&TrunkEnd, &mut Outbound)> {
-        self.trunks.iter_mut().find_map(|(_, trunk)| match &mut trunk.side {
-            Side::Follower(outbound) if !outbound.lease.is_withdrawn() => Some((&trunk.end, outbound)),
+    /// The mux link on which a follower proxies further clients.
+    pub(crate) fn outbound(&mut self) -> Option<(&MuxLinkEnd, &mut Outbound)> {
+        self.mux_links.iter_mut().find_map(|(_, mux_link)| match &mut mux_link.side {
+            Side::Follower(outbound) if !outbound.lease.is_withdrawn() => Some((&mux_link.end, outbound)),
             _ => None,
         })
     }
@@ -137,20 +137,20 @@ impl Passing {
     /// Delays the next connection to the primary, because one has failed.
     pub(crate) fn pause_opening(&mut self, now: Timestamp) {
         self.retry_at = now.after(RETRY_INTERVAL);
-        self.attend_by(if self.waiting.is_empty() { now.after(IDLE_RETRY_INTERVAL) } else { self.retry_at });
+        self.poll_by(if self.waiting.is_empty() { now.after(IDLE_RETRY_INTERVAL) } else { self.retry_at });
     }
 }
 
-/// The link that carries all passed clients between one worker of a follower and one of the primary.
-pub(crate) struct Trunk {
-    pub(crate) end: TrunkEnd,
+/// The link that carries all proxied clients between one worker of a follower and one of the primary.
+pub(crate) struct MuxLink {
+    pub(crate) end: MuxLinkEnd,
     pub(crate) peer: Option<SocketAddr>,
     pub(crate) side: Side,
     /// The kills that the other end has not answered; `None` until the first knock, before which a primary is silent.
     pub(crate) kills: Option<VecDeque<SentKill>>,
 }
 
-/// Which end of a trunk this node is.
+/// Which end of a mux link this node is.
 pub(crate) enum Side {
     Follower(Outbound),
     Primary(Inbound),
@@ -161,7 +161,7 @@ pub(crate) struct Outbound {
     /// The last knock that was sent, and the last one that was answered.
     pub(crate) knocked: Timestamp,
     pub(crate) admitted: Option<Timestamp>,
-    /// It is withdrawn when this node begins to end the trunk.
+    /// It is withdrawn when this node begins to end the mux link.
     pub(crate) lease: GrantedLease,
     /// The term for whose sessions the primary waits, until it is answered.
     pub(crate) gathers: Option<u64>,
@@ -177,7 +177,7 @@ pub(crate) struct Inbound {
     pub(crate) is_present: bool,
     /// The last knock, until it is answered.
     pub(crate) knock: Option<Timestamp>,
-    pub(crate) lease: HeldLease,
+    pub(crate) lease: PrimaryLease,
     /// The last term for whose sessions the follower was asked, and its answer until all of them have arrived.
     pub(crate) gathers: u64,
     pub(crate) gathered: Option<(u64, (u16, u16))>,
@@ -189,7 +189,7 @@ pub(crate) struct Inbound {
     pub(crate) idle_timeout_s: Option<u64>,
     /// Until when replies for its clients may be on their way.
     pub(crate) used_until: Timestamp,
-    pub(crate) _place: TrunkPlace,
+    pub(crate) _place: MuxLinkPlace,
 }
 
 pub(crate) struct SentKill {
@@ -217,10 +217,10 @@ pub(crate) enum Sending {
 }
 
 /// How far a primary has given a session back.
-pub(crate) enum Recall {
+pub(crate) enum HandBack {
     None,
     /// Its last replies are arriving.
-    Asked,
+    Invocation,
     /// These bytes of the session have arrived.
     Returning(Vec<u8>),
 }
@@ -236,14 +236,14 @@ pub(crate) struct Upstream {
     pub(crate) readable: bool,
     /// Whether the primary has closed, so that a short read does not mean that the socket is empty.
     pub(crate) read_closed: bool,
-    /// If this node ends the passage, since when the primary has been silent.
+    /// If this node ends the proxying, since when the primary has been silent.
     pub(crate) silent_since: Option<Timestamp>,
-    pub(crate) recall: Recall,
-    /// The bytes that have arrived since the recall.
-    pub(crate) recalled_bytes: usize,
+    pub(crate) hand_back: HandBack,
+    /// The bytes that have arrived since the hand-back began.
+    pub(crate) handed_back_bytes: usize,
 }
 
-/// While a trunk has this, all workers of the follower make lines.
+/// While a mux link has this, all workers of the follower make lines.
 pub(crate) struct MonitorRelay(Arc<Shared>);
 
 impl MonitorRelay {

@@ -1,4 +1,4 @@
-//! The session with which a follower of a mirror passes a client on to the primary. It follows the handshake, and all
+//! The session with which a follower of a mirror proxies a client to the primary. It follows the handshake, and all
 //! later bytes are the client's.
 //!
 //! Invariant: the message is bounded, and a decoded session holds only what a client could have chosen. Bytes after the
@@ -62,7 +62,7 @@ impl Switches {
 
 /// What CLIENT LIST shows of a connection, and only the node that has accepted it knows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct PassedConnection<'a> {
+pub struct ProxiedConnection<'a> {
     /// The address that the client has connected to.
     pub local: &'a str,
     /// The file descriptor of its socket.
@@ -75,7 +75,7 @@ pub struct PassedConnection<'a> {
 
 /// The session of a client that is authenticated.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PassedSession<'a> {
+pub struct ProxiedSession<'a> {
     /// The version of RESP; `None` for the native protocol.
     pub resp: Option<RespVersion>,
     /// The level of requests that name none.
@@ -109,12 +109,12 @@ pub struct PassedSession<'a> {
     /// They follow the id, so they are all off without one, and from a follower before protocol 25.
     pub switches: Switches,
     /// It follows the switches; `None` from a node before protocol 26.
-    pub connection: Option<PassedConnection<'a>>,
+    pub connection: Option<ProxiedConnection<'a>>,
 }
 
 /// Encodes a session.
 #[must_use]
-pub fn encode_session(session: &PassedSession<'_>) -> Vec<u8> {
+pub fn encode_session(session: &ProxiedSession<'_>) -> Vec<u8> {
     let protocol = match session.resp {
         None => 1,
         Some(RespVersion::Two) => 2,
@@ -155,7 +155,7 @@ pub fn encode_session(session: &PassedSession<'_>) -> Vec<u8> {
 ///
 /// # Errors
 /// The message is too long or malformed. The connection must be closed.
-pub fn decode_session(input: &[u8]) -> Result<Option<(PassedSession<'_>, usize)>, ProtocolError> {
+pub fn decode_session(input: &[u8]) -> Result<Option<(ProxiedSession<'_>, usize)>, ProtocolError> {
     let broken = |Malformed { field, fault }| ProtocolError { field, fault, id: None, ends_connection: true };
     let mut reader = Reader::new(input);
     let Ok(length) = reader.u32(Field::FrameLength) else { return Ok(None) };
@@ -166,7 +166,7 @@ pub fn decode_session(input: &[u8]) -> Result<Option<(PassedSession<'_>, usize)>
     Ok(Some((decode_body(Reader::new(body)).map_err(broken)?, size_of::<u32>() + body.len())))
 }
 
-fn decode_body(mut reader: Reader<'_>) -> Result<PassedSession<'_>, Malformed> {
+fn decode_body(mut reader: Reader<'_>) -> Result<ProxiedSession<'_>, Malformed> {
     let undefined = |field| Malformed::new(field, Fault::Undefined);
     let resp = match reader.u8(Field::ProtocolVersion)? {
         1 => None,
@@ -186,7 +186,7 @@ fn decode_body(mut reader: Reader<'_>) -> Result<PassedSession<'_>, Malformed> {
     if flags & !(flag::ENCRYPTED | flag::MISSES_WATCH) != 0 {
         return Err(undefined(Field::Flags));
     }
-    Ok(PassedSession {
+    Ok(ProxiedSession {
         resp,
         level,
         database,
@@ -210,9 +210,9 @@ fn decode_body(mut reader: Reader<'_>) -> Result<PassedSession<'_>, Malformed> {
 }
 
 /// An address that would break a line of CLIENT LIST counts as missing.
-fn connection<'a>(reader: &mut Reader<'a>) -> Option<PassedConnection<'a>> {
+fn connection<'a>(reader: &mut Reader<'a>) -> Option<ProxiedConnection<'a>> {
     let local = reader.counted_text(Field::Operands).ok();
-    Some(PassedConnection {
+    Some(ProxiedConnection {
         local: local.filter(|it| it.len() <= CLIENT_NAME_BYTES_MAX && !it.contains(char::is_control))?,
         descriptor: reader.u32(Field::Operands).ok()?.cast_signed(),
         age: Duration::from_nanos(reader.u64(Field::Operands).ok()?),
@@ -246,8 +246,8 @@ fn address(bytes: &[u8]) -> Result<Option<SocketAddr>, Malformed> {
 mod tests {
     use super::*;
 
-    fn sample() -> PassedSession<'static> {
-        PassedSession {
+    fn sample() -> ProxiedSession<'static> {
+        ProxiedSession {
             resp: Some(RespVersion::Three),
             level: Level::Quorum,
             database: Space::database(5).unwrap(),
@@ -275,7 +275,7 @@ mod tests {
         assert_eq!(encode_session(&sample()), expected);
         for peer in [None, sample().peer, Some("[2001:db8::7]:65535".parse().unwrap())] {
             let (id, switches) = (peer.map(|_| 1 << 50), Switches::of_bits(peer.map_or(0, |_| 0b1101)));
-            let session = PassedSession { peer, resp: None, misses_watch: true, id, switches, ..sample() };
+            let session = ProxiedSession { peer, resp: None, misses_watch: true, id, switches, ..sample() };
             let bytes = encode_session(&session);
             assert!((0..bytes.len()).all(|end| decode_session(&bytes[..end]) == Ok(None)));
             assert_eq!(decode_session(&[&bytes[..], b"PING\r\n"].concat()), Ok(Some((session, bytes.len()))));
@@ -284,20 +284,20 @@ mod tests {
 
     #[test]
     fn the_connection_follows_the_fields_that_earlier_versions_know() {
-        let earlier = PassedSession { id: Some(3), ..sample() };
-        let connection = PassedConnection {
+        let earlier = ProxiedSession { id: Some(3), ..sample() };
+        let connection = ProxiedConnection {
             local: "/s:0",
             descriptor: 9,
             age: Duration::from_nanos(258),
             idle: Duration::from_nanos(1),
         };
-        let session = PassedSession { connection: Some(connection), ..earlier.clone() };
+        let session = ProxiedSession { connection: Some(connection), ..earlier.clone() };
         let (bytes, added) =
             (encode_session(&session), b"\x04\0\0\0/s:0\x09\0\0\0\x02\x01\0\0\0\0\0\0\x01\0\0\0\0\0\0\0");
         assert_eq!(bytes[4..], [&encode_session(&earlier)[4..], added].concat());
         assert_eq!(decode_session(&bytes), Ok(Some((session, bytes.len()))));
-        let connection = Some(PassedConnection { local: "a\nb", ..connection });
-        let bytes = encode_session(&PassedSession { connection, ..earlier.clone() });
+        let connection = Some(ProxiedConnection { local: "a\nb", ..connection });
+        let bytes = encode_session(&ProxiedSession { connection, ..earlier.clone() });
         assert_eq!(decode_session(&bytes), Ok(Some((earlier, bytes.len()))));
     }
 
@@ -313,6 +313,6 @@ mod tests {
             }
         }
         assert!(decode_session(&(SESSION_BYTES_MAX + 1).to_le_bytes()).is_err());
-        assert!(decode_session(&encode_session(&PassedSession { name: &[b'n'; 129], ..sample() })).is_err());
+        assert!(decode_session(&encode_session(&ProxiedSession { name: &[b'n'; 129], ..sample() })).is_err());
     }
 }

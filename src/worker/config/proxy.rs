@@ -1,4 +1,4 @@
-//! Constants of a mirror's clients that wait for the primary, or are passed on to it.
+//! Constants of a mirror's clients that wait for the primary, or are proxied to it.
 
 use std::time::Duration;
 
@@ -17,8 +17,9 @@ pub const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// A former primary's replies are forwarded until it closes the connection, or has been silent for this long.
 pub const ENDING_SILENCE: Duration = Duration::from_millis(50);
 
-/// Its trunk must also have been silent for this long, which outlasts the gap between two probes and a lost packet, …
-pub const TRUNK_SILENCE: Duration = Duration::from_millis(700);
+/// Its mux link must also have been silent for this long, which outlasts the gap between two probes and a lost packet,
+/// …
+pub const MUX_LINK_SILENCE: Duration = Duration::from_millis(700);
 
 /// … unless the client has got nothing for this long.
 pub const ENDING_MAX: Duration = Duration::from_secs(3);
@@ -26,10 +27,10 @@ pub const ENDING_MAX: Duration = Duration::from_secs(3);
 /// How often a worker checks for that silence.
 pub const ENDING_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The pause after a worker has failed to open its trunk while no client waits for it.
+/// The pause after a worker has failed to open its mux link while no client waits for it.
 pub const IDLE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How often a blocked client that was passed over looks whether its trunk has a lease again.
+/// How often a blocked client that was passed over looks whether its mux link has a lease again.
 pub const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long the reply to CLIENT KILL waits for the other members, and how often it looks for their answers.

@@ -1,4 +1,4 @@
-//! What happens to the clients that a follower passes on: their trunk, its lease, and kills.
+//! What happens to the clients that a follower passes on: their mux link, its lease, and kills.
 
 use std::rc::Rc;
 
@@ -33,7 +33,7 @@ fn arrive_during_a_failover(cluster: &Rc<Cluster>) -> Verdict {
 fn a_new_client_is_not_passed_on_to_a_primary_that_has_vanished() {
     Scenario(two_workers(), arrive_during_a_failover)
         .holds()
-        .finds(SeededBug::PassedWithoutAdmission, "does not serve it");
+        .finds(SeededBug::ProxiedWithoutAdmission, "does not serve it");
 }
 
 /// The packet with the reply to a pop is lost during a switch-over, and sent again.
@@ -55,7 +55,7 @@ fn a_switch_over_loses_no_reply_to_a_lost_packet() {
     Scenario(two_workers(), delay_a_last_reply).holds().finds(SeededBug::LateReplyGivenUp, "element is lost");
 }
 
-/// A client asks for 6 MB and reads nothing, while another one uses the same trunk.
+/// A client asks for 6 MB and reads nothing, while another one uses the same mux link.
 fn read_nothing(cluster: &Rc<Cluster>) -> Verdict {
     let [_, follower, _] = roles(cluster)?;
     cluster.system.with_network(|network, _| network.window_bytes = 256 << 10);
@@ -76,7 +76,7 @@ fn read_nothing(cluster: &Rc<Cluster>) -> Verdict {
 fn a_client_that_reads_nothing_delays_no_other_and_costs_its_follower_little() {
     Scenario(Layout { workers: 1, ..two_workers() }, read_nothing)
         .holds()
-        .finds(SeededBug::CircuitWithoutWindow, "the follower holds");
+        .finds(SeededBug::MuxStreamWithoutWindow, "the follower holds");
 }
 
 /// A client of this node that waits for a job, behind all earlier ones.
@@ -91,12 +91,13 @@ fn gets_job(client: Connection, job: &str) -> bool {
     reply_within(client, 500) == Some(Reply::List(["jobs", job].map(Reply::bulk).into()))
 }
 
-/// A follower loses its primary, and its trunks last for `trunk_ms` longer. A job comes when it has closed its client.
-fn push_after_a_cut(cluster: &Cluster, trunk_ms: u64) -> Verdict {
+/// A follower loses its primary, and its mux links last for `mux_link_ms` longer. A job comes when it has closed its
+/// client.
+fn push_after_a_cut(cluster: &Cluster, mux_link_ms: u64) -> Verdict {
     let ([primary, follower, _], stalls) = (roles(cluster)?, Stalls::new(cluster));
     let (mut cut_off, direct) = (block(cluster, primary, follower)?, block(cluster, primary, primary)?);
     stalls.part(Stalled::Streams, follower, &[primary]);
-    cluster.sleep_ms(trunk_ms);
+    cluster.sleep_ms(mux_link_ms);
     stalls.part(Stalled::Passages, follower, &[primary]);
     let began = cluster.system.elapsed();
     cut_off.set_patience_ms(6_000);
@@ -116,10 +117,10 @@ fn the_waiters_of_a_follower_that_is_cut_off_take_no_later_job() {
 fn a_follower_keeps_its_clients_until_their_lease_has_ended() {
     Scenario(two_workers(), |cluster| push_after_a_cut(cluster, 2_800))
         .holds()
-        .finds(SeededBug::TrunkLeaseNotWaitedOut, SWALLOWED);
+        .finds(SeededBug::MuxLinkLeaseNotWaitedOut, SWALLOWED);
 }
 
-/// The trunk of the first waiter is silent for a while.
+/// The mux link of the first waiter is silent for a while.
 fn pass_a_waiter_over(cluster: &Rc<Cluster>) -> Verdict {
     let ([primary, follower, _], stalls) = (roles(cluster)?, Stalls::new(cluster));
     let [oldest, second, third] = [follower, primary, primary].map(|node| block(cluster, primary, node));
@@ -193,7 +194,7 @@ fn a_member_that_has_missed_a_kill_applies_it_after_a_failover() {
     }
 }
 
-/// The follower has passed a session on, which reaches the primary after the kill.
+/// The follower has proxied a session, which reaches the primary after the kill.
 fn kill_on_the_way(cluster: &Rc<Cluster>) -> Verdict {
     let ([primary, follower, _], stalls) = (roles(cluster)?, Stalls::new(cluster));
     let client = pooled(cluster, follower)?;
@@ -213,5 +214,7 @@ fn kill_on_the_way(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_kill_reaches_a_session_on_its_way_to_the_primary() {
-    Scenario(two_workers(), kill_on_the_way).holds().finds(SeededBug::PassedSessionEscapesKill, STILL_WRITES);
+    Scenario(two_workers(), kill_on_the_way)
+        .holds()
+        .finds(SeededBug::ProxiedSessionEscapesKill, STILL_WRITES);
 }

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
 use crate::inspect::ReadOnly;
-use annulus_cluster::config::mirror::{RECALL_PAUSE, RECALLED_BYTES_MAX};
+use annulus_cluster::config::mirror::{CATCH_UP_BYTES_MAX, CATCH_UP_PAUSE};
 use annulus_cluster::mirror::GroupRun;
 use annulus_core::encoding::logged_groups::LoggedGroups;
 use annulus_durability::{Disk, LogReader, segment_in};
@@ -40,17 +40,18 @@ struct Found {
 }
 
 /// The handle of the thread.
-pub struct Recall(Arc<Mutex<Found>>);
+pub struct LogCatchUp(Arc<Mutex<Found>>);
 
-impl Recall {
+impl LogCatchUp {
     pub fn begin(shared: &Arc<Shared>, search: Search) -> Self {
-        let recall = Self(Arc::default());
-        let reader = Reader { shared: Arc::clone(shared), search, recall: Self(Arc::clone(&recall.0)) };
+        let log_catch_up = Self(Arc::default());
+        let reader =
+            Reader { shared: Arc::clone(shared), search, log_catch_up: Self(Arc::clone(&log_catch_up.0)) };
         if let Err(error) = threads::spawn("recall", move || reader.run()) {
             tracing::warn!("cannot read the log for a follower: {error}");
-            recall.lock().has_ended = true;
+            log_catch_up.lock().has_ended = true;
         }
-        recall
+        log_catch_up
     }
 
     fn lock(&self) -> MutexGuard<'_, Found> {
@@ -74,7 +75,7 @@ impl Recall {
         !self.lock().groups.is_empty()
     }
 
-    pub fn held_bytes(&self) -> usize {
+    pub fn allocated_bytes(&self) -> usize {
         self.lock().bytes
     }
 }
@@ -82,7 +83,7 @@ impl Recall {
 struct Reader {
     shared: Arc<Shared>,
     search: Search,
-    recall: Recall,
+    log_catch_up: LogCatchUp,
 }
 
 type Log<'d> = LogReader<'d, ReadOnly>;
@@ -93,7 +94,7 @@ impl Reader {
     }
 
     fn is_wanted(&self) -> bool {
-        Arc::strong_count(&self.recall.0) > 1
+        Arc::strong_count(&self.log_catch_up.0) > 1
     }
 
     fn run(self) {
@@ -101,7 +102,7 @@ impl Reader {
         if let Some(error) = read.err().filter(|_| self.is_wanted()) {
             tracing::warn!("cannot read the log for a follower: {error}");
         }
-        self.recall.lock().has_ended = true;
+        self.log_catch_up.lock().has_ended = true;
         self.mirror().wake();
     }
 
@@ -124,7 +125,7 @@ impl Reader {
         match run.common(&self.search.theirs).filter(fits) {
             Some(common) if run.position() == self.search.position => {
                 tracing::info!(missed_bytes, "a follower catches up from the log");
-                self.recall.lock().common = Some(common);
+                self.log_catch_up.lock().common = Some(common);
                 self.mirror().wake();
                 self.give(Log::open(disk, segment)?, first_block, run.base(), common)
             }
@@ -139,7 +140,7 @@ impl Reader {
         for segment in (1..=newest).rev() {
             let mut log = match Log::open(disk, segment) {
                 Ok(log) if log.next_block() <= self.search.block => log,
-                // The saver may be beginning the newest one.
+                // The log writer may be beginning the newest one.
                 Err(_) if segment < newest => break,
                 _ => continue,
             };
@@ -155,7 +156,7 @@ impl Reader {
         Ok(first)
     }
 
-    /// Reads the next block, as soon as the saver has written it.
+    /// Reads the next block, as soon as the log writer has written it.
     fn read(&self, log: &mut Log<'_>) -> io::Result<Vec<u8>> {
         loop {
             match self.mirror().handover.written().filter(|_| self.is_wanted()) {
@@ -163,7 +164,7 @@ impl Reader {
                 Some(_) if self.mirror().disk_hangs.load(Ordering::Relaxed) => {
                     return Err(ErrorKind::TimedOut.into());
                 }
-                Some(_) => pause(RECALL_PAUSE),
+                Some(_) => pause(CATCH_UP_PAUSE),
                 None => return Err(io::Error::other("this node has stopped saving")),
             }
         }
@@ -182,8 +183,8 @@ impl Reader {
         }
         while self.is_wanted() {
             let is_at_end = self.mirror().handover.written().is_some_and(|it| it < log.next_block());
-            if is_at_end || self.recall.held_bytes() >= RECALLED_BYTES_MAX {
-                pause(RECALL_PAUSE);
+            if is_at_end || self.log_catch_up.allocated_bytes() >= CATCH_UP_BYTES_MAX {
+                pause(CATCH_UP_PAUSE);
                 continue;
             }
             let bytes = self.read(&mut log)?;
@@ -199,7 +200,7 @@ impl Reader {
     }
 
     fn push(&self, position: GroupPosition, message: StreamedParts) {
-        let mut found = self.recall.lock();
+        let mut found = self.log_catch_up.lock();
         let is_first = found.groups.is_empty();
         found.bytes += message.bytes();
         found.groups.push_back((position, message));

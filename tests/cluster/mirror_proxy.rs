@@ -128,7 +128,7 @@ fn a_list_of_clients_has_each_connection_of_all_members_once() {
     let mut clients: Vec<Client> = (0..12).map(|number| mirror.cluster.resp(number % 3)).collect();
     for (number, client) in clients.iter_mut().enumerate() {
         assert_eq!(call(client, "CLIENT SETNAME listed"), Reply::ok());
-        // Half of them are not passed on.
+        // Half of them are not proxied.
         call(client, if number < 6 { "PING" } else { "GET key" });
     }
     for node in 0..3 {

@@ -6,7 +6,7 @@
 
 use super::{Phase, Proposer};
 use crate::config::link::EXTENSION_MAX;
-use crate::coordinator::effects::{Effects, EvaluatedAside};
+use crate::coordinator::effects::{Effects, OffloadedEvaluation};
 use crate::coordinator::env::Env;
 
 impl Proposer {
@@ -23,7 +23,7 @@ impl Proposer {
     pub(in crate::coordinator::proposer) fn take_evaluated<O: Effects>(
         &mut self,
         round: u32,
-        result: Box<EvaluatedAside>,
+        result: Box<OffloadedEvaluation>,
         env: &mut Env<'_, O>,
     ) {
         if self.phase != Phase::Evaluating || self.round.number != round {
@@ -34,7 +34,7 @@ impl Proposer {
             front.deadline = front.deadline.min(env.now.after(env.config.timeout));
         }
         env.remaining_ms = self.remaining_ms(env.now);
-        self.evaluated.aside = Some(result);
+        self.evaluated.offloaded = Some(result);
         self.prepare(env);
         self.resume(env);
     }

@@ -13,7 +13,7 @@ use crate::machines::operator::order;
 use crate::machines::simulate;
 use crate::machines::traps::{Trap, held_if};
 
-/// Commands of every kind that can join a series, and some that cannot. Each of them has few keys.
+/// Commands of every kind that can join a command batch, and some that cannot. Each of them has few keys.
 const MIXED: [&str; 30] = [
     "SET s# @",
     "SET s# @ NX",
@@ -60,7 +60,7 @@ fn replies_and_messages(cluster: &Rc<Cluster>, line: &str) -> Verdict<Vec<Reply>
 /// Sends one pipeline to a ring and to a standalone node, and returns how their replies differ.
 fn first_difference(seed: u64) -> Option<String> {
     let random = &mut fastrand::Rng::with_seed(seed);
-    // Without the last few, series are long.
+    // Without the last few, command batch are long.
     let kinds = if random.bool() { MIXED.len() } else { MIXED.len() - 4 };
     let mut commands = vec![format!("CONSISTENCY {}", if random.bool() { "quorum" } else { "linearizable" })];
     commands.extend((0..300).map(|number: u32| {
@@ -103,7 +103,7 @@ fn keep_order(cluster: &Cluster) -> Verdict {
 fn follow_a_slow_write(cluster: &Rc<Cluster>) -> Verdict {
     let (data, flag) = (key_at(cluster, 2)?, key_at(cluster, 1)?);
     keep_order(cluster)?;
-    // The second write arrives with the first, or while that is under way. A long one joins no series.
+    // The second write arrives with the first, or while that is under way. A long one joins no command batch.
     for (number, (is_apart, bytes)) in [(false, 1), (true, 1), (false, 20_000)].into_iter().enumerate() {
         let value = number.to_string().repeat(bytes);
         let (mut open, lines) =

@@ -7,7 +7,7 @@ use crate::native;
 use crate::proxy::waiting::runs_writes_here;
 use crate::requests::batch::{Kind, Pipeline, Request};
 use crate::state::features::Connections;
-use crate::state::held_replies::{HeldReplies, Waiting};
+use crate::state::unsaved_replies::{UnsavedReplies, Waiting};
 use annulus_command::counted::is_write;
 use annulus_command::level::Leveled;
 use annulus_command::spec::{self, Subject};
@@ -63,7 +63,7 @@ fn hold_and_time(
         &mut connections.slab[pipeline.slot].session,
         pipeline.slot,
     );
-    let HeldReplies { queue, counted, keys } = &mut connections.service.held;
+    let UnsavedReplies { queue, counted, keys } = &mut connections.service.unsaved;
     let Some(held) = enqueue(
         queue,
         &mut connections.service.confirming,
@@ -71,7 +71,7 @@ fn hold_and_time(
         &mut connections.slab[pipeline.slot],
         pipeline.slot,
     ) else {
-        return worker.recorder.note_sent();
+        return worker.recorder.record_sent();
     };
     let others = counted.len();
     worker.recorder.take_held(|requests| counted.push_back(requests));

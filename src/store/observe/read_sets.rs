@@ -1,24 +1,25 @@
 //! What the large programs of a standalone node have read, while they are evaluated without locks.
 //!
-//! Invariant: a program adds a key or a pattern to its *claim* before it reads under the shard's lock, and every change
-//! looks at the claims under that lock. So a claim learns of each change that the evaluation has missed, and no key
-//! need be read again at the commit. An *exclusive* claim also learns of reads. The sweep leaves claimed keys alone.
+//! Invariant: a program adds a key or a pattern to its *read set* before it reads under the shard's lock, and every
+//! change looks at the read sets under that lock. So a read set learns of each change that the evaluation has missed,
+//! and no key need be read again at the commit. An *exclusive* read set also learns of reads. The sweep leaves covered
+//! keys alone.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use hashbrown::HashTable;
 
-use crate::config::program::{CLAIM_PARTS, CLAIMED_PATTERN_STEPS_MAX, CLAIMED_PATTERNS_MAX};
+use crate::config::program::{READ_SET_PARTS, READ_SET_PATTERN_STEPS_MAX, READ_SET_PATTERNS_MAX};
 use annulus_core::config::KEY_BYTES_MAX;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::KeyHash;
 use annulus_value::budget::Budget;
 use annulus_value::glob::{Pattern, Search};
 
-/// Names a claim, also after it has ended.
+/// Names a read set, also after it has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ClaimId(pub(crate) u64);
+pub struct ReadSetId(pub(crate) u64);
 
 /// The keys that scans have asked for.
 #[derive(Default)]
@@ -30,7 +31,7 @@ struct Scanned {
 /// The words of a [`Filter`].
 const FILTER_WORDS: usize = 1 << 10;
 
-/// Tells by atomics alone that no claim covers a key. It forgets keys only when no claim is left.
+/// Tells by atomics alone that no read set covers a key. It forgets keys only when no read set is left.
 pub(crate) struct Filter {
     bits: [AtomicU64; FILTER_WORDS],
     has_scans: AtomicBool,
@@ -59,11 +60,11 @@ impl Filter {
 }
 
 /// The keys on which one program depends.
-pub struct Claim {
+pub struct ReadSet {
     /// The name by which other commands wait for its end.
-    pub id: ClaimId,
+    pub id: ReadSetId,
     /// In parts, so that no writer waits long while one of them grows.
-    hashes: [Mutex<HashTable<u64>>; CLAIM_PARTS],
+    hashes: [Mutex<HashTable<u64>>; READ_SET_PARTS],
     scanned: RwLock<Scanned>,
     filter: Arc<Filter>,
     pub(crate) is_exclusive: AtomicBool,
@@ -71,8 +72,8 @@ pub struct Claim {
     pub(crate) is_seen: AtomicBool,
 }
 
-impl Claim {
-    pub(crate) fn new(id: ClaimId, filter: Arc<Filter>) -> Self {
+impl ReadSet {
+    pub(crate) fn new(id: ReadSetId, filter: Arc<Filter>) -> Self {
         Self {
             id,
             filter,
@@ -85,7 +86,7 @@ impl Claim {
     }
 
     fn part(&self, hash: KeyHash) -> MutexGuard<'_, HashTable<u64>> {
-        self.hashes[(hash.0 >> 32) as usize % CLAIM_PARTS].lock().unwrap_or_else(PoisonError::into_inner)
+        self.hashes[(hash.0 >> 32) as usize % READ_SET_PARTS].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds a key; returns whether its hash is new.
@@ -112,7 +113,7 @@ impl Claim {
         self.filter.has_scans.store(true, Ordering::SeqCst);
         let compiled = pattern.map(|text| (space, text.into(), Pattern::new(text, KEY_BYTES_MAX)));
         let Scanned { whole, patterns } = &mut *write(&self.scanned);
-        match compiled.filter(|_| patterns.len() < CLAIMED_PATTERNS_MAX) {
+        match compiled.filter(|_| patterns.len() < READ_SET_PATTERNS_MAX) {
             Some(compiled) => patterns.push(compiled),
             None => *whole = Spaces::from_bits(whole.bits() | Spaces::from(space).bits()),
         }
@@ -123,7 +124,7 @@ impl Claim {
     pub fn has_scanned(&self, key: &[u8]) -> bool {
         let (scanned, (space, name)) = (read(&self.scanned), Space::of(key));
         let matches = |pattern: &Pattern| {
-            pattern.search(name, &mut Search::default(), &mut Budget::new(CLAIMED_PATTERN_STEPS_MAX))
+            pattern.search(name, &mut Search::default(), &mut Budget::new(READ_SET_PATTERN_STEPS_MAX))
         };
         scanned.whole.contains(space)
             || scanned.patterns.iter().any(|(of, _, pattern)| *of == space && matches(pattern) != Some(false))
@@ -153,10 +154,10 @@ impl Claim {
     }
 }
 
-/// The claims of a store.
+/// The read sets of a store.
 #[derive(Default)]
-pub(crate) struct Claims {
-    pub(crate) all: RwLock<Vec<Arc<Claim>>>,
+pub(crate) struct ReadSets {
+    pub(crate) all: RwLock<Vec<Arc<ReadSet>>>,
     pub(crate) filter: Arc<Filter>,
     pub(crate) exclusive: AtomicUsize,
     pub(crate) last_id: AtomicU64,

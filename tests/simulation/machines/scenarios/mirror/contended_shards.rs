@@ -21,7 +21,7 @@ fn set_taken(cluster: &Cluster, node: MachineId, are_taken: bool) {
     cluster.machine(node, |machine| machine.taken_shards_percent = 100 * u32::from(are_taken));
 }
 
-/// Sends a command while all shards are taken. It must wait for them, and let the worker serve another client.
+/// Sends a command while all shards are locked. It must wait for them, and let the worker serve another client.
 fn wait_for_shards(cluster: &Cluster, node: MachineId, client: &mut Connection, command: &[&str]) -> Verdict {
     set_taken(cluster, node, true);
     client.post(&[command]).map_err(|error| error.to_string())?;
@@ -50,7 +50,7 @@ fn each_pass_of_a_capture_waits_for_its_shards_beside_the_event_loop() {
             }
             Err("the capture has ended")
         };
-        // A helper takes over after some tries. No shard is taken for it, so it is held up instead.
+        // A helper takes over after some tries. No shard is locked for it, so it is held up instead.
         cluster.machine(primary, |machine| machine.new_threads_wait = Duration::from_millis(100));
         wait_for_shards(cluster, primary, &mut client, &["CAPTURE", "FOLLOW"])?;
         ensure(matches!(client.reply(), Ok(Reply::Integer(_))), "the capture has not begun")?;
@@ -100,7 +100,7 @@ fn a_read_that_waits_on_a_follower_is_not_answered_from_an_emptied_store() {
         .finds(SeededBug::ReadOutlastsStore, MISSED);
 }
 
-/// Pipelines change one hash, whose shard is taken at most tries.
+/// Pipelines change one hash, whose shard is locked at most tries.
 fn change_a_contended_hash(cluster: &Rc<Cluster>) -> Verdict {
     let [primary, ..] = roles(cluster)?;
     write(cluster, primary)?;
@@ -115,7 +115,7 @@ fn change_a_contended_hash(cluster: &Rc<Cluster>) -> Verdict {
             )?;
         }
         cluster.sleep_ms(60);
-        // A series that never gets its shard ends one by one, on helpers.
+        // A command batch that never gets its shard ends one by one, on helpers.
         let groups = member(cluster, primary).position - before;
         ensure(percent == 100 || groups <= 10, &format!("{ONE_BY_ONE}: {groups} groups"))?;
     }
@@ -126,5 +126,5 @@ fn change_a_contended_hash(cluster: &Rc<Cluster>) -> Verdict {
 fn a_series_stays_one_commit_although_its_shard_is_often_taken() {
     Scenario(mirror(Durability::None), change_a_contended_hash)
         .holds()
-        .finds(SeededBug::TakenShardEndsSeries, ONE_BY_ONE);
+        .finds(SeededBug::LockedShardEndsBatch, ONE_BY_ONE);
 }

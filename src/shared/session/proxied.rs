@@ -1,4 +1,4 @@
-//! Converts a session to the message with which a follower passes its client on to the primary, and back.
+//! Converts a session to the message with which a follower proxies its client to the primary, and back.
 //!
 //! Invariant: the message has all the state that commands can give to a session which is not bound.
 
@@ -9,7 +9,7 @@ use crate::session::binding::Binding;
 use crate::session::{Protocol, Replies, Session};
 use crate::users::password::Account;
 use annulus_protocol::codec::handshake::Handshake;
-use annulus_protocol::codec::passed_session::{PassedConnection, PassedSession, WantedReplies};
+use annulus_protocol::codec::proxied_session::{ProxiedConnection, ProxiedSession, WantedReplies};
 
 /// How a client has connected, which decides who it is without a login.
 #[derive(Clone, Debug)]
@@ -19,7 +19,7 @@ pub struct Credentials {
     pub certificate_names: Vec<String>,
 }
 
-/// The first id of a connection on this process of a mirror's member. A client keeps its id when it is passed on, so
+/// The first id of a connection on this process of a mirror's member. A client keeps its id when it is proxied, so
 /// the ids of different nodes differ. They stay below 2^53, as JavaScript needs.
 pub fn first_id(own: &Handshake) -> u64 {
     (u64::from(own.node.0 % 512) << 44) + ((own.process_id.0.get() % 256) << 36) + 1
@@ -27,14 +27,14 @@ pub fn first_id(own: &Handshake) -> u64 {
 
 impl Session {
     /// The message for a session that is authenticated, and between two commands.
-    pub fn to_passed<'s>(
+    pub fn to_proxied<'s>(
         &'s self,
         peer: Option<SocketAddr>,
         credentials: &'s Credentials,
         users_revision: u64,
-        connection: PassedConnection<'s>,
-    ) -> PassedSession<'s> {
-        PassedSession {
+        connection: ProxiedConnection<'s>,
+    ) -> ProxiedSession<'s> {
+        ProxiedSession {
             resp: (self.protocol != Protocol::Native).then_some(self.resp),
             level: self.context.level,
             database: self.database,
@@ -60,23 +60,23 @@ impl Session {
     }
 
     /// Continues a session that a follower has passed on, as the user with this account.
-    pub fn continue_passed(&mut self, passed: &PassedSession<'_>, account: Arc<Account>) {
-        self.protocol = if passed.resp.is_some() { Protocol::Resp } else { Protocol::Native };
+    pub fn continue_proxied(&mut self, proxied: &ProxiedSession<'_>, account: Arc<Account>) {
+        self.protocol = if proxied.resp.is_some() { Protocol::Resp } else { Protocol::Native };
         // The nodes of a ring give the same ids.
-        self.id = passed.id.filter(|_| self.binding() != Binding::Relayed).unwrap_or(self.id);
-        self.resp = passed.resp.unwrap_or(self.resp);
-        (self.context.level, self.database) = (passed.level, passed.database);
-        self.replies = match passed.replies {
+        self.id = proxied.id.filter(|_| self.binding() != Binding::Relayed).unwrap_or(self.id);
+        self.resp = proxied.resp.unwrap_or(self.resp);
+        (self.context.level, self.database) = (proxied.level, proxied.database);
+        self.replies = match proxied.replies {
             WantedReplies::All => Replies::All,
             WantedReplies::AllButNext => Replies::SkipNext,
             WantedReplies::None => Replies::None,
         };
-        if passed.misses_watch {
+        if proxied.misses_watch {
             self.transaction.get_or_insert_default().misses_watch = true;
         }
-        (self.details.name, self.details.switches) = (passed.name.into(), passed.switches);
+        (self.details.name, self.details.switches) = (proxied.name.into(), proxied.switches);
         (self.details.library_name, self.details.library_version) =
-            (passed.library_name.into(), passed.library_version.into());
+            (proxied.library_name.into(), proxied.library_version.into());
         self.log_in(account);
     }
 }
