@@ -28,7 +28,9 @@ pub(crate) fn size(full: u64) -> u64 {
 /// Decides whether a bench without criterion runs its one case, and with how many entries. A number among the arguments
 /// replaces `full`, and anything else is a filter as for criterion. With `--list` the case is only printed.
 pub(crate) fn entries_of(case: &str, full: u64) -> Option<u64> {
-    let (mut arguments, mut entries, mut is_named) = (env::args().skip(1), size(full), !has("--ignored"));
+    let mut arguments = env::args().skip(1);
+    let mut entries = size(full);
+    let mut is_named = !has("--ignored");
     while let Some(argument) = arguments.next() {
         if argument.starts_with('-') {
             if !argument.contains('=') && !SWITCHES.split(' ').any(|switch| switch == argument) {

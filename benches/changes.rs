@@ -71,7 +71,8 @@ fn patch(criterion: &mut Criterion) {
     group.throughput(Throughput::Elements(1));
     for value_bytes in [16 * KIB, 1024 * KIB] {
         group.bench_function(format!("a byte of {value_bytes}, promised and accepted"), |bencher| {
-            let (store, mut clock) = (Store::new(&StoreConfig::default()), HybridClock::new(WriterId(1)));
+            let store = Store::new(&StoreConfig::default());
+            let mut clock = HybridClock::new(WriterId(1));
             clock.observe(NOW);
             let mut base = clock.issue_ballot_above(Default::default());
             let value = vec![b'v'; value_bytes];

@@ -31,7 +31,8 @@ struct Stored {
 
 impl Stored {
     fn new(order: Order, size: u64) -> Self {
-        let (sequence, mut random) = (Sequence { number: 0, order }, Rng::with_seed(1));
+        let sequence = Sequence { number: 0, order };
+        let mut random = Rng::with_seed(1);
         let members: Vec<Member> = (0..size).map(|_| random.u128(..).to_le_bytes()).collect();
         let (bytes, edits, patch) = Default::default();
         let mut stored = Self { sequence, members: members.clone(), bytes, edits, patch };
@@ -95,7 +96,8 @@ fn operations(criterion: &mut Criterion) {
             for size in SIZES {
                 let mut stored = LazyCell::new(|| Stored::new(order, arguments::size(size)));
                 group.bench_function(BenchmarkId::new(kind, size), |bencher| {
-                    let (stored, mut random) = (&mut *stored, Rng::with_seed(2));
+                    let stored = &mut *stored;
+                    let mut random = Rng::with_seed(2);
                     let entries = stored.members.len();
                     bencher.iter(|| operation(stored, random.usize(..entries)));
                 });

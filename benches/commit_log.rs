@@ -47,7 +47,8 @@ impl Log {
 
 /// A group with a record for each of these keys.
 fn group_of(keys: std::ops::Range<u64>) -> [Records; 1] {
-    let (mut records, mut clock) = (Records::default(), HybridClock::new(WriterId(0)));
+    let mut records = Records::default();
+    let mut clock = HybridClock::new(WriterId(0));
     clock.observe(WallTime(1));
     for number in keys {
         let version = clock.issue_ballot_above(Stamp::default());
@@ -66,7 +67,8 @@ fn writes(criterion: &mut Criterion) {
             group.bench_function(BenchmarkId::new(name, count), |bencher| {
                 let records = group_of(0..count);
                 let timed = |groups: u64| {
-                    let (mut log, start) = (Log::new(), Instant::now());
+                    let mut log = Log::new();
+                    let start = Instant::now();
                     for _ in 0..groups {
                         log.write(&records);
                         if syncs {

@@ -158,7 +158,8 @@ fn operations(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("coordinator");
     group.throughput(Throughput::Elements(1));
     group.bench_function("DashMap get among a million", |bencher| {
-        let (map, mut random) = (&*map, fastrand::Rng::with_seed(1));
+        let map = &*map;
+        let mut random = fastrand::Rng::with_seed(1);
         bencher.iter(|| map.get(&key(random.u64(..ENTRIES))[..]).map(|found| found[0]));
     });
     for (name, action) in [
@@ -167,7 +168,9 @@ fn operations(criterion: &mut Criterion) {
         ("change by agreement of an undisturbed key", Action::Change { change: &VALUE }),
     ] {
         group.bench_function(format!("{name}, three replicas"), |bencher| {
-            let (mut coordinator, mut replicas, mut now) = (coordinator(), Replicas::default(), 0);
+            let mut coordinator = coordinator();
+            let mut replicas = Replicas::default();
+            let mut now = 0;
             let only_key = matches!(action, Action::Change { .. }).then(|| own_key(action));
             bencher.iter(|| {
                 now += 1;

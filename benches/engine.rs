@@ -54,7 +54,8 @@ fn thread_counts() -> Vec<usize> {
 
 /// The time that the threads take for so many operations. Each passes batches of drawn numbers to `run`.
 fn time(threads: usize, operations: u64, draws: &[u32], run: impl Fn(&[u32; BATCH]) + Sync) -> Duration {
-    let (batches, begin) = (operations.div_ceil((threads * BATCH) as u64), Barrier::new(threads));
+    let batches = operations.div_ceil((threads * BATCH) as u64);
+    let begin = Barrier::new(threads);
     let work = || {
         let (all, _) = draws.as_chunks();
         let own = all.iter().cycle().skip(fastrand::usize(..all.len())).take(batches as usize);
@@ -136,7 +137,8 @@ fn caches(criterion: &mut Criterion) {
     for threads in thread_counts() {
         let mut group = criterion.benchmark_group(format!("cache/zipfian/{threads}"));
         for (place, name) in ["moka", "engine"].into_iter().enumerate() {
-            let (mut is_warm, mut hit_percent) = (false, None);
+            let mut is_warm = false;
+            let mut hit_percent = None;
             group.throughput(Throughput::Elements(1)).bench_function(name, |bencher| {
                 let cache: &dyn Map = &*caches[place];
                 let misses = |number: &&u32| {
@@ -166,9 +168,10 @@ fn beside_a_stopped_writer(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("reads beside a stopped writer");
     for name in NAMES {
         group.throughput(Throughput::Elements(reads.len() as u64)).bench_function(name, |bencher| {
-            let (map, state) =
-                (filled(maps::named(name), 64), Arc::new((AtomicU64::new(0), AtomicBool::new(false))));
-            let (own_map, own_state) = (Arc::clone(&map), Arc::clone(&state));
+            let map = filled(maps::named(name), 64);
+            let state = Arc::new((AtomicU64::new(0), AtomicBool::new(false)));
+            let own_map = Arc::clone(&map);
+            let own_state = Arc::clone(&state);
             let writer = thread::spawn(move || {
                 let writes: [_; 64] = std::array::from_fn(|number| Operation::Write(key(number as u64)));
                 while !own_state.1.load(Ordering::Relaxed) {
@@ -215,7 +218,8 @@ fn bytes_of_entries() {
 
 fn main() {
     if let Some((name, keys)) = env::var(MEASURED).ok().as_ref().and_then(|it| it.split_once(' ')) {
-        let (keys, before) = (keys.parse().expect("a number"), resident_bytes());
+        let keys = keys.parse().expect("a number");
+        let before = resident_bytes();
         let _map = filled(maps::named(name), keys);
         thread::sleep(Duration::from_millis(300)); // The engine frees its former tables meanwhile.
         return println!(

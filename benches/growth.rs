@@ -74,17 +74,20 @@ struct Times {
 impl Times {
     fn start() -> Self {
         let histogram = || Histogram::<u64>::new_with_bounds(1, 60_000_000_000, 3).expect("valid bounds");
-        let (cpu_before, wall_before) = (thread_cpu_ns(), Instant::now());
+        let cpu_before = thread_cpu_ns();
+        let wall_before = Instant::now();
         Self { cpu: histogram(), wall: histogram(), cpu_before, wall_before }
     }
 
     /// Ends one put and begins the next; returns the CPU time it took. The reading is part of what is timed.
     fn lap(&mut self) -> u64 {
-        let (cpu, wall) = (thread_cpu_ns(), Instant::now());
+        let cpu = thread_cpu_ns();
+        let wall = Instant::now();
         let taken_ns = cpu - self.cpu_before;
         self.cpu.saturating_record(taken_ns);
         self.wall.saturating_record((wall - self.wall_before).as_nanos() as u64);
-        (self.cpu_before, self.wall_before) = (cpu, wall);
+        self.cpu_before = cpu;
+        self.wall_before = wall;
         taken_ns
     }
 
@@ -118,7 +121,10 @@ fn main() {
     let mut clock = HybridClock::new(WriterId(0));
     clock.observe(NOW);
     let mut times = Times::start();
-    let (mut used_bytes, mut growths, mut slow_growths, mut slow_others) = (0, 0, 0, 0);
+    let mut used_bytes = 0;
+    let mut growths = 0;
+    let mut slow_growths = 0;
+    let mut slow_others = 0;
     for number in 0..count {
         put(&store, &mut clock, number);
         let slow = times.lap() > CPU_NS_MAX;

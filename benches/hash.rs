@@ -43,7 +43,8 @@ fn places(criterion: &mut Criterion) {
     });
     group.bench_function("shard choice and prefetch of a hash", |bencher| {
         // An empty store stays in the cache, so that the choice is timed and not the memory behind it.
-        let (store, mut number) = (Store::new(&StoreConfig::default()), 0_u64);
+        let store = Store::new(&StoreConfig::default());
+        let mut number = 0_u64;
         bencher.iter(|| {
             number = number.wrapping_add(SEED);
             store.prefetch_slot(black_box(KeyHash(number)));

@@ -38,8 +38,8 @@ fn main() -> ExitCode {
     if words.next().is_some_and(|first| first == "node") && words.any(|word| word == "--workers") {
         return annulus::main();
     }
-    let (mut wall, mut cpu) =
-        (configured(Criterion::default()), configured(Criterion::default().with_measurement(ServerCpu)));
+    let mut wall = configured(Criterion::default());
+    let mut cpu = configured(Criterion::default().with_measurement(ServerCpu));
     let testbed = &mut Testbed::new();
     for (name, cases) in cases::groups() {
         let mut throughput = wall.benchmark_group(format!("throughput/{name}"));
@@ -47,7 +47,8 @@ fn main() -> ExitCode {
         throughput.sampling_mode(SamplingMode::Flat);
         server_cpu.sampling_mode(SamplingMode::Flat);
         for case in &cases {
-            let (id, last) = (BenchmarkId::new(&case.line, &case.parameter), &mut None);
+            let id = BenchmarkId::new(&case.line, &case.parameter);
+            let last = &mut None;
             throughput.throughput(case.iteration.clone()).bench_function(id.clone(), |bencher| {
                 sample(bencher, testbed, case, last, |cost| cost.wall_ns * case.operations() as f64);
             });

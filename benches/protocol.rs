@@ -40,13 +40,15 @@ fn native_get() -> Vec<u8> {
 }
 
 fn native_put() -> Vec<u8> {
-    let (condition, expiry) = (Condition::Always, ExpiryChange::Clear);
+    let condition = Condition::Always;
+    let expiry = ExpiryChange::Clear;
     native(Request::Put { key: &KEY, value: &VALUE, condition, expiry })
 }
 
 fn resp(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("resp");
-    let (mut arguments, mut scratch) = (Vec::new(), Vec::new());
+    let mut arguments = Vec::new();
+    let mut scratch = Vec::new();
     for (name, request) in [("GET", resp_get()), ("SET", resp_set())] {
         for pipeline in PIPELINES {
             let input = request.repeat(pipeline);

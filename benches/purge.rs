@@ -50,7 +50,9 @@ fn main() {
         (0..PIPELINE).for_each(|_| assert_eq!(client.reply(), Reply::ok()));
     }
     let before = client.info("used_memory_rss") >> 20;
-    let (begun, mut spent_before, mut spent) = (Instant::now(), worker_cpu_ns(), Vec::new());
+    let begun = Instant::now();
+    let mut spent_before = worker_cpu_ns();
+    let mut spent = Vec::new();
     assert_eq!(client.call(&["FLUSHALL"]), Reply::ok());
     while begun.elapsed() < if arguments::measures() { LOOKED_AT } else { Duration::ZERO } {
         assert_eq!(client.call(&["PING"]), Reply::Simple("PONG".into()));

@@ -47,11 +47,13 @@ fn lookups(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("ring");
     group.throughput(Throughput::Elements(1));
     group.bench_function("DashMap get among a million", |bencher| {
-        let (map, mut random) = (&*map, fastrand::Rng::with_seed(1));
+        let map = &*map;
+        let mut random = fastrand::Rng::with_seed(1);
         bencher.iter(|| map.get(&key(random.u64(..ENTRIES))[..]).map(|found| found[0]));
     });
     group.bench_function("preference list, 100 nodes x 256", |bencher| {
-        let (ring, mut random) = (&*ring, fastrand::Rng::with_seed(1));
+        let ring = &*ring;
+        let mut random = fastrand::Rng::with_seed(1);
         bencher.iter(|| {
             let hash = KeyHash::of(&key(random.u64(..ENTRIES)), SEED);
             black_box(ring.preference_list(hash.token())[0])

@@ -110,7 +110,8 @@ fn timed(threads: u64, operations: u64, work: impl Fn(u64, u64) + Sync) -> Durat
     let barrier = Barrier::new(threads as usize);
     std::thread::scope(|scope| {
         let run = |thread| {
-            let (barrier, work) = (&barrier, &work);
+            let barrier = &barrier;
+            let work = &work;
             move || {
                 barrier.wait();
                 let start = Instant::now();
@@ -130,14 +131,16 @@ fn measure(bencher: &mut Bencher<'_>, threads: u64, work: impl Fn(u64, u64) + Sy
 }
 
 fn reads(criterion: &mut Criterion) {
-    let (store, bare) = (LazyCell::new(filled_store), LazyCell::new(filled_bare));
+    let store = LazyCell::new(filled_store);
+    let bare = LazyCell::new(filled_bare);
     let mut group = criterion.benchmark_group("get");
     group.throughput(Throughput::Elements(1));
     for threads in [1, 2] {
         group.bench_function(format!("bare dashmap, {threads} threads"), |bencher| {
             let bare = &*bare;
             measure(bencher, threads, |thread, operations| {
-                let (mut random, mut out) = (Random::new(thread), [0; 64]);
+                let mut random = Random::new(thread);
+                let mut out = [0; 64];
                 for _ in 0..operations {
                     get_bare(bare, &random.key(), black_box(&mut out));
                 }
@@ -146,7 +149,8 @@ fn reads(criterion: &mut Criterion) {
         group.bench_function(format!("store, {threads} threads"), |bencher| {
             let store = &*store;
             measure(bencher, threads, |thread, operations| {
-                let (mut random, mut out) = (Random::new(thread), [0; 64]);
+                let mut random = Random::new(thread);
+                let mut out = [0; 64];
                 for _ in 0..operations {
                     get(store, &random.key(), black_box(&mut out));
                 }
@@ -155,7 +159,8 @@ fn reads(criterion: &mut Criterion) {
         group.bench_function(format!("store, batches of 16, {threads} threads"), |bencher| {
             let store = &*store;
             measure(bencher, threads, |thread, operations| {
-                let (mut random, mut out) = (Random::new(thread), [0; 64]);
+                let mut random = Random::new(thread);
+                let mut out = [0; 64];
                 for _ in 0..operations.div_ceil(16) {
                     get_batch::<16>(store, || random.key(), &mut out);
                 }
@@ -166,7 +171,8 @@ fn reads(criterion: &mut Criterion) {
 }
 
 fn writes(criterion: &mut Criterion) {
-    let (store, bare) = (LazyCell::new(filled_store), LazyCell::new(filled_bare));
+    let store = LazyCell::new(filled_store);
+    let bare = LazyCell::new(filled_bare);
     let mut group = criterion.benchmark_group("put");
     group.throughput(Throughput::Elements(1));
     group.bench_function("bare dashmap", |bencher| {
@@ -176,7 +182,8 @@ fn writes(criterion: &mut Criterion) {
     });
     group.bench_function("store", |bencher| {
         let store = &*store;
-        let (mut random, mut clock) = (Random::new(1), HybridClock::new(WriterId(0)));
+        let mut random = Random::new(1);
+        let mut clock = HybridClock::new(WriterId(0));
         bencher.iter(|| put(store, &mut clock, &random.key()));
     });
     group.finish();
@@ -200,7 +207,8 @@ fn contended(criterion: &mut Criterion) {
             let keys: Vec<_> =
                 (0..*STORED).map(key).filter(|it| shard(it) == shard(&key(0))).take(count).collect();
             measure(bencher, threads, |_, operations| {
-                let (mut keys, mut out) = (keys.iter().cycle(), [0; 64]);
+                let mut keys = keys.iter().cycle();
+                let mut out = [0; 64];
                 for _ in 0..operations.div_ceil(16) {
                     get_batch::<16>(store, || *keys.next().expect("it cycles"), &mut out);
                 }
@@ -220,7 +228,8 @@ fn hot(criterion: &mut Criterion) {
             let store = &*store;
             measure(bencher, threads, |thread, operations| {
                 let mut clock = HybridClock::new(WriterId(thread as u32));
-                let (mut random, mut out) = (Random::new(thread), [0; 64]);
+                let mut random = Random::new(thread);
+                let mut out = [0; 64];
                 for operation in 0..operations {
                     let key = random.hot_key();
                     if operation % 10 == 0 {

@@ -24,7 +24,8 @@ pub const VALUE_BYTES_MAX: usize = 512 << 20;
 /// Limits of the native protocol that allow such values.
 #[must_use]
 pub fn frame_limits() -> FrameLimits {
-    let (usual, value_bytes_max) = (FrameLimits::default(), VALUE_BYTES_MAX as u32);
+    let usual = FrameLimits::default();
+    let value_bytes_max = VALUE_BYTES_MAX as u32;
     let frame_bytes_max = value_bytes_max + (usual.frame_bytes_max - usual.value_bytes_max);
     FrameLimits { value_bytes_max, frame_bytes_max, ..usual }
 }

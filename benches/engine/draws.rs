@@ -12,7 +12,8 @@ pub(crate) fn zipfian(keys: u64, count: usize) -> Vec<u32> {
         *sum += (rank as f64).powf(-0.99);
         Some(*sum)
     };
-    let (sums, mut random) = (Vec::from_iter((1..=keys).scan(0.0, add)), fastrand::Rng::with_seed(1));
+    let sums = Vec::from_iter((1..=keys).scan(0.0, add));
+    let mut random = fastrand::Rng::with_seed(1);
     let draw = |_| {
         let point = random.f64() * sums[sums.len() - 1];
         sums.partition_point(|sum| *sum < point) as u32

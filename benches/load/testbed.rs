@@ -40,7 +40,8 @@ pub(crate) struct Testbed {
 impl Testbed {
     pub(crate) fn new() -> Self {
         interrupt::install().expect("a process may handle signals");
-        let (mut server_cores, mut generator_core) = (sched_getaffinity(None).expect("Linux"), CpuSet::new());
+        let mut server_cores = sched_getaffinity(None).expect("Linux");
+        let mut generator_core = CpuSet::new();
         let last = (0..CpuSet::MAX_CPU).rfind(|core| server_cores.is_set(*core)).expect("this thread runs");
         generator_core.set(last);
         if server_cores.count() > 1 {

@@ -78,7 +78,8 @@ impl CaptureReader {
         let mark: [&[u8]; 2] = [b"CAPTURE", b"MARK"];
         // Each mark is answered when a new group is committed. The connection ends with the primary's role.
         let (mut primary, begun) = commands.call_and_keep(mark.into()).ok()?;
-        let (begun, since) = (time_in(&begun).ok()?.0.to_string(), Instant::now());
+        let begun = time_in(&begun).ok()?.0.to_string();
+        let since = Instant::now();
         let mut client = CommandClient::connect_with(&[follower], options).ok()?;
         while since.elapsed() < FOLLOWER_WAIT_MAX {
             thread::sleep(TICK); // No event tells that a follower has caught up.
@@ -99,7 +100,8 @@ impl CaptureReader {
 
     /// The stored keys for those of these names that the process with the capture lacks now.
     pub fn absent(&mut self, database: Space, names: &[&[u8]]) -> Result<Vec<Vec<u8>>, BackupError> {
-        let (number, mut replies) = (database.number().to_string(), Vec::new());
+        let number = database.number().to_string();
+        let mut replies = Vec::new();
         let mut commands: Vec<[&[u8]; 2]> = names.iter().map(|name| [&b"EXISTS"[..], name]).collect();
         // A user of database 0 alone needs no +select.
         let selects = !names.is_empty() && database != Space::DEFAULT;

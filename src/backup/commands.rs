@@ -78,7 +78,8 @@ impl Commands {
         let mut all: Vec<_> =
             commands.iter().map(|_| Sent { reply: Err(Error::NotConnected), doubts: 0 }).collect();
         let mut left: Vec<usize> = (0..commands.len()).collect();
-        let (mut pause, mut first_failure) = (PAUSE_MIN, None);
+        let mut pause = PAUSE_MIN;
+        let mut first_failure = None;
         while !left.is_empty() {
             let replies =
                 self.exchange(database, &left.iter().map(|index| &commands[*index][..]).collect::<Vec<_>>());

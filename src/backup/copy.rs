@@ -46,7 +46,9 @@ pub(crate) fn copy_keys<F: DiskFile>(
     file: &mut CellFileWriter<F>,
     done: KeysDone<'_>,
 ) -> Result<(u64, u64), BackupError> {
-    let (mut counter, mut written, mut page) = (Counter { done, count: 0 }, 0, Records::default());
+    let mut counter = Counter { done, count: 0 };
+    let mut written = 0;
+    let mut page = Records::default();
     keys.read(client, earlier, &mut |change| {
         let key = match change {
             Change::Value(key, cell) if !earlier.is_unchanged(key, cell) => {

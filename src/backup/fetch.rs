@@ -82,7 +82,9 @@ impl Commands {
             // The blocks are known from before, so the next request may be that last one.
             head.next = head.next.and(Some(0));
         }
-        let (mut first, mut passes, count) = (0, 0, BLOCKS_MAX.to_string());
+        let mut first = 0;
+        let mut passes = 0;
+        let count = BLOCKS_MAX.to_string();
         while let Some(last) = head {
             first = match last.next {
                 None if first == 0 || may_be_torn => break,
@@ -99,7 +101,8 @@ impl Commands {
                     format!("the key {name:?} changes faster than it can be copied: try again later");
                 return Err(Error::Refused { reason: Refusal::Overloaded, message });
             }
-            let (number, known) = (first.to_string(), blocks.digests.get(first..).unwrap_or_default());
+            let number = first.to_string();
+            let known = blocks.digests.get(first..).unwrap_or_default();
             let reply = self.call(Space::of(key).0, request(key, &number, &count, known)).reply?;
             head = blocks.add(reply)?;
         }

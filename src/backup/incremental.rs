@@ -109,7 +109,8 @@ impl Earlier {
         if self.keys.is_empty() {
             return Ok(0);
         }
-        let (mut records, mut count) = (Records::default(), 0);
+        let mut records = Records::default();
+        let mut count = 0;
         for found in open_incremental(&self.directory)? {
             if let Found::Key(saved) = found?
                 && self.keys.meet(&saved.key)
@@ -127,7 +128,8 @@ impl Earlier {
 
     fn share_with(&self, directory: &Path) -> io::Result<()> {
         for name in self.parts.iter().map(Part::name) {
-            let (from, to) = (self.directory.join(&name), directory.join(&name));
+            let from = self.directory.join(&name);
+            let to = directory.join(&name);
             if fs::hard_link(&from, &to).is_err() {
                 // Some file systems have no links.
                 fs::copy(&from, &to)?;

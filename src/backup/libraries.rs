@@ -83,7 +83,8 @@ pub fn restore_libraries(
     libraries: &[SavedLibrary],
     existing: Existing,
 ) -> RestoredLibraries {
-    let (mut commands, mut restored) = (Commands::beside(client), RestoredLibraries::default());
+    let mut commands = Commands::beside(client);
+    let mut restored = RestoredLibraries::default();
     let replace: &[&[u8]] = if existing == Existing::Replace { &[b"REPLACE"] } else { &[] };
     let mut load = |library: &SavedLibrary, restored: &mut RestoredLibraries| {
         let words = [&[&b"FUNCTION"[..], b"LOAD"][..], replace, &[&library.0[..]]].concat();

@@ -215,7 +215,8 @@ impl Merge {
                 let newest = entry.into_mut();
                 newest.is_doubtful &= is_doubtful;
                 if cell.rank() > newest.rank {
-                    (newest.rank, newest.value) = (cell.rank(), value());
+                    newest.rank = cell.rank();
+                    newest.value = value();
                 }
             }
         }
@@ -239,7 +240,8 @@ impl Merge {
             }
             None => sources.contains(&(MergeStanding::UpToDate, None)),
         };
-        let (mut keys, mut outdated_keys) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut outdated_keys = 0;
         for (key, NewestCell { rank, value, is_doubtful }) in cells {
             let Some((value, expires_at, value_type)) =
                 value.filter(|(_, at, _)| at.is_none_or(|at| at > now))
@@ -327,12 +329,14 @@ fn settle_locks(cells: &mut HashMap<Vec<u8>, NewestCell>, are_standalone: bool) 
         return 0;
     }
     let records = stored.iter().filter_map(|(key, record)| Some((&key[..], &record.value.as_ref()?.0[..])));
-    let (records, mut unlocked) = (Records::of(records), 0);
+    let records = Records::of(records);
+    let mut unlocked = 0;
     for (key, cell) in cells.iter_mut().filter(|(_, cell)| are_standalone || is_locked(cell)) {
         let Some((ref value, expires_at, value_type)) = cell.value else { continue };
         let content = Content::Value { value, expires_at, value_type };
         if let Some(settled) = records.settle(key, Cell { version: cell.rank.version, content }) {
-            (cell.value, unlocked) = (settled.value, unlocked + u64::from(!settled.is_committed));
+            cell.value = settled.value;
+            unlocked = unlocked + u64::from(!settled.is_committed);
         }
     }
     unlocked
@@ -365,7 +369,8 @@ mod tests {
         for key in ["kept", "patched", "replaced", "removed"] {
             add(key.as_bytes(), Content::Value { value: &locked, expires_at, value_type: ValueType::List });
         }
-        let (mut patch, mut name) = (Vec::new(), Vec::new());
+        let mut patch = Vec::new();
+        let mut name = Vec::new();
         edits.reset(6);
         Draft::new(b"before", &mut edits).write(6, b" and after");
         let record = vec![

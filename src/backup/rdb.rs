@@ -89,7 +89,8 @@ impl<R: Read> RdbReader<R> {
     /// # Errors
     /// [`RdbError`], here and below.
     pub fn open(input: R, wanted: impl Into<Option<u64>>) -> Result<Self, RdbError> {
-        let (input, wanted) = (Checksummed::new(input), wanted.into());
+        let input = Checksummed::new(input);
+        let wanted = wanted.into();
         let mut reader = Self {
             input,
             decoder: Decoder::default(),
@@ -161,7 +162,8 @@ impl<R: Read> RdbReader<R> {
                     file.skip_module_values()
                 })?,
                 242 if !self.decoder.is_valkey => {
-                    let (id, fields) = (self.number()?, self.number()?);
+                    let id = self.number()?;
+                    let fields = self.number()?;
                     let fields = (0..fields).map(|_| self.string()).collect::<Result<_, _>>()?;
                     self.decoder.templates.insert(id, fields);
                 }
@@ -174,7 +176,8 @@ impl<R: Read> RdbReader<R> {
                 254 => self.database = self.number()?,
                 255 => return self.end(),
                 _ => {
-                    let (entry, lost) = (self.read_key(kind)?, self.lost.take());
+                    let entry = self.read_key(kind)?;
+                    let lost = self.lost.take();
                     if let (Some(FileEntry::Key(saved)), Some(lost)) = (&entry, lost) {
                         self.next = Some(FileEntry::PassedOver(lost, Space::of(&saved.key).1.into()));
                     }
@@ -189,7 +192,8 @@ impl<R: Read> RdbReader<R> {
 
     /// Reads a key with a value of this kind; `None` for a collection without elements, which is no key.
     fn read_key(&mut self, kind: u8) -> Result<Option<FileEntry>, RdbError> {
-        let (database, expires_at) = (self.database, self.expires_at.take());
+        let database = self.database;
+        let expires_at = self.expires_at.take();
         let space = match self.wanted {
             Some(wanted) => (wanted == self.database).then_some(Space::DEFAULT),
             None => Space::database(self.database.cast_signed()),
@@ -257,7 +261,8 @@ impl<R: Read> RdbReader<R> {
                 return Err(RdbError::Checksum);
             }
         }
-        let (end, mut rest) = (self.input.offset, Vec::new());
+        let end = self.input.offset;
+        let mut rest = Vec::new();
         (&mut self.input).take(END_MARK_BYTES as u64 + 1).read_to_end(&mut rest).map_err(RdbError::Io)?;
         match rest.first() {
             None => Ok(None),
@@ -431,7 +436,8 @@ impl<R: Read> RdbReader<R> {
     }
 
     fn many(&mut self, length: u64) -> Result<Vec<u8>, RdbError> {
-        let (mut bytes, mut input) = (Vec::new(), (&mut self.input).take(length));
+        let mut bytes = Vec::new();
+        let mut input = (&mut self.input).take(length);
         (&mut input).take(DOUBLED_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(RdbError::Io)?;
         reserve_if_long(&mut bytes, length.min(STRING_BYTES_MAX) as usize);
         input.read_to_end(&mut bytes).map_err(RdbError::Io)?;
@@ -454,7 +460,8 @@ impl<R: Read> RdbReader<R> {
             Length::Plain(length) => self.many(length),
             Length::Integer(length) => Ok(signed(&self.many(length as u64)?).to_string().into_bytes()),
             Length::Compressed => {
-                let (compressed, length) = (self.number()?, self.number()?);
+                let compressed = self.number()?;
+                let length = self.number()?;
                 if length > STRING_BYTES_MAX {
                     return Err(RdbError::Damaged(self.input.offset));
                 }

@@ -94,7 +94,8 @@ impl<'r> KeyReader<'r> {
 
     /// Reads keys of one database.
     fn read_page(&mut self, keys: &[Vec<u8>], keeps_blocks: bool, sink: Sink<'_>) -> Result<(), BackupError> {
-        let (mut collections, earlier) = (Vec::new(), self.earlier);
+        let mut collections = Vec::new();
+        let earlier = self.earlier;
         let leaves_long = keeps_blocks && self.known.withholds;
         for keys in keys.chunks(STRINGS_AT_ONCE) {
             let others = self.read_strings(keys, leaves_long, sink)?;
@@ -118,7 +119,9 @@ impl<'r> KeyReader<'r> {
         sink: Sink<'_>,
     ) -> Result<Vec<&'k [u8]>, BackupError> {
         let parts = keys.iter().map(|key| Request::GetRange { key, start: 0, end: LONG_BYTES as i64 - 1 });
-        let (mut long, mut collections, mut outcome) = (Vec::new(), Vec::new(), Ok(()));
+        let mut long = Vec::new();
+        let mut collections = Vec::new();
+        let mut outcome = Ok(());
         self.client.call_all(&parts.collect::<Vec<_>>(), |index, reply| {
             let key = &keys[index][..];
             match reply {

@@ -130,7 +130,9 @@ pub struct Restorer<'c> {
 impl<'c> Restorer<'c> {
     /// Begins a restoration at the time `now`.
     pub fn new(client: &'c mut ClusterClient, existing: Existing, now: WallTime) -> Self {
-        let (commands, waiting, restored) = (Commands::beside(client), Vec::new(), Restored::default());
+        let commands = Commands::beside(client);
+        let waiting = Vec::new();
+        let restored = Restored::default();
         Self { client, commands, existing, now, waiting, waiting_bytes: 0, restored, refused: Vec::new() }
     }
 
@@ -176,7 +178,8 @@ impl<'c> Restorer<'c> {
             self.waiting.extract_if(.., |it| it.value_type.is_collection()).collect();
         self.write_strings()?;
         for keys in collections.chunk_by_mut(|one, other| Space::of(&one.key).0 == Space::of(&other.key).0) {
-            let (outcomes, mut failed) = (self.commands.store_all(keys, self.existing), None);
+            let outcomes = self.commands.store_all(keys, self.existing);
+            let mut failed = None;
             for (saved, (outcome, is_in_doubt)) in keys.iter().zip(outcomes) {
                 if let Some(error) = self.restored.count(saved, outcome, &mut self.refused) {
                     self.restored.in_doubt |= is_in_doubt;
@@ -199,7 +202,8 @@ impl<'c> Restorer<'c> {
             Request::Put { key, value, condition, expiry }
         });
         let requests: Vec<Request<'_>> = requests.collect();
-        let (mut unknown, mut failed) = (Vec::new(), None);
+        let mut unknown = Vec::new();
+        let mut failed = None;
         client.call_all(&requests, |index, reply| {
             match restored.count(&waiting[index], reply.map(drop), refused) {
                 Some(error) if error.may_have_applied() => {
@@ -257,7 +261,8 @@ fn write_again(client: &mut ClusterClient, request: Request<'_>, saved: &SavedKe
 /// A key could not be read.
 pub fn find_absent(client: &mut ClusterClient, keys: &[Vec<u8>]) -> Result<Vec<usize>, Error> {
     let requests: Vec<_> = keys.iter().map(|key| Request::GetRange { key, start: 0, end: 0 }).collect();
-    let (mut absent, mut failed) = (Vec::new(), None);
+    let mut absent = Vec::new();
+    let mut failed = None;
     client.call_all(&requests, |index, reply| {
         match reply {
             Ok(reply) => absent.extend(is_absent(&reply).then_some(index)),

@@ -85,7 +85,8 @@ impl Reports {
     /// Adds what has changed since the last call.
     fn gather(&mut self) -> Result<(), BackupError> {
         let gather = |capture: &mut CaptureReader| {
-            let (mut keys, mut flushed) = (Vec::new(), 0);
+            let mut keys = Vec::new();
+            let mut flushed = 0;
             capture.pass(&mut |change| {
                 match change {
                     Change::Flushed(spaces) => flushed |= spaces.bits(),
@@ -148,7 +149,8 @@ impl<'r> RingCopy<'r> {
     /// Reads what has changed; returns whether anything has.
     fn read_changes(&mut self, sink: Sink<'_>) -> Result<bool, BackupError> {
         self.reports.gather()?;
-        let (changed, flushed) = (mem::take(&mut self.reports.changed), mem::take(&mut self.reports.flushed));
+        let changed = mem::take(&mut self.reports.changed);
+        let flushed = mem::take(&mut self.reports.flushed);
         let has_any = !changed.is_empty() || !flushed.is_empty();
         self.reader.read(changed.into_iter().collect(), sink)?;
         if !flushed.is_empty() {
@@ -177,7 +179,9 @@ impl<'r> RingCopy<'r> {
     }
 
     fn read_until_unchanged(&mut self, sink: Sink<'_>) -> Result<(), BackupError> {
-        let (mut tries, mut last_took, mut holds_from) = (0, Duration::MAX, Instant::now());
+        let mut tries = 0;
+        let mut last_took = Duration::MAX;
+        let mut holds_from = Instant::now();
         while tries < TRIES_MAX {
             let begun = Instant::now();
             if !self.pass(sink)? {
@@ -191,7 +195,8 @@ impl<'r> RingCopy<'r> {
             if took < LONG_PASS && self.settle_while_held(sink)? {
                 return Ok(());
             }
-            (tries, holds_from) = (tries + 1, Instant::now() + HOLD_INTERVAL);
+            tries = tries + 1;
+            holds_from = Instant::now() + HOLD_INTERVAL;
         }
         Err(BackupError::TooFast)
     }

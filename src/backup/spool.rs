@@ -45,7 +45,8 @@ impl Spool {
     }
 
     fn end_page(&mut self) -> io::Result<()> {
-        let (offset, mut parts) = (self.ends.last().copied().unwrap_or(0), Vec::new());
+        let offset = self.ends.last().copied().unwrap_or(0);
+        let mut parts = Vec::new();
         self.page.add_parts(&mut parts);
         self.file.write(offset, &parts)?;
         self.ends.push(offset + self.page.bytes() as u64);
@@ -61,7 +62,8 @@ impl Spool {
     /// Passes on the last state of each key that exists.
     pub(crate) fn replay(mut self, sink: Sink<'_>) -> Result<(), BackupError> {
         self.end_page()?;
-        let (mut met, mut flushed) = (HashSet::new(), Spaces::default());
+        let mut met = HashSet::new();
+        let mut flushed = Spaces::default();
         while let Some(end) = self.ends.pop() {
             let start = self.ends.last().copied().unwrap_or(0);
             let mut page = vec![0; (end - start) as usize];

@@ -48,7 +48,8 @@ impl Commands {
         existing: Existing,
     ) -> Vec<(Result<(), Error>, bool)> {
         keys.iter_mut().for_each(|saved| seal(saved.value_type, &mut saved.value));
-        let (database, expiries) = (Space::of(&keys[0].key).0, keys.iter().map(expiry).collect::<Vec<_>>());
+        let database = Space::of(&keys[0].key).0;
+        let expiries = keys.iter().map(expiry).collect::<Vec<_>>();
         let short = keys.iter().zip(&expiries).filter(|(sealed, _)| sealed.value.len() <= SHORT_BYTES);
         let requests: Vec<_> = short.map(|(sealed, expiry)| request(sealed, expiry, existing)).collect();
         let mut short = self.call_all(database, &requests).into_iter();
@@ -70,7 +71,8 @@ impl Commands {
 
     /// Whether a key has the value of this payload.
     fn has(&mut self, sealed: &SavedKey) -> bool {
-        let (mut is_equal, value) = (false, &sealed.value[..sealed.value.len() - TRAILER_BYTES]);
+        let mut is_equal = false;
+        let value = &sealed.value[..sealed.value.len() - TRAILER_BYTES];
         let compare = |_: &[u8], found: Option<SavedKey>| {
             is_equal =
                 found.is_some_and(|found| found.value_type == sealed.value_type && found.value == value);
@@ -90,7 +92,8 @@ impl Commands {
     }
 
     fn store_long(&mut self, sealed: &SavedKey, existing: Existing) -> Sent {
-        let ((database, name), expiry) = (Space::of(&sealed.key), expiry(sealed));
+        let (database, name) = Space::of(&sealed.key);
+        let expiry = expiry(sealed);
         let value_bytes_max = self.value_bytes_max(database);
         if sealed.value.len() <= value_bytes_max {
             return self.call(database, request(sealed, &expiry, existing));
@@ -100,7 +103,8 @@ impl Commands {
             let reason = Refusal::ConditionFailed { current: None };
             return Sent { reply: Err(Error::Refused { reason, message: String::new() }), doubts: 0 };
         }
-        let (parts, id) = (sealed.value.chunks(value_bytes_max.min(PART_BYTES_MAX)), fastrand::u64(..));
+        let parts = sealed.value.chunks(value_bytes_max.min(PART_BYTES_MAX));
+        let id = fastrand::u64(..);
         let names: Vec<_> =
             (0..parts.len()).map(|number| format!("{PART_PREFIX}{id:016x}:{number}")).collect();
         let names: Words<'_> = names.iter().map(String::as_bytes).collect();

@@ -101,12 +101,14 @@ impl Job {
                 AllKeys::of_one_moment(client, *named, (scratch, earlier), done)?
             }
         };
-        (description.moment, self.torn) = (keys.moment().ok().map(in_utc), keys.moment().err());
+        description.moment = keys.moment().ok().map(in_utc);
+        self.torn = keys.moment().err();
         let libraries = match &self.rescued {
             Some(rescued) => Some(rescued.libraries.clone()),
             None => read_libraries(client)?,
         };
-        (self.lacks_libraries, description.libraries) = (libraries.is_none(), libraries.unwrap_or_default());
+        self.lacks_libraries = libraries.is_none();
+        description.libraries = libraries.unwrap_or_default();
         Ok(keys)
     }
 
@@ -167,7 +169,8 @@ impl Backup {
             let left = if let Destination::New(_) = destination { ", and no file was left" } else { "" };
             CliError::NotDone(format!("the backup is not complete{left}: {error}{advice}"))
         })?;
-        let (mut remarks, misses_moment) = (job.remark_on_moment(), job.misses_moment());
+        let mut remarks = job.remark_on_moment();
+        let misses_moment = job.misses_moment();
         let Job { description, rescued, progress, lacks_libraries, lacks_scripts, .. } = job;
         drop(progress);
         remarks.extend(rescued.map(|rescued| survivors::remarks(&rescued, &description.nodes)));
@@ -185,7 +188,8 @@ impl Backup {
     /// Connects, and reads all but the keys; with `--accept-loss`, the keys too.
     fn prepare(&self) -> Result<Job, CliError> {
         // The default level of the cluster may be `one`, which is not enough here.
-        let (made_at, mut client) = (now_in_utc(), self.target.connect()?.with_level(Level::Quorum));
+        let made_at = now_in_utc();
+        let mut client = self.target.connect()?.with_level(Level::Quorum);
         let cluster = client.cluster().map_err(|error| {
             CliError::NotDone(format!(
                 "the backup is not complete: cannot ask which cluster this is: {error}"
@@ -207,18 +211,21 @@ impl Backup {
             settings: settings::read(&self.target, cluster.as_ref()),
         };
         let mut progress = Progress::until_signal(self.target.json)?;
-        let (mut rescued, mut lacks_scripts) = (None, false);
+        let mut rescued = None;
+        let mut lacks_scripts = false;
         if let Some(cluster) = cluster.as_ref().filter(|_| self.accept_loss) {
             let (merged, names) = survivors::read_nodes(cluster, &self.target, &mut progress)?;
-            (description.nodes, description.missing_permille) = (names, merged.missing_permille);
+            description.nodes = names;
+            description.missing_permille = merged.missing_permille;
             description.scripts.clone_from(&merged.scripts);
             rescued = Some(merged);
         } else {
             let scripts = read_scripts(&client, cluster.as_ref());
-            (lacks_scripts, description.scripts) = (scripts.is_none(), scripts.unwrap_or_default());
+            lacks_scripts = scripts.is_none();
+            description.scripts = scripts.unwrap_or_default();
         }
-        let (named, torn) =
-            (self.target.addresses()?.first().copied(), self.allow_torn.then_some(Torn::Allowed));
+        let named = self.target.addresses()?.first().copied();
+        let torn = self.allow_torn.then_some(Torn::Allowed);
         Ok(Job { client, named, description, rescued, torn, lacks_libraries: false, lacks_scripts, progress })
     }
 
@@ -297,7 +304,8 @@ impl Backup {
 
 /// A backup of a cluster in a file without a name, and lines about what it lacks.
 pub(crate) fn temporary_backup(target: &Target, allow_torn: bool) -> Result<(KeySource, String), CliError> {
-    let (file, target) = (std::env::temp_dir(), target.clone());
+    let file = std::env::temp_dir();
+    let target = target.clone();
     let backup = Backup {
         file,
         incremental: false,

@@ -78,7 +78,8 @@ impl CertOptions {
     /// Writes a certificate and its key to new files.
     fn write(&self, name: &str, certificate: &str, key: &str) -> Result<ExitCode, CliError> {
         let path = |ending: &str| self.directory.join(format!("{name}.{ending}"));
-        let (certificate_path, key_path) = (path("pem"), path("key"));
+        let certificate_path = path("pem");
+        let key_path = path("key");
         // Both are checked first, so that no new key is left beside an old certificate.
         if let Some(existing) = [&key_path, &certificate_path].into_iter().find(|path| path.exists()) {
             return Err(CliError::NotDone(format!(
@@ -89,7 +90,8 @@ impl CertOptions {
         fs::create_dir_all(&self.directory)?;
         write_new(&key_path, key, 0o600)?;
         write_new(&certificate_path, certificate, 0o644)?;
-        let (certificate, key) = (certificate_path.display().to_string(), key_path.display().to_string());
+        let certificate = certificate_path.display().to_string();
+        let key = key_path.display().to_string();
         print(self.json, &json!({ "certificate": certificate, "key": key }), || {
             format!("wrote {certificate} and {key}")
         })

@@ -26,7 +26,8 @@ pub fn now_in_utc() -> String {
 /// The time of day in UTC, with milliseconds.
 pub(crate) fn time_of_day() -> String {
     let now = since_1970();
-    let (seconds, millis) = (now.as_secs() % 86_400, now.subsec_millis());
+    let seconds = now.as_secs() % 86_400;
+    let millis = now.subsec_millis();
     format!("{:02}:{:02}:{:02}.{millis:03}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
 

@@ -312,7 +312,8 @@ impl ClusterCommand {
 
 fn print_settings(target: &Target) -> Result<ExitCode, CliError> {
     let cluster = describe(target)?;
-    let (mut json, mut lines) = (serde_json::json!(cluster.settings), Vec::new());
+    let mut json = serde_json::json!(cluster.settings);
+    let mut lines = Vec::new();
     for (it @ ClusterRow { row, .. }, number) in target.settings_of(&cluster) {
         match it.described_in(&cluster.settings) {
             Some(described) if described == number => {}

@@ -127,7 +127,8 @@ impl Play {
             "creating a cluster of {DEMO_NODES} processes, with {DEMO_NODES} replicas of each key"
         ))?;
         for node in 0..DEMO_NODES {
-            let (name, address) = (self.nodes.name(node), self.nodes.address(node));
+            let name = self.nodes.name(node);
+            let address = self.nodes.address(node);
             self.nodes.start(node).map_err(|failure| failure.to_string())?;
             let joins = if node == 0 { "creates the cluster" } else { "joins through node1" };
             self.tell(&format!("started {name} ({address}), which {joins}"))?;
@@ -183,7 +184,8 @@ impl Play {
             let dead =
                 |cluster: &Cluster| described(cluster, "node2").is_some_and(|node| node.liveness == "dead");
             self.wait_for(node, "node2 is found dead", dead)?;
-            let (name, took) = (self.nodes.name(node), killed.elapsed().as_millis());
+            let name = self.nodes.name(node);
+            let took = killed.elapsed().as_millis();
             self.tell(&format!("{name} found node2 dead, {took} ms after the kill"))?;
         }
         Ok(())
@@ -234,7 +236,8 @@ impl Play {
         };
         for node in (0..DEMO_NODES).filter(|&node| node != place) {
             let cluster = self.wait_for(node, "another node leads", other)?;
-            let (name, now) = (self.nodes.name(node), cluster.leader.unwrap_or_default());
+            let name = self.nodes.name(node);
+            let now = cluster.leader.unwrap_or_default();
             let took = killed.elapsed().as_millis();
             self.tell(&format!("{name}: {now} leads in term {}, {took} ms after the kill", cluster.term))?;
         }
@@ -249,20 +252,23 @@ impl Play {
         let place =
             (0..DEMO_NODES).find(|&node| self.nodes.name(node) == old).ok_or("the primary is unknown")?;
         self.nodes.kill(place).map_err(|failure| failure.to_string())?;
-        let (killed, next) = (clock::now(), (place + 1) % DEMO_NODES);
+        let killed = clock::now();
+        let next = (place + 1) % DEMO_NODES;
         self.tell(&format!("killed the primary, {old} (SIGKILL)"))?;
         let has_other = |cluster: &Cluster| cluster.primary().is_some_and(|node| node.name != old);
         for node in [next, (next + 1) % DEMO_NODES] {
             let mirror =
                 self.wait_for(node, "another node is the primary", has_other)?.mirror.unwrap_or_default();
-            let (name, new, took) =
-                (self.nodes.name(node), mirror.primary.unwrap_or_default(), killed.elapsed());
+            let name = self.nodes.name(node);
+            let new = mirror.primary.unwrap_or_default();
+            let took = killed.elapsed();
             self.tell(&format!("{name}: {new} is the primary, {} ms after the kill", took.as_millis()))?;
         }
         for (key, value, _) in PEOPLE {
             self.read_from(next, key, value)?;
         }
-        let ((key, value), name) = (LATECOMER, self.nodes.name(next));
+        let (key, value) = LATECOMER;
+        let name = self.nodes.name(next);
         let version = self.client(next)?.put(key.as_bytes(), value.as_bytes());
         let version = version.map_err(|error| format!("{key} through {name}: {error}"))?;
         self.tell(&format!(
@@ -300,8 +306,11 @@ impl Play {
                 |operation: &&OperationStats<'_>| operation.count > 0 && !operation.name.contains('@');
             for operation in stats.operations.iter().filter(shown) {
                 let us = |ns: u64| ns as f64 / 1000.0;
-                let (p50, p99, max) = (us(operation.p50_ns), us(operation.p99_ns), us(operation.max_ns));
-                let (name, count) = (operation.name, operation.count);
+                let p50 = us(operation.p50_ns);
+                let p99 = us(operation.p99_ns);
+                let max = us(operation.max_ns);
+                let name = operation.name;
+                let count = operation.count;
                 let from = self.nodes.name(node);
                 self.tell(&format!(
                     "  {from} {name}: {count} operations, p50 {p50:.0} us, p99 {p99:.0} us, longest {max:.0} us"

@@ -35,7 +35,8 @@ pub(crate) fn explain(addresses: &[Address], options: &ClientOptions, error: &Er
         Error::Refused { reason: Refusal::AuthenticationFailed, .. } => {
             let unseen = options.password.as_deref().and_then(invisible);
             let unseen = unseen.map(|what| format!("; this password has {what}")).unwrap_or_default();
-            let (named, user) = (named(), &options.user);
+            let named = named();
+            let user = &options.user;
             format!(
                 "{named} refused the password of the user {user}: check --password-file and --user{unseen}"
             )

@@ -57,7 +57,8 @@ pub(crate) fn read(path: &Path) -> (Vec<Given>, Vec<Problem>) {
         .collect();
     let mut given = Vec::new();
     for (key, value) in table.get_ref() {
-        let (name, offset) = (key.get_ref().to_string(), key.span().start);
+        let name = key.get_ref().to_string();
+        let offset = key.span().start;
         let renamed = FORMER_NAMES.iter().chain(&REDIS_NAMES).find(|(_, former)| *former == name);
         let name = renamed.map_or(unaliased(&name), |(present, _)| present).to_owned();
         // What is read from a line that is no TOML means nothing.
@@ -102,7 +103,8 @@ fn as_argument(value: &DeValue<'_>) -> Option<String> {
 
 /// A configuration file with each option commented out and explained.
 pub(crate) fn default_text() -> String {
-    let (defaults, examples) = (defaults(), examples());
+    let defaults = defaults();
+    let examples = examples();
     let command = Options::command();
     let mut text = String::from(
         "# The options of an Annulus node. Environment variables and the command line take precedence.\n",

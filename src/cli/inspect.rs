@@ -89,7 +89,8 @@ impl KeyFormat {
     fn put(&mut self, out: &mut Vec<u8>, key: Key<'_>) -> Result<(), CliError> {
         let (database, name) = Space::of(key.key);
         let damaged = || {
-            let (name, number) = (String::from_utf8_lossy(name), database.number());
+            let name = String::from_utf8_lossy(name);
+            let number = database.number();
             CliError::NotDone(format!(
                 "the {} {name:?} of database {number} is damaged",
                 key.value_type.name()
@@ -180,7 +181,8 @@ impl Inspect {
             types.count(key.value_type);
             Ok(())
         })?;
-        let (keys, expiring) = (store.live_len(), store.expiring_len());
+        let keys = store.live_len();
+        let expiring = store.expiring_len();
         let counted = format!("{keys} keys, {expiring} of them with an expiry time{}", types.remark());
         if let Some(past) = past {
             let moment = in_utc(past.time);
@@ -256,7 +258,8 @@ fn verdict(has_ended: bool, has_shortfall: bool, has_history: bool) -> String {
 
 /// Appends the commands that replace a key. A collection has `contents`.
 fn put_commands(out: &mut Vec<u8>, Key { key, value, expires_at, .. }: Key<'_>, contents: Option<Contents>) {
-    let (name, expiry) = (Space::of(key).1, expires_at.map(|at| at.0.to_string()));
+    let name = Space::of(key).1;
+    let expiry = expires_at.map(|at| at.0.to_string());
     match (contents, expiry.as_ref().map(String::as_bytes)) {
         (None, None) => put_command(out, &[b"SET", name, value]),
         (None, Some(expiry)) => put_command(out, &[b"SET", name, value, b"PXAT", expiry]),

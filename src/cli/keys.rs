@@ -234,7 +234,8 @@ fn put(
 /// Reads standard input, but no more than any node could store.
 fn read_value() -> Result<Vec<u8>, CliError> {
     const SHORT_BYTES: usize = 16 << 20;
-    let (mut input, mut bytes) = (io::stdin().take(VALUE_BYTES_MAX_BOUND as u64 + 1), Vec::new());
+    let mut input = io::stdin().take(VALUE_BYTES_MAX_BOUND as u64 + 1);
+    let mut bytes = Vec::new();
     if (&mut input).take(SHORT_BYTES as u64).read_to_end(&mut bytes)? == SHORT_BYTES {
         // A buffer that doubles would need several times the memory. Pages that stay unused cost nothing.
         bytes.try_reserve_exact(VALUE_BYTES_MAX_BOUND).map_err(io::Error::from)?;
@@ -251,7 +252,8 @@ fn read_value() -> Result<Vec<u8>, CliError> {
 
 fn scan(prefix: &[u8], database: &Database, target: &Target) -> Result<ExitCode, CliError> {
     let mut client = target.connect()?;
-    let (mut page, is_terminal) = (Vec::new(), io::stdout().is_terminal());
+    let mut page = Vec::new();
+    let is_terminal = io::stdout().is_terminal();
     for key in client.scan().of_database(database.space(target)?) {
         let key = key?;
         if !key.starts_with(prefix) {

@@ -138,7 +138,8 @@ impl Local {
         };
         let consoles: Vec<_> = (0..self.nodes).filter_map(|node| Some(at(self.http_port?, node))).collect();
         // All are held at once, so that ports which two nodes would share are found too.
-        let (mut held, mut delays) = (Vec::new(), Vec::new());
+        let mut held = Vec::new();
+        let mut delays = Vec::new();
         for place in &plan.places {
             held.extend([listen(place.clients, "--port")?, listen(place.peers, "--peer-port")?]);
         }

@@ -326,12 +326,15 @@ impl Options {
     /// # Errors
     /// All errors of the options and of the files that they name.
     pub fn config(&self) -> Result<Config, Vec<OptionsError>> {
-        let (password, memory_bytes_max) = (self.password(), self.memory_bytes_max());
+        let password = self.password();
+        let memory_bytes_max = self.memory_bytes_max();
         // Clients and other nodes get clones of one identity, so that it is renewed for both.
         let identity = self.identity();
         let tls = identity.clone().and_then(|identity| self.client_tls(identity));
-        let (http, cluster) = (self.http(), identity.and_then(|identity| self.cluster(identity)));
-        let (sentinel, mut errors) = (self.sentinel(), self.contradictions());
+        let http = self.http();
+        let cluster = identity.and_then(|identity| self.cluster(identity));
+        let sentinel = self.sentinel();
+        let mut errors = self.contradictions();
         let failed = [password.as_ref().err(), memory_bytes_max.as_ref().err(), tls.as_ref().err()];
         let others = [http.as_ref().err(), sentinel.as_ref().err(), cluster.as_ref().err()];
         for error in failed.into_iter().chain(others).flatten() {

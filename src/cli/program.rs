@@ -134,7 +134,8 @@ fn run(config: &mut Config, renewal: Renewal, stops_at_eof: bool) -> Result<(), 
         node.address().port()
     );
     let is_ready = Arc::new(AtomicBool::new(false));
-    let (stopper, was_ready) = (node.stopper(), Arc::clone(&is_ready));
+    let stopper = node.stopper();
+    let was_ready = Arc::clone(&is_ready);
     std::thread::Builder::new().name("signals".into()).spawn(move || {
         for signal in signals.forever() {
             if signal == SIGHUP && !was_ready.load(Ordering::SeqCst) {
@@ -255,7 +256,8 @@ fn notify(state: &[NotifyState<'static>]) {
 
 /// Starts the thread that notices renewed files, if the node has any.
 fn watch_files(renewal: Renewal) -> io::Result<Arc<Mutex<Renewal>>> {
-    let (has_files, renewal) = (renewal.has_files(), Arc::new(Mutex::new(renewal)));
+    let has_files = renewal.has_files();
+    let renewal = Arc::new(Mutex::new(renewal));
     let watched = Arc::clone(&renewal);
     if has_files {
         std::thread::Builder::new().name("renewal".into()).spawn(move || {

@@ -133,7 +133,8 @@ impl Restore {
             }
             _ => None,
         };
-        let (none, mut missing) = (SavedSettings::new(), Omissions::default());
+        let none = SavedSettings::new();
+        let mut missing = Omissions::default();
         let saved = contents.description.as_ref().map_or(&none, |description| &description.settings);
         let settings = settings::restore(saved, &self.target, self.settings)?;
         let (restored, evicted) = self.write_keys(&source, contents.keys, &mut missing)?;
@@ -228,7 +229,8 @@ impl Restore {
         let mut client = self.target.connect()?.with_level(Level::Quorum);
         let memory = self.target.commands().ok().and_then(|mut it| it.call(&[b"INFO", b"memory"]).ok());
         let may_evict = memory.is_none_or(|it| Info::of(&it).get("maxmemory_policy") != Some("noeviction"));
-        let (mut progress, selection) = (Progress::until_signal(self.target.json)?, self.selection());
+        let mut progress = Progress::until_signal(self.target.json)?;
+        let selection = self.selection();
         let mut restorer = Restorer::new(&mut client, self.existing(), wall_time());
         let mut write_all = || -> Result<(), Box<dyn Error>> {
             source.read_ahead(&selection, |key| -> Result<(), Box<dyn Error>> {
@@ -241,7 +243,8 @@ impl Restore {
             })?;
             Ok(restorer.finish()?)
         };
-        let (written, restored) = (write_all(), restorer.restored());
+        let written = write_all();
+        let restored = restorer.restored();
         let too_large = restorer.take_too_large();
         too_large.iter().for_each(|(limit, key)| missing.add_key(limit, key));
         let too_large: HashSet<_> = too_large.into_iter().map(|(_, key)| key).collect();
@@ -306,9 +309,12 @@ fn evicted_keys(
     progress: &mut Progress,
     missing: &mut Omissions,
 ) -> Result<u64, Box<dyn Error>> {
-    let (mut entries, mut absent, mut checked) = (entries.peekable(), 0, 0);
+    let mut entries = entries.peekable();
+    let mut absent = 0;
+    let mut checked = 0;
     while entries.peek().is_some() {
-        let (mut keys, mut expiring) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut expiring = Vec::new();
         for found in entries.by_ref().take(KEYS_AT_ONCE) {
             if let FileEntry::Key(saved) = found?
                 && !unwritten.contains(&saved.key)

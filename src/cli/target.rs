@@ -73,7 +73,8 @@ fn common<T: PartialEq>(what: &str, mut values: impl Iterator<Item = T>) -> Resu
 
 /// Limits that allow the longest value that any node can have.
 pub(crate) fn widest_limits() -> FrameLimits {
-    let (usual, value_bytes_max) = (FrameLimits::default(), VALUE_BYTES_MAX_BOUND as u32);
+    let usual = FrameLimits::default();
+    let value_bytes_max = VALUE_BYTES_MAX_BOUND as u32;
     let frame_bytes_max = value_bytes_max + (usual.frame_bytes_max - usual.value_bytes_max);
     FrameLimits { value_bytes_max, frame_bytes_max, ..usual }
 }
@@ -126,14 +127,16 @@ impl Target {
 
     /// Connects to the cluster.
     pub(crate) fn connect(&self) -> Result<ClusterClient, CliError> {
-        let (options, addresses) = (self.options()?, self.addresses()?);
+        let options = self.options()?;
+        let addresses = self.addresses()?;
         ClusterClient::connect_to(addresses.clone(), options)
             .map_err(|error| self.explain(&addresses, &error))
     }
 
     /// Connects to the first node that answers, for commands of the Redis protocol.
     pub(crate) fn commands(&self) -> Result<CommandClient, CliError> {
-        let (options, addresses) = (self.options()?, self.addresses()?);
+        let options = self.options()?;
+        let addresses = self.addresses()?;
         let mut failed = Error::NotConnected;
         for &address in &addresses {
             // Only a node that serves greets in the native protocol. Another server must not get the command, and a
@@ -173,7 +176,8 @@ impl Target {
 
     /// All addresses of all names. A name that cannot be resolved is an error only if no other can.
     pub(crate) fn addresses(&self) -> Result<Vec<Address>, CliError> {
-        let (mut addresses, mut unresolved) = (Vec::new(), Vec::new());
+        let mut addresses = Vec::new();
+        let mut unresolved = Vec::new();
         for target in self.targets()? {
             match target.resolve() {
                 Ok(of_name) => addresses.extend(of_name),

@@ -87,7 +87,8 @@ fn offset(text: &str) -> Option<Offset> {
     if signed.is_empty() || text == "z" {
         return Some(Offset::UTC);
     }
-    let (sign, digits) = (if signed.starts_with('-') { -1 } else { 1 }, signed.strip_prefix(['+', '-'])?);
+    let sign = if signed.starts_with('-') { -1 } else { 1 };
+    let digits = signed.strip_prefix(['+', '-'])?;
     let (hours, minutes) = match digits.split_once(':') {
         Some(parts) => parts,
         None if digits.len() > 2 => digits.split_at_checked(digits.len() - 2)?,
@@ -145,7 +146,8 @@ fn split_at_time(text: &str) -> Option<(&str, Time, &str)> {
     let hour_end = ends.find(|end| text[*end..].starts_with(':') || half_of_day(*end).is_some())?;
     let before = text[..hour_end].trim_end_matches(is_digit);
     let after = text[hour_end..].trim_start_matches(|letter| is_digit(letter) || ":.,".contains(letter));
-    let (hour, end) = (small_number(&text[before.len()..hour_end])?, text.len() - after.len());
+    let hour = small_number(&text[before.len()..hour_end])?;
+    let end = text.len() - after.len();
     let (hour, after) = match half_of_day(end) {
         Some((hours, rest)) if (1..=12).contains(&hour) => (hour % 12 + hours, rest),
         Some((hours, rest)) if (hours..hours + 12).contains(&hour) => (hour, rest),
@@ -170,7 +172,10 @@ impl ClockTime {
     fn of(text: &str) -> Option<Self> {
         let (before, time, after) = split_at_time(text)?;
         let is_space = |letter: char| letter.is_whitespace() || ",_".contains(letter);
-        let (mut date, mut weekday, mut given, mut zone_name) = (Vec::new(), None, None, None);
+        let mut date = Vec::new();
+        let mut weekday = None;
+        let mut given = None;
+        let mut zone_name = None;
         for (part, may_have_zone) in [(before, false), (after, true)] {
             for word in part.split(is_space).filter(|word| !["", "at", "on"].contains(word)) {
                 let is_of_date =
@@ -397,10 +402,8 @@ mod tests {
 
     #[test]
     fn a_time_that_is_ambiguous_or_outside_the_range_is_refused() {
-        let (autumn, spring) = (
-            ["2026-10-23T00:00:00Z", "2026-10-26T00:00:00Z"],
-            ["2026-03-28T00:00:00Z", "2026-03-30T00:00:00Z"],
-        );
+        let autumn = ["2026-10-23T00:00:00Z", "2026-10-26T00:00:00Z"];
+        let spring = ["2026-03-28T00:00:00Z", "2026-03-30T00:00:00Z"];
         for (text, kept, why) in [
             ("14:05", autumn, "ambiguous"),
             ("2026-10-25 02:30", autumn, "may be 2026-10-25T00:30:00.000Z or 2026-10-25T01:30:00.000Z"),

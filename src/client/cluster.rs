@@ -92,7 +92,9 @@ impl ClusterClient {
 
     #[doc(hidden)]
     pub fn connect_to(seeds: Vec<Address>, options: ClientOptions) -> Result<Self, Error> {
-        let (clients, silent, asked) = (BTreeMap::new(), BTreeMap::new(), Instant::now());
+        let clients = BTreeMap::new();
+        let silent = BTreeMap::new();
+        let asked = Instant::now();
         let mut client = Self {
             seeds,
             options,
@@ -139,7 +141,8 @@ impl ClusterClient {
                     return Ok(());
                 }
                 Err(Error::Refused { reason: Refusal::NotPermitted, .. }) => {
-                    (self.map, self.is_map_forbidden) = (None, true);
+                    self.map = None;
+                    self.is_map_forbidden = true;
                     return Ok(());
                 }
                 Err(error) => {
@@ -239,7 +242,9 @@ impl ClusterClient {
         let mut left: Vec<usize> = (0..requests.len()).collect();
         for address in self.others(&[]) {
             // What is too large is refused below.
-            let (mut sent, mut again, mut ends) = (Vec::new(), Vec::new(), false);
+            let mut sent = Vec::new();
+            let mut again = Vec::new();
+            let mut ends = false;
             let answers = self.client(address).and_then(|client| {
                 let mut pipeline = client.pipeline();
                 (sent, again) = left.iter().partition(|index| pipeline.push(requests[**index]).is_ok());

@@ -102,7 +102,9 @@ impl Connection {
         if sent.len() <= SENT_AT_ONCE_BYTES_MAX {
             return self.exchange(sent, received, answers);
         }
-        let (stream, limits, chunk) = (&self.stream, &self.limits, &mut self.chunk);
+        let stream = &self.stream;
+        let limits = &self.limits;
+        let chunk = &mut self.chunk;
         thread::scope(|scope| {
             let writer = thread::Builder::new()
                 .name("annulus-client-send".to_owned())

@@ -262,7 +262,9 @@ impl Nodes {
         };
         let node = self.children.iter_mut().position(ended)?;
         self.children[node] = None;
-        let (name, log, end) = (self.name(node), self.log(node), self.log_end(node));
+        let name = self.name(node);
+        let log = self.log(node);
+        let end = self.log_end(node);
         Some(format!("{name} has ended; the end of {}:\n{end}", log.display()))
     }
 

@@ -199,7 +199,8 @@ impl Background {
         let next_at = progress.next_at.max(now).after(rest).min(now.after(REST_MAX));
         progress.rested_ns += next_at.nanos_since(progress.next_at.max(now));
         progress.worked_ns += worked_ns;
-        (progress.next_at, progress.worked_at) = (next_at, now);
+        progress.next_at = next_at;
+        progress.worked_at = now;
         next_at
     }
 
@@ -207,7 +208,8 @@ impl Background {
     pub fn spent_without_rest(&mut self, job: Job, now: Timestamp, worked_ns: u64) {
         let progress = self.jobs.entry(job).or_default();
         progress.worked_ns += worked_ns;
-        (progress.next_at, progress.worked_at) = (now, now);
+        progress.next_at = now;
+        progress.worked_at = now;
     }
 
     /// Whether no client was served recently, so that pieces may be long.
@@ -286,7 +288,8 @@ mod tests {
 
     #[test]
     fn work_is_slowed_while_clients_wait_and_never_stops() {
-        let (mut background, mut now) = (Background::new(1), Timestamp(1));
+        let mut background = Background::new(1);
+        let mut now = Timestamp(1);
         assert_eq!(background.spent(Job::Receive, now, MS), now, "there is no client");
         assert_eq!(after(&mut background, &mut now, 20, 10), 1.0, "one in a hundred may wait longer");
         assert_eq!(after(&mut background, &mut now, 20, 11), SHARE_MIN);
@@ -317,7 +320,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_leaves_its_core_to_clients_even_if_none_is_late() {
-        let (mut background, mut now) = (Background::new(1), Timestamp(1));
+        let mut background = Background::new(1);
+        let mut now = Timestamp(1);
         assert_eq!(background.spent(Job::Snapshot, now, MS), now, "there is no client");
         assert_eq!(after(&mut background, &mut now, 20, 0), 1.0);
         assert_eq!(background.spent(Job::Snapshot, now, MS).nanos_since(now), 7 * MS);
@@ -329,7 +333,8 @@ mod tests {
     #[test]
     fn a_transfer_gets_half_of_the_time_while_dead_cells_wait_for_it() {
         for job in [Job::Receive, Job::Deliver(NodeNumber(2))] {
-            let (mut background, mut now) = (Background::new(1), Timestamp(1));
+            let mut background = Background::new(1);
+            let mut now = Timestamp(1);
             after(&mut background, &mut now, 20, 1000);
             background.is_hurried = true;
             assert_eq!(background.spent(job, now, MS).nanos_since(now), MS);
@@ -338,7 +343,8 @@ mod tests {
 
     #[test]
     fn a_job_that_waits_for_others_takes_nothing_from_the_rest() {
-        let (mut background, mut now) = (Background::new(1), Timestamp(1));
+        let mut background = Background::new(1);
+        let mut now = Timestamp(1);
         after(&mut background, &mut now, 20, 1000);
         background.spent(Job::Deliver(NodeNumber(2)), now, MS);
         let shared = background.spent(Job::Receive, now, MS).nanos_since(now);

@@ -131,7 +131,8 @@ impl<W: Copy> Forwarding<W> {
         waiting: W,
         proposal: &Proposal<'_>,
     ) {
-        let (from, ticket) = (self.own, self.waiting.insert(waiting));
+        let from = self.own;
+        let ticket = self.waiting.insert(waiting);
         let proposal = OwnedProposal::of(proposal);
         let forwarded = ForwardedProposal { from, ticket, requester, sent_at: now, proposal };
         self.push(to, Forwarded::Proposal(Box::new(forwarded)));

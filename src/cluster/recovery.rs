@@ -159,7 +159,8 @@ impl Recovery {
             let repeated = source.asked.filter(|_| source.asked_in == view.epoch).map(|(round, _)| round);
             self.rounds = self.rounds.wrapping_add(repeated.is_none().into());
             let round = repeated.unwrap_or(self.rounds);
-            (source.asked, source.asked_in) = (Some((round, now)), view.epoch);
+            source.asked = Some((round, now));
+            source.asked_in = view.epoch;
             ask(node, Fetch { operation: page_of(node, round), epoch: view.epoch, from });
         }
         assert_invariants(self.first_violation(view));
@@ -378,7 +379,8 @@ mod tests {
 
     #[test]
     fn sources_take_turns_and_a_silent_one_delays_the_others_once() {
-        let (view, mut recovery) = (view(3, &[1]), Recovery::new(Duration::from_nanos(100)));
+        let view = view(3, &[1]);
+        let mut recovery = Recovery::new(Duration::from_nanos(100));
         let mut asked_at = |now, next: Option<u64>| {
             let asked = ask(&mut recovery, now, &view);
             if let (Some((node, fetch)), Some(next)) = (asked.last(), next) {

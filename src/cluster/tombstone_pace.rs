@@ -46,7 +46,8 @@ mod tests {
 
     #[test]
     fn tombstones_are_made_in_every_tenth_of_a_second_and_stay_within_their_room() {
-        let (mut pace, mut room) = (TombstonePace::default(), 1_000_000_usize);
+        let mut pace = TombstonePace::default();
+        let mut room = 1_000_000_usize;
         for tenth in 0..30 {
             let before = room;
             for ms in 0..100 {

@@ -181,7 +181,8 @@ impl RoutingView {
     /// others may still have cells of keys whose removal the owners have forgotten.
     #[must_use]
     pub fn sends(&self, source: NodeNumber, receiver: NodeNumber, token: Token) -> bool {
-        let (old, new) = (self.ring.preference_list(token), self.next_list(token));
+        let old = self.ring.preference_list(token);
+        let new = self.next_list(token);
         old.contains(&source) && self.lacks(receiver, old, new)
     }
 

@@ -85,7 +85,8 @@ impl Shape {
 
     /// The words of the same command with only the key of this number.
     pub fn narrowed<'a>(&self, arguments: &Arguments<'a>, number: usize) -> Vec<&'a [u8]> {
-        let (mut words, Range { start, end }) = (arguments.iter_from(0, 1).collect::<Vec<_>>(), &self.keys);
+        let mut words = arguments.iter_from(0, 1).collect::<Vec<_>>();
+        let Range { start, end } = &self.keys;
         if end - start > 1 {
             match self.form {
                 Form::CountedPop => words[start - 1] = b"1",
@@ -106,7 +107,9 @@ impl Shape {
 
 /// The wait queue of XREAD or XREADGROUP and the index of its timeout, if it has the option BLOCK.
 fn options_of_read(arguments: &Arguments<'_>) -> Option<(WaitQueue, usize)> {
-    let (mut wait_queue, mut timeout_at, mut at) = (WaitQueue::Stream, None, 1);
+    let mut wait_queue = WaitQueue::Stream;
+    let mut timeout_at = None;
+    let mut at = 1;
     loop {
         let is = |option: &str| Some(arguments.get(at)?.eq_ignore_ascii_case(option.as_bytes()));
         at += if is("streams")? {

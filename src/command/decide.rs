@@ -38,7 +38,8 @@ pub fn encode_update(request: &[u8], now: WallTime, value_bytes_max: usize) -> O
 /// Converts the reply that [`decide`] has written into RESP.
 #[must_use]
 pub fn resp_reply(reply: &[u8]) -> Vec<u8> {
-    let (mut output, dialect) = (Vec::new(), Dialect::Resp(RespVersion::Two));
+    let mut output = Vec::new();
+    let dialect = Dialect::Resp(RespVersion::Two);
     for reply in replies(reply) {
         match reply {
             Ok(ChangeReply { reply: Ok(reply), .. }) => {
@@ -64,7 +65,8 @@ pub fn decide(
     let mut replies = std::mem::take(&mut evaluated.reply);
     let mut overlay =
         Overlay { found, before: input.view(), action: CellAction::Keep, version, share, evaluated };
-    let (mut count, mut all_combinable) = (0, true);
+    let mut count = 0;
+    let mut all_combinable = true;
     for update in updates(change) {
         count += 1;
         let known = update.ok().filter(|(returns_version, update)| {
@@ -148,7 +150,8 @@ impl<S: Fn(&[u8]) -> Bytes> Overlay<'_, S> {
         value_bytes_max: usize,
         keep: impl FnOnce(Reply<'_>) -> R,
     ) -> Result<R, Rejection> {
-        let (mut computed, present) = (Computed::default(), self.present());
+        let mut computed = Computed::default();
+        let present = self.present();
         let string = present.filter(|(current, _)| !current.value_type.is_collection());
         let has_read_all =
             !update.profile().is_short && string.is_some_and(|(_, view)| view.len() >= LONG_VALUE_BYTES_MIN);
@@ -171,7 +174,8 @@ impl<S: Fn(&[u8]) -> Bytes> Overlay<'_, S> {
             }
         };
         let Self { before, action, share, evaluated, .. } = self;
-        let ((base, earlier), is_first) = (before.parts(), *action == CellAction::Keep);
+        let (base, earlier) = before.parts();
+        let is_first = *action == CellAction::Keep;
         let is_large = earlier.is_some() || base.len() > PATCHED_BYTES_ABOVE;
         evaluated.uses_reserve = matches!(value, NewValue::Unchanged) && (is_first || evaluated.uses_reserve);
         let is_made_from_present = value.length_from(0).is_some();
@@ -232,14 +236,16 @@ mod tests {
     const BEFORE: Version = Version { stamp: Stamp(60 << 16), writer: WriterId(3) };
 
     fn input_of<'a>(change: &'a [u8], current: Option<Cell<'a>>) -> ChangeInput<'a> {
-        let (wall, known) = (WallTime(1000), Default::default());
+        let wall = WallTime(1000);
+        let known = Default::default();
         ChangeInput { key: b"k", change, current, edits: None, version: VERSION, wall, known }
     }
 
     fn decided(update: &Update<'_>, current: Option<&[u8]>) -> (CellAction, Vec<u8>, Vec<u8>) {
         let content = |value| Content::string(value, None);
         let current = current.map(|value| Cell { version: BEFORE, content: content(value) });
-        let (change, mut evaluated) = (encode(update, false), Evaluated::default());
+        let change = encode(update, false);
+        let mut evaluated = Evaluated::default();
         let input = input_of(&change, current);
         let decided = decide(&input, 1000, Bytes::copy_from_slice, &mut evaluated);
         (decided, resp_reply(&evaluated.reply), evaluated.value)
@@ -249,7 +255,8 @@ mod tests {
     fn updates_are_decided_on_and_answered_in_resp() {
         let stored = CellAction::Store(Kind::string(None));
         let condition = Condition::Absent;
-        let (expiry, reply) = (ExpiryChange::Clear, SetReply::Status);
+        let expiry = ExpiryChange::Clear;
+        let reply = SetReply::Status;
         let if_absent = Update::Set { value: b"v", condition, equal_to: None, expiry, reply };
         let add = Update::Add { delta: 1 };
         for (update, current, action, reply, value) in [
@@ -357,12 +364,16 @@ mod tests {
         /// Evaluates a change, and returns its reply.
         fn change(&mut self, change: &[u8]) -> Vec<u8> {
             let current = Some(Cell { version: BEFORE, content: self.kind.with(&self.base) });
-            let (current, edits) = (current.filter(|_| self.kind != Kind::Tombstone), self.edits.as_ref());
-            let (wall, known, mut evaluated) = (WallTime(1000), Default::default(), Evaluated::default());
+            let current = current.filter(|_| self.kind != Kind::Tombstone);
+            let edits = self.edits.as_ref();
+            let wall = WallTime(1000);
+            let known = Default::default();
+            let mut evaluated = Evaluated::default();
             let input = ChangeInput { key: b"k", change, current, edits, version: VERSION, wall, known };
             if let CellAction::Store(kind) = decide(&input, 2 * LARGE, Bytes::copy_from_slice, &mut evaluated)
             {
-                (self.kind, self.edits) = (kind, evaluated.is_edited.then(|| evaluated.edits.clone()));
+                self.kind = kind;
+                self.edits = evaluated.is_edited.then(|| evaluated.edits.clone());
                 if !evaluated.is_edited {
                     self.base = evaluated.take_value();
                 }
@@ -383,7 +394,8 @@ mod tests {
             let mut reported = Vec::new();
             for change in &updates[first..=last] {
                 let reply = whole.change(change);
-                (whole.base, whole.edits) = (whole.whole(), None);
+                whole.base = whole.whole();
+                whole.edits = None;
                 assert_eq!(edited.change(change), reply, "{first} to {last}");
                 reported.extend(reply);
             }
@@ -401,12 +413,14 @@ mod tests {
 
     #[test]
     fn a_collection_with_edits_expires_and_is_replaced_but_is_no_string() {
-        let (base, mut edits) = (vec![1; LARGE], Edits::default());
+        let base = vec![1; LARGE];
+        let mut edits = Edits::default();
         edits.reset(LARGE);
         Draft::new(&base, &mut edits).write(7, b"edit");
         let kind = |expires_at| Kind::Value { expires_at, value_type: ValueType::List };
         let mut list = Present { kind: kind(None), base, edits: Some(edits) };
-        let (before, mut removed) = (list.whole(), list.clone());
+        let before = list.whole();
+        let mut removed = list.clone();
         let change =
             |request: &str| encode_update(format!("{request}\r\n").as_bytes(), WallTime(1000), 9).unwrap();
         assert!(list.change(&change("APPEND k x")).starts_with(b"-WRONGTYPE"));
@@ -459,9 +473,11 @@ mod tests {
     fn the_reply_to_a_write_has_the_version_that_is_proposed() {
         let version_of = |evaluated: &Evaluated| replies(&evaluated.reply).next().unwrap().unwrap().version;
         let ask = |expiry, current| {
-            let (condition, reply) = (Condition::Always, SetReply::Status);
+            let condition = Condition::Always;
+            let reply = SetReply::Status;
             let put = Update::Set { value: b"v", condition, equal_to: None, expiry, reply };
-            let (change, mut evaluated) = (encode(&put, true), Evaluated::default());
+            let change = encode(&put, true);
+            let mut evaluated = Evaluated::default();
             let input = input_of(&change, current);
             (decide(&input, 1000, Bytes::copy_from_slice, &mut evaluated), evaluated)
         };

@@ -29,7 +29,8 @@ impl Update<'_> {
             let present_bytes = cells.string_bytes(key);
             cells.spend(present_bytes.map_or(0, |bytes| self.steps_on(bytes, bounds.value_bytes_max)))?;
         }
-        let (mut computed, mut events) = (Computed::default(), cells.events().are_on().then_some([None; 4]));
+        let mut computed = Computed::default();
+        let mut events = cells.events().are_on().then_some([None; 4]);
         let (mutation, kept) = cells.read_view(key, |found| {
             let evaluated =
                 self.evaluate_view(found, bounds.now, bounds.value_bytes_max, &mut computed, keep);

@@ -60,8 +60,10 @@ pub fn flagged_keys<'s, 'a>(
     arguments: &Arguments<'a>,
 ) -> impl Iterator<Item = (&'a [u8], &'static [&'static str])> + use<'s, 'a> {
     let has = |option: &[u8]| arguments.iter_from(3, 1).any(|word| word.eq_ignore_ascii_case(option));
-    let (is_set, subcommand) = (spec.name == "set", arguments.get(1).unwrap_or_default());
-    let (gets, if_equal) = (is_set && has(b"get"), is_set && has(b"ifeq"));
+    let is_set = spec.name == "set";
+    let subcommand = arguments.get(1).unwrap_or_default();
+    let gets = is_set && has(b"get");
+    let if_equal = is_set && has(b"ifeq");
     spec.accessed_keys(arguments).map(move |(access, key)| {
         let flags: &[&str] = match (spec.name, access) {
             ("set", _) if if_equal && !gets => &["OW", "update"],

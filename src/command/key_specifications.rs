@@ -38,8 +38,11 @@ pub fn key_specifications(spec: &Spec, subcommand: &[u8]) -> Vec<Reply<'static>>
         let flags = flags.chain(is_variable.then_some("variable_flags")).map(Reply::Status);
         Reply::fields([("flags", Reply::Set(flags.collect())), ("begin_search", begin), ("find_keys", find)])
     };
-    let (keys, one, unknown) = (spec.keys, || range(0, 1, 0), || step("unknown", Vec::new()));
-    let (first, last) = (keys.first.map(|first| first.get() as i64), i64::from(keys.last));
+    let keys = spec.keys;
+    let one = || range(0, 1, 0);
+    let unknown = || step("unknown", Vec::new());
+    let first = keys.first.map(|first| first.get() as i64);
+    let last = i64::from(keys.last);
     let up_to_last = |from| range(if last < 0 { last } else { last - from }, keys.step, 0);
     let others = match (keys.marked, keys.count_at, first) {
         (Some(Marked::Streams), ..) => {

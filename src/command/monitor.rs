@@ -58,7 +58,8 @@ pub fn write_command(
     name_at: usize,
     arguments: &Arguments<'_>,
 ) {
-    let (name, own) = (entry(id).name, arguments.behind(name_at));
+    let name = entry(id).name;
+    let own = arguments.behind(name_at);
     let shown = arguments.iter_from(0, 1).enumerate().map(|(index, argument)| {
         let is_secret = index > name_at
             && (name == "auth" || name == "hello" && !is_public_in_hello(&own, index - name_at));

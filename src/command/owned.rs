@@ -27,7 +27,8 @@ impl OwnedCommand {
 
     /// Copies the command in `request`; `None` unless these bytes are exactly one RESP request.
     pub fn decode(request: &[u8]) -> Option<Self> {
-        let (mut list, mut scratch) = (Vec::new(), Vec::new());
+        let mut list = Vec::new();
+        let mut scratch = Vec::new();
         let parsed = request::parse(request, request.len(), &mut list, &mut scratch);
         let is_one =
             matches!(parsed, Ok(request::Parsed::Complete { consumed }) if consumed == request.len());

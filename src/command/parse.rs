@@ -75,7 +75,8 @@ pub fn update<'a>(arguments: &Arguments<'a>, update: Update<'a>) -> Parsed<'a> {
 /// # Errors
 /// A key has no value, or a key or value is too long.
 pub(crate) fn each<'a>(each: PerKey, arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    let (step, value_bytes_max) = (each.step(), bounds.value_bytes_max);
+    let step = each.step();
+    let value_bytes_max = bounds.value_bytes_max;
     if !(arguments.len() - 1).is_multiple_of(step) {
         return Err(CommandError::Arity);
     }

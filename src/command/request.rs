@@ -23,12 +23,14 @@ impl<'a> Command<'a> {
                 return Some(Self::Read { key, read: Read::Range { start, end } });
             }
             Request::Scan { cursor, count } => {
-                let (filter, count) = (KeyFilter::default(), (count as usize).clamp(1, turn::PAGE_KEYS_MAX));
+                let filter = KeyFilter::default();
+                let count = (count as usize).clamp(1, turn::PAGE_KEYS_MAX);
                 let (space, cursor) = Space::of_cursor(cursor);
                 return Some(Self::Scan(Box::new(Scan::Page { space, filter, count, cursor })));
             }
             Request::Put { key, value, condition, expiry } => {
-                let (expiry, reply) = (absolute(expiry), SetReply::Status);
+                let expiry = absolute(expiry);
+                let reply = SetReply::Status;
                 (key, Update::Set { value, condition, equal_to: None, expiry, reply })
             }
             Request::Remove { key, condition } => (key, Update::Remove { condition }),

@@ -155,7 +155,8 @@ impl KeyPositions {
 
     /// Their indexes among `arguments`. A count that is invalid, or names more keys than there are, names none.
     fn places(self, arguments: &Arguments<'_>) -> KeyPlaces {
-        let (given, step) = (arguments.len(), usize::from(self.step).max(1));
+        let given = arguments.len();
+        let step = usize::from(self.step).max(1);
         let from = |first: usize, end: usize| KeyPlaces { before: None, next: first, end, step };
         if let Some(marked) = self.marked {
             return marked.places(arguments);
@@ -165,7 +166,8 @@ impl KeyPositions {
             let end = if self.last < 0 { (given + 1).saturating_sub(behind) } else { given.min(behind + 1) };
             return from(self.first.map_or(end, NonZeroUsize::get), end);
         };
-        let (first, count) = (count_at + 1, arguments.get(count_at).and_then(parse_integer));
+        let first = count_at + 1;
+        let count = arguments.get(count_at).and_then(parse_integer);
         let count = count.and_then(|count| usize::try_from(count).ok());
         let count = count.filter(|count| *count <= given.saturating_sub(first).div_ceil(step));
         KeyPlaces {
@@ -552,7 +554,8 @@ impl Spec {
         arguments: &Arguments<'a>,
     ) -> impl Iterator<Item = (KeyAccess, &'a [u8])> + Clone + use<'a> {
         let [of_first, of_others] = self.accesses(arguments);
-        let (whole, access) = (*arguments, move |number| if number == 0 { of_first } else { of_others });
+        let whole = *arguments;
+        let access = move |number| if number == 0 { of_first } else { of_others };
         let places = self.key_places(arguments).enumerate();
         places.filter_map(move |(number, index)| Some((access(number), whole.get(index)?)))
     }
@@ -1015,7 +1018,8 @@ const fn index() -> [(u64, u16); INDEX_SLOTS] {
     let mut turn = 0;
     while turn < 2 * COMMANDS.len() {
         // The commands that need a later protocol are rarer, so they yield the first places to the others.
-        let (number, takes_later) = (turn % COMMANDS.len(), turn >= COMMANDS.len());
+        let number = turn % COMMANDS.len();
+        let takes_later = turn >= COMMANDS.len();
         let name = COMMANDS[number].name.as_bytes();
         let is_due = (COMMANDS[number].needs_protocol > 0) == takes_later;
         if is_due && name.len() <= PACKED_BYTES_MAX && has_only_letters(name) {
@@ -1081,7 +1085,8 @@ pub(crate) fn pack(name: &[u8]) -> Option<u64> {
         }
         _ if name.len() > PACKED_BYTES_MAX => None,
         _ => {
-            let (front, back) = (name.first_chunk::<4>()?, name.last_chunk::<4>()?);
+            let front = name.first_chunk::<4>()?;
+            let back = name.last_chunk::<4>()?;
             let back = u64::from(u32::from_le_bytes(*back)) << (8 * (name.len() - 4));
             Some(u64::from(u32::from_le_bytes(*front)) | back)
         }
@@ -1092,7 +1097,8 @@ pub(crate) fn pack(name: &[u8]) -> Option<u64> {
 static LONG_INDEX: [u16; INDEX_SLOTS] = long_index();
 
 const fn long_index() -> [u16; INDEX_SLOTS] {
-    let (mut slots, mut number) = ([NOWHERE; INDEX_SLOTS], 0);
+    let mut slots = [NOWHERE; INDEX_SLOTS];
+    let mut number = 0;
     while number < COMMANDS.len() {
         let name = COMMANDS[number].name.as_bytes();
         if name.len() > PACKED_BYTES_MAX || !has_only_letters(name) {
@@ -1130,7 +1136,8 @@ pub const SET: CommandId = named("set");
 pub const fn named(name: &str) -> CommandId {
     let mut number = 0;
     loop {
-        let (found, wanted) = (COMMANDS[number].name.as_bytes(), name.as_bytes());
+        let found = COMMANDS[number].name.as_bytes();
+        let wanted = name.as_bytes();
         let mut at = 0;
         while at < found.len() && at < wanted.len() && found[at] == wanted[at] {
             at += 1;

@@ -72,7 +72,8 @@ mod tests {
         const SOME: Subcommands<u8> =
             Subcommands { of: "some", rows: &[("one", 2..=2, 1), ("more", ANY, 2)] };
         let choose = |line: &str| {
-            let (mut list, mut scratch) = (Vec::new(), Vec::new());
+            let mut list = Vec::new();
+            let mut scratch = Vec::new();
             request::parse(line.as_bytes(), line.len(), &mut list, &mut scratch).expect("it is a request");
             let chosen = SOME.choose(&Arguments::new(line.as_bytes(), &scratch, &list));
             chosen.map_err(|error| String::from_utf8(error.text("some")).expect("it quotes ASCII"))

@@ -154,14 +154,15 @@ impl<'a> Update<'a> {
     /// Stores `value` unconditionally.
     #[inline(always)]
     pub const fn set(value: &'a [u8]) -> Self {
-        let (condition, expiry) = (Condition::Always, ExpiryChange::Clear);
+        let condition = Condition::Always;
+        let expiry = ExpiryChange::Clear;
         Self::Set { value, condition, equal_to: None, expiry, reply: SetReply::Status }
     }
 
     /// The update that [`as_blind_write`](Self::as_blind_write) turns into this value and expiry time.
     pub fn blind_write(value: &'a [u8], expires_at: Option<WallTime>) -> Self {
-        let (condition, expiry) =
-            (Condition::Always, expires_at.map_or(ExpiryChange::Clear, ExpiryChange::At));
+        let condition = Condition::Always;
+        let expiry = expires_at.map_or(ExpiryChange::Clear, ExpiryChange::At);
         Self::Set { value, condition, equal_to: None, expiry, reply: SetReply::Status }
     }
 

@@ -19,9 +19,10 @@ impl Update<'_> {
     /// Its events, if it makes `mutation` of a key that had this cell and this value `before`.
     #[cold]
     pub fn events(&self, before: Option<(Current<'_>, View<'_>)>, mutation: &Mutation<'_>) -> UpdateEvents {
-        let (stores, removes) =
-            (matches!(mutation, Mutation::Store { .. }), matches!(mutation, Mutation::Remove));
-        let (exists, expires_at) = (before.is_some(), before.and_then(|(cell, _)| cell.expires_at));
+        let stores = matches!(mutation, Mutation::Store { .. });
+        let removes = matches!(mutation, Mutation::Remove);
+        let exists = before.is_some();
+        let expires_at = before.and_then(|(cell, _)| cell.expires_at);
         let timed = |expiry, is_allowed: bool| match expiry {
             _ if removes => Some(KeyEvent::Expired),
             // A key that has this time already is not changed.

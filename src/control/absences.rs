@@ -36,7 +36,8 @@ impl Absences {
         self.next_at = now.after(ABSENCE_CHECK_INTERVAL);
         let dead: BTreeSet<NodeNumber> = core.dead().into_iter().collect();
         self.record(&dead, now);
-        let (topology, surveying) = (core.log.topology(), self.surveying.take());
+        let topology = core.log.topology();
+        let surveying = self.surveying.take();
         let limit = core.shared.settings.remove_dead_after().filter(|_| core.log.leads());
         let Some((names, command)) = limit.and_then(|limit| self.removal(topology, &dead, limit, now)) else {
             return;
@@ -48,14 +49,16 @@ impl Absences {
         };
         // If it is refused, an operator has to act.
         self.next_at = now.after(ABSENCE_RETRY_PAUSE);
-        let (nodes, survey) = (names.join(" "), surveying.finish(&core.shared, now));
+        let nodes = names.join(" ");
+        let survey = surveying.finish(&core.shared, now);
         if let Some(lack) =
             topology.plan_that_needs_room(&command).and_then(|plan| survey.lack_of_room(&plan))
         {
             return tracing::warn!(nodes, "not removed in spite of --remove-dead-after, because {lack}");
         }
         tracing::warn!(nodes, "removed, because dead for longer than --remove-dead-after");
-        let (user, what) = ("--remove-dead-after".into(), format!("remove {nodes}"));
+        let user = "--remove-dead-after".into();
+        let what = format!("remove {nodes}");
         AuditedChange { category: "cluster", user, client: None, what }.requested();
         wanted.add_own(now, command);
     }
@@ -129,7 +132,9 @@ mod tests {
         let removed = |absences: &Absences, topology: &Topology, seconds: u64| {
             absences.removal(topology, &dead, LIMIT, at(seconds)).map_or_else(Vec::new, |(names, _)| names)
         };
-        let (five, four, three) = (cluster(5), cluster(4), cluster(3));
+        let five = cluster(5);
+        let four = cluster(4);
+        let three = cluster(3);
         assert_eq!([59, 60, 89].map(|seconds| removed(&absences, &five, seconds).len()), [0, 1, 1]);
         assert_eq!(removed(&absences, &five, 90), ["n2", "n4"], "neither can receive the other's keys");
         assert!(removed(&absences, &four, 90).is_empty() && removed(&absences, &three, 60).is_empty());
@@ -143,7 +148,8 @@ mod tests {
 
     #[test]
     fn a_mirror_removes_spare_nodes_and_keeps_three_members() {
-        let (dead, mut absences) = (BTreeSet::from([2, 4].map(NodeNumber)), Absences::default());
+        let dead = BTreeSet::from([2, 4].map(NodeNumber));
+        let mut absences = Absences::default();
         absences.record(&dead, Timestamp(1));
         let removed = |members: &[u16], leaving: &[u16]| {
             let set = |nodes: &[u16]| nodes.iter().copied().map(NodeNumber).collect();

@@ -64,7 +64,8 @@ struct Outdated {
 impl Pending {
     /// The message for the leader, who may receive it within the time that is `left`.
     fn request(&self, core: &Core, left: Option<Duration>) -> ControlMessage {
-        let (id, command) = (self.id, Box::new(self.command.clone()));
+        let id = self.id;
+        let command = Box::new(self.command.clone());
         match left {
             Some(left) => ControlMessage::TimedRequest { id, command, until: core.wall.after(left) },
             None => ControlMessage::Request { id, command },
@@ -87,7 +88,8 @@ impl Pending {
     }
 
     const fn record_sent(&mut self) {
-        (self.sent, self.unanswered) = (true, self.unanswered.saturating_add(1));
+        self.sent = true;
+        self.unanswered = self.unanswered.saturating_add(1);
     }
 
     /// Whether a denial says that it must be made again from newer users. A copy without an answer may have been
@@ -218,7 +220,8 @@ impl Wanted {
         until: Option<Timestamp>,
         (requester, again): (Option<Requester>, Option<Box<UserTask>>),
     ) {
-        let (id, requesters) = (self.next_id(), requester.into_iter().collect());
+        let id = self.next_id();
+        let requesters = requester.into_iter().collect();
         let is_provisional = requester.is_some_and(|requester| requester.is_provisional);
         seeded_bug!(OldUsersChangeCluster => let is_provisional = false);
         self.pending.push(Pending {
@@ -406,7 +409,8 @@ impl Wanted {
 
 #[test]
 fn a_denied_change_is_logged_in_words() {
-    let (mut wanted, (log, writer)) = (Wanted::default(), io::pipe().expect("a descriptor is free"));
+    let mut wanted = Wanted::default();
+    let (log, writer) = io::pipe().expect("a descriptor is free");
     wanted.add_own(Timestamp(0), TopologyChange::Remove { node: annulus_core::types::NodeNumber(3) });
     let logger = tracing_subscriber::fmt().with_writer(std::sync::Mutex::new(writer)).finish();
     // With a single subscriber, the thread of another test could switch the line off by reaching it first.

@@ -48,7 +48,8 @@ impl Arrival {
         let (Some(mirror), TopologyChange::Mirror(change)) = (&topology.mirror, command) else {
             return ControlFlow::Continue(());
         };
-        let (primary, were_dead) = (self.primary, &self.dead[..]);
+        let primary = self.primary;
+        let were_dead = &self.dead[..];
         seeded_bug!(ArrivalForgotten => let primary = mirror.primary_node());
         seeded_bug!(ArrivalForgotten => let were_dead = dead);
         match change {

@@ -99,7 +99,8 @@ impl ClockBound {
             "the clock bound was {ahead_s} s ahead of the time that the cluster uses: --lower-clock-bound sets it to \
              now"
         );
-        (self.fence, core.metadata.clock_bound) = (core.wall, core.wall);
+        self.fence = core.wall;
+        core.metadata.clock_bound = core.wall;
         core.time.resume(core.wall);
         Ok(())
     }
@@ -173,7 +174,8 @@ pub struct FinalBound {
 impl FinalBound {
     /// `None` if this process has never known the cluster's time, and so has not raised the bound.
     pub(super) fn of(core: Core, bound: &ClockBound) -> Option<Self> {
-        let (fence, stepped_ms) = (bound.fence, core.time.stepped_ms());
+        let fence = bound.fence;
+        let stepped_ms = core.time.stepped_ms();
         let Core { file, metadata, cluster, clock, knows_time, .. } = core;
         knows_time.then_some(Self { file, metadata, fence, cluster, clock, stepped_ms })
     }
@@ -228,15 +230,18 @@ mod tests {
 
     #[test]
     fn the_bound_follows_the_clock_and_is_raised_at_once_for_a_later_version() {
-        let (mut bound, mut present) =
-            (ClockBound::new(Timestamp::default(), WallTime(0), false), WallTime(0));
-        let (start, mut raised) = (WallTime(1_700_000_000_000), 0);
+        let mut bound = ClockBound::new(Timestamp::default(), WallTime(0), false);
+        let mut present = WallTime(0);
+        let start = WallTime(1_700_000_000_000);
+        let mut raised = 0;
         for ms in (0..100_000).step_by(50) {
-            let (now, wall) = (Timestamp(ms * 1_000_000), WallTime(start.0 + ms));
+            let now = Timestamp(ms * 1_000_000);
+            let wall = WallTime(start.0 + ms);
             let latest = if ms == 50_050 { wall.after(CLOCK_BOUND_AHEAD * 2) } else { WallTime(0) };
             if let Some(next) = bound.next(now, wall, latest, present) {
                 assert!(next > present && next <= wall.max(latest).after(CLOCK_BOUND_AHEAD));
-                (present, raised) = (next, raised + 1);
+                present = next;
+                raised = raised + 1;
             }
             assert!(wall.max(latest) <= present, "a version of {wall:?} or {latest:?} is beyond {present:?}");
         }
@@ -246,7 +251,8 @@ mod tests {
     #[test]
     fn no_claim_raises_the_bound_far_beyond_the_clock() {
         let mut bound = ClockBound::new(Timestamp::default(), WallTime(0), false);
-        let (wall, mut present) = (WallTime(1_700_000_000_000), WallTime(0));
+        let wall = WallTime(1_700_000_000_000);
+        let mut present = WallTime(0);
         for turn in 0..100 {
             let next = bound.next(Timestamp(turn), wall, WallTime(u64::MAX), present);
             assert_eq!(next.is_some(), turn == 0);

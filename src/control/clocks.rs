@@ -89,7 +89,8 @@ impl Clocks {
     }
 
     fn compare(&mut self, core: &mut Core, now: Timestamp) -> io::Result<()> {
-        let (own, topology) = (core.metadata.number, core.log.topology());
+        let own = core.metadata.number;
+        let topology = core.log.topology();
         let drift_max = Duration::from_millis(topology.settings.drift_max_ms.into());
         if core.time.catch_up(drift_max) {
             tracing::warn!(

@@ -75,7 +75,8 @@ impl Collecting {
             ..self.own_needs(&core.shared.store, now)
         };
         core.shared.background.set_hurried(needs.is_crowded || is_recent(self.crowded_at, now));
-        let (own, topology) = (core.metadata.number, core.log.topology());
+        let own = core.metadata.number;
+        let topology = core.log.topology();
         let is_unreached = |node: &NodeNumber| *node != own && !core.cluster.reaches(*node);
         self.unreached.retain(|node, _| topology.nodes.contains_key(node) && is_unreached(node));
         topology
@@ -123,7 +124,8 @@ impl Collecting {
         wanted: &mut Wanted,
         now: Timestamp,
     ) {
-        let (own, topology) = (core.metadata.number, core.log.topology());
+        let own = core.metadata.number;
+        let topology = core.log.topology();
         if let Some((rebalance, command)) = topology.rebalance.as_ref().zip(topology.cancellation()) {
             // The leader holds back the end of a leave, and that time is no stall.
             let has_leaving = topology.nodes.keys().any(|node| topology.is_leaving(*node));

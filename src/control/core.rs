@@ -150,7 +150,8 @@ impl Core {
                 }
                 RaftEffect::Elected(leadership) => {
                     let leader = leadership.leader.and_then(|leader| self.log.topology().nodes.get(&leader));
-                    let (leader, term) = (leader.map_or("?", |node| node.name.text()), leadership.term);
+                    let leader = leader.map_or("?", |node| node.name.text());
+                    let term = leadership.term;
                     let knew = std::mem::replace(&mut self.knows_leader, leadership.leader.is_some());
                     match (knew, self.knows_leader) {
                         (_, true) => {

@@ -187,7 +187,8 @@ struct Newest {
 fn newest(directory: &Path, files: [Option<&File>; 2]) -> Result<Option<Newest>, MetadataFileError> {
     let failed = |source| MetadataFileError::Directory { path: directory.display().to_string(), source };
     let path_of = |copy: usize| directory.join(COPIES[copy]).display().to_string();
-    let (mut newest, mut wrong) = (None::<Newest>, None);
+    let mut newest = None::<Newest>;
+    let mut wrong = None;
     for (copy, file) in files.into_iter().enumerate() {
         let Some(file) = file else { continue };
         let mut bytes = Vec::new();
@@ -224,7 +225,8 @@ pub fn is_in_use(directory: &Path) -> bool {
 pub fn read_metadata(directory: &Path) -> Result<Option<Metadata>, MetadataFileError> {
     let failed = |source| MetadataFileError::Directory { path: directory.display().to_string(), source };
     let [first, second] = COPIES.map(|name| open_if_there(&directory.join(name)));
-    let (first, second) = (first.map_err(failed)?, second.map_err(failed)?);
+    let first = first.map_err(failed)?;
+    let second = second.map_err(failed)?;
     Ok(newest(directory, [first.as_ref(), second.as_ref()])?.map(|newest| newest.metadata))
 }
 

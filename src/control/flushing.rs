@@ -38,7 +38,9 @@ impl Flushing {
 
     /// Takes the next step, if this node is pending.
     pub(super) fn poll(&mut self, core: &Core, wanted: &mut Wanted, now: Timestamp) {
-        let (node, topology, store) = (core.metadata.number, core.log.topology(), &core.shared.store);
+        let node = core.metadata.number;
+        let topology = core.log.topology();
+        let store = &core.shared.store;
         if !self.is_due(core) || core.changed || core.cluster.adopted() < topology.epoch {
             return;
         }
@@ -54,7 +56,8 @@ impl Flushing {
                 let spaces: Vec<u8> = spaces.iter().map(Space::number).collect();
                 tracing::info!(epoch = epoch.0, cells, ?spaces, "removed all keys of flushed spaces");
             }
-            (self.emptied, self.group) = (epoch, store.journal().last());
+            self.emptied = epoch;
+            self.group = store.journal().last();
             core.shared.saving.wake();
             core.shared.free_flushed(garbage);
         }

@@ -40,7 +40,8 @@ impl Gossip {
             // This node has another identity if it had to join again, for example because it was replaced while it was
             // paused.
             let peer = Peer::new(own, node.incarnation);
-            let (settings, seed) = (MembershipConfig::default(), fastrand::u64(..));
+            let settings = MembershipConfig::default();
+            let seed = fastrand::u64(..);
             self.0 = Some(Membership::new(peer, settings, GossipCodec, seed, now));
         }
         self.handle(core, now, Input::Members(&peers))

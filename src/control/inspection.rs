@@ -137,7 +137,8 @@ impl Inspection {
             return;
         }
         self.report_at = now.after(CLOCK_CHECK_INTERVAL);
-        let (own, topology) = (core.metadata.number, core.log.topology());
+        let own = core.metadata.number;
+        let topology = core.log.topology();
         let state = topology.nodes.get(&own).map(|node| node.state);
         let receives = state == Some(NodeState::Recovering) || topology.receiving(own).is_some();
         let permille = core.cluster.events.recovery_permille();

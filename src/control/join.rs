@@ -79,7 +79,8 @@ fn callers<'a>(config: &'a ClusterConfig, join_request: &JoinRequest, ports: &Po
     let own = join_request.peer_address;
     // A process without `--join` creates a cluster whatever the others do, so they must all give way to it.
     let rank = if config.join.is_empty() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { own };
-    let (identity, process_id) = (config.identity.as_ref(), join_request.process_id);
+    let identity = config.identity.as_ref();
+    let process_id = join_request.process_id;
     Callers { listeners: ports.peers, identity, process_id, own, rank, heard: Mutex::default() }
 }
 
@@ -94,7 +95,8 @@ pub(super) fn listen_for_members(
         // No cluster knows a port that the system has just chosen.
         return None;
     }
-    let (callers, clock) = (callers(config, join_request, ports), Clock::start());
+    let callers = callers(config, join_request, ports);
+    let clock = Clock::start();
     let until = clock.now().after(FOUNDER_LISTENS_FOR);
     loop {
         let now = clock.now();
@@ -115,8 +117,10 @@ pub(crate) fn join(
     listening: SocketAddr,
     ports: &Ports<'_>,
 ) -> Result<Option<Topology>, Denial> {
-    let (joined, waits_for) = (AtomicBool::new(false), Mutex::default());
-    let (callers, clock) = (&callers(config, join_request, ports), Clock::start());
+    let joined = AtomicBool::new(false);
+    let waits_for = Mutex::default();
+    let callers = &callers(config, join_request, ports);
+    let clock = Clock::start();
     let repeat = |answer: &dyn Fn()| {
         while !joined.load(Ordering::Relaxed) {
             answer();
@@ -189,7 +193,8 @@ impl Applicant<'_> {
     fn ask_seeds(&self, round: &mut Round) -> Result<Option<Topology>, Denial> {
         let mut answered = 0;
         for name in &self.config.join {
-            let (mut addresses, mut waits) = (VecDeque::from(resolve(name)), false);
+            let mut addresses = VecDeque::from(resolve(name));
+            let mut waits = false;
             while let Some(address) = addresses.pop_front() {
                 round.waits_for = match self.ask(address) {
                     Ok(SeedAnswer::Waits(process_id, rank)) => {
@@ -285,7 +290,8 @@ impl Applicant<'_> {
             );
             return Ok(SeedAnswer::Response(Box::new(ChangeResponse::Denied(Denial::OutOfBounds(why)))));
         }
-        let (command, mut request) = (Box::new(TopologyChange::Join(self.join_request.clone())), Vec::new());
+        let command = Box::new(TopologyChange::Join(self.join_request.clone()));
+        let mut request = Vec::new();
         encode_control(&ControlMessage::Request { id: 0, command }, &mut request);
         stream.write_all(&request)?;
         match receive(stream)? {
@@ -308,7 +314,8 @@ fn fault(topology: &Topology, join_request: &JoinRequest) -> Option<String> {
 /// Reads one message.
 fn receive(stream: &mut dyn Blocking) -> io::Result<ControlMessage> {
     let limits = FrameLimits { frame_bytes_max: CONTROL_BYTES_MAX, ..FrameLimits::default() };
-    let (mut answer, mut part) = (Vec::new(), [0; 4096]);
+    let mut answer = Vec::new();
+    let mut part = [0; 4096];
     loop {
         if let Split::Frame(frame) = split_frame(&answer, &limits).map_err(io::Error::other)? {
             return decode_control(frame).map_err(io::Error::other);

@@ -176,7 +176,8 @@ impl JoiningProcesses {
                 true => Ok(()),
                 false => Err(LinkRefusal::OtherProcess),
             };
-            let (identity, introduce) = (&core.cluster.identity, || encode_handshake(&own).to_vec());
+            let identity = &core.cluster.identity;
+            let introduce = || encode_handshake(&own).to_vec();
             if let Some(link) = &mut joining.link
                 && link.poll(now, registry, identity, introduce, expects) == LinkEvent::Up
             {
@@ -307,7 +308,8 @@ mod tests {
     #[test]
     fn so_many_processes_come_back_as_a_node_and_the_last_may_ask_again() {
         let now = Timestamp(1);
-        let (mut joining_processes, node) = (JoiningProcesses::new(now), NodeNumber(1));
+        let mut joining_processes = JoiningProcesses::new(now);
+        let node = NodeNumber(1);
         let process_id = |process_id: u32| ProcessId(NonZeroU64::new(process_id.into()).expect("not 0"));
         // The first process is known, and does not count toward the limit.
         let last = RETURNS_MAX + 1;
@@ -323,7 +325,8 @@ mod tests {
 
     #[test]
     fn a_process_that_does_not_ask_again_is_forgotten() {
-        let (mut joining_processes, asked) = (JoiningProcesses::new(Timestamp(0)), Timestamp(5));
+        let mut joining_processes = JoiningProcesses::new(Timestamp(0));
+        let asked = Timestamp(5);
         joining_processes.has_answered(asked, &join_request(1));
         let (_, joining) = joining_processes.joining_processes.iter().next().expect("it is tried");
         let forgotten = asked.after(JOINING_SILENCE_MAX);

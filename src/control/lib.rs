@@ -286,7 +286,8 @@ impl Control {
                 }
                 ToControl::Serve(stream, theirs, addresses) => {
                     self.removal.handle_caller(&self.core, &theirs, &addresses);
-                    let (lines, registry) = (&mut self.core.lines, self.poll.registry());
+                    let lines = &mut self.core.lines;
+                    let registry = self.poll.registry();
                     let own = lines.addresses();
                     if lines.inbound_links.welcome(now, &cluster, registry, stream, &theirs, &own) {
                         self.successors.handle_caller(lines, &theirs, &addresses);
@@ -464,7 +465,8 @@ impl Control {
 
     fn renew(&mut self) -> io::Result<()> {
         let core = &mut self.core;
-        let (own, topology) = (core.metadata.number, core.log.topology().clone());
+        let own = core.metadata.number;
+        let topology = core.log.topology().clone();
         self.publisher.log_loss(&topology);
         record_revoked(core, &topology);
         if core.cluster.snapshot().topology.epoch != topology.epoch {

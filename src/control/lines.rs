@@ -46,7 +46,8 @@ pub(super) struct Lines {
 impl Lines {
     /// Returns the state of the node `own`, without links.
     pub(super) fn new(own: NodeAddress) -> Self {
-        let (inbound_links, changes) = (InboundLinks::default(), Vec::new());
+        let inbound_links = InboundLinks::default();
+        let changes = Vec::new();
         Self { own, logged: BTreeMap::new(), links: BTreeMap::new(), inbound_links, changes }
     }
 

@@ -32,7 +32,8 @@ impl MirrorWishes {
     pub(super) fn poll(&mut self, core: &mut Core, mirror: &MirrorHandle, now: Timestamp) -> io::Result<()> {
         let wish = mirror.wish().map(|wish| (wish, core.log.leadership().leader));
         if let Some((change, _)) = wish.filter(|_| wish != self.asked || now >= self.ask_at) {
-            (self.asked, self.ask_at) = (wish, now.after(2 * TICK_INTERVAL));
+            self.asked = wish;
+            self.ask_at = now.after(2 * TICK_INTERVAL);
             ask(core, now, TopologyChange::Mirror(change))?;
         }
         if core.admitted && now >= self.pass_on_at {

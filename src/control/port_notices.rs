@@ -18,7 +18,8 @@ pub(super) struct PortNotices {
 
 impl PortNotices {
     pub(super) fn poll(&mut self, core: &mut Core, now: Timestamp) {
-        let (own, topology) = (core.metadata.number, core.log.topology());
+        let own = core.metadata.number;
+        let topology = core.log.topology();
         if now < self.next_at || !core.admitted || topology.protocol < ProtocolVersions::V19 {
             return;
         }

@@ -20,7 +20,8 @@ pub(super) struct Positions(BTreeMap<NodeNumber, LogPosition>);
 impl Positions {
     /// The message with this node's position, if it has one.
     pub(super) fn own(core: &Core) -> Option<ControlMessage> {
-        let (saving, own) = (&core.shared.saving, &core.cluster.own);
+        let saving = &core.shared.saving;
+        let own = &core.cluster.own;
         let group = if saving.durability() == Durability::None {
             0
         } else {
@@ -42,7 +43,8 @@ impl Positions {
 
     /// Handles a position from another node: its own, or that of this node's last process.
     pub(super) fn handle(&mut self, core: &Core, from: NodeNumber, position: LogPosition) {
-        let (saving, topology) = (&core.shared.saving, core.log.topology());
+        let saving = &core.shared.saving;
+        let topology = core.log.topology();
         if position.node == from {
             self.0.insert(from, position);
             self.0.retain(|node, _| topology.nodes.contains_key(node));

@@ -69,7 +69,8 @@ impl Publisher {
         let node = topology.nodes.get(&own).filter(|_| core.admitted);
         let serves = topology.open && node.is_some() && topology.mirror.is_none();
         if serves && self.ring().is_none_or(|(epoch, _)| *epoch != topology.epoch) {
-            let (epoch, nodes) = (topology.epoch.0, topology.nodes.len());
+            let epoch = topology.epoch.0;
+            let nodes = topology.nodes.len();
             tracing::info!(epoch, nodes, "the owners of keys changed");
         }
         let ring = match &self.ring {
@@ -83,7 +84,8 @@ impl Publisher {
             let nodes = topology.nodes.iter().filter(|(_, node)| node.state == state);
             nodes.map(|(&number, _)| number).collect()
         };
-        let (state, recovering) = (node.map(|node| node.state), those_in(NodeState::Recovering));
+        let state = node.map(|node| node.state);
+        let recovering = those_in(NodeState::Recovering);
         seeded_bug!(RecoveringCounted => let state = state.map(|it| if it.owns() { NodeState::Active } else { it }));
         seeded_bug!(RecoveringCounted => let recovering = Vec::new());
         let is_flushing = topology.flush.pending.contains(&own);
@@ -138,7 +140,8 @@ impl Publisher {
     /// process started.
     pub(super) fn log_loss(&mut self, topology: &Topology) -> bool {
         let greatest = topology.greatest_loss.as_ref();
-        let (count, epoch) = (topology.losses, greatest.map(|loss| loss.epoch));
+        let count = topology.losses;
+        let epoch = greatest.map(|loss| loss.epoch);
         let Some((before, known)) = self.losses.replace((count, epoch)).filter(|(before, _)| *before < count)
         else {
             return false;
@@ -210,7 +213,8 @@ mod tests {
         let mut topology = Topology::new(ClusterId(1), 1, annulus_protocol::node::settings(3, None));
         let mut lose = |publisher: &mut Publisher, losses, permille| {
             let loss = Loss { epoch: Epoch(u64::from(losses)), permille, reopened: BTreeSet::new() };
-            (topology.losses, topology.greatest_loss) = (losses, (losses > 0).then_some(loss));
+            topology.losses = losses;
+            topology.greatest_loss = (losses > 0).then_some(loss);
             publisher.log_loss(&topology)
         };
         let mut publisher = Publisher::default();

@@ -47,7 +47,8 @@ pub(super) struct Removal {
 
 impl Removal {
     pub(super) fn new(directory: PathBuf, address: SocketAddr) -> Self {
-        let (reporters, report_at) = (BTreeSet::new(), Timestamp::default());
+        let reporters = BTreeSet::new();
+        let report_at = Timestamp::default();
         Self { directory, address, reporters, reported_at: None, lost: None, served: false, report_at }
     }
 
@@ -111,7 +112,8 @@ impl Removal {
         source: Source,
         theirs: &Topology,
     ) {
-        let (own, ours) = (core.metadata.number, core.log.topology());
+        let own = core.metadata.number;
+        let ours = core.log.topology();
         // The removal of a node that owns nothing starts no epoch.
         let is_current = theirs.cluster == ours.cluster && theirs.epoch >= ours.epoch;
         let Some(from) = core.lines.speaker(source).filter(|from| ours.nodes.contains_key(from)) else {
@@ -147,7 +149,8 @@ impl Removal {
 
     /// Makes the process end.
     fn lose_place(&mut self, core: &Core) {
-        let (own, snapshot) = (core.metadata.number, core.cluster.snapshot());
+        let own = core.metadata.number;
+        let snapshot = core.cluster.snapshot();
         let owned_nothing = snapshot.topology.nodes.get(&own).is_some_and(|node| node.state.is_idle());
         let was_leaving = snapshot.topology.is_leaving(own) || !snapshot.topology.may_vote(own);
         let has_left = self.served && (owned_nothing || was_leaving);

@@ -66,7 +66,8 @@ impl Reports {
     /// Decides what becomes of saved values when this process has joined, and when the node gets another state.
     pub(super) fn record_state(&mut self, core: &Core, state: NodeState) {
         let before = self.state.replace(state);
-        let (saving, owners) = (&core.shared.saving, Owners::joined(core.cluster.own.process_id));
+        let saving = &core.shared.saving;
+        let owners = Owners::joined(core.cluster.own.process_id);
         if state == NodeState::Active {
             saving.mark(KeptValues::All(owners));
         }
@@ -129,7 +130,8 @@ impl Reports {
         };
         let Some(Whole { latest, receiving, complete, .. }) = self.whole.take_if(due) else { return };
         core.shared.store.replica().raise_fence(Stamp::last_of(latest));
-        let (node, topology) = (core.metadata.number, core.log.topology());
+        let node = core.metadata.number;
+        let topology = core.log.topology();
         if let Some(present) = topology.nodes.get(&node) {
             let incarnation = present.incarnation;
             wanted.add_own(
@@ -150,7 +152,8 @@ impl Reports {
             return;
         }
         self.bounds_streamed = false;
-        let (node, until) = (core.metadata.number, core.metadata.clock_bound);
+        let node = core.metadata.number;
+        let until = core.metadata.clock_bound;
         if let Some(present) = topology.nodes.get(&node) {
             let incarnation = present.incarnation;
             wanted.add_own(now, TopologyChange::BoundStreamed { node, incarnation, until });
@@ -159,7 +162,8 @@ impl Reports {
 
     /// Reports that this node recovers with its saved values, so that a loss is not counted as one of all its keys.
     pub(super) fn report_kept(&mut self, core: &Core, wanted: &mut Wanted, now: Timestamp) {
-        let (node, topology) = (core.metadata.number, core.log.topology());
+        let node = core.metadata.number;
+        let topology = core.log.topology();
         if let Some(present) = topology.nodes.get(&node)
             && self.kept_since != topology.epoch
             // Reports are dropped when an epoch is published, so this one waits for that.
@@ -180,7 +184,8 @@ impl Reports {
         wanted: &mut Wanted,
         now: Timestamp,
     ) {
-        let (node, topology) = (core.metadata.number, core.log.topology());
+        let node = core.metadata.number;
+        let topology = core.log.topology();
         let epoch = topology.epoch;
         if !self.recovers || self.recovers_since == epoch || core.cluster.adopted() < epoch {
             return;

@@ -255,9 +255,10 @@ pub fn begin(
         }
     };
     warn_of_ignored(config, &metadata.persistent_state.latest_topology().settings);
-    let (join, lower_clock_bound) = (config.join.clone(), config.lower_clock_bound);
-    let (seed, removal) =
-        (fastrand::u64(..), Removal::new(config.data_dir.clone(), join_request.peer_address));
+    let join = config.join.clone();
+    let lower_clock_bound = config.lower_clock_bound;
+    let seed = fastrand::u64(..);
+    let removal = Removal::new(config.data_dir.clone(), join_request.peer_address);
     Ok(Beginning { poll, file, metadata, join_request, join, lower_clock_bound, seed, removal })
 }
 
@@ -278,7 +279,9 @@ fn never_opened(metadata: &Metadata) -> bool {
 fn warn_of_ignored(config: &ClusterConfig, cluster: &Settings) {
     for setting in &config.chosen {
         let (ClusterRow { row, get, .. }, chosen) = setting.parts();
-        let (name, chosen, holds) = (row.name, row.unit.text(chosen), row.unit.text(get(cluster)));
+        let name = row.name;
+        let chosen = row.unit.text(chosen);
+        let holds = row.unit.text(get(cluster));
         if chosen != holds {
             tracing::warn!(
                 "ignored --{name}: the cluster's value holds (this node's={chosen}, the cluster's={holds}); change it \

@@ -49,7 +49,8 @@ impl Transfers {
 
     /// Looks at the topology, and returns whether a transfer to this node has advanced since the last call.
     pub(super) fn update(&mut self, core: &Core, now: Timestamp) -> bool {
-        let (topology, received) = (core.log.topology(), core.cluster.received());
+        let topology = core.log.topology();
+        let received = core.cluster.received();
         let is_pending = |node| topology.rebalance.as_ref().is_some_and(|it| it.pending.contains(node));
         let mut before = std::mem::take(&mut self.all);
         for (number, node) in &topology.nodes {
@@ -63,7 +64,8 @@ impl Transfers {
             }
         }
         self.greeted.retain(|node, _| topology.nodes.contains_key(node));
-        let (own, pages) = (core.metadata.number, core.cluster.events.count(ClusterEvent::PageMerged));
+        let own = core.metadata.number;
+        let pages = core.cluster.events.count(ClusterEvent::PageMerged);
         let works = std::mem::replace(&mut self.pages, pages) != pages
             || self.waits_for_clock
             || core.cluster.has_leftovers.load(Ordering::Relaxed);
@@ -118,13 +120,15 @@ impl Transfers {
     /// A node that recovers from this one, or is about to. Without durability, this node would take with it writes
     /// that only the two had acknowledged.
     fn dependent(&self, core: &Core, reported_at: Timestamp, now: Timestamp) -> Option<NodeNumber> {
-        let (own, topology) = (core.metadata.number, core.log.topology());
+        let own = core.metadata.number;
+        let topology = core.log.topology();
         if !core.admitted || topology.nodes.get(&own)?.state != NodeState::Active {
             return None;
         }
         let is_volatile = core.shared.saving.durability() == Durability::None;
         let depends = |node: &NodeNumber| {
-            let (present, is_linked) = (&topology.nodes[node], core.cluster.links(*node) > 0);
+            let present = &topology.nodes[node];
+            let is_linked = core.cluster.links(*node) > 0;
             let is_joining = self.greeted.get(node).is_some_and(|(process, since)| {
                 *process != present.process_id && now < since.after(STOP_STALL_MAX)
             });

@@ -28,7 +28,8 @@ impl UnownedCells {
 
     /// Drops cells of some shards, by the ring that workers have.
     pub(super) fn drop_some(&mut self, core: &Core, reported: Option<&(Epoch, Arc<Ring>)>) {
-        let (own, topology) = (core.metadata.number, core.log.topology());
+        let own = core.metadata.number;
+        let topology = core.log.topology();
         let Some((epoch, ring)) = reported else { return };
         // The log may have a newer topology than the workers.
         let settled = topology.rebalance.is_none() && topology.epoch == *epoch;

@@ -74,7 +74,8 @@ impl ClientPorts {
         while Arc::strong_count(&self.answering) <= EARLY_CLIENTS_MAX
             && let Ok(socket) = accept()
         {
-            let (counted, identity) = (Arc::clone(&self.answering), identity.cloned());
+            let counted = Arc::clone(&self.answering);
+            let identity = identity.cloned();
             let status = status.replace(['\r', '\n'], " ");
             // A client whose answer fails, or gets no thread, sees its connection closed.
             let _ = threads::spawn("early client", move || {
@@ -129,7 +130,8 @@ fn reply(stream: &mut (impl Read + Write), status: &str) -> io::Result<()> {
 
 /// Whether the input begins with an INFO command.
 fn is_info(input: &[u8]) -> bool {
-    let (mut list, mut scratch) = (Vec::new(), Vec::new());
+    let mut list = Vec::new();
+    let mut scratch = Vec::new();
     parse(input, input.len(), &mut list, &mut scratch).is_ok()
         && Arguments::new(input, &scratch, &list)
             .get(0)

@@ -31,10 +31,12 @@ impl<'a> Patch<'a> {
     /// The patch in these bytes; `None` if they are malformed.
     #[must_use]
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
-        let (mut rest, mut end) = (bytes.get(HEAD_BYTES..)?, 0);
+        let mut rest = bytes.get(HEAD_BYTES..)?;
+        let mut end = 0;
         while !rest.is_empty() {
             let (offset, part, others) = split_range(rest).filter(|(offset, ..)| *offset >= end)?;
-            (rest, end) = (others, offset + part.len());
+            rest = others;
+            end = offset + part.len();
         }
         Some(Self(bytes)).filter(|patch| end <= patch.new_bytes())
     }
@@ -181,7 +183,8 @@ fn equal_blocks_bytes<const BLOCK_BYTES: usize>(part: &[u8], before: &[u8], star
 #[inline]
 fn end_of_words(part: &[u8], before: &[u8], mut start: usize, differ: bool) -> usize {
     while start < part.len() {
-        let (new, old) = (&part[start..], before.get(start..).unwrap_or_default());
+        let new = &part[start..];
+        let old = before.get(start..).unwrap_or_default();
         let differs = match (new.first_chunk::<WORD_BYTES>(), old.first_chunk::<WORD_BYTES>()) {
             (Some(new), Some(old)) => new != old,
             (Some(new), None) => !old.is_empty() || *new != [0; WORD_BYTES],

@@ -56,7 +56,9 @@ pub(super) fn go_on(
         return Err(error);
     }
     let quarantine = disk.quarantine(DAMAGED)?;
-    let (path, found, quarantine) = (disk.path().display(), error.finding(), quarantine.display());
+    let path = disk.path().display();
+    let found = error.finding();
+    let quarantine = quarantine.display();
     shared.store.replica().drop_unowned(0, usize::MAX / 2, |_| false);
     let kept = disk.kept_values(true)?;
     if remedies.has_replicas {
@@ -92,7 +94,8 @@ fn keep_what_is_left(disk: &Directory, shared: &Shared, now: WallTime) -> io::Re
     loader.finish();
     CommitLog::begin(disk.clone(), &loaded, fastrand::u64(..))?.end()?;
     loaded.segment += 1;
-    let (sizes, seed) = (SnapshotSizes::of(store), fastrand::u64(..));
+    let sizes = SnapshotSizes::of(store);
+    let seed = fastrand::u64(..);
     let mut snapshot =
         SnapshotWriter::begin(disk.clone(), store, &mut loaded.snapshot, loaded.segment, sizes, seed);
     loop {

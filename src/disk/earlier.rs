@@ -61,12 +61,14 @@ impl Directory {
     pub(super) fn add_to_earlier(&self) -> io::Result<()> {
         seeded_bug!(CopyErasesHistory => return Ok(()));
         let earlier = self.path().with_file_name(EARLIER);
-        let (unfinished, values) = (earlier.join(UNFINISHED), self.names()?);
+        let unfinished = earlier.join(UNFINISHED);
+        let values = self.names()?;
         let _ = fs::remove_dir_all(&unfinished);
         let history = files_in(&self.path().with_file_name(HISTORY)).unwrap_or_default();
         let history: Vec<String> = history.into_keys().filter(|name| !values.contains(name)).collect();
         for (directory, names) in [(HISTORY, history), (VALUES, values)] {
-            let (from, to) = (self.path().with_file_name(directory), unfinished.join(directory));
+            let from = self.path().with_file_name(directory);
+            let to = unfinished.join(directory);
             create_directory(&to)?;
             for name in names.into_iter().filter(|name| precedes(name, u64::MAX)) {
                 fs::hard_link(from.join(&name), to.join(&name))?;

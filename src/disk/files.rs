@@ -159,7 +159,8 @@ impl Directory {
             }
             // Whether a loss of power costs the last of them depends on the setting.
             KeptValues::All(owners) => {
-                let (setting, boot_id) = (durability.name(), boot_id());
+                let setting = durability.name();
+                let boot_id = boot_id();
                 format!("{setting} {} {} format={FORMAT} {boot_id}", numbers(owners), self.identity()?)
             }
         };
@@ -183,7 +184,8 @@ impl Directory {
     /// Changes a mark of `interval` to say that the last writes may be missing, without any need for space. If the
     /// change does not reach the disk, the system has started again, which says the same.
     pub(super) fn doubt(&self) -> io::Result<()> {
-        let (path, setting) = (self.path.join(MARK), Durability::Interval.name());
+        let path = self.path.join(MARK);
+        let setting = Durability::Interval.name();
         if !read_marker(&self.path, MARK)?.is_some_and(|mark| mark.starts_with(setting)) {
             return Ok(());
         }
@@ -319,8 +321,8 @@ mod tests {
         let path = std::env::temp_dir().join(format!("annulus-mark-{}", std::process::id()));
         let directory = Directory::open(&path).expect("it can be created").expect("no other process uses it");
         let process = |number| NonZeroU64::new(number).map(ProcessId);
-        let (owned, other) =
-            (Owners { joined: process(7), loaded: [process(8), process(9), None, None] }, Owners::default());
+        let owned = Owners { joined: process(7), loaded: [process(8), process(9), None, None] };
+        let other = Owners::default();
         let after = |kept, durability, has_ended| {
             directory.mark(kept, durability).expect("there is space");
             directory.kept_values(has_ended).expect("it is there")

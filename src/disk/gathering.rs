@@ -28,7 +28,8 @@ pub(super) struct Gathering {
 impl Gathering {
     /// Records a group that was synced; returns whether to pause before the next.
     pub(super) fn pauses_after(&mut self, bytes: u64, now: Timestamp) -> bool {
-        (self.groups, self.bytes) = (self.groups + 1, self.bytes + bytes);
+        self.groups = self.groups + 1;
+        self.bytes = self.bytes + bytes;
         if now >= self.next_at {
             self.next_at = now.after(GATHERING_WINDOW);
             self.judge(now);
@@ -49,7 +50,9 @@ impl Gathering {
             // The load may have changed, so it is measured without pauses again.
             Some(_) => None,
         };
-        (self.since, self.groups, self.bytes) = (now, 0, 0);
+        self.since = now;
+        self.groups = 0;
+        self.bytes = 0;
     }
 }
 
@@ -63,11 +66,14 @@ mod tests {
     /// The share of ten seconds in which the log writer pauses, if a sync takes `sync_us`, and a cycle of so many
     /// microseconds brings `bytes`.
     fn paused_share(sync_us: u64, bytes: impl Fn(u64) -> u64) -> f64 {
-        let (mut gathering, mut pauses) = (Gathering::default(), false);
-        let (mut now_us, mut paused_us) = (0, 0);
+        let mut gathering = Gathering::default();
+        let mut pauses = false;
+        let mut now_us = 0;
+        let mut paused_us = 0;
         while now_us < 10_000_000 {
             let cycle_us = sync_us + u64::from(pauses) * GATHERING_PAUSE.as_micros() as u64;
-            (now_us, paused_us) = (now_us + cycle_us, paused_us + u64::from(pauses) * cycle_us);
+            now_us = now_us + cycle_us;
+            paused_us = paused_us + u64::from(pauses) * cycle_us;
             pauses =
                 gathering.pauses_after(bytes(cycle_us), Timestamp(0).after(Duration::from_micros(now_us)));
         }

@@ -99,7 +99,8 @@ impl Directory {
     }
 
     pub(super) fn history(&self) -> io::Result<KeptFiles> {
-        let (path, mut later) = (self.history_path(), BTreeMap::new());
+        let path = self.history_path();
+        let mut later = BTreeMap::new();
         let files = files_in(&path)?;
         for (directory, files) in [(&*path, &files), (self.path(), &files_in(self.path())?)] {
             for (name, metadata) in files.iter().filter(|(name, _)| snapshot_in(name).is_some()) {
@@ -134,11 +135,12 @@ impl KeptFiles {
         let bytes =
             |name: &String| Some(&self.files[name]).filter(|it| it.nlink() == 1).map_or(0, Metadata::len);
         let all: u64 = self.files.keys().map(bytes).sum();
-        let (mut oldest, mut kept) = (None, all);
+        let mut oldest = None;
+        let mut kept = all;
         for (snapshot, completed) in &self.later {
             if keeping.is_exceeded(kept, *completed, now) {
-                (oldest, kept) =
-                    (Some(snapshot), all - snapshot.outdates(self.files.keys()).map(bytes).sum::<u64>());
+                oldest = Some(snapshot);
+                kept = all - snapshot.outdates(self.files.keys()).map(bytes).sum::<u64>();
             }
         }
         oldest.map(|oldest| self.paths(oldest)).unwrap_or_default()

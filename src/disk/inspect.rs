@@ -186,7 +186,8 @@ impl PastValues {
     /// [`ValuesError`].
     pub fn open(data_dir: &Path) -> Result<Self, ValuesError> {
         let open = |path: PathBuf| {
-            let (values, history) = (ReadOnly::unlocked(&path)?, ReadOnly::at(path.join(HISTORY)));
+            let values = ReadOnly::unlocked(&path)?;
+            let history = ReadOnly::at(path.join(HISTORY));
             KeptLog::open(WithHistory { values, history }).map_err(|error| unreadable(&path, &error))
         };
         let logs = earlier_in(data_dir).into_iter().chain([data_dir.into()]).map(open);
@@ -199,9 +200,11 @@ impl PastValues {
     /// [`ValuesError`].
     pub fn read(&self, mut each: impl FnMut(&[u8])) -> Result<Vec<LoggedFlush>, ValuesError> {
         // A member that has returned to its files has the same groups in two logs.
-        let (mut flushes, mut read_until) = (Vec::new(), None);
+        let mut flushes = Vec::new();
+        let mut read_until = None;
         for log in &self.logs {
-            let (is_later, mut is_new) = (|time| Some(time) > read_until, read_until.is_none());
+            let is_later = |time| Some(time) > read_until;
+            let mut is_new = read_until.is_none();
             let found = log.read(|records| {
                 is_new = is_new
                     || Record::all(records).filter_map(|it| stamp_of(&it?)).any(|it| is_later(it.wall()));
@@ -232,7 +235,8 @@ impl PastValues {
 
     /// The same for some keys.
     pub fn load_selected(&self, cut: LogCut, filter: KeyFilter<'_>) -> Result<PastState, ValuesError> {
-        let (earlier, failed) = (&self.logs[..self.logs.len() - 1], |error| unreadable(&self.path, &error));
+        let earlier = &self.logs[..self.logs.len() - 1];
+        let failed = |error| unreadable(&self.path, &error);
         let ended = earlier.iter().take_while(|log| log.latest() < cut.time()).count();
         let log = &self.logs[ended];
         if let Some(left_at) = earlier[..ended].iter().map(KeptLog::latest).max()

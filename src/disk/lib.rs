@@ -112,7 +112,8 @@ pub struct Opened {
 
 /// Notes in `percent` how much was loaded of so many bytes, and logs it now and then.
 fn progress(clock: Clock, total: u64, percent: &AtomicU64) -> impl FnMut(usize) {
-    let (mut loaded, mut logged_at) = (0, clock.now());
+    let mut loaded = 0;
+    let mut logged_at = clock.now();
     move |bytes| {
         loaded += bytes as u64;
         percent.store(loaded * 100 / total.max(1), Ordering::Relaxed);
@@ -155,7 +156,9 @@ pub fn open(
     remedies: Remedies,
     clock: Clock,
 ) -> Result<Option<Opened>, ValuesError> {
-    let (store, durability, percent) = (&shared.store, shared.saving.wanted(), &shared.saving.loaded_percent);
+    let store = &shared.store;
+    let durability = shared.saving.wanted();
+    let percent = &shared.saving.loaded_percent;
     let process = shared.cluster.as_ref().map(|cluster| cluster.own.process_id);
     let path = directory.join(VALUES);
     let failed = |source| ValuesError::Directory { path: path.clone(), source };
@@ -282,7 +285,8 @@ fn record_member(
     // The nodes with which a cluster opens count as complete at once. If one of them brought keys, a majority of empty
     // replicas would answer that these do not exist.
     let is_foreign = !topology.open || is_new && topology.nodes.len() > 1;
-    let (path, quarantine) = (disk.path().display(), disk.quarantine(quarantine::OUTDATED)?);
+    let path = disk.path().display();
+    let quarantine = disk.quarantine(quarantine::OUTDATED)?;
     let quarantine = quarantine.display();
     if is_foreign {
         tracing::warn!(

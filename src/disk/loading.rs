@@ -133,7 +133,8 @@ fn load_parts(
     loaders: &mut [Loader<'_>],
     progress: impl FnMut(usize) + Send,
 ) -> Result<(), LoadError> {
-    let (next, progress) = (AtomicUsize::new(0), Mutex::new(progress));
+    let next = AtomicUsize::new(0);
+    let progress = Mutex::new(progress);
     on_own_threads(loaders, |loader| {
         while let Some(part) = parts.get(next.fetch_add(1, Ordering::Relaxed)) {
             read_part(disk, part, |page| {

@@ -43,8 +43,8 @@ pub fn resolve_locks(store: &Store) -> Option<Resolved> {
         Content::Value { value, .. } => stored.push((key.to_vec(), value.to_vec())),
         _ => stored.push((key.to_vec(), Vec::new())),
     });
-    let (records, mut settled) =
-        (Records::of(stored.iter().map(|(key, value)| (&key[..], &value[..]))), Vec::new());
+    let records = Records::of(stored.iter().map(|(key, value)| (&key[..], &value[..])));
+    let mut settled = Vec::new();
     walk(store, |key, cell| {
         let found = (Space::of(key).0 != Space::RECORDS).then(|| records.settle(key, cell)).flatten();
         settled.extend(found.map(|found| (key.to_vec(), found)));

@@ -109,12 +109,15 @@ impl Reader {
     fn search_and_give(&self, disk: &ReadOnly) -> io::Result<()> {
         let Some(&last) = self.search.theirs.ends.first() else { return Ok(()) };
         let Some(segment) = self.first_segment(disk, last)? else { return Ok(()) };
-        let (mut log, mut run) = (Log::open(disk, segment)?, GroupRun::default());
-        let (mut first_block, mut missed_bytes) = (0, 0);
+        let mut log = Log::open(disk, segment)?;
+        let mut run = GroupRun::default();
+        let mut first_block = 0;
+        let mut missed_bytes = 0;
         while log.next_block() <= self.search.block {
             let block = self.read(&mut log)?;
             if !run.push_logged(&LoggedGroups::of(&block)) {
-                (first_block, missed_bytes) = (log.next_block(), 0);
+                first_block = log.next_block();
+                missed_bytes = 0;
             } else if run.position() > last {
                 missed_bytes += block.len();
             }

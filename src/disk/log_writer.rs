@@ -119,7 +119,9 @@ impl LogThread {
 
     /// Saves what has changed; returns whether there was anything.
     fn save(&mut self) -> io::Result<bool> {
-        let (mut group, mut bytes, mut is_relied_on) = (None, 0, false);
+        let mut group = None;
+        let mut bytes = 0;
+        let mut is_relied_on = false;
         while let Some(WrittenGroup { number: next, bytes: group_bytes }) = self.write_next()? {
             bytes += group_bytes;
             is_relied_on |= self.shared.store.journal().is_relied_on(next);
@@ -165,7 +167,8 @@ impl LogThread {
     /// Applies a changed setting. The mark on disk never promises more than writers can rely on.
     fn poll_setting(&mut self) -> io::Result<()> {
         let Shared { saving, store, cluster, .. } = &*self.shared;
-        let (wanted, marked) = (saving.wanted(), saving.marked());
+        let wanted = saving.wanted();
+        let marked = saving.marked();
         if wanted == self.durability || wanted == Durability::None || self.durability == Durability::None {
             return Ok(());
         }

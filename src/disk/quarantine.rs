@@ -22,7 +22,8 @@ impl Directory {
     /// Links all files into the directory `name` beside this one, or into `name-2`, `name-3`, … if that has other
     /// files. Returns a path that can be inspected like a `--data-dir`.
     pub(super) fn quarantine(&self, name: &str) -> io::Result<PathBuf> {
-        let (mut quarantine, mut number) = (self.path().with_file_name(name), 1);
+        let mut quarantine = self.path().with_file_name(name);
+        let mut number = 1;
         while !has_only_links(&quarantine.join(VALUES), self.path())? {
             number += 1;
             quarantine.set_file_name(format!("{name}-{number}"));
@@ -79,7 +80,8 @@ fn link(names: Vec<String>, from: &Path, to: &Path) -> io::Result<()> {
     create_directory(to)?;
     // The backlog must stay where it can be given up for its space.
     for name in names.into_iter().filter(|name| backlog_in(name).is_none()) {
-        let (from, to) = (from.join(&name), to.join(&name));
+        let from = from.join(&name);
+        let to = to.join(&name);
         // Some file systems have no links.
         if !to.exists() && fs::hard_link(&from, &to).is_err() {
             fs::copy(&from, &to).and_then(|_| sync_path(&to))?;

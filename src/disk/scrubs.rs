@@ -25,7 +25,8 @@ impl Scrubs {
         log: &mut CommitLog<Directory>,
         is_saving: bool,
     ) -> io::Result<()> {
-        let (saving, now) = (&snapshots.shared.saving, snapshots.clock.now());
+        let saving = &snapshots.shared.saving;
+        let now = snapshots.clock.now();
         if let Some(thread) = self.running.take_if(|thread| thread.is_finished()) {
             self.ended_at = now;
             let Ok(Err(error)) = thread.join() else { return Ok(()) };
@@ -51,7 +52,8 @@ impl Scrubs {
             Err(error) if is_full(&error) => return Ok(()),
             begun => begun?,
         };
-        let (disk, mut pace) = (snapshots.disk.clone(), snapshots.pace());
+        let disk = snapshots.disk.clone();
+        let mut pace = snapshots.pace();
         // Beyond this, a snapshot may be waiting for the end of the check.
         let log_bytes_max = LOG_BYTES_MIN.max(snapshots.policy.manifest().bytes());
         let shared = Arc::clone(&snapshots.shared);

@@ -91,8 +91,9 @@ impl Snapshots {
             return;
         }
         self.history_at = now.after(HISTORY_INTERVAL);
-        let (disk, keeping, wall) =
-            (self.disk.clone(), Keeping::of(&self.shared.settings), self.clock.wall());
+        let disk = self.disk.clone();
+        let keeping = Keeping::of(&self.shared.settings);
+        let wall = self.clock.wall();
         let shorten = move || {
             disk.shorten_earlier(keeping, wall);
             if !keeping.is_on() {
@@ -194,7 +195,8 @@ impl Snapshots {
     }
 
     fn begin(&mut self, log: &mut CommitLog<Directory>, request: u64, is_saving: bool) -> io::Result<()> {
-        let (space, reserve) = (self.policy.space(), self.disk.reserve());
+        let space = self.policy.space();
+        let reserve = self.disk.reserve();
         let left_bytes = space.left_by_snapshot();
         if space.is_tight {
             reserve
@@ -217,7 +219,9 @@ impl Snapshots {
         {
             tracing::warn!("cannot keep the replaced log for followers: {error}");
         }
-        let (disk, shared, mut pace) = (self.disk.clone(), Arc::clone(&self.shared), self.pace());
+        let disk = self.disk.clone();
+        let shared = Arc::clone(&self.shared);
+        let mut pace = self.pace();
         let mut snapshot = self.policy.begin(&shared.store, segment, fastrand::u64(..), self.clock.now());
         if let Some(mirror) = &shared.mirror {
             // Only the log names the position, so a group must follow those that the snapshot replaces.

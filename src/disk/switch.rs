@@ -60,7 +60,8 @@ pub fn save_while_wanted(
         let saved =
             LogThread::new(Arc::clone(shared), clock, opened).run().inspect_err(|error| doubt(&files, error));
         let Some(disk) = saved.map_err(failed)? else { break };
-        let (journal, handover) = (shared.store.journal(), shared.mirror.as_ref().map(|it| &it.handover));
+        let journal = shared.store.journal();
+        let handover = shared.mirror.as_ref().map(|it| &it.handover);
         // A member of a mirror that gets a copy keeps its files until the copy is on disk.
         if handover.is_none_or(Handover::is_taking) || shared.saving.wanted() == Durability::None {
             leave(&disk, shared).map_err(failed)?;
@@ -123,7 +124,9 @@ pub(super) fn doubt(disk: &Directory, error: &io::Error) {
 /// Waits until values are to be saved, and begins to record changes; `None` if the node stops before.
 fn wait_until_wanted(shared: &Shared, clock: Clock, data_dir: &Path, has_loaded: bool) -> Option<Opened> {
     let path = &data_dir.join(VALUES);
-    let (saving, journal, mut try_at) = (&shared.saving, shared.store.journal(), Timestamp::default());
+    let saving = &shared.saving;
+    let journal = shared.store.journal();
+    let mut try_at = Timestamp::default();
     while !saving.ends() {
         saving.set_sleeps(true);
         // Changes that were in progress when recording ended.
@@ -148,7 +151,8 @@ fn wait_until_wanted(shared: &Shared, clock: Clock, data_dir: &Path, has_loaded:
                 Err(error) => {
                     let pause =
                         if is_full(&error) { FULL_SNAPSHOT_RETRY_PAUSE } else { SNAPSHOT_RETRY_PAUSE };
-                    let (path, seconds) = (path.display(), pause.as_secs());
+                    let path = path.display();
+                    let seconds = pause.as_secs();
                     tracing::error!(
                         "cannot begin to save values in {path}: {error}; the next try is in {seconds} s"
                     );
@@ -185,7 +189,8 @@ fn lock(path: &Path) -> io::Result<Directory> {
 
 /// Loads the files that a member of a mirror has left for a copy that never came.
 fn load_again(shared: &Shared, clock: Clock, data_dir: &Path) -> Option<Opened> {
-    let (mirror, remedies) = (shared.mirror.as_ref()?, Remedies { has_replicas: true, accepts_loss: false });
+    let mirror = shared.mirror.as_ref()?;
+    let remedies = Remedies { has_replicas: true, accepts_loss: false };
     let opened = super::open(data_dir, shared, remedies, clock).unwrap_or_else(|error| {
         tracing::error!("cannot return to the saved values: {error}");
         drop(shared.store.clear());
@@ -250,7 +255,8 @@ mod tests {
     fn writes_may_be_missing_after_any_error_but_a_full_disk() {
         let path = std::env::temp_dir().join(format!("annulus-doubt-{}", std::process::id()));
         let disk = Directory::open(&path).expect("it can be created").expect("no other process uses it");
-        let (all, most) = (KeptValues::All(Owners::default()), KeptValues::Most(Owners::default()));
+        let all = KeptValues::All(Owners::default());
+        let most = KeptValues::Most(Owners::default());
         for (error, kept) in
             [(libc::ENOSPC, all), (libc::EDQUOT, all), (libc::EIO, most), (libc::EROFS, most)]
         {

@@ -224,7 +224,8 @@ impl<F: DiskFile> BlockFile<F> {
             );
             return Err(io::Error::new(io::ErrorKind::Unsupported, why));
         };
-        (file.format, file.id) = (format, u64::from_le_bytes(*id));
+        file.format = format;
+        file.id = u64::from_le_bytes(*id);
         Ok(Some((file, number)))
     }
 
@@ -240,7 +241,8 @@ impl<F: DiskFile> BlockFile<F> {
 
     /// Opens a file whose first block may be invalid. Unless its id is known, the one in that block is tried.
     pub(crate) fn open_damaged(file: F, id: Option<u64>) -> Self {
-        let (format, mut found) = (Format::Records, [0; 8]);
+        let format = Format::Records;
+        let mut found = [0; 8];
         // With a wrong id no block is valid.
         let _ = file.read((HEAD_BYTES + format.magic().len()) as u64, &mut found);
         Self {
@@ -284,7 +286,8 @@ impl<F: DiskFile> BlockFile<F> {
         mut next_piece: impl FnMut() -> Vec<Bytes>,
     ) -> io::Result<()> {
         let mut bytes = head.encode(length);
-        let (mut hasher, mut written) = (begin_checksum(self.id, self.offset, &bytes), 0);
+        let mut hasher = begin_checksum(self.id, self.offset, &bytes);
+        let mut written = 0;
         let content_offset = self.offset + HEAD_BYTES as u64;
         while written < length {
             let piece = next_piece();
@@ -380,7 +383,8 @@ impl<F: DiskFile> BlockFile<F> {
 
     /// Whether the file ends within a sector, or within the next block, which has this number.
     pub(crate) fn ends_within(&self, number: u64) -> io::Result<bool> {
-        let (length, mut head) = (self.file.length()?, [0; HEAD_BYTES]);
+        let length = self.file.length()?;
+        let mut head = [0; HEAD_BYTES];
         if !length.is_multiple_of(SECTOR_BYTES) || length <= self.offset {
             return Ok(length != self.offset);
         }

@@ -185,8 +185,9 @@ mod tests {
 
     /// A store with one long value, and the record of that.
     fn store_with_long_value() -> (Store, Records) {
-        let (store, mut value, mut records) =
-            (Store::new(&StoreConfig::default()), vec![0; LONG_BYTES], Records::default());
+        let store = Store::new(&StoreConfig::default());
+        let mut value = vec![0; LONG_BYTES];
+        let mut records = Records::default();
         fastrand::Rng::with_seed(1).fill(&mut value);
         write(&store, NewValue::Bytes(&value), None);
         store.replica().inspect(store.hash(KEY), KEY, |cell| {
@@ -226,11 +227,13 @@ mod tests {
         }
 
         fn write(&mut self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-            let (mut content, bytes) = (self.0.borrow_mut(), parts.concat());
+            let mut content = self.0.borrow_mut();
+            let bytes = parts.concat();
             if bytes.len() >= SNAPSHOT_PIECE_BYTES {
                 self.1();
             }
-            let (start, end) = (offset as usize, offset as usize + bytes.len());
+            let start = offset as usize;
+            let end = offset as usize + bytes.len();
             let length = content.len().max(end);
             content.resize(length, 0);
             content[start..end].copy_from_slice(&bytes);
@@ -253,8 +256,8 @@ mod tests {
     #[test]
     #[cfg_attr(miri, ignore = "it writes 10 MB")]
     fn a_page_in_pieces_has_the_bytes_of_its_moment_while_small_writes_copy_little() {
-        let ((store, records), [whole, in_pieces]) =
-            (store_with_long_value(), [(); 2].map(|()| RefCell::default()));
+        let (store, records) = store_with_long_value();
+        let [whole, in_pieces] = [(); 2].map(|()| RefCell::default());
         let mut file = CellFileWriter::begin(MemoryFile(&whole, &|| ()), 7, 1).unwrap();
         file.write(&records).and_then(|()| file.end()).unwrap();
         let pieces = RefCell::new(0);

@@ -61,7 +61,8 @@ impl<D: Disk> CommitLog<D> {
         let format = Format::Records;
         let mut file = BlockFile::begin(file, format, random.u64(..), loaded.group + 1)?;
         file.sync()?;
-        let (written, synced) = (loaded.group, loaded.group);
+        let written = loaded.group;
+        let synced = loaded.group;
         let bytes = loaded.log_bytes;
         Ok(Self {
             disk,
@@ -96,7 +97,8 @@ impl<D: Disk> CommitLog<D> {
         let head = BlockHead { kind: BlockKind::Records, number: group, saved: self.synced };
         let offset = self.file.offset;
         self.file.write(head, &parts)?;
-        (self.written, self.group_bytes) = (group, self.file.offset - offset);
+        self.written = group;
+        self.group_bytes = self.file.offset - offset;
         Ok(())
     }
 
@@ -175,7 +177,9 @@ impl<D: Disk> CommitLog<D> {
             begun => begun?,
         };
         self.bytes += self.file.offset;
-        (self.file, self.segment, self.must_begin) = (file, segment, false);
+        self.file = file;
+        self.segment = segment;
+        self.must_begin = false;
         Ok(segment)
     }
 
@@ -186,7 +190,8 @@ impl<D: Disk> CommitLog<D> {
     }
 
     fn begin_in(&mut self, file: D::File) -> io::Result<BlockFile<D::File>> {
-        let (length, id) = (file.length()?, self.random.u64(..));
+        let length = file.length()?;
+        let id = self.random.u64(..);
         let mut file = BlockFile::begin_over(file, length, self.format, id, self.written + 1)?;
         // A snapshot that begins with this segment relies on it, and under the name of a segment the old first block of
         // a spare would be damage.

@@ -240,7 +240,8 @@ fn load_segment<D: Disk>(
     loader: &mut impl Replay,
     loaded: &mut Loaded,
 ) -> Result<u64, CellFileError> {
-    let (damaged, is_last) = (CellFileError::Damaged, ends_from.is_some());
+    let damaged = CellFileError::Damaged;
+    let is_last = ends_from.is_some();
     let may_lack = |group: u64| ends_from.is_some_and(|acknowledged| group > acknowledged);
     let Some((mut file, first)) = BlockFile::open(disk.open(name)?)? else {
         // The process ended before the segment had begun: nothing follows its first block until that is on disk.

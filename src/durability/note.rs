@@ -36,7 +36,8 @@ impl Note {
 
     /// The note of a log. Without `notes_unsynced` it has only the groups that are on disk.
     pub fn of<D: Disk>(log: &CommitLog<D>, notes_unsynced: bool) -> Self {
-        let (LogEnd { segment, group }, synced) = (log.written(), log.synced());
+        let LogEnd { segment, group } = log.written();
+        let synced = log.synced();
         Self { segment, acknowledged: if notes_unsynced { group } else { synced }, synced }
     }
 

@@ -79,7 +79,9 @@ impl LogCut {
         // The block of a mirror's follower has several groups.
         Record::all(records)
             .find(|it| matches!(it, Some(Record::Cleared { number, .. }) if *number == flush.number))?;
-        let (mut sides, mut rest, mut removals) = ([Vec::new(), Vec::new()], records, 0);
+        let mut sides = [Vec::new(), Vec::new()];
+        let mut rest = records;
+        let mut removals = 0;
         while let Some((record, others)) = Record::decode(rest) {
             if let Record::Removals(number) = record {
                 removals = number;
@@ -126,7 +128,8 @@ impl<D: Disk> KeptLog<D> {
     fn find_rewinds(&self) -> Result<Rewinds, LoadError> {
         let mut rewinds = Rewinds::default();
         for segment in self.segments.clone() {
-            let (name, is_last) = (segment_name(segment), segment == *self.segments.end());
+            let name = segment_name(segment);
+            let is_last = segment == *self.segments.end();
             // One process writes a segment, so its first block tells whether the others can have a rewind.
             let each = |number, block: &[u8]| match rewinds.add(number, block) {
                 true => ControlFlow::Continue(()),
@@ -219,7 +222,8 @@ impl<D: Disk> KeptLog<D> {
     pub fn read(&self, mut each: impl FnMut(&[u8])) -> Result<Vec<LoggedFlush>, LoadError> {
         let mut flushes = Vec::new();
         self.replay(0, |_, group, step| {
-            let (first, lasting) = (flushes.len(), self.rewinds.lasting(group, step));
+            let first = flushes.len();
+            let lasting = self.rewinds.lasting(group, step);
             for record in lasting.iter().flat_map(|records| Record::all(records)) {
                 if let Some(Record::Cleared { spaces, until, number }) = record {
                     flushes.push(LoggedFlush { time: until.wall(), spaces, group, number });
@@ -255,7 +259,9 @@ impl<D: Disk> KeptLog<D> {
 
     /// The segment of a cut, and the lowest stamp after it.
     fn locate(&self, cut: LogCut) -> Result<(u64, Stamp), LoadError> {
-        let (mut segment_of_cut, mut lowest, time) = (None, Stamp(u64::MAX), cut.time().0);
+        let mut segment_of_cut = None;
+        let mut lowest = Stamp(u64::MAX);
+        let time = cut.time().0;
         self.replay(0, |segment, group, records| {
             let later = match segment_of_cut {
                 Some(_) => records.into(),

@@ -63,12 +63,14 @@ impl Rewinds {
     }
 
     fn add_step(&mut self, records: &[u8]) {
-        let (before, mut first) = (self.latest, None::<WallTime>);
+        let before = self.latest;
+        let mut first = None::<WallTime>;
         for record in Record::all(records).flatten() {
             let Some(time) = stamp_of(&record).map(Stamp::wall) else { continue };
             // An expiry has the stamp of the removed cell.
             let time = if matches!(record, Record::Dropped { .. }) { time.max(before) } else { time };
-            (first, self.latest) = (Some(first.map_or(time, |first| first.min(time))), self.latest.max(time));
+            first = Some(first.map_or(time, |first| first.min(time)));
+            self.latest = self.latest.max(time);
         }
         if self.recent.len() == RECENT_GROUPS_MAX {
             self.recent.pop_front();

@@ -198,7 +198,8 @@ impl<D: Disk> SnapshotWriter<D> {
         let parts = self.manifest.parts.iter().chain(rest).cloned().collect();
         let mixed =
             Manifest { segment: *segment, hash_seed: *hash_seed, floor: store.bulk().removed_until(), parts };
-        (self.listed_bytes, self.lists_next) = (self.written_bytes, false);
+        self.listed_bytes = self.written_bytes;
+        self.lists_next = false;
         self.publish(&mixed)
     }
 

@@ -89,7 +89,8 @@ mod tests {
     fn a_snapshot_is_due_before_new_keys_are_refused_and_fits_when_they_are() {
         for (disk_mib, parts_mib) in [(200, 0), (370, 0), (370, 150), (4_000, 0), (100_000, 99_000)] {
             let with_log = |log_mib: u64| {
-                let (parts, log) = (parts_mib << 20, log_mib << 20);
+                let parts = parts_mib << 20;
+                let log = log_mib << 20;
                 let free = (disk_mib << 20) - parts - log;
                 Space { free, is_ample: false, is_tight: true, live: parts + log, parts, log }
             };

@@ -40,9 +40,11 @@ impl LogTail {
             let Some((mut file, first)) = BlockFile::open(disk.open(&segment_name(segment))?)? else {
                 continue;
             };
-            let (mut group, mut is_marked) = (first.saturating_sub(1), false);
+            let mut group = first.saturating_sub(1);
+            let mut is_marked = false;
             while let Some((head, _)) = file.read()? {
-                (group, is_marked) = (head.number, head.kind == BlockKind::End);
+                group = head.number;
+                is_marked = head.kind == BlockKind::End;
             }
             let is_torn = skipped > 0 || !is_marked && file.ends_within(group.saturating_add(1))?;
             let ending = match (is_torn, is_marked) {

@@ -65,7 +65,8 @@ impl Engine {
     /// [`EngineError`]: a key or a value is invalid, there is no room for all of them, or they cannot be saved.
     pub fn apply(&self, batch: &WriteBatch) -> Result<(), EngineError> {
         check_not_nested()?;
-        let (state, mut writes) = (&self.state, Vec::with_capacity(batch.0.len()));
+        let state = &self.state;
+        let mut writes = Vec::with_capacity(batch.0.len());
         // Keys with the same lifetime expire together.
         let now = state.now();
         for (key, new) in &batch.0 {
@@ -87,8 +88,8 @@ impl Engine {
 impl State {
     fn write_all(&self, writes: &[(KeyHash, &[u8], Option<Edited>)]) -> Result<(), OutOfMemory> {
         let writes = writes.iter().map(|(hash, key, new)| (*hash, *key, new.as_ref()));
-        let (mut entitlement, mut clock) =
-            (Entitlement { share: Portion::Nothing, has_made_room: false }, clock());
+        let mut entitlement = Entitlement { share: Portion::Nothing, has_made_room: false };
+        let mut clock = clock();
         loop {
             let mut shards = self.store.lock_shards(writes.clone().map(|(hash, ..)| hash));
             clock.catch_up(self.store.time());

@@ -27,7 +27,8 @@ pub(crate) struct Maintenance {
 
 impl Maintenance {
     pub(crate) fn start(state: Arc<State>, snapshots: Option<Snapshots>) -> io::Result<Self> {
-        let ((stop, stopped), begun) = (channel(), Instant::now());
+        let (stop, stopped) = channel();
+        let begun = Instant::now();
         let mut sweeper = Sweeper::new(0, 1);
         sweeper.set_lock_mode(LockMode::Sleeps);
         let rounds = Rounds {
@@ -112,7 +113,8 @@ impl Rounds {
 
     /// After the clock was set back, the time goes on a little slower until the clock has caught up, as in a node.
     fn advance_time(&mut self) {
-        let (now, elapsed) = (self.state.now(), self.time.1.elapsed());
+        let now = self.state.now();
+        let elapsed = self.time.1.elapsed();
         let slewed = self.time.0.after(elapsed - elapsed / SLEW_SHARE as u32);
         if slewed < now {
             self.time = (now, Instant::now());
@@ -123,7 +125,8 @@ impl Rounds {
 
     /// Returns whether so many keys had expired that it should go on at once.
     fn sweep(&mut self) -> bool {
-        let (store, mut is_fruitful) = (&self.state.store, false);
+        let store = &self.state.store;
+        let mut is_fruitful = false;
         step(|| {
             let swept = store
                 .expiry()

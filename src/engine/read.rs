@@ -42,8 +42,10 @@ impl Engine {
 
     /// The time until the key expires: `None` if it is absent, and [`Duration::MAX`] if it never expires.
     pub fn time_to_live(&self, key: impl AsRef<[u8]>) -> Result<Option<Duration>, EngineError> {
-        let (state, key) = (&self.state, key.as_ref());
-        let (key, now) = ((state.hash(key)?, key), state.now());
+        let state = &self.state;
+        let key = key.as_ref();
+        let key = (state.hash(key)?, key);
+        let now = state.now();
         let expiry = |cell: Option<LiveCell<'_>>| cell.map(LiveCell::expires_at);
         let found =
             state.store.try_get(key, (now, Need::Head), LockMode::Sleeps, expiry).expect("it has slept");
@@ -149,7 +151,8 @@ impl Iterator for Entries<'_> {
     fn next(&mut self) -> Option<Self::Item> {
         let state = &self.engine.state;
         while self.page.is_empty() {
-            let (cursor, mut bytes) = (self.cursor.take()?, 0);
+            let cursor = self.cursor.take()?;
+            let mut bytes = 0;
             let page = state.store.scan_in(Space::DEFAULT.into(), cursor, PAGE_KEYS, state.now(), |cell| {
                 if let Ok(value) = string_of(cell) {
                     bytes += cell.key().len() + value.len();

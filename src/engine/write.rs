@@ -85,7 +85,8 @@ impl Engine {
 
     /// Removes a key, and returns whether it existed.
     pub fn remove(&self, key: impl AsRef<[u8]>) -> Result<bool, EngineError> {
-        let (state, key) = (&self.state, key.as_ref());
+        let state = &self.state;
+        let key = key.as_ref();
         state.write_if((state.hash(key)?, key), None, Some(|cell: Option<LiveCell<'_>>| Ok(cell.is_some())))
     }
 
@@ -97,7 +98,8 @@ impl Engine {
         expected: Option<&[u8]>,
         new: Option<&[u8]>,
     ) -> Result<bool, EngineError> {
-        let (state, key) = (&self.state, key.as_ref());
+        let state = &self.state;
+        let key = key.as_ref();
         let is_expected = |cell: Option<LiveCell<'_>>| Ok(cell.map(string_of).transpose()? == expected);
         state.write_if((state.hash(key)?, key), new.map(|value| (value, Expiry::Kept)), Some(is_expected))
     }
@@ -113,11 +115,14 @@ impl Engine {
         mut decide: impl FnMut(Option<&[u8]>) -> Change,
     ) -> Result<Change, EngineError> {
         check_not_nested()?;
-        let (state, key, backoff) = (&self.state, key.as_ref(), Backoff::new());
+        let state = &self.state;
+        let key = key.as_ref();
+        let backoff = Backoff::new();
         let key = (state.hash(key)?, key);
         for _ in 0..UPDATE_TRIES {
             let (version, change) = state.read(key, |found| {
-                let (_updating, (version, value)) = (Updating::begin(), found.unzip());
+                let _updating = Updating::begin();
+                let (version, value) = found.unzip();
                 (version, decide(value))
             })?;
             let new = match &change {

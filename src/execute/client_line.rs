@@ -70,7 +70,8 @@ pub fn describe(session: &Session, traffic: &Traffic) -> String {
     );
     let queuing = session.transaction.as_ref().filter(|_| session.stage() == Stage::Queuing);
     let multi = queuing.map_or(-1, |transaction| transaction.program.commands.len() as i64);
-    let (flags, capabilities) = (flags(session, traffic.is_unix), capabilities(session));
+    let flags = flags(session, traffic.is_unix);
+    let capabilities = capabilities(session);
     let [sub, psub, ssub] = session.subscriptions();
     let watch = session.transaction.as_ref().map_or(0, |transaction| transaction.watched.len());
     let events = if *output_bytes > 0 { "rw" } else { "r" };

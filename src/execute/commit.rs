@@ -206,7 +206,8 @@ pub fn carry_out(
     mode: ExecutionMode<'_>,
     outcome: &mut Outcome,
 ) -> Result<(), Stop> {
-    let (store, Workbench { hashes, key, .. }) = (&worker.shared.store, &mut *worker.workbench);
+    let store = &worker.shared.store;
+    let Workbench { hashes, key, .. } = &mut *worker.workbench;
     hashes.clear();
     hashes.shrink_to(KEPT_BYTES_MAX);
     let mut add = |key: &[u8]| hashes.push(store.hash(key));
@@ -597,7 +598,8 @@ impl<'a, 's> Locked<'a, 's> {
     /// The place of a key among the copies, if it is read without a lock.
     #[inline]
     fn copy(&mut self, hash: KeyHash, key: &[u8]) -> Option<usize> {
-        let (copies, store) = (self.copies.as_mut()?, &self.shared.store);
+        let copies = self.copies.as_mut()?;
+        let store = &self.shared.store;
         if let Some(place) = copies.find(hash, key) {
             // The next pass reads the value under the key's lock.
             let lacks_value = self.need == Need::Value && !copies.has_value(place);

@@ -150,7 +150,8 @@ fn long_strings_and_the_heads_of_long_values_are_read_while_a_writer_has_their_s
     use annulus_core::types::{ValueType, WriterId};
     use annulus_store::{Access, LockMode};
     use annulus_value::mutation::{Mutation, NewValue};
-    let (store, long) = (Store::new(&StoreConfig::default()), vec![b'v'; 100_000]);
+    let store = Store::new(&StoreConfig::default());
+    let long = vec![b'v'; 100_000];
     let mut clock = HybridClock::new(WriterId::default());
     let [string, set] = [&b"string"[..], b"set"].map(|key| (store.hash(key), key));
     for ((hash, key), value_type) in [(string, ValueType::String), (set, ValueType::Set)] {

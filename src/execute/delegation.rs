@@ -40,14 +40,21 @@ impl WorkerContext {
         pool: HelperPool,
         job: impl FnOnce(&mut Self) -> T + Send + 'static,
     ) -> Delegated<T> {
-        let (worker_index, time, now, clock) =
-            (self.publishing.worker, self.time, self.now, self.clock.fork());
-        let (earlier, author) = (self.shared.store.journal().awaited(), Store::author());
+        let worker_index = self.publishing.worker;
+        let time = self.time;
+        let now = self.now;
+        let clock = self.clock.fork();
+        let earlier = self.shared.store.journal().awaited();
+        let author = Store::author();
         Delegated(self.shared.run_in_pool(pool, move |shared| {
-            let (begun, journal) = (time.now(), shared.store.journal());
+            let begun = time.now();
+            let journal = shared.store.journal();
             let mut worker = Self::new(Arc::clone(shared), clock, time);
-            (worker.publishing.worker, worker.now, worker.budget) = (worker_index, now, Budget::unlimited());
-            (worker.is_helper, worker.lock_mode) = (true, LockMode::Sleeps);
+            worker.publishing.worker = worker_index;
+            worker.now = now;
+            worker.budget = Budget::unlimited();
+            worker.is_helper = true;
+            worker.lock_mode = LockMode::Sleeps;
             // An evaluation that this thread has made before may have left a group of another term.
             journal.take_awaited();
             earlier.into_iter().for_each(|group| journal.wait_for(group));

@@ -164,7 +164,8 @@ impl Environment for Node<'_> {
     fn time_limit(&mut self) -> TimeLimit {
         // The copy of the timer must count from the same moment.
         self.timer.started.get_or_insert_with(|| self.clock.now());
-        let (clock, kept) = (self.clock, Cell::new(self.timer));
+        let clock = self.clock;
+        let kept = Cell::new(self.timer);
         Box::new(move || {
             let mut timer = kept.get();
             let exceeded_ms = timer.exceeded_ms(clock.now());
@@ -181,7 +182,8 @@ impl Environment for Node<'_> {
     }
 
     fn announce_function(&mut self, command: Option<&Arguments<'_>>) {
-        let (programs, since) = (&self.shared.programs, self.timer.started.unwrap_or_default());
+        let programs = &self.shared.programs;
+        let since = self.timer.started.unwrap_or_default();
         let function = command.map(|command| programs.begin_function(excerpt(command), since));
         self.running.get_or_insert_with(|| programs.begin_script()).function = function;
     }

@@ -163,12 +163,12 @@ impl Laps {
     /// Reads the CPU time. If the lap was long, returns whether the thread has worked in it.
     #[cold]
     fn judge(&mut self, time: &Range<Timestamp>) -> Option<bool> {
-        let (took_ns, interval_ns) =
-            (time.end.nanos_since(time.start), self.long_ns / CPU_READINGS_PER_STALL);
+        let took_ns = time.end.nanos_since(time.start);
+        let interval_ns = self.long_ns / CPU_READINGS_PER_STALL;
         let before = mem::replace(&mut self.cpu_time, thread_time());
         if took_ns >= self.long_ns {
-            (self.is_certain, self.watches_until) =
-                (self.reads_cpu_at != NEVER, time.end.after(WATCH_AFTER_STALL));
+            self.is_certain = self.reads_cpu_at != NEVER;
+            self.watches_until = time.end.after(WATCH_AFTER_STALL);
         }
         let watches = self.is_traced || time.end < self.watches_until;
         self.reads_cpu_at = if watches { Timestamp(time.end.0.saturating_add(interval_ns)) } else { NEVER };

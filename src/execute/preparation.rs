@@ -23,7 +23,9 @@ pub fn prepare_admitted(
     session: &Session,
     is_block: bool,
 ) {
-    let (space, resp, level) = (session.database(), session.resp, session.context.level);
+    let space = session.database();
+    let resp = session.resp;
+    let level = session.context.level;
     let durable = program.setting.durable || session.context.durable;
     program.setting = Setting {
         is_block,
@@ -57,7 +59,8 @@ pub fn keys_to_watch<'w>(
 ) -> Result<Arguments<'w>, CommandError> {
     let space = session.database();
     let keys = words.in_space(space, entry(const { named("watch") }), arguments).behind(1);
-    let (bounds, transaction) = (worker.bounds(space), session.transaction.get_or_insert_default());
+    let bounds = worker.bounds(space);
+    let transaction = session.transaction.get_or_insert_default();
     let checked = keys.iter_from(0, 1).try_for_each(|key| bounds.check_key(key));
     let checked =
         checked.and_then(|()| Ok(transaction.check_watches(keys.iter_from(0, 1), worker.queue_limit())?));

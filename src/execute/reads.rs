@@ -99,7 +99,8 @@ fn answer_long(out: &mut Output, dialect: Dialect, view: LiveCell<'_>, part: &[u
         end_value(dialect, out.bytes());
         return 0;
     }
-    let (held, whole) = (view.current(), view.share_cell().filter(|cell| cell.value().len() == part.len()));
+    let held = view.current();
+    let whole = view.share_cell().filter(|cell| cell.value().len() == part.len());
     if whole.is_none() && !is_long(part) {
         write_value(dialect, &held, part, out.bytes());
         return part.len();

@@ -26,7 +26,8 @@ pub fn fail(
     operation: u16,
     error: &CommandError,
 ) {
-    let (out, name) = (out.bytes(), operation_name(usize::from(operation)));
+    let out = out.bytes();
+    let name = operation_name(usize::from(operation));
     let start = out.len();
     refuse(dialect, name, error, out);
     let reply = if matches!(dialect, Dialect::Resp(_)) { &out[start..] } else { &[] };

@@ -106,8 +106,8 @@ impl Source for Snapshot<'_> {
             }
             let read =
                 self.shared.store.read_sets().get_covered(self.read_set, (hash, key), self.now, |cell| {
-                    let (Current { version, expires_at, value_type, .. }, value) =
-                        (cell?.current(), cell?.share_whole());
+                    let Current { version, expires_at, value_type, .. } = cell?.current();
+                    let value = cell?.share_whole();
                     Some(CoveredCell { hash, key: key.into(), version, expires_at, value, value_type })
                 })?;
             let next_field = Outlook::of(read.value_type, &read.value, self.now).next;
@@ -171,7 +171,8 @@ impl Keyspace for Snapshot<'_> {
         (cursor, count): (u64, usize),
         visit: &mut dyn FnMut(&[u8], ValueType) -> bool,
     ) -> Visited {
-        let (store, lasts_until) = (&self.shared.store, &mut self.timing.lasts_until);
+        let store = &self.shared.store;
+        let lasts_until = &mut self.timing.lasts_until;
         let page = store.scan_in(space.into(), cursor, count, self.now, |cell| {
             let sooner =
                 cell.expires_at().filter(|at| at < lasts_until && self.read_set.has_scanned(cell.key()));
@@ -204,7 +205,8 @@ impl Evaluated {
         shared: &Arc<Shared>,
         clock: Clock,
     ) -> (Self, Outcome) {
-        let (store, is_repeated) = (&shared.store, earlier.is_some());
+        let store = &shared.store;
+        let is_repeated = earlier.is_some();
         let read_set_guard = earlier.unwrap_or_else(|| ReadSetGuard {
             shared: Arc::clone(shared),
             read_set: store.read_sets().begin(),
@@ -227,7 +229,8 @@ impl Evaluated {
             source.now = source.fix_time();
         }
         program.setting.now = source.now;
-        let (mut evaluator, mut outcome) = (Evaluator::default(), Outcome::default());
+        let mut evaluator = Evaluator::default();
+        let mut outcome = Outcome::default();
         let mut node = Node::with_all_keys(shared, clock);
         let failure = match evaluator.evaluate(program, &mut source, &mut node, &mut outcome) {
             Err(Unfinished::Listing(..) | Unfinished::Large) => unreachable!("it has all keys, and no meter"),
@@ -249,8 +252,8 @@ impl Evaluated {
     /// The moment at which it takes effect if it is stored at the time `now`; `None` if it is outdated. The caller has
     /// locked the shards of the keys that it has used.
     pub(super) fn moment(&self, now: WallTime) -> Option<Moment> {
-        let (Timing { lasts_until, reported, fixed_at }, read_set) =
-            (self.timing, &self.read_set_guard.read_set);
+        let Timing { lasts_until, reported, fixed_at } = self.timing;
+        let read_set = &self.read_set_guard.read_set;
         let is_changed = read_set.is_changed();
         seeded_bug!(ReadSetChangeIgnored => let is_changed = false);
         let time = match fixed_at {

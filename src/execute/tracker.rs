@@ -115,7 +115,9 @@ impl Tracker {
             writes: false,
             held: Invalidations::default(),
         });
-        (client.skips_own, client.prefixes, client.recipient) = (tracking.skips_own, prefixes, recipient);
+        client.skips_own = tracking.skips_own;
+        client.prefixes = prefixes;
+        client.recipient = recipient;
         Ok(())
     }
 
@@ -271,7 +273,9 @@ mod tests {
     #[test]
     fn a_full_table_invalidates_the_keys_that_it_forgets() {
         let mut tracker = Tracker::new(TABLE_BYTES_MAX / 2000);
-        let (mode, exception, prefixes) = (Mode::Reads, Exception::None, Vec::new());
+        let mode = Mode::Reads;
+        let exception = Exception::None;
+        let prefixes = Vec::new();
         let tracking =
             Tracking { mode, exception, skips_own: false, redirection: 0, is_broken: false, prefixes };
         tracker.add(ConnectionId { slot: 0, session: 7 }, &tracking, None).unwrap();

@@ -149,7 +149,8 @@ impl Link {
     /// Records another possible address of the node, to be tried if it is unreachable.
     pub fn offer(&mut self, address: SocketAddr) {
         if !self.is_up() && address != self.address && self.offered != Some(address) {
-            (self.offered, self.at_offered) = (Some(address), true);
+            self.offered = Some(address);
+            self.at_offered = true;
             self.try_now();
         }
     }
@@ -304,7 +305,8 @@ impl Link {
     pub fn lose(&mut self, now: Timestamp, error: &LinkError) -> LinkEvent {
         let was_up = self.is_up();
         self.state = State::Down { until: now.after(self.retry.pause(&mut fastrand::Rng::new())) };
-        let (node_number, peer) = (self.node.map(|node| node.0), self.current_address());
+        let node_number = self.node.map(|node| node.0);
+        let peer = self.current_address();
         // A node that has just joined takes a moment to learn of the others.
         let is_early = self.process_id.is_none()
             && now < self.first_failed_at.get_or_insert(now).after(WAITING_WARNED_MIN)
@@ -375,9 +377,11 @@ impl Link {
         if let State::Greeting { wire, .. } = std::mem::replace(&mut self.state, down) {
             self.state = State::Up { wire, liveness: LinkLiveness::new(now) };
         }
-        (self.process_id, self.node) = (Some(theirs.process_id), Some(theirs.node));
+        self.process_id = Some(theirs.process_id);
+        self.node = Some(theirs.node);
         self.addresses = decode_addresses(&extension).collect();
-        let (node_number, peer) = (theirs.node.0, self.current_address());
+        let node_number = theirs.node.0;
+        let peer = self.current_address();
         if self.answered {
             tracing::debug!(node_number, %peer, "linked a worker to a node");
         } else {

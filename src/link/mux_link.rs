@@ -139,7 +139,8 @@ impl MuxLinkEnd {
             match socket.stream.receive(&mut self.input) {
                 Ok(Read { bytes: 0, .. }) => return Err(ErrorKind::UnexpectedEof.into()),
                 Ok(Read { is_full, .. }) => {
-                    (self.readable, self.heard_at) = (is_full || self.read_closed, now);
+                    self.readable = is_full || self.read_closed;
+                    self.heard_at = now;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.readable = false,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -151,7 +152,8 @@ impl MuxLinkEnd {
 
     /// Writes until nothing is left or the socket is full. A later call of [`Self::receive`] returns any error.
     pub fn flush(&self) {
-        let (mut socket, mut multiplexer) = (self.common.socket.borrow_mut(), self.multiplexer());
+        let mut socket = self.common.socket.borrow_mut();
+        let mut multiplexer = self.multiplexer();
         while !multiplexer.unsent().is_empty() && socket.is_writable() {
             let count = socket.offer(&[IoSlice::new(multiplexer.unsent())]);
             multiplexer.advance(count);

@@ -44,7 +44,8 @@ impl Wire {
             #[cfg(target_os = "linux")]
             let _ = socket.set_tcp_user_timeout(Some(UNCONFIRMED_MAX));
         }
-        let (incoming, outgoing) = (Incoming::default(), Outgoing::default());
+        let incoming = Incoming::default();
+        let outgoing = Outgoing::default();
         let peer = stream.socket().peer_addr().ok();
         Self { stream, peer, incoming, outgoing, has_room: false, readable: false, read_closed: false }
     }

@@ -36,12 +36,15 @@ fn move_all(is_stopping: impl Fn() -> bool) {
     if kernel.is_ok_and(|setting| setting.contains("[never]")) {
         return;
     }
-    let (mut before, mut moved, mut from) = (0, 0, 0);
+    let mut before = 0;
+    let mut moved = 0;
+    let mut from = 0;
     while !is_stopping() {
         thread::park_timeout(LOOK_INTERVAL);
         let Some(resident) = resident_bytes() else { continue };
         let grows = resident.saturating_sub(before) > GROWTH_BYTES_MAX;
-        (before, moved) = (resident, resident.min(moved));
+        before = resident;
+        moved = resident.min(moved);
         // A small change since the last pass does not justify another one.
         if grows || resident < RESIDENT_BYTES_MIN || resident.abs_diff(moved) < moved / REPORTED_SHARE {
             continue;
@@ -56,7 +59,8 @@ fn move_all(is_stopping: impl Fn() -> bool) {
 
 /// Collapses all full ranges from address `from` on. Returns the address to continue at if the process began to grow.
 fn move_full(from: usize, resident: u64, is_stopping: &impl Fn() -> bool) -> io::Result<Option<usize>> {
-    let (maps, pages) = (fs::read_to_string("/proc/self/maps")?, File::open("/proc/self/pagemap")?);
+    let maps = fs::read_to_string("/proc/self/maps")?;
+    let pages = File::open("/proc/self/pagemap")?;
     let small_bytes = rustix::param::page_size();
     let mut entries = vec![0; HUGE_BYTES / small_bytes * ENTRY_BYTES];
     let time = Clock::start();
@@ -90,7 +94,8 @@ fn collapse(part: usize) -> io::Result<()> {
 /// The address range of a line of `/proc/self/maps`, if it is writable anonymous memory and not a stack.
 fn anonymous(line: &str) -> Option<Range<usize>> {
     let mut fields = line.split_ascii_whitespace();
-    let (addresses, rights) = (fields.next()?, fields.next()?);
+    let addresses = fields.next()?;
+    let rights = fields.next()?;
     let named = fields.nth(3).is_some_and(|name| !name.starts_with("[anon"));
     let (from, to) = addresses.split_once('-')?;
     let address = |text| usize::from_str_radix(text, 16).ok();

@@ -44,7 +44,8 @@ pub fn begin(
 }
 
 fn give_back(at_start_bytes: u64, mut unused_of: impl FnMut(u64, Timestamp) -> Option<(u64, bool)>) {
-    let (mut measured, mut pause) = ((at_start_bytes, 0), MEASURING_PAUSE_MIN);
+    let mut measured = (at_start_bytes, 0);
+    let mut pause = MEASURING_PAUSE_MIN;
     let time = Clock::start();
     loop {
         thread::park_timeout(pause);
@@ -121,11 +122,14 @@ impl Purge {
     /// Records the number of unused bytes; returns whether a collection is due.
     fn is_due(&mut self, now: Timestamp, unused_bytes: u64, step: u32) -> bool {
         if unused_bytes.abs_diff(self.unused_bytes) >= GROWTH_BYTES_MIN || step != self.step {
-            (self.unused_bytes, self.step, self.looks) = (unused_bytes, step, LAST_LOOKS);
+            self.unused_bytes = unused_bytes;
+            self.step = step;
+            self.looks = LAST_LOOKS;
         }
         let due = self.looks > 0 && now >= self.next_at;
         if due {
-            (self.looks, self.followed) = (self.looks - 1, step);
+            self.looks = self.looks - 1;
+            self.followed = step;
         }
         due
     }

@@ -54,10 +54,11 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Runs `main`, and each of `helpers` on a thread of its own. Returns when all have ended.
 pub fn beside<R>(helpers: &[&(dyn Fn() + Sync)], main: impl FnOnce() -> R) -> R {
     simulate!(kernel => {
-        let (mut main, mut result) = (Some(main), None);
-        kernel.beside(helpers, &mut || result = main.take().map(|main| main()));
-        result.expect("the kernel calls it")
-    });
+    let mut main = Some(main);
+    let mut result = None;
+            kernel.beside(helpers, &mut || result = main.take().map(|main| main()));
+            result.expect("the kernel calls it")
+        });
     thread::scope(|scope| {
         helpers.iter().for_each(|helper| _ = scope.spawn(helper));
         main()

@@ -88,16 +88,18 @@ pub(super) struct Appliers([Arc<Mutex<Desk>>; APPLIERS_MAX]);
 impl Appliers {
     /// The number of threads that these groups are worth. With fewer than two, the caller applies them.
     pub(super) fn parts_for<'g>(shared: &Shared, groups: impl Iterator<Item = &'g Bytes> + Clone) -> usize {
-        let (bytes, most) =
-            (groups.clone().map(Bytes::len).sum::<usize>(), shared.mailboxes.len().min(APPLIERS_MAX));
+        let bytes = groups.clone().map(Bytes::len).sum::<usize>();
+        let most = shared.mailboxes.len().min(APPLIERS_MAX);
         simulate!(_ => most);
         let Some(longest) = groups.max_by_key(|group| group.len()) else { return 0 };
-        let (mut rest, mut count) = (&longest[..], 0);
+        let mut rest = &longest[..];
+        let mut count = 0;
         while count < SAMPLED_RECORDS
             && bytes > PART_RECORDS_MIN * SAMPLED_RECORDS
             && let Some((_, others)) = Record::decode(rest)
         {
-            (rest, count) = (others, count + 1);
+            rest = others;
+            count = count + 1;
         }
         (bytes * count / (longest.len() - rest.len()).max(1) / PART_RECORDS_MIN).min(most)
     }
@@ -111,7 +113,8 @@ impl Appliers {
     ) -> Vec<Applied> {
         let progress = Mutex::new(((0..parts).map(|_| Applied::default()).collect(), 0));
         let batch = Arc::new(Batch { shared: Arc::clone(shared), progress, caller: threads::current() });
-        let (mut shares, mut records) = (vec![Vec::new(); parts], 0);
+        let mut shares = vec![Vec::new(); parts];
+        let mut records = 0;
         let mut divided =
             groups.map_while(|it| Some((it, shared.store.loading().divide_group(it, parts)?))).peekable();
         while let Some((group, offsets)) = divided.next() {

@@ -53,7 +53,8 @@ impl Dialing {
                 LinkError::Kernel(error) => error.kind() == ErrorKind::ConnectionRefused,
                 error => matches!(error, LinkError::Refused(LinkRefusal::Cluster)),
             };
-            (self.wire, self.due_at) = (None, now.after(RECONNECT_PAUSE));
+            self.wire = None;
+            self.due_at = now.after(RECONNECT_PAUSE);
             None
         })
     }
@@ -63,7 +64,8 @@ impl Dialing {
         registry.register(&mut socket, self.token, Interest::READABLE | Interest::WRITABLE)?;
         let mut wire = Box::new(Wire::new(Stream::connect(socket, host.cluster.identity.get())?));
         wire.output().extend(encode_handshake(&Handshake { purpose: self.purpose, ..host.cluster.own }));
-        (self.wire, self.due_at) = (Some(wire), now.after(HANDSHAKE_TIMEOUT));
+        self.wire = Some(wire);
+        self.due_at = now.after(HANDSHAKE_TIMEOUT);
         Ok(())
     }
 

@@ -69,7 +69,8 @@ pub(super) struct FollowerStream {
 
 impl FollowerStream {
     pub(super) fn new(theirs: &Handshake, end: StreamEnd, now: Timestamp) -> Self {
-        let (node, process_id) = (theirs.node, theirs.process_id);
+        let node = theirs.node;
+        let process_id = theirs.process_id;
         Self {
             node,
             process_id,
@@ -177,12 +178,14 @@ impl FollowerStream {
             Step::Decides(_, kept) => match find_common(host, history, kept, &mut self.log_catch_up) {
                 Poll::Ready(Some(common)) if kept.ends.first() == Some(&common) => {
                     self.end.queue(&ToFollower::Resume { until: last.number }, &[]);
-                    (self.step, self.sent) = (Step::Streams, Some(common));
+                    self.step = Step::Streams;
+                    self.sent = Some(common);
                 }
                 _ if !may_replace && !kept.ends.is_empty() => {}
                 Poll::Ready(Some(common)) => {
                     self.end.queue(&ToFollower::Rewind { common }, &[]);
-                    (self.step, self.sent) = (Step::AwaitsKeys, Some(common));
+                    self.step = Step::AwaitsKeys;
+                    self.sent = Some(common);
                 }
                 Poll::Ready(None) => self.begin_copy(history),
                 Poll::Pending => {}
@@ -243,7 +246,8 @@ impl FollowerStream {
         let knows_pieces = protocol.is_some_and(|it| it.contain(ProtocolVersions::V24));
         seeded_bug!(PageSentWhole => let knows_pieces = false);
         let piece = page.take_piece(if knows_pieces { PIECE_BYTES } else { usize::MAX });
-        let (next, until) = (after.map(|next| next.0), history.position().number + 1);
+        let next = after.map(|next| next.0);
+        let until = history.position().number + 1;
         seeded_bug!(CopyEndsWithLastPage => let until = until - 1);
         if page.is_empty() {
             self.queue_cells(host, history, &ToFollower::Page { next, until }, piece);
@@ -257,7 +261,9 @@ impl FollowerStream {
     fn begin_copy(&mut self, history: &MemberGroups) {
         let after = history.position();
         self.end.queue(&ToFollower::Copy { after }, &[]);
-        (self.step, self.sent, self.log_catch_up) = (Step::Copies(Token(0)), Some(after), None);
+        self.step = Step::Copies(Token(0));
+        self.sent = Some(after);
+        self.log_catch_up = None;
     }
 
     fn queue_cells(&mut self, host: &Host, history: &MemberGroups, head: &ToFollower, cells: Vec<Bytes>) {
@@ -275,7 +281,8 @@ impl FollowerStream {
             self.end.flush()?;
             return Err(LinkError::Slow);
         }
-        let (run, streams) = (history.backlog.run(), self.streams() && self.log_catch_up.is_none());
+        let run = history.backlog.run();
+        let streams = self.streams() && self.log_catch_up.is_none();
         let Some(sent) = self.sent.as_mut().filter(|sent| streams && run.reaches_back_to(sent.number)) else {
             return Ok(self.end.flush()?);
         };
@@ -326,7 +333,8 @@ fn queue_parts(end: &mut StreamEnd, message: &StreamedParts) {
 
 /// The cells of the keys that a follower has named; `None` if they are malformed, or too much for one message.
 fn cells_of(host: &Host, keys: &[u8]) -> Option<Vec<Bytes>> {
-    let (mut cells, mut longest) = (Records::default(), 0);
+    let mut cells = Records::default();
+    let mut longest = 0;
     for record in Record::all(keys) {
         let Record::Dropped { key, .. } = record? else { return None };
         let before = cells.bytes();

@@ -62,7 +62,8 @@ pub(super) fn hand_over(host: &Host, stream: Stream, peer: Peer) -> Weak<()> {
 
 /// Runs the thread until it `ends`.
 pub(super) fn run(host: &Host, mut poll: Poll, ends: &AtomicBool) -> io::Result<()> {
-    let (mut events, mut links) = (Events::with_capacity(16), Slab::<Link>::new());
+    let mut events = Events::with_capacity(16);
+    let mut links = Slab::<Link>::new();
     let mut due_at = Timestamp::default();
     let mut observer = TurnObserver::default();
     while !ends.load(Ordering::SeqCst) {
@@ -75,12 +76,14 @@ pub(super) fn run(host: &Host, mut poll: Poll, ends: &AtomicBool) -> io::Result<
         for event in &events {
             links.iter_mut().for_each(|(_, link)| link.end.on_event(event));
         }
-        let (now, mut heartbeat) = (host.clock.now(), None);
+        let now = host.clock.now();
+        let mut heartbeat = None;
         adopt_links(host, &mut links, poll.registry(), now);
         if now >= due_at {
             observer.look(&host.shared, now);
             host.heartbeats().set_stuck(host.is_stuck());
-            (heartbeat, due_at) = (host.next_heartbeat(), now.after(BEAT_INTERVAL));
+            heartbeat = host.next_heartbeat();
+            due_at = now.after(BEAT_INTERVAL);
         }
         let snapshot = host.cluster.snapshot();
         links.retain(|_, link| {
@@ -118,10 +121,13 @@ impl Link {
         heartbeat: Option<MirrorHeartbeat>,
     ) -> Result<(), LinkError> {
         self.end.receive()?;
-        let (Peer { node, leads, .. }, now, mut answer) = (self.peer, host.clock.now(), None);
+        let Peer { node, leads, .. } = self.peer;
+        let now = host.clock.now();
+        let mut answer = None;
         while let Some(frame) = self.end.next_frame() {
             let (message, _) = decode_streamed(&frame).ok_or(LinkError::Misplaced)?;
-            (self.heard_at, self.has_spoken) = (now, true);
+            self.heard_at = now;
+            self.has_spoken = true;
             match leads {
                 Some(_) => answer = host.answer_heartbeat(node, &message, now),
                 None => {

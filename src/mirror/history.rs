@@ -83,7 +83,8 @@ impl MemberGroups {
 
     /// Judges the loaded values, when this process has joined in this term.
     pub(super) fn judge_loaded(&mut self, host: &Host, term: u64) {
-        let (saving, snapshot) = (&host.shared.saving, host.cluster.snapshot());
+        let saving = &host.shared.saving;
+        let snapshot = host.cluster.snapshot();
         let predecessors = snapshot.topology.predecessors(host.cluster.own.node);
         // Values of another cluster, or what is left of damaged files, continue no group of this one.
         let is_foreign = predecessors.is_empty() || self.position().term > term;
@@ -144,7 +145,8 @@ impl MemberGroups {
     /// Makes the next group of a term from what the journal has recorded; returns whether there was anything.
     pub(super) fn cut(&mut self, host: &Host, term: u64) -> bool {
         let position = GroupPosition { term, number: self.position().number + 1 };
-        let (journal, mut frame) = (host.journal(), StreamedParts::default());
+        let journal = host.journal();
+        let mut frame = StreamedParts::default();
         let cut = host.mirror().handover.cut(journal, &mut self.records, |group, records, is_saved| {
             let mut head = Records::default();
             head.push(&record_of(host, position));
@@ -180,7 +182,9 @@ impl MemberGroups {
 
     /// As a follower, gives the log writer what was applied since the last call, with the present position.
     pub(super) fn save_applied(&mut self, host: &Host) {
-        let (journal, handover, position) = (host.journal(), &host.mirror().handover, self.position());
+        let journal = host.journal();
+        let handover = &host.mirror().handover;
+        let position = self.position();
         if self.stage() == Some(Replacement::Torn) && handover.is_taking() {
             return;
         }
@@ -207,7 +211,8 @@ impl MemberGroups {
     }
 
     fn begin_at(&mut self, position: GroupPosition) {
-        (self.backlog, self.held) = (GroupBacklog::at(position), 0);
+        self.backlog = GroupBacklog::at(position);
+        self.held = 0;
         self.unheld.clear();
     }
 
@@ -275,7 +280,8 @@ impl MemberGroups {
             self.witness.is_none() && self.remembers_with.is_some_and(|group| self.held(host) >= group);
         // A member that is shown as whole must still be so after a restart, or an operator would stop the next one.
         if has_all && (!self.is_recovering || mark_in_sync(host)) {
-            (self.remembers_with, self.is_recovering) = (None, false);
+            self.remembers_with = None;
+            self.is_recovering = false;
         }
     }
 
@@ -292,7 +298,8 @@ impl MemberGroups {
                     let position = backlog.position();
                     self.begin_at(position);
                     self.backlog = backlog;
-                    (self.held, self.last_cut) = (position.number, host.journal().last());
+                    self.held = position.number;
+                    self.last_cut = host.journal().last();
                     self.is_recovering |= position.term == 0;
                     true
                 }

@@ -270,7 +270,9 @@ impl Leading {
         node: NodeNumber,
         (reader, waits): (Reader<'_>, bool),
     ) {
-        let (now, feeds, committed) = (host.clock.now(), self.feeds.len(), self.tally.committed());
+        let now = host.clock.now();
+        let feeds = self.feeds.len();
+        let committed = self.tally.committed();
         self.feeds.iter_mut().filter(|feed| feed.node == node).for_each(|feed| feed.end.record_readable());
         self.receive(host, history, now);
         self.commit(host, history);
@@ -372,8 +374,8 @@ impl Leading {
                 .and_then(|it| Some((it.state?, it.heard_at))),
             signs: host.heartbeats().signs(node),
         };
-        let (had_resigned, hangs_after) =
-            (self.health.resigns, host.disk_hangs().then(|| history.held(host)));
+        let had_resigned = self.health.resigns;
+        let hangs_after = host.disk_hangs().then(|| history.held(host));
         self.health.judge(&mirror.members, news_of, hangs_after, self.timeouts, now);
         match (had_resigned, self.health.resigns) {
             (false, true) => {
@@ -400,7 +402,8 @@ impl Leading {
         if now < self.digest_at || self.feeds.is_empty() || !self.may_cut(host, history) {
             return;
         }
-        (self.digest_at, self.next_shard) = (now.after(DIGEST_INTERVAL), self.next_shard + 1);
+        self.digest_at = now.after(DIGEST_INTERVAL);
+        self.next_shard = self.next_shard + 1;
         let cut = || _ = history.cut(host, self.term);
         let Some((span, digest)) = host.shared.store.bulk().digest_shard(self.next_shard, cut) else {
             return;
@@ -470,7 +473,8 @@ impl Leading {
     }
 
     fn commit(&mut self, host: &Host, history: &mut MemberGroups) {
-        let (held, before) = (history.held(host), self.tally.committed());
+        let held = history.held(host);
+        let before = self.tally.committed();
         let Some(committed) = self.tally.commit(held, history.position().number) else {
             return self.tally.forget_progress();
         };

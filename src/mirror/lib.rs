@@ -133,7 +133,8 @@ impl Mirroring {
     /// An error of polling.
     pub fn run(&self, mut poll: Poll, listeners: Vec<TcpListener>) -> io::Result<()> {
         let Self { host, .. } = self;
-        let (mut events, mut idle) = (Events::with_capacity(64), Duration::ZERO);
+        let mut events = Events::with_capacity(64);
+        let mut idle = Duration::ZERO;
         let mut callers = Callers::new(listeners, poll.registry())?;
         while !self.ends.load(Ordering::SeqCst) {
             match poll.poll(&mut events, Some(idle)) {

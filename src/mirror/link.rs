@@ -163,7 +163,8 @@ impl StreamEnd {
 
     /// Drops the messages that were taken, and gives the buffer the size for the next read.
     fn make_room(&mut self) {
-        let (rest, capacity) = (&self.input[self.taken..], self.input.capacity());
+        let rest = &self.input[self.taken..];
+        let capacity = self.input.capacity();
         // TLS appends as much as it has decrypted, whatever room there is.
         let trailing = if self.stream.is_encrypted() { READ_BYTES } else { TRAILING_BYTES };
         let wanted = match streamed_bytes(rest) {
@@ -239,11 +240,13 @@ impl StreamEnd {
 
 /// Puts the bytes of the next write into `slices`; returns how many of them it has used.
 fn fill_slices<'o>(slices: &mut [IoSlice<'o>], output: &'o VecDeque<Bytes>) -> usize {
-    let (mut count, mut room) = (0, WRITE_BYTES_MAX);
+    let mut count = 0;
+    let mut room = WRITE_BYTES_MAX;
     while room > 0 && count < slices.len().min(output.len()) {
         let part = &output[count][..output[count].len().min(room)];
         slices[count] = IoSlice::new(part);
-        (count, room) = (count + 1, room - part.len());
+        count = count + 1;
+        room = room - part.len();
     }
     count
 }
@@ -251,7 +254,8 @@ fn fill_slices<'o>(slices: &mut [IoSlice<'o>], output: &'o VecDeque<Bytes>) -> u
 /// The size of a buffer for a message of which some bytes have `arrived`. The sizes are counted down from the
 /// `declared` length, so that the last move is a small part of the message, and no room is left over.
 fn next_capacity(arrived: usize, declared: usize) -> usize {
-    let (least, mut bytes) = (arrived.max(READ_BYTES), declared);
+    let least = arrived.max(READ_BYTES);
+    let mut bytes = declared;
     while bytes / GROWTH > least {
         bytes /= GROWTH;
     }
@@ -268,7 +272,9 @@ fn a_write_takes_a_bounded_part_of_a_long_message() {
 
 #[test]
 fn little_of_a_long_message_is_moved_and_its_declared_length_is_not_allocated() {
-    let (declared, mut arrived, mut moved) = (500 << 20, 8, 0);
+    let declared = 500 << 20;
+    let mut arrived = 8;
+    let mut moved = 0;
     while arrived < declared {
         moved += arrived;
         arrived = next_capacity(arrived, declared);

@@ -222,7 +222,8 @@ impl Member {
             self.part = Part::Idle;
         }
         if mirror.term != self.term.0 {
-            (self.term, self.report) = ((mirror.term, now), None);
+            self.term = (mirror.term, now);
+            self.report = None;
             self.handed_back = handed_back(host, mirror).or(self.handed_back);
             seeded_bug!(OldTermFollowed => if matches!(&self.part, Part::Following(it) if it.is_in_step()) { return });
             self.end_term(host);
@@ -238,7 +239,8 @@ impl Member {
         match &mut self.part {
             Part::Leading(leading, _) => {
                 self.in_step = leading.followers_in_step(host.clock.now());
-                (self.has_failed, self.part) = (leading.health.resigns, Part::Sealed(leading.term));
+                self.has_failed = leading.health.resigns;
+                self.part = Part::Sealed(leading.term);
             }
             Part::Following(following) => {
                 following.close(host, &mut self.history);
@@ -311,7 +313,8 @@ impl Member {
             self.history.witness = None;
         }
         // A term that has made a group since may have served without those sessions.
-        let (last, role) = (self.history.position().term, self.role);
+        let last = self.history.position().term;
+        let role = self.role;
         self.handed_back.take_if(|term| *term != last && role != WorkerRole::Gathers(*term));
         let expected = match self.part {
             // A process that is chosen again has kept its scripts and its pause.
@@ -377,7 +380,8 @@ impl Member {
                 tracing::error!("no majority answers this primary: it closes the connections of its clients");
             }
             if matches!(self.role, WorkerRole::Gathers(_)) {
-                (self.handed_back, *host.mirror().sessions.gathering()) = (None, None);
+                self.handed_back = None;
+                *host.mirror().sessions.gathering() = None;
             }
             tracing::debug!(?role, "the workers get another role");
             self.role = role;
@@ -394,7 +398,8 @@ impl Member {
         process: MemberProcess,
         now: Timestamp,
     ) -> Option<MirrorChange> {
-        let (term, is_member) = (mirror.term, mirror.members.contains(&process.node));
+        let term = mirror.term;
+        let is_member = mirror.members.contains(&process.node);
         let since = self.term.1;
         let has_lasted = |duration| is_member && now >= since.after(duration);
         let seal = |toggles| Some(MirrorChange::Seal { term, succession: Succession::default(), toggles });
@@ -407,7 +412,8 @@ impl Member {
         let stands_back = is_free_choice && is_unfit && !has_lasted(delay);
         seeded_bug!(FailedPrimaryReportsFirst => let stands_back = false);
         if mirror.awaits_report(process) && is_settled && !stands_back && !self.waits_for_clock(host) {
-            let (position, standing) = (self.history.reported_position(), self.history.standing());
+            let position = self.history.reported_position();
+            let standing = self.history.standing();
             self.report.take_if(|report| (report.position, report.standing) != (position, standing));
             let report =
                 *self.report.get_or_insert(MemberReport { position, standing, time: host.advance_time() });
@@ -481,7 +487,8 @@ impl Member {
 
     /// Tells the other threads what operators and stopping need.
     fn publish(&mut self, host: &Host, wants_to_stop: bool, now: Timestamp) {
-        let (standing, position) = (self.history.standing(), self.history.position());
+        let standing = self.history.standing();
+        let position = self.history.position();
         let (is_ready, stream_bytes) = match &self.part {
             Part::Leading(leading, _) => (
                 self.role == WorkerRole::Serves,

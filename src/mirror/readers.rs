@@ -57,7 +57,8 @@ impl Readers {
 
     /// Has the thread `mirror` leave the answers to the workers if that `is_wanted`, or else read them too.
     pub(super) fn leave_to_workers(&mut self, is_wanted: bool, registry: &Registry, end: &mut StreamEnd) {
-        let (is_left, token) = (is_wanted && !self.workers.is_empty(), end.token());
+        let is_left = is_wanted && !self.workers.is_empty();
+        let token = end.token();
         if is_left != self.is_left_to_workers
             && sockets::set_reads(registry, end.socket(), token, !is_left).is_ok()
         {

@@ -135,7 +135,8 @@ fn may_have_lost_writes(host: &Host, history: &MemberGroups) -> bool {
 
 impl Receiver {
     pub(super) fn state(&self, host: &Host, history: &mut MemberGroups) -> FollowerState {
-        let (store, held) = (&host.shared.store, history.held(host));
+        let store = &host.shared.store;
+        let held = history.held(host);
         FollowerState {
             standing: history.standing(),
             // Until then its groups may be others than the primary's.
@@ -168,7 +169,8 @@ impl Receiver {
             (ToFollower::Group { is_synced }, Phase::CatchesUp(_) | Phase::Follows)
                 if host.shared.mailboxes.len() > 1 && history.stage() != Some(Replacement::Torn) =>
             {
-                let (head_bytes, frame) = (frame.len() - records.len(), frame.to_bytes());
+                let head_bytes = frame.len() - records.len();
+                let frame = frame.to_bytes();
                 self.gathered.push(Gathered { records: frame.slice(head_bytes..), frame, is_synced });
             }
             (ToFollower::Group { is_synced }, Phase::Copies(_) | Phase::CatchesUp(_) | Phase::Follows) => {
@@ -383,7 +385,8 @@ fn keep(
 
 /// The answer to a rewind.
 fn encode_keys(keys: Option<&[Box<[u8]>]>) -> Bytes {
-    let (mut records, mut parts) = (Records::default(), Vec::new());
+    let mut records = Records::default();
+    let mut parts = Vec::new();
     keys.into_iter()
         .flatten()
         .for_each(|key| records.push(&Record::Dropped { key, until: Stamp(0), number: 0 }));

@@ -147,7 +147,8 @@ fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-changed={ADDITIONS}");
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo names the output folder"));
-    let (unpatched, patched) = (out.join(UNPATCHED), out.join("patched"));
+    let unpatched = out.join(UNPATCHED);
+    let patched = out.join("patched");
     if env::args().nth(1).as_deref() == Some(UNPATCHED) {
         lua_src::Build::new().out_dir(unpatched).opt_level("0").debug(false).build(lua_src::Lua51);
         return;

@@ -198,7 +198,8 @@ impl Evaluator {
     ) -> Result<(), Unfinished> {
         let Self { interpreter, writes, words, estimates, events } = self;
         writes.clear();
-        let (setting, limits) = (&program.setting, environment.begin(program.commands.len()));
+        let setting = &program.setting;
+        let limits = environment.begin(program.commands.len());
         let meter = &Meter::new(limits.steps_max);
         events.begin(limits.announced);
         let cells = Overlay {
@@ -440,7 +441,8 @@ impl Run<'_> {
     #[inline(never)]
     fn may_read_any_key(&mut self, arguments: &Arguments<'_>) -> bool {
         let Some(user) = &self.program.user else { return true };
-        let (level, space) = (self.program.setting.level, self.space);
+        let level = self.program.setting.level;
+        let space = self.space;
         let asked = find(&arguments[0]).map(|id| Invocation { id, arguments: *arguments, level, space });
         asked.is_some_and(|asked| self.environment.may_read_any_key(user, asked))
     }
@@ -453,7 +455,9 @@ impl Run<'_> {
         out: &mut Vec<u8>,
         errors: &mut Vec<(usize, usize)>,
     ) {
-        let (program, start, reply_bytes_max) = (self.program, out.len(), self.limits.reply_bytes_max);
+        let program = self.program;
+        let start = out.len();
+        let reply_bytes_max = self.limits.reply_bytes_max;
         if program.setting.is_block {
             self.limit_time();
             reply::array_head(out, program.commands.len());
@@ -508,7 +512,8 @@ impl Run<'_> {
         let Some(id) = find(&arguments[0]).filter(|id| entry(*id).fits(arguments.len())) else {
             return reply::error(out, CommandError::Unknown.text(""));
         };
-        let (spec, resp) = (entry(id), self.program.setting.resp);
+        let spec = entry(id);
+        let resp = self.program.setting.resp;
         self.origin = Origin::Transaction;
         // The rules may have changed since the command was queued.
         let forbidden =
@@ -657,14 +662,16 @@ impl Run<'_> {
 
     /// The stored keys that a command only reads, and that do not exist.
     fn misses(&mut self, spec: &Spec, arguments: &Arguments<'_>) -> Vec<Vec<u8>> {
-        let (space, only_reads) = (self.space, spec.flags.has(Flags::READONLY));
+        let space = self.space;
+        let only_reads = spec.flags.has(Flags::READONLY);
         // OBJECT and MEMORY, whose keys follow a subcommand, look at a key without using it.
         if only_reads && matches!(spec.subject, Subject::Keys(_)) && spec.key_places(arguments).eq([2]) {
             return Vec::new();
         }
         let read =
             spec.accessed_keys(arguments).filter(|(access, _)| only_reads || *access == KeyAccess::READ);
-        let (bounds, keys) = (self.bounds(space), read.map(|(_, name)| space.key(name)));
+        let bounds = self.bounds(space);
+        let keys = read.map(|(_, name)| space.key(name));
         keys.filter(|key| bounds.check_key(key).is_ok() && self.cells.version(key).is_none()).collect()
     }
 
@@ -715,7 +722,9 @@ impl Run<'_> {
         {
             refuse(arguments)?;
         }
-        let (bounds, start, meter) = (self.bounds(self.space), out.len(), self.cells.meter);
+        let bounds = self.bounds(self.space);
+        let start = out.len();
+        let meter = self.cells.meter;
         let counts_last_lookup = match spec.counted_reads() {
             CountedReads::Nothing => false,
             CountedReads::OnlyKey => {
@@ -789,14 +798,16 @@ impl Run<'_> {
             // No replica has the program's writes yet.
             (NodeCommand::Wait, _) => reply::integer(out, 0),
             (NodeCommand::Messages, _) if let Some(ChannelUse::Publish { sharded }) = spec.channel_use() => {
-                let (channel, message) = (&arguments[1], &arguments[2]);
+                let channel = &arguments[1];
+                let message = &arguments[2];
                 check_name(Subscription::Channel, channel)?;
                 if message.len() > self.limits.value_bytes_max {
                     return Err(CommandError::ValueTooLarge);
                 }
                 self.cells.charge(size_of::<Effect>() + channel.len() + message.len());
                 reply::integer(out, self.environment.receivers(channel, sharded) as i64);
-                let (channel, message) = (channel.to_vec(), message.to_vec());
+                let channel = channel.to_vec();
+                let message = message.to_vec();
                 self.effects.push((self.at, Effect::Publish { channel, message, sharded }));
             }
             _ if spec.channel_use().is_some() => return Err(ProgramError::NotInScript.into()),

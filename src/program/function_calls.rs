@@ -73,7 +73,8 @@ impl Run<'_> {
         if flags.runs_when_full() {
             self.cells.allow_when_full();
         }
-        let (space, call) = (self.space, self.begin_script(arguments, key_count));
+        let space = self.space;
+        let call = self.begin_script(arguments, key_count);
         let script = ScriptHost { run: self, read_only: flags.only_reads() };
         let host = &mut FunctionHost { script, unannounced: Some(*arguments) };
         let result = libraries.call(compiled, index.into(), &call, host, out);

@@ -43,7 +43,8 @@ struct Loaded<'s> {
 impl Loaded<'_> {
     /// The keys and values of its cells.
     fn cells(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
-        let (sha, library) = (self.sha, self.name.as_bytes());
+        let sha = self.sha;
+        let library = self.name.as_bytes();
         let functions = self.library.functions.iter().zip(0..).map(move |(function, index)| {
             let cell = FunctionCell { sha, flags: function.flags, index, library };
             (function_key(function.name.as_bytes()), cell.encode())
@@ -133,7 +134,8 @@ impl Run<'_> {
         if let Some(place) = (2..last).find(|place| !arguments[*place].eq_ignore_ascii_case(b"replace")) {
             return Err(FunctionError::LoadOption(quote(&arguments[place])).into());
         }
-        let (name, mut catalog) = (LibraryHeader::of(&arguments[last])?.name, self.catalog()?);
+        let name = LibraryHeader::of(&arguments[last])?.name;
+        let mut catalog = self.catalog()?;
         let replaced = Named::from_iter(catalog.remove(&name));
         if last == 2 && !replaced.is_empty() {
             return Err(FunctionError::LibraryExists(name).into());
@@ -156,7 +158,8 @@ impl Run<'_> {
         };
         // Most of its bytes are compressed.
         self.cells.spend(arguments[2].len() * STEPS_PER_COMPILED_BYTE)?;
-        let (sources, mut loaded) = (open_libraries(&arguments[2])?, Vec::<Loaded<'_>>::new());
+        let sources = open_libraries(&arguments[2])?;
+        let mut loaded = Vec::<Loaded<'_>>::new();
         for source in &sources {
             let next = self.run_library(libraries, source)?;
             if loaded.iter().any(|earlier| earlier.name == next.name) {
@@ -230,7 +233,9 @@ impl Run<'_> {
 
     /// FUNCTION LIST
     fn list_libraries(&mut self, arguments: &Arguments<'_>, out: &mut Vec<u8>) -> Result<(), CommandError> {
-        let (mut with_code, mut pattern, mut options) = (false, None, arguments.iter_from(2, 1));
+        let mut with_code = false;
+        let mut pattern = None;
+        let mut options = arguments.iter_from(2, 1);
         while let Some(option) = options.next() {
             match capitals(option).as_slice() {
                 b"WITHCODE" if !with_code => with_code = true,
@@ -241,7 +246,8 @@ impl Run<'_> {
                 _ => return Err(FunctionError::ListOption(quote(option)).into()),
             }
         }
-        let (catalog, resp) = (self.catalog()?, self.program.setting.resp);
+        let catalog = self.catalog()?;
+        let resp = self.program.setting.resp;
         let is_wanted =
             |name: &str| pattern.as_ref().is_none_or(|it| it.matches(name.to_lowercase().as_bytes()));
         let listed: Vec<_> = catalog.libraries().iter().filter(|(name, _)| is_wanted(name)).collect();
@@ -258,7 +264,8 @@ impl Run<'_> {
 
     /// FUNCTION STATS
     fn function_stats(&mut self, out: &mut Vec<u8>) -> Result<(), CommandError> {
-        let (catalog, resp) = (self.catalog()?, self.program.setting.resp);
+        let catalog = self.catalog()?;
+        let resp = self.program.setting.resp;
         reply::map_head(out, resp, 2);
         reply::bulk(out, b"running_script");
         if let Some((command, duration)) = self.environment.running_function() {

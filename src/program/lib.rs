@@ -101,7 +101,9 @@ impl Microseconds {
     pub fn stamp(&mut self, setting: &mut Setting, now: WallTime, scripts: u16) {
         let micros =
             if now == self.last.0 { (self.last.1 + 1).min(999) } else { (setting.seed % 500) as u16 };
-        (setting.now, setting.micros, self.last) = (now, micros, (now, micros + scripts.saturating_sub(1)));
+        setting.now = now;
+        setting.micros = micros;
+        self.last = (now, micros + scripts.saturating_sub(1));
     }
 }
 

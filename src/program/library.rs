@@ -173,7 +173,8 @@ impl Library {
 #[test]
 fn a_script_is_found_without_the_library_only_until_that_loses_one() {
     let script = |number: usize| Arc::new(Script::new(format!("return {number}").as_bytes()).unwrap());
-    let (library, mut interpreter) = (Library::default(), crate::script::Interpreter::default());
+    let library = Library::default();
+    let mut interpreter = crate::script::Interpreter::default();
     library.add(&script(0), 0);
     interpreter.prepare(&script(0), Some(library.edition(0))).unwrap();
     let is_found = |flushes| interpreter.find(script(0).sha(), library.edition(flushes)).is_some();

@@ -119,7 +119,8 @@ impl Run<'_> {
         filter: &KeyFilter,
         page: Option<(u64, usize)>,
     ) -> Result<Arc<Listed>, Unlisted> {
-        let (pattern, filter) = (filter.pattern(), filter.unused());
+        let pattern = filter.pattern();
+        let filter = filter.unused();
         if self.cells.source.keyspace(space, pattern).is_none() {
             return self.listing(match page {
                 Some((cursor, count)) => Scan::Page { space, filter, count, cursor },
@@ -165,7 +166,8 @@ impl Run<'_> {
         page: Option<(u64, usize)>,
     ) -> Result<Page, Unlisted> {
         let below = self.list_below(space, filter, page)?;
-        let (next, names) = (below.0, below.1.names());
+        let next = below.0;
+        let names = below.1.names();
         let position = |hash: KeyHash| hash.token().0 >> CURSOR_SHIFT;
         let is_unchanged = |key: &Vec<u8>| {
             seeded_bug!(RemovedKeysListed => return true);
@@ -178,10 +180,12 @@ impl Run<'_> {
         let pattern = filter.pattern().map(|pattern| Pattern::new(pattern, KEY_BYTES_MAX));
         for index in 0..self.cells.writes.as_slice().len() {
             let written = &self.cells.writes.as_slice()[index];
-            let ((of, name), at) = (Space::of(&written.key), position(written.hash()));
+            let (of, name) = Space::of(&written.key);
+            let at = position(written.hash());
             let is_wanted = written.new_value().is_some_and(|new| filter.wants(new.value_type));
             if of == space && is_wanted && range.contains(&at) {
-                let (name_bytes, is_match) = (name.len(), pattern.as_ref().is_none_or(|it| it.matches(name)));
+                let name_bytes = name.len();
+                let is_match = pattern.as_ref().is_none_or(|it| it.matches(name));
                 keys.extend(is_match.then(|| (at, written.key.clone())));
                 self.spend(STEPS_PER_FOUND + name_bytes)?;
             }
@@ -224,7 +228,8 @@ impl Run<'_> {
         reply::array_head(out, 2);
         reply::bulk(out, itoa::Buffer::new().format(cursor).as_bytes());
         write_names(left[..taken].iter().filter(is_wanted).collect::<Vec<_>>(), out);
-        (walk.returned, walk.cursor) = (walk.returned + taken, cursor);
+        walk.returned = walk.returned + taken;
+        walk.cursor = cursor;
         self.walk = Some(walk);
         Ok(())
     }

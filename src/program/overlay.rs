@@ -114,8 +114,10 @@ impl Writes {
     pub fn assemble(&mut self, source: &dyn Source) {
         for written in self.entries[..self.count].iter_mut().filter(|written| written.exists) {
             let edits_copy = written.edits_copy();
-            let (below, new) = (written.below(source), &mut written.new);
-            let (bytes, edited_bytes) = (new.edits.value_bytes(), new.edits.allocated_bytes());
+            let below = written.below(source);
+            let new = &mut written.new;
+            let bytes = new.edits.value_bytes();
+            let edited_bytes = new.edits.allocated_bytes();
             let copied_bytes = if edits_copy { bytes } else { edited_bytes.min(bytes) };
             if copied_bytes >= ASSEMBLED_BYTES_MIN.max(bytes / ASSEMBLED_SHARE) {
                 let base = new.base.as_deref().unwrap_or(below);
@@ -137,7 +139,9 @@ impl Writes {
             }
             self.places.clear();
         }
-        (self.count, self.bytes, self.demand) = (0, 0, Demand::default());
+        self.count = 0;
+        self.bytes = 0;
+        self.demand = Demand::default();
     }
 
     #[inline]
@@ -160,7 +164,9 @@ impl Writes {
         written.new.edits.start_from(found.map(Found::view).unwrap_or_default());
         written.new.expires_at = found.and_then(|found| found.cell.expires_at);
         written.new.value_type = found.map(|found| found.cell.value_type).unwrap_or_default();
-        (written.hash, written.existed, written.exists) = (hash.0, found.is_some(), found.is_some());
+        written.hash = hash.0;
+        written.existed = found.is_some();
+        written.exists = found.is_some();
         self.count
     }
 
@@ -260,7 +266,8 @@ impl Overlay<'_> {
 
     fn found_at(&self, place: usize) -> Option<Found<'_>> {
         let written = &self.writes.entries[place];
-        let (new, below) = (written.new_value()?, written.below(self.source));
+        let new = written.new_value()?;
+        let below = written.below(self.source);
         Some(Found::written(new, new.base.as_deref().unwrap_or(below), self.now))
     }
 
@@ -271,7 +278,8 @@ impl Overlay<'_> {
         key: &[u8],
         write: impl FnOnce(&mut Written, &[u8]) -> Result<bool, CommandError>,
     ) -> Result<(), CommandError> {
-        let (hash, writes) = (KeyHash::of(key, self.hash_seed), &mut *self.writes);
+        let hash = KeyHash::of(key, self.hash_seed);
+        let writes = &mut *self.writes;
         let own_base;
         let (place, base) = match writes.place(hash, key) {
             Some(place) => {
@@ -283,7 +291,8 @@ impl Overlay<'_> {
                 (writes.prepare(hash, key, found), found.map_or(&[][..], |found| found.cell.value))
             }
         };
-        let (counted_bytes, existed) = (writes.counted_bytes(place), writes.entries[place].exists);
+        let counted_bytes = writes.counted_bytes(place);
+        let existed = writes.entries[place].exists;
         let edited_copy = writes.entries[place].edits_copy();
         let is_first_edit = base.len() > UNMETERED_BYTES_MAX && counted_bytes <= key.len();
         let is_changed = write(&mut writes.entries[place], base);
@@ -325,9 +334,11 @@ impl Overlay<'_> {
 
     /// The value of a key for another key, if it exists. A long value without edits is shared, if the source can.
     pub(crate) fn duplicate(&mut self, key: &[u8]) -> Result<Option<Edited>, CommandError> {
-        let (meter, hash) = (self.meter, KeyHash::of(key, self.hash_seed));
+        let meter = self.meter;
+        let hash = KeyHash::of(key, self.hash_seed);
         let Some(found) = self.found(key) else { return Ok(None) };
-        let (Current { expires_at, value_type, value, .. }, bytes) = (found.cell, found.view().len());
+        let Current { expires_at, value_type, value, .. } = found.cell;
+        let bytes = found.view().len();
         let is_base = bytes == value.len() && found.edits.is_none_or(|edits| edits.allocated_bytes() == 0);
         let shared = match self.written(key).and_then(|written| written.new.base.as_ref()) {
             _ if bytes < LONG_VALUE_BYTES_MIN || !is_base => None,
@@ -349,7 +360,8 @@ impl Overlay<'_> {
     /// Gives a key the [duplicate](Self::duplicate) of a value.
     pub(crate) fn put_duplicate(&mut self, key: &[u8], duplicate: Edited) -> Result<(), CommandError> {
         self.write(key, |written, _| {
-            (written.new, written.exists) = (duplicate, true);
+            written.new = duplicate;
+            written.exists = true;
             Ok(true)
         })
     }
@@ -416,8 +428,9 @@ impl Cells for Overlay<'_> {
                     }
                 }
                 value.apply_to_draft(&mut draft);
-                (written.exists, written.new.expires_at, written.new.value_type) =
-                    (true, expires_at, value_type);
+                written.exists = true;
+                written.new.expires_at = expires_at;
+                written.new.value_type = value_type;
                 Ok(true)
             }),
         }
@@ -480,7 +493,8 @@ impl CollectionCells for Overlay<'_> {
                 return Err(ProgramError::CollectionTooLarge(bytes_max).into());
             }
             let existed = std::mem::replace(exists, bytes > 0);
-            (new.value_type, new.expires_at) = (value_type, new.expires_at.filter(|_| existed));
+            new.value_type = value_type;
+            new.expires_at = new.expires_at.filter(|_| existed);
             Ok(existed || *exists)
         });
         // The edits cannot be undone, so the program ends.

@@ -119,7 +119,8 @@ impl Run<'_> {
         if flags.allow_oom {
             self.cells.allow_when_full();
         }
-        let (space, call) = (self.space, self.begin_script(arguments, key_count));
+        let space = self.space;
+        let call = self.begin_script(arguments, key_count);
         let host = &mut ScriptHost { run: self, read_only: read_only || flags.no_writes };
         let result = interpreter.run_ready(ready, &call, host, out);
         self.end_script(result, space);

@@ -19,8 +19,8 @@ impl<'a> Found<'a> {
     /// A key that was written at the time `now`, with edits of `base`.
     pub fn written(new: &'a Edited, base: &'a [u8], now: WallTime) -> Self {
         // No client can know this version: no writer has its number.
-        let (version, &Edited { ref edits, expires_at, value_type, .. }) =
-            (Version::last_of(Stamp::at(now)), new);
+        let version = Version::last_of(Stamp::at(now));
+        let &Edited { ref edits, expires_at, value_type, .. } = new;
         Self { cell: Current { version, expires_at, value: base, value_type }, edits: Some(edits) }
     }
 

@@ -31,7 +31,8 @@ impl Program {
         let setting = &mut self.setting;
         let own = ProgramTime::from(setting.now).0.saturating_add(setting.micros.into());
         let time = own.max(earlier.saturating_add(1));
-        (setting.now, setting.micros) = (WallTime(time / 1000), (time % 1000) as u16);
+        setting.now = WallTime(time / 1000);
+        setting.micros = (time % 1000) as u16;
         // Each script of a command batch has its own microsecond, and a separator stands between two commands.
         ProgramTime(time.saturating_add(self.commands.len() as u64 / 2))
     }

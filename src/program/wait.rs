@@ -150,7 +150,8 @@ impl Wait {
     pub fn resume(&mut self, left: Option<Duration>) {
         self.set_timeout(left);
         self.record_empty(self.keys.len(), self.keys.len());
-        (self.needs_whole, self.is_resumed) = (false, true);
+        self.needs_whole = false;
+        self.is_resumed = true;
         seeded_bug!(MovedWaiterWaitsAnew => {
             self.is_resumed = false;
             self.set_timeout(self.shape.timeout(&self.arguments()).filter(|it| !it.is_zero()));
@@ -200,7 +201,8 @@ impl Wait {
     pub fn wake(&mut self, key: &[u8], version: Version) {
         let needs_whole = self.shape.form == Form::Move || self.is_local && self.keys.len() == 1;
         for waited in self.keys.iter_mut().filter(|waited| *waited.key == *key) {
-            (waited.seen, waited.is_woken) = (waited.seen.max(version), !needs_whole);
+            waited.seen = waited.seen.max(version);
+            waited.is_woken = !needs_whole;
         }
         self.needs_whole |= needs_whole;
     }
@@ -289,7 +291,8 @@ impl Wait {
         if self.needs_whole {
             return Some(Scope::Whole);
         }
-        let (first, end) = (self.registered, self.keys.len().min(self.registered + LOOKS_MAX));
+        let first = self.registered;
+        let end = self.keys.len().min(self.registered + LOOKS_MAX);
         // The first key often has something. Many further ones are looked at together, and tried only if they exist.
         let looks = first > 0
             && first == self.found_empty
@@ -315,8 +318,9 @@ impl Wait {
     pub fn begin_try(&mut self) -> Program {
         let looks = self.under_way.take_if(|scope| matches!(scope, Scope::Looks { .. }));
         assert_invariants(first_violation!([(self.under_way.is_none(), "one try is under way at a time")]));
-        let (mut scope, arguments, mut program) =
-            (looks.or_else(|| self.scope()).unwrap_or(Scope::Whole), self.arguments(), Program::default());
+        let mut scope = looks.or_else(|| self.scope()).unwrap_or(Scope::Whole);
+        let arguments = self.arguments();
+        let mut program = Program::default();
         let only_looks = self.only_looks(scope);
         match &mut scope {
             Scope::Looks { sent, .. } => {
@@ -369,7 +373,8 @@ impl Wait {
             Ok(outcome) => outcome,
             Err(error) => return self.record_failure(scope, error, now),
         };
-        (self.refused, self.pause) = (None, Duration::ZERO);
+        self.refused = None;
+        self.pause = Duration::ZERO;
         match (outcome.blocked, scope) {
             (Some(blocked), _) => self.record_blocked(scope, *blocked),
             (None, _) if self.only_looks(scope) => {
@@ -394,8 +399,8 @@ impl Wait {
     fn record_blocked(&mut self, scope: Scope, Blocked { timeout, replaced }: Blocked) {
         self.set_timeout(timeout);
         if !replaced.is_empty() && (scope == Scope::Whole || self.keys.len() == 1) {
-            let (mut words, mut command) =
-                (self.arguments().iter_from(0, 1).collect::<Vec<_>>(), Commands::default());
+            let mut words = self.arguments().iter_from(0, 1).collect::<Vec<_>>();
+            let mut command = Commands::default();
             for (index, new) in &replaced {
                 words.get_mut(*index).into_iter().for_each(|word| *word = new);
             }
@@ -414,7 +419,8 @@ impl Wait {
 
     /// Records that so many keys were found `empty`, and that the waiter is `registered` at so many.
     fn record_empty(&mut self, empty: usize, registered: usize) {
-        (self.found_empty, self.registered) = (self.found_empty.max(empty), self.registered.max(registered));
+        self.found_empty = self.found_empty.max(empty);
+        self.registered = self.registered.max(registered);
         let looked_at = &self.keys[self.found_empty..self.registered];
         seeded_bug!(LookedAtCountsAsEmpty => return self.found_empty = self.registered);
         self.found_empty += looked_at.iter().take_while(|waited| !waited.is_woken).count();
@@ -443,7 +449,8 @@ impl Wait {
         };
         self.set_timeout(Some(timeout).filter(|timeout| !timeout.is_zero()));
         self.pause = (2 * self.pause).clamp(REFUSAL_PAUSE_MIN, REFUSAL_PAUSE_MAX);
-        (self.refused, self.not_before) = (Some(error), now.after(self.pause));
+        self.refused = Some(error);
+        self.not_before = now.after(self.pause);
         self.set_due(scope, true);
     }
 }

@@ -216,7 +216,8 @@ impl<S: Service> Connections<S> {
             worker.recorder().totals.bytes_read += count as u64;
             // Discarded input does not reset the timeout: the client must read.
             if count > 0 && !closing {
-                (connection.active_at, connection.received_at) = (worker.now(), worker.now());
+                connection.active_at = worker.now();
+                connection.received_at = worker.now();
                 connection.input.extend(&space[..count]);
             }
         }

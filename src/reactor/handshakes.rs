@@ -27,7 +27,8 @@ impl<S: Service> Connections<S> {
             let Some(connection) = self.slab.client_mut(client) else { continue };
             match connection.stream.step_handshake() {
                 Ok(has_more) => {
-                    (connection.readable, connection.queued) = (has_more || connection.read_closed, false);
+                    connection.readable = has_more || connection.read_closed;
+                    connection.queued = false;
                     // Its next turn does whatever else it was queued for meanwhile.
                     self.queue(client.slot);
                 }

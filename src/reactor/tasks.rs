@@ -200,7 +200,8 @@ impl<S: Service> Connections<S> {
     pub fn poll_task(&mut self, host: &mut Host<'_, S>, id: TaskId) {
         let Some(running) = self.tasks.get_mut(id) else { return };
         let Some(mut task) = running.task.take() else { return self.end_task(host.worker, id) };
-        let (message, was_cancelled) = (running.message.take(), running.is_cancelled);
+        let message = running.message.take();
+        let was_cancelled = running.is_cancelled;
         let client = running.client;
         let begun = host.worker.clock().glance();
         let Host { worker, layout, registry } = host;

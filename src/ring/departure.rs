@@ -77,7 +77,8 @@ impl Departure {
             self.complete(self.stage);
         }
         // What it has begun since then, such as a refusal, is no reason to stay behind the others.
-        let (is_done, is_late) = (self.completed > self.stage as usize, now >= until);
+        let is_done = self.completed > self.stage as usize;
+        let is_late = now >= until;
         let have_all = self.cluster.staying[self.stage as usize].load(Ordering::SeqCst) == 0;
         let (next, lasts) = match self.stage {
             _ if !(is_done && have_all || is_late) => return false,
@@ -92,7 +93,8 @@ impl Departure {
             }
             _ => (Stage::Gone, GOODBYE_WAIT_MAX),
         };
-        (self.stage, self.until) = (next, Some(now.after(lasts)));
+        self.stage = next;
+        self.until = Some(now.after(lasts));
         next == Stage::Gone
     }
 

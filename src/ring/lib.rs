@@ -194,9 +194,11 @@ impl RingWorker {
         if let Some(fence) = cluster_view.fence.filter(|_| cluster_view.role == ReplicaRole::Active) {
             store.replica().raise_fence(Stamp::last_of(fence));
         }
-        let (own, operations) = (self.cluster.own.node, &mut self.operations);
+        let own = self.cluster.own.node;
+        let operations = &mut self.operations;
         if let Some(incarnation) = cluster_view.incarnation {
-            let (incarnation, worker) = (incarnation.0, self.index);
+            let incarnation = incarnation.0;
+            let worker = self.index;
             seeded_bug!(WorkersShareAWriter => let worker = 0);
             let writer = WriterId::new(incarnation, worker);
             let writer = writer.expect("the log gives no incarnation beyond the bound");
@@ -206,8 +208,8 @@ impl RingWorker {
         operations.coordinator.set_times(cluster_view.operation_timeout, cluster_view.drift_max);
         operations.outbox.set_value_bytes_max(cluster_view.value_bytes_max);
         let PublishedView { epoch, role, drift_max, .. } = *cluster_view;
-        (self.clock_stepped_ms, self.default_level) =
-            (cluster_view.clock_stepped_ms, cluster_view.default_level);
+        self.clock_stepped_ms = cluster_view.clock_stepped_ms;
+        self.default_level = cluster_view.default_level;
         if epoch != self.replica.epoch {
             operations.turn_at = operations.turn_at.max(now);
             self.rounds.record_return(now);
@@ -317,7 +319,10 @@ impl RingWorker {
         self.wall = wall;
         let Operations { coordinator, outbox, turn_at, .. } = &mut self.operations;
         coordinator.observe(now, wall);
-        (outbox.turn.wall_ms, outbox.turn.now, outbox.turn.heard, *turn_at) = (wall.0, now, None, now);
+        outbox.turn.wall_ms = wall.0;
+        outbox.turn.now = now;
+        outbox.turn.heard = None;
+        *turn_at = now;
         self.cluster.want_clock_bound(coordinator.latest());
         self.replica.clock_bound = self.cluster.clock_bound();
         coordinator.set_clock_bound(self.replica.clock_bound);
@@ -416,7 +421,8 @@ impl RingWorker {
             operations.outbox.messages.asks_here() || replica.role == ReplicaRole::Flushing;
         operations.pass_on(shared, &proposals);
         operations.refuse_unsendable();
-        let (pages, links) = (&mut self.received.wanted_pages, &mut self.inbound_links);
+        let pages = &mut self.received.wanted_pages;
+        let links = &mut self.inbound_links;
         self.other_work.background_ns += pages.serve(clock, local, &operations.view, links);
         let mut changes = LinkEvents::new();
         // A stopping node sends everything.

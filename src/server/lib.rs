@@ -133,7 +133,8 @@ impl RunningNode {
         sentinel.iter().for_each(|port| port.watch_workers(&shared.turns));
         let agreed = shared.cluster.as_ref().map(|it| it.snapshot().topology.settings.notify_keyspace_events);
         shared.set_notifications(agreed.unwrap_or(config.notify_keyspace_events));
-        let (time, threads) = (Clock::start(), Vec::with_capacity(count + 1));
+        let time = Clock::start();
+        let threads = Vec::with_capacity(count + 1);
         let mut node = Self {
             shared,
             tls_address,
@@ -185,8 +186,10 @@ impl RunningNode {
         if self.shared.mirror.is_some() {
             self.shared.store.journal().prepare_mirror();
         }
-        let (shared, accepts_loss) = (Arc::clone(&self.shared), config.accepts_loss);
-        let (saving, durability) = (&shared.saving, shared.saving.wanted());
+        let shared = Arc::clone(&self.shared);
+        let accepts_loss = config.accepts_loss;
+        let saving = &shared.saving;
+        let durability = shared.saving.wanted();
         let opened = annulus_control::while_loading(clients, &saving.loaded_percent, || {
             annulus_disk::open(
                 &directory,
@@ -262,7 +265,8 @@ impl RunningNode {
         if !config.owns_process {
             return Ok(());
         }
-        let (shared, mut planner) = (Arc::clone(&self.shared), PassPlanner::default());
+        let shared = Arc::clone(&self.shared);
+        let mut planner = PassPlanner::default();
         purge::begin(move |grown_bytes, now| {
             let (unused_bytes, is_near_limit) = shared.record_memory(grown_bytes)?;
             shared.freeing.defragmentation.plan(&mut planner, Some(unused_bytes), now);
@@ -282,7 +286,8 @@ impl RunningNode {
         else {
             return self.mirror.clone().map_or(Layout::Standalone, Layout::Mirror);
         };
-        let (limits, seed) = (&self.shared.limits, fastrand::u64(..));
+        let limits = &self.shared.limits;
+        let seed = fastrand::u64(..);
         self.shared.store.replica().expect_promises();
         // Proposed changes count toward the limit of link buffers, and may use only a part of it.
         let proposed_bytes_max = limits.peer_buffered_bytes_max / (2 * config.workers.get());
@@ -393,7 +398,8 @@ fn share(
     mailboxes: Box<[Mailbox<ToWorker>]>,
     users: UserRegistry,
 ) -> Shared {
-    let (count, cluster) = (config.workers.get(), membership.map(|(cluster, _)| Arc::clone(cluster)));
+    let count = config.workers.get();
+    let cluster = membership.map(|(cluster, _)| Arc::clone(cluster));
     let limits = &limits_in(config, cluster.as_deref());
     let hash_seed = cluster.as_ref().map(|cluster| cluster.snapshot().topology.hash_seed);
     let hash_seed = hash_seed.or_else(|| annulus_disk::saved_hash_seed(data_dir(config)?));
@@ -485,7 +491,8 @@ fn meet(
     clients: SocketAddr,
     client_ports: &ClientPorts,
 ) -> Result<(Option<Membership>, Vec<TcpListener>), StartError> {
-    let (count, buffered_bytes_max) = (config.workers.get(), config.limits.peer_buffered_bytes_max);
+    let count = config.workers.get();
+    let buffered_bytes_max = config.limits.peer_buffered_bytes_max;
     let Some(cluster) = &config.cluster else { return Ok((None, Vec::new())) };
     let (listeners, address) = listen("--peer-listen", cluster.peer_listen, count)?;
     tracing::info!("listening for other nodes on {address}");
@@ -507,7 +514,8 @@ fn meet(
     let waker = Waker::new(beginning.poll.registry(), annulus_control::WAKER)?;
     let mailbox = Mailbox::new(control::MAILBOX_MESSAGES, waker);
     let topology = beginning.topology().clone();
-    let (node, id) = (beginning.metadata.number, topology.cluster);
+    let node = beginning.metadata.number;
+    let id = topology.cluster;
     let own = Handshake { purpose: Purpose::Hello, cluster: id, node, process_id };
     let known = ClusterSnapshot {
         leadership: Leadership { leader: None, term: 0, since: Timestamp::default() },
@@ -518,7 +526,8 @@ fn meet(
     };
     // One entry for each worker and one for the control thread.
     let link_buffers = LinkBuffers::new(buffered_bytes_max, count + 1);
-    let (name, identity) = (cluster.name.clone(), cluster.identity.clone());
+    let name = cluster.name.clone();
+    let identity = cluster.identity.clone();
     let cluster = ClusterHandle::new(own, name, identity, known, mailbox, count, link_buffers);
     Ok((Some((Arc::new(cluster), beginning)), listeners))
 }

@@ -268,7 +268,8 @@ impl Channels {
 
     /// Makes a stream the latest one of its worker; returns `false` if a later one was opened before.
     pub fn open(&self, node: NodeNumber, stream: StreamId) -> bool {
-        let (mut known, place) = (self.write(), Place::There(node, stream.worker));
+        let mut known = self.write();
+        let place = Place::There(node, stream.worker);
         let is_later = |other: &StreamId| other.process == stream.process && other.number > stream.number;
         if known.streams.get(&place).is_some_and(|(other, _)| is_later(other)) {
             return false;
@@ -280,7 +281,8 @@ impl Channels {
 
     /// Forgets the subscribers of a stream whose link has ended. Its id stays, so that no earlier stream is opened.
     pub fn close(&self, node: NodeNumber, stream: StreamId) {
-        let (mut known, place) = (self.write(), Place::There(node, stream.worker));
+        let mut known = self.write();
+        let place = Place::There(node, stream.worker);
         if known.is_latest(node, stream) {
             known.forget(place);
             known.streams.insert(place, (stream, Load::default()));
@@ -296,12 +298,13 @@ impl Channels {
         name: &[u8],
         subscribers: u32,
     ) -> bool {
-        let (Known { audience, streams, .. }, place) =
-            (&mut *self.write(), Place::There(node, stream.worker));
+        let Known { audience, streams, .. } = &mut *self.write();
+        let place = Place::There(node, stream.worker);
         let Some((_, load)) = streams.get_mut(&place).filter(|(latest, _)| *latest == stream) else {
             return false;
         };
-        let (bytes, patterns) = (subscription_bytes(name), usize::from(kind == Subscription::Pattern));
+        let bytes = subscription_bytes(name);
+        let patterns = usize::from(kind == Subscription::Pattern);
         match (audience.set(kind, &Bytes::copy_from_slice(name), place, subscribers), subscribers) {
             (0, 1..) => *load = Load { bytes: load.bytes + bytes, patterns: load.patterns + patterns },
             (1.., 0) => *load = Load { bytes: load.bytes - bytes, patterns: load.patterns - patterns },
@@ -379,9 +382,12 @@ mod tests {
 
     #[test]
     fn only_the_latest_stream_of_a_worker_counts() {
-        let (channels, node, budget) = (Channels::new(1), NodeNumber(1), &mut Budget::unlimited());
+        let channels = Channels::new(1);
+        let node = NodeNumber(1);
+        let budget = &mut Budget::unlimited();
         let [old, new] = [1, 2].map(|number| StreamId { process: 7, worker: 0, number });
-        let (kind, message) = (Subscription::Channel, Publication::new(b"c", b"m", false));
+        let kind = Subscription::Channel;
+        let message = Publication::new(b"c", b"m", false);
         channels.set_reached(node, || true);
         assert!(channels.open(node, old) && channels.set_other((node, old), kind, b"c", 3));
         assert_eq!(channels.subscribers(kind, b"c", Counted::AllNodes), 3);

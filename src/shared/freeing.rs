@@ -77,7 +77,8 @@ mod tests {
         for first in [0, u32::MAX - 1] {
             freeing.taken.store(first, Ordering::Relaxed);
             (0..2).for_each(|worker| freeing.follow(worker, first));
-            let (step, later) = (freeing.step(), freeing.step());
+            let step = freeing.step();
+            let later = freeing.step();
             freeing.follow(0, later);
             assert!(!freeing.is_followed(step));
             freeing.follow(1, step);

@@ -274,8 +274,8 @@ impl Shared {
 
     /// The bounds of a mirror's backlog in memory.
     pub fn backlog_sizes(&self) -> BacklogSizes {
-        let (kept_bytes, behind_bytes) =
-            (self.settings.backlog_bytes() as u64, self.settings.backlog_bytes_max() as u64);
+        let kept_bytes = self.settings.backlog_bytes() as u64;
+        let behind_bytes = self.settings.backlog_bytes_max() as u64;
         BacklogSizes { kept_bytes, behind_bytes }.within(self.store.memory().bytes_max())
     }
 

@@ -140,7 +140,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl MirrorHandle {
     pub fn new(workers: usize, mailbox: Mailbox<()>) -> Self {
-        let (standing, position) = (Standing::Recovering, GroupPosition::default());
+        let standing = Standing::Recovering;
+        let position = GroupPosition::default();
         Self {
             role: Mutex::default(),
             role_changes: AtomicU64::new(0),

@@ -136,7 +136,8 @@ impl Programs {
 
     /// Whether a script may log another line.
     pub fn may_log(&self, now: Timestamp) -> bool {
-        let ([last_second, lines], second) = (&self.logged, now.0 / 1_000_000_000);
+        let [last_second, lines] = &self.logged;
+        let second = now.0 / 1_000_000_000;
         if last_second.swap(second, Ordering::Relaxed) != second {
             lines.store(0, Ordering::Relaxed);
         }

@@ -39,7 +39,8 @@ impl NodeTime {
     #[inline]
     pub(crate) fn advance(&self, store: &Store, clock: Clock) -> WallTime {
         // In this order, only a clock that was set back is behind the store.
-        let (before, wall) = (store.time(), clock.wall());
+        let before = store.time();
+        let wall = clock.wall();
         if wall == before {
             return wall;
         }
@@ -49,7 +50,8 @@ impl NodeTime {
     #[cold]
     fn slewed(&self, store: &Store, clock: Clock, wall: WallTime) -> WallTime {
         let mut since = self.ahead_since.lock().unwrap_or_else(PoisonError::into_inner);
-        let (time, now) = (store.time(), clock.now());
+        let time = store.time();
+        let now = clock.now();
         let elapsed = Duration::from_nanos(now.nanos_since(since.1));
         let slewed = since.0.after(elapsed - elapsed / SLEW_SHARE as u32);
         if slewed >= time {

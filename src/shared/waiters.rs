@@ -74,7 +74,8 @@ impl Waiters {
 
     /// The `count` keys with most waiters, and the numbers of these.
     pub(crate) fn most_awaited(&self, count: usize) -> Vec<(Box<[u8]>, usize)> {
-        let (mut most, mut left) = (Vec::<(Box<[u8]>, usize)>::new(), AWAITED_COMPARED_MAX);
+        let mut most = Vec::<(Box<[u8]>, usize)>::new();
+        let mut left = AWAITED_COMPARED_MAX;
         for bucket in self.buckets.iter().filter(|bucket| bucket.len.load(Ordering::Relaxed) > 0) {
             for (key, queue) in bucket.queues.lock().unwrap_or_else(PoisonError::into_inner).iter().take(left)
             {

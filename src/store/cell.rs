@@ -423,7 +423,8 @@ impl Cell {
         let header = self.header();
         let expires = header.flags & EXPIRES != 0;
         if header.flags & WIDE == 0 {
-            let (key_bytes, value_bytes) = (usize::from(header.key_bytes), usize::from(header.value_bytes));
+            let key_bytes = usize::from(header.key_bytes);
+            let value_bytes = usize::from(header.value_bytes);
             return Shape { wide: false, expires, held: false, key_bytes, value_bytes };
         }
         let wide = self.wide();
@@ -463,7 +464,8 @@ impl Cell {
             return false;
         }
         let ends = |key: &[u8]| {
-            let (first, last) = (key.first_chunk()?, key.last_chunk()?);
+            let first = key.first_chunk()?;
+            let last = key.last_chunk()?;
             Some((u64::from_le_bytes(*first), u64::from_le_bytes(*last)))
         };
         // The two reads cover the whole key.
@@ -652,7 +654,8 @@ mod tests {
         for key_bytes in [0, 1, 16, 255, 256, 4000] {
             for value_bytes in [0, 1, 64, 1023, 1024, 1025, 5000] {
                 for expires_at in [None, Some(WallTime(77))] {
-                    let (key, value) = (vec![b'k'; key_bytes], vec![b'v'; value_bytes]);
+                    let key = vec![b'k'; key_bytes];
+                    let value = vec![b'v'; value_bytes];
                     let (kept, added) = value.split_at(value_bytes / 3);
                     let cell = Cell::new(version(5), expires_at, &key, kept, added);
                     assert_eq!(cell.key(), key);
@@ -687,7 +690,8 @@ mod tests {
     fn a_long_value_is_held_where_it_lies() {
         for key_bytes in [0, 1, 16, 255, 256, 4001] {
             for expires_at in [None, Some(WallTime(77))] {
-                let (key, received) = (vec![b'k'; key_bytes], Bytes::from(vec![b'v'; 5000]));
+                let key = vec![b'k'; key_bytes];
+                let received = Bytes::from(vec![b'v'; 5000]);
                 let value = received.slice(1000..4000);
                 let cell = Cell::holding(version(5), expires_at, &key, value.clone());
                 assert_eq!((cell.key(), cell.value()), (&key[..], &value[..]));

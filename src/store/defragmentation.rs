@@ -60,7 +60,8 @@ impl Defragmentation {
         let (measured_at, measured_bytes) = planner.measured;
         let has_changed = unused_bytes.is_none_or(|bytes| bytes.abs_diff(measured_bytes) >= CHANGE_BYTES_MIN);
         if has_ended || has_changed && now >= measured_at.after(MEASURING_PAUSE) {
-            (planner.usage, planner.measured) = (SlabUsage::measure(), (now, unused_bytes.unwrap_or(0)));
+            planner.usage = SlabUsage::measure();
+            planner.measured = (now, unused_bytes.unwrap_or(0));
             self.hole_bytes.store(planner.usage.hole_bytes, Ordering::Relaxed);
         }
         let pass = || self.pass.lock().unwrap_or_else(PoisonError::into_inner);
@@ -106,7 +107,8 @@ impl PassPlanner {
 
     /// Records the end of a pass. Holes that arose during the pass may lie behind it, so they call for another one too.
     fn end(&mut self, has_found_work: bool, now: Timestamp) {
-        let (before, after) = (self.begun_with.take().unwrap_or(0), self.usage.hole_bytes);
+        let before = self.begun_with.take().unwrap_or(0);
+        let after = self.usage.hole_bytes;
         let has_changed = before.abs_diff(after) >= HOLE_BYTES_MIN;
         self.pause = if has_changed { PAUSE_MIN } else { (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX) };
         self.again_at = (has_found_work || has_changed).then(|| now.after(self.pause));
@@ -143,7 +145,8 @@ mod tests {
 
     #[test]
     fn holes_that_arise_during_a_pass_cause_another_one() {
-        let (mut planner, now) = (PassPlanner::default(), Timestamp::default());
+        let mut planner = PassPlanner::default();
+        let now = Timestamp::default();
         planner.usage = SlabUsage { used_bytes: 60 * MIB, hole_bytes: 20 * MIB };
         assert!(planner.begin(now) && !planner.begin(now));
         planner.usage.hole_bytes = 40 * MIB;

@@ -201,7 +201,8 @@ impl<'a> LiveCell<'a> {
     #[inline(always)]
     #[must_use]
     pub fn current(self) -> Current<'a> {
-        let (version, value_type) = (self.version(), self.value_type());
+        let version = self.version();
+        let value_type = self.value_type();
         Current { version, expires_at: self.expires_at(), value: self.value(), value_type }
     }
 }

@@ -217,7 +217,9 @@ impl<'s> Loader<'s> {
         records: impl Iterator<Item = Option<Record<'g>>>,
         count: usize,
     ) -> Option<()> {
-        let (mut removals, mut drops, mut flushes) = (0, Vec::new(), Vec::new());
+        let mut removals = 0;
+        let mut drops = Vec::new();
+        let mut flushes = Vec::new();
         let mut changes = Vec::with_capacity(count.min(1 << 12));
         self.position = GroupPosition::default();
         for record in records {
@@ -243,7 +245,9 @@ impl<'s> Loader<'s> {
             drops.sort_by_key(|drop| drop.0);
             changes.sort_by_key(|change| change.2);
         }
-        let (mut drops, mut changes, mut cleared) = (&drops[..], &changes[..], [0; Spaces::PLACES]);
+        let mut drops = &drops[..];
+        let mut changes = &changes[..];
+        let mut cleared = [0; Spaces::PLACES];
         for (number, until, spaces) in flushes {
             if keeps_order {
                 let earlier_drops = drops.split_off(..drops.partition_point(|drop| drop.0 < number))?;

@@ -231,7 +231,8 @@ impl Memory {
 
     /// The limit, or what is in use above it because it was lowered.
     fn ceiling(&self) -> i64 {
-        let (max, lowered) = (self.max.load(Ordering::Relaxed), &self.used_when_lowered);
+        let max = self.max.load(Ordering::Relaxed);
+        let lowered = &self.used_when_lowered;
         if lowered.load(Ordering::Relaxed) <= max {
             return max;
         }
@@ -277,7 +278,8 @@ impl Memory {
     }
 
     fn dead_max(&self) -> i64 {
-        let (dead_max, max) = (self.dead_max.load(Ordering::Relaxed), self.max_set.load(Ordering::Relaxed));
+        let dead_max = self.dead_max.load(Ordering::Relaxed);
+        let max = self.max_set.load(Ordering::Relaxed);
         match (dead_max, max) {
             (FOLLOWS, i64::MAX) => i64::MAX,
             (FOLLOWS, max) => max / DEAD_SHARE_DEFAULT,
@@ -343,7 +345,8 @@ impl Memory {
 
     /// The largest cell that may replace `present`, if the table grows by `growth` and the key has this length.
     pub(crate) fn room(&self, present: Option<&Cell>, growth: i64, key_bytes: usize) -> Room {
-        let (dead, max) = (self.dead_or_reserved(), self.max.load(Ordering::Relaxed));
+        let dead = self.dead_or_reserved();
+        let max = self.max.load(Ordering::Relaxed);
         if present.is_none() && dead > 0 && dead.saturating_add(hollow_bytes(key_bytes)) > self.dead_max() {
             return Room::NoNewKeys;
         }

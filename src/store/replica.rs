@@ -92,7 +92,8 @@ impl Cells for Store {
     ) -> R {
         let hash = self.hash(key);
         let entry = self.table.entry(hash, key);
-        let (cell, bounds) = (entry.cell(), self.promises.bounds(hash));
+        let cell = entry.cell();
+        let bounds = self.promises.bounds(hash);
         let is_recent = |promised: Version| {
             let is_unused = holds_off(promised, cell.map(rank).unwrap_or_default(), ballot);
             seeded_bug!(OfferPassesPromise => let is_unused = false);
@@ -550,7 +551,8 @@ impl<'s> Replica<'s> {
         from: Allowance,
         sure: impl FnOnce(),
     ) -> Result<(), OutOfMemory> {
-        let (version, expires_at) = (cell.version, expiry_of(cell));
+        let version = cell.version;
+        let expires_at = expiry_of(cell);
         let keeps_value =
             |present: &Cell| patch.new_bytes() == present.value().len() && patch.ranges().next().is_none();
         let allowance = self.admit(&entry, key, Kind::string(expires_at), from, keeps_value)?;
@@ -623,7 +625,8 @@ impl<'s> Replica<'s> {
             for key in foreign {
                 let entry = self.store.table.entry(self.store.hash(&key), &key);
                 let Some(cell) = entry.cell() else { continue };
-                let (stamp, expires) = (cell.version().stamp, cell.expires());
+                let stamp = cell.version().stamp;
+                let expires = cell.expires();
                 self.store.remove(entry, stamp);
                 if expires {
                     self.store.memory.release_reserved(hollow_bytes(key.len()));

@@ -124,7 +124,8 @@ impl Table {
     /// The shard of a hash, with its seqlock, its head and its lock.
     #[inline(always)]
     fn parts_of(&self, hash: KeyHash) -> (usize, &SeqLock<AtomicU64>, &Head, &RwLock<Settled>) {
-        let (index, locks) = (self.shard_of(hash.token()), self.map.shards());
+        let index = self.shard_of(hash.token());
+        let locks = self.map.shards();
         // SAFETY: there are as many arcs as seqlocks, heads and locks. This saves each request several checks of
         // bounds.
         unsafe {

@@ -61,7 +61,8 @@ impl Demand {
     /// Ends a request of a command batch. What it has consumed entitles no other request to the reserve.
     #[inline]
     pub fn end_request(&mut self) {
-        let (has_only_added, has_added) = (self.share() == Portion::Nothing, self.share() != Portion::Whole);
+        let has_only_added = self.share() == Portion::Nothing;
+        let has_added = self.share() != Portion::Whole;
         *self = Self { has_only_added, has_added, ..Self::default() };
     }
 

@@ -82,7 +82,11 @@ pub struct Search {
 impl Search {
     /// Resets the search, and keeps its buffers.
     pub fn restart(&mut self) {
-        (self.begun, self.segment, self.at, self.matched, self.live_words) = (false, 0, 0, 0, 0);
+        self.begun = false;
+        self.segment = 0;
+        self.at = 0;
+        self.matched = 0;
+        self.live_words = 0;
     }
 }
 
@@ -113,7 +117,8 @@ impl Pattern {
     }
 
     fn parse(&mut self, pattern: &[u8], text_bytes_max: usize) {
-        let (mut rest, mut first) = (pattern, 0);
+        let mut rest = pattern;
+        let mut first = 0;
         while let Some(&byte) = rest.first() {
             if byte == b'*' {
                 let segment = Segment { first, end: self.elements.len(), bits: None };
@@ -198,7 +203,8 @@ impl Pattern {
     fn prepare_other(&mut self, segment: Segment, first_bit: usize) {
         for index in 0..segment.len() {
             let bit = first_bit + index;
-            let (word, mask) = (bit / WORD_BITS, 1 << (bit % WORD_BITS));
+            let word = bit / WORD_BITS;
+            let mask = 1 << (bit % WORD_BITS);
             match self.elements[segment.first + index] {
                 Element::Any => {}
                 Element::Literal(byte) => self.masks[usize::from(byte) * self.words + word] |= mask,
@@ -268,7 +274,8 @@ impl Pattern {
             if !self.fits_at(tail, &text[text.len() - tail.len()..]) {
                 return Some(false);
             }
-            (search.begun, search.at) = (true, self.head.len());
+            search.begun = true;
+            search.at = self.head.len();
         }
         let end = text.len() - self.tail.map_or(0, |tail| tail.len());
         while let Some(segment) = self.middle.get(search.segment) {
@@ -280,7 +287,8 @@ impl Pattern {
                 return Some(false);
             }
             search.segment += 1;
-            (search.matched, search.live_words) = (0, 0);
+            search.matched = 0;
+            search.live_words = 0;
         }
         Some(true)
     }
@@ -327,7 +335,8 @@ impl Pattern {
         budget: &mut Budget,
     ) -> Option<bool> {
         let last_bit = first_bit + segment.len() - 1;
-        let (first, last) = (first_bit / WORD_BITS, last_bit / WORD_BITS);
+        let first = first_bit / WORD_BITS;
+        let last = last_bit / WORD_BITS;
         let found = 1 << (last_bit % WORD_BITS);
         search.states.resize((last - first + 1).max(search.states.len()), 0);
         let mut steps = 0;
@@ -402,8 +411,10 @@ const fn order(byte: u8) -> u8 {
 /// Adds the bytes from `low` to `high`.
 fn add(set: &mut ByteSet, low: u8, high: u8) {
     for (index, word) in set.iter_mut().enumerate() {
-        let (first, end) = (index * WORD_BITS, (index + 1) * WORD_BITS);
-        let (low, high) = (usize::from(low).max(first), (usize::from(high) + 1).min(end));
+        let first = index * WORD_BITS;
+        let end = (index + 1) * WORD_BITS;
+        let low = usize::from(low).max(first);
+        let high = (usize::from(high) + 1).min(end);
         if low < high {
             *word |= u64::MAX << (low - first) & u64::MAX >> (end - high);
         }
@@ -478,7 +489,8 @@ mod tests {
     #[test]
     fn a_search_finds_what_the_definition_does_however_often_it_is_interrupted() {
         let mut random = fastrand::Rng::with_seed(7);
-        let (mut matched, mut found) = (0, 0);
+        let mut matched = 0;
+        let mut found = 0;
         for round in 0..30_000 {
             let parts: [&[u8]; 9] = [b"*", b"*", b"a", b"b", b"?", b"[ab]", b"[^a]", b"\\*", b"ab"];
             let pattern: Vec<u8> =
@@ -495,7 +507,8 @@ mod tests {
             let between = [b"*", &b"ab?a".repeat(repeated)[..], b"*[ab]*"].concat();
             let long = [&b"a".repeat(random.usize(..9000))[..], &b"abba".repeat(random.usize(..60))].concat();
             let compiled = Pattern::new(&between, long.len());
-            let (mut search, mut turns) = (Search::default(), 0);
+            let mut search = Search::default();
+            let mut turns = 0;
             let interrupted = loop {
                 turns += 1;
                 if let Some(found) = compiled.search(&long, &mut search, &mut Budget::new(1)) {
@@ -516,7 +529,8 @@ mod tests {
     /// Number of steps until a mismatch is found.
     fn steps(pattern: &[u8], text: &[u8]) -> usize {
         let compiled = Pattern::new(pattern, text.len());
-        let (mut search, mut turns) = (Search::default(), 1);
+        let mut search = Search::default();
+        let mut turns = 1;
         while compiled.search(text, &mut search, &mut Budget::new(10_000)).is_none() {
             turns += 1;
         }

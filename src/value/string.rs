@@ -110,7 +110,8 @@ pub fn offsets(bytes: usize, start: i64, end: i64) -> Range<usize> {
     let from_end = |index: i64| if index < 0 { index.saturating_add(length).max(0) } else { index };
     // Without this, reversed positions before the start would both become 0, and select the first byte.
     let backwards = start < 0 && end < 0 && start > end;
-    let (first, last) = (from_end(start), from_end(end).min(length - 1));
+    let first = from_end(start);
+    let last = from_end(end).min(length - 1);
     if backwards || first > last {
         return 0..0;
     }

@@ -73,14 +73,17 @@ pub(crate) fn check(options: &FailoverOptions) -> Result<Judgement, Box<dyn Erro
     let setup = setup(options.program.as_deref(), 3, options.workers.into(), &directory);
     let (mut nodes, proxies) = start(setup, &passages)?;
     let mut judgement = Judgement::Kept;
-    let (mut gaps, mut leaderless, mut failures) = (Vec::new(), Vec::new(), Failures::default());
-    let (mut agreed, mut unknown) = (0, 0);
+    let mut gaps = Vec::new();
+    let mut leaderless = Vec::new();
+    let mut failures = Failures::default();
+    let mut agreed = 0;
+    let mut unknown = 0;
     for round in 0..options.losses {
         let loss = lose(&mut nodes, &passages, options, round)?;
         let judged = judge(&loss.told);
         judgement = judgement.max(judged.judgement);
-        let (gap_ms, leaderless_ms) =
-            (loss.told.longest_gap.as_millis(), loss.leaderless.map(|time| time.as_millis()));
+        let gap_ms = loss.told.longest_gap.as_millis();
+        let leaderless_ms = loss.leaderless.map(|time| time.as_millis());
         println!(
             "{}",
             json!({
@@ -94,7 +97,8 @@ pub(crate) fn check(options: &FailoverOptions) -> Result<Judgement, Box<dyn Erro
         failures.there += loss.failures.there;
         failures.elsewhere_at_quorum += loss.failures.elsewhere_at_quorum;
         failures.elsewhere_at_linearizable += loss.failures.elsewhere_at_linearizable;
-        (agreed, unknown) = (agreed + loss.told.agreed, unknown + loss.told.unknown);
+        agreed = agreed + loss.told.agreed;
+        unknown = unknown + loss.told.unknown;
         gaps.push(gap_ms);
         leaderless.extend(leaderless_ms);
     }
@@ -114,7 +118,8 @@ pub(crate) fn check(options: &FailoverOptions) -> Result<Judgement, Box<dyn Erro
 fn spread(values_ms: &[u128]) -> String {
     let spread = Spread::of(values_ms.iter().map(|&ms| ms as f64));
     let shown = |value: Option<f64>| value.map_or("none".to_owned(), |ms| format!("{ms:.0} ms"));
-    let (median, worst) = (shown(spread.map(|it| it.median)), shown(spread.map(|it| it.max)));
+    let median = shown(spread.map(|it| it.median));
+    let worst = shown(spread.map(|it| it.max));
     format!("median {median}, worst {worst} of {}", values_ms.len())
 }
 

@@ -64,8 +64,8 @@ pub(crate) fn check(options: &FaultsOptions) -> Result<Judgement, Box<dyn Error>
 fn run(options: &FaultsOptions, seed: u64, stop: &AtomicBool) -> Result<RunResult, Box<dyn Error>> {
     let directory = scratch(options.keep.as_deref(), seed);
     let passages = Arc::new(Passages::new(options.nodes.into()));
-    let (count, durability) =
-        (options.nodes.into(), Some(options.durability).filter(|it| *it != Durability::None));
+    let count = options.nodes.into();
+    let durability = Some(options.durability).filter(|it| *it != Durability::None);
     let disks = if durability.is_some() { mount_disks(count, &directory)? } else { Vec::new() };
     let setup = setup(options.program.as_deref(), count, options.workers.into(), &directory);
     let (mut nodes, proxies) = start(Setup { layout: options.layout, durability, ..setup }, &passages)?;
@@ -92,7 +92,8 @@ fn judged_load(
     faults: &mut FaultInjection<'_>,
     stop: &AtomicBool,
 ) -> Result<RunResult, Box<dyn Error>> {
-    let (mut long_read, mut figures) = (0, None);
+    let mut long_read = 0;
+    let mut figures = None;
     let (report, losses, ended) = if options.transactions {
         transactions::try_out(load)?;
         let (mut recording, losses, ended) = under_faults(faults, || transactions::run(load, stop));

@@ -241,7 +241,8 @@ impl<'l> Worker<'l> {
         if self.connection.is_none() {
             let address = self.load.targets[self.tried % self.load.targets.len()];
             self.tried += 1;
-            let (Login { user, password, tls }, usual) = (self.load.login.clone(), ClientOptions::default());
+            let Login { user, password, tls } = self.load.login.clone();
+            let usual = ClientOptions::default();
             let options = ClientOptions {
                 connect_timeout: PATIENCE,
                 read_timeout: Some(PATIENCE),
@@ -309,8 +310,11 @@ impl<'l> Worker<'l> {
     }
 
     fn read(&mut self, key: Key) -> bool {
-        let (mut seen, mut outlived, mut long) = (None, None, false);
-        let (bare, bytes_max) = (kind(key).is_bare(), self.load.options.value_max);
+        let mut seen = None;
+        let mut outlived = None;
+        let mut long = false;
+        let bare = kind(key).is_bare();
+        let bytes_max = self.load.options.value_max;
         let asked_at = SystemTime::now();
         let call = |client: &mut Client, name: &[u8]| client.get(name);
         let done = self.ask(key, kind(key).level(), Invocation::Read, call, |history, entry| match entry {
@@ -328,7 +332,8 @@ impl<'l> Worker<'l> {
             None => (Answer::Holds(history.list(&[])), None),
         });
         if let Some(at) = outlived {
-            let (name, ms) = (self.load.name(key), at.0);
+            let name = self.load.name(key);
+            let ms = at.0;
             self.told
                 .outlived
                 .push(format!("{name} was read though it expired at {ms} ms, longer ago than clocks differ"));
@@ -353,7 +358,8 @@ impl<'l> Worker<'l> {
     /// Stores a number that was never written; returns it.
     fn put_with(&mut self, key: Key, condition: Condition, expiry: ExpiryChange) -> u64 {
         self.next_value += STEP;
-        let (value, kind) = (self.next_value, kind(key));
+        let value = self.next_value;
+        let kind = kind(key);
         let (when, level) = match condition {
             Condition::VersionIs(version) => (
                 annulus_history::Precondition::VersionIs(VersionRank::of(version, false)),

@@ -104,7 +104,8 @@ impl Proxies {
         passages: &Arc<Passages>,
     ) -> io::Result<Self> {
         let ports = listeners.into_iter().enumerate().map(|(place, listener)| {
-            let (to, passages) = (nodes.peer_address(place), Arc::clone(passages));
+            let to = nodes.peer_address(place);
+            let passages = Arc::clone(passages);
             Proxy::start(listener, move |_, near| pass_on(near, to, place, &passages))
         });
         Ok(Self { passages: Arc::clone(passages), _ports: ports.collect::<Result<_, _>>()? })

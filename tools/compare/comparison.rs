@@ -213,7 +213,8 @@ impl Comparison {
     }
 
     fn measure_cell(&self, server: &Servers, row: usize, pipeline: u32, round: usize) -> Fallible<Phase> {
-        let (settings, Row { server: kind, protocol }) = (&self.settings, &self.rows[row]);
+        let settings = &self.settings;
+        let Row { server: kind, protocol } = &self.rows[row];
         let arguments = vec![
             format!("--keys={}", settings.keys),
             format!("--pipeline={pipeline}"),

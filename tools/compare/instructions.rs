@@ -83,8 +83,8 @@ struct Counts {
 }
 
 pub(crate) fn guard(options: &GuardOptions) -> Fallible<ExitCode> {
-    let (file, program) =
-        (options.file.display(), options.program.clone().unwrap_or_else(|| beside_us("annulus")));
+    let file = options.file.display();
+    let program = options.program.clone().unwrap_or_else(|| beside_us("annulus"));
     let program = std::path::absolute(program)?;
     let compiler = compiler(&program)?;
     if options.record {
@@ -117,8 +117,8 @@ pub(crate) fn guard(options: &GuardOptions) -> Fallible<ExitCode> {
 
 /// The table of changes, and whether a count has risen too much or was never recorded.
 fn judge(recorded: &BTreeMap<String, f64>, counted: &BTreeMap<String, f64>) -> (Table, bool) {
-    let (mut table, mut have_risen) =
-        (Table::new(["request", "recorded", "instructions", "change", "verdict"]), false);
+    let mut table = Table::new(["request", "recorded", "instructions", "change", "verdict"]);
+    let mut have_risen = false;
     for (name, &now) in counted {
         let then = recorded.get(name).copied().unwrap_or(f64::NAN);
         let (verdict, fails) = match now / then - 1.0 {
@@ -154,16 +154,18 @@ fn count(program: &Path) -> Fallible<BTreeMap<String, f64>> {
             .start()?;
     let patience = Duration::from_secs(60);
     servers.connect(0)?.call(&[USER.split(' ').collect::<Vec<_>>()])?;
-    let (mut counts, mut next_dump) = (BTreeMap::new(), 1);
+    let mut counts = BTreeMap::new();
+    let mut next_dump = 1;
     for (ending, user, database) in SESSIONS {
         let mut options = ClientOptions {
             connect_timeout: patience,
             read_timeout: Some(patience),
             ..ClientOptions::default()
         };
-        (options.user, options.password) = (user.into(), (user != "default").then(|| b"any".into()));
-        let (mut native, mut resp) =
-            (Client::connect_with(servers.address(0), options)?, servers.connect(0)?);
+        options.user = user.into();
+        options.password = (user != "default").then(|| b"any".into());
+        let mut native = Client::connect_with(servers.address(0), options)?;
+        let mut resp = servers.connect(0)?;
         let replies = resp.call(&[vec!["AUTH", user, "any"], vec!["SELECT", database]])?;
         if !replies.iter().all(|reply| matches!(reply, Reply::Text(_))) {
             return Err(format!("cannot use database {database} as the user {user}").into());
@@ -205,7 +207,9 @@ fn count(program: &Path) -> Fallible<BTreeMap<String, f64>> {
 fn call(client: &mut Client, commands: &[Vec<&str>]) -> Fallible<bool> {
     let mut pipeline = client.pipeline();
     for words in commands {
-        let (key, condition, expiry) = (words[1].as_bytes(), Condition::Always, ExpiryChange::Clear);
+        let key = words[1].as_bytes();
+        let condition = Condition::Always;
+        let expiry = ExpiryChange::Clear;
         let put = |value| Request::Put { key, value: str::as_bytes(value), condition, expiry };
         pipeline.push(words.get(2).copied().map_or(Request::Get { key }, put))?;
     }
@@ -230,8 +234,11 @@ fn batches(servers: &Servers, next: &mut u64) -> Vec<u64> {
 
 /// The instructions of the program itself in a dump, if a reply was sent in it.
 fn own_instructions(dump: &str) -> Option<u64> {
-    let (mut count, mut has_sent) = (0, false);
-    let (mut is_library, mut function, mut is_call) = (false, "", false);
+    let mut count = 0;
+    let mut has_sent = false;
+    let mut is_library = false;
+    let mut function = "";
+    let mut is_call = false;
     for line in dump.lines() {
         match line.split_once('=') {
             Some(("ob", object)) => {

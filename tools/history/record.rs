@@ -80,7 +80,8 @@ impl History {
         let operation = &mut operations[id.index];
         assert!(operation.outcome == ObservedOutcome::Pending, "{operation:?} is answered twice");
         assert!(operation.invoked_at <= returned_at, "{operation:?} is answered before it was asked");
-        (operation.outcome, operation.returned_at) = (outcome, returned_at);
+        operation.outcome = outcome;
+        operation.returned_at = returned_at;
     }
 
     /// The value for a number.

@@ -41,7 +41,8 @@ pub(crate) fn draw(key: &KeyHistory<'_>, places: &[usize]) -> String {
         let role = if places.contains(&place) { ' ' } else { '.' };
         let client = operation.client.0;
         let what = describe(operation, key.values);
-        let (from, to) = (operation.invoked_at, ending(operation));
+        let from = operation.invoked_at;
+        let to = ending(operation);
         let _ = writeln!(text, "{role} client {client:<4} {bar:<width$} {what}   [{from}, {to}]");
     }
     if shown.len() > places.len() {

@@ -26,7 +26,8 @@ impl Background {
     /// Starts a load with the arguments of [`measure`](super::measure).
     #[must_use]
     pub fn start(arguments: Vec<String>) -> Self {
-        let (stop, (sender, result)) = (Arc::new(Stop::default()), mpsc::sync_channel(1));
+        let stop = Arc::new(Stop::default());
+        let (sender, result) = mpsc::sync_channel(1);
         let shared = Arc::clone(&stop);
         let thread = thread::spawn(move || {
             let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();

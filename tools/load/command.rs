@@ -97,7 +97,8 @@ impl FromStr for Template {
             return Err(NoCommand::Empty);
         }
         let has = |is: fn(&Part) -> bool| commands.iter().flatten().flatten().any(is);
-        let (has_number, has_time) = (has(|it| matches!(it, Part::Number(..))), has(|it| *it == Part::Time));
+        let has_number = has(|it| matches!(it, Part::Number(..)));
+        let has_time = has(|it| *it == Part::Time);
         let has_places = has(|it| !matches!(it, Part::Text(_)));
         Ok(Self { text: text.to_owned(), name, weight, commands, has_number, has_time, has_places })
     }
@@ -153,7 +154,8 @@ pub fn words(mut line: &str) -> Vec<String> {
 
 /// Splits an argument at its placeholders. Braces around anything but a lowercase word are text, as in Lua or JSON.
 fn parts(mut word: &str) -> Result<Vec<Part>, NoCommand> {
-    let (mut parts, mut text) = (Vec::new(), String::new());
+    let mut parts = Vec::new();
+    let mut text = String::new();
     while let Some((before, inner)) = word.split_once('{') {
         text.push_str(before);
         let mut behind =
@@ -239,7 +241,8 @@ impl Template {
     ) {
         let Filling { key_bytes, value, time, seed } = *filling;
         // Each number is drawn twice: for the length of its argument, and for its digits.
-        let ([mut measured, mut written], mut digits) = ([seed; 2].map(Rng::with_seed), itoa::Buffer::new());
+        let [mut measured, mut written] = [seed; 2].map(Rng::with_seed);
+        let mut digits = itoa::Buffer::new();
         let mut length = |part: &Part| match part {
             Part::Text(text) => text.len(),
             Part::Key | Part::SameKey => key_bytes,
@@ -275,7 +278,8 @@ mod tests {
 
     /// The lines that `text` is sent as, with the keys 1, 2 and so on.
     fn sent(text: &str) -> String {
-        let (mut output, mut key) = (Vec::new(), b'0');
+        let mut output = Vec::new();
+        let mut key = b'0';
         let push_key = |is_another: bool, output: &mut Vec<u8>| {
             key += u8::from(is_another);
             output.push(key);

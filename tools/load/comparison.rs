@@ -47,7 +47,8 @@ pub(crate) fn compare(
     html: Option<&str>,
     force: bool,
 ) -> Result<(), Incomparable> {
-    let (mut names, mut results) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut results = Vec::new();
     for path in paths {
         let mut result = read(path)?;
         let b = result.against.take().map(|against| (format!("B of {path}"), *against.b));

@@ -62,7 +62,8 @@ impl Stamps {
         }
         let nanos = |rest: &str| u64::from_str_radix(rest.get(..DIGITS)?, 16).ok();
         for due in reply.text().split(&self.tag).skip(1).filter_map(nanos) {
-            let (due, mut tally) = (self.origin + Duration::from_nanos(due), locked(&self.tally));
+            let due = self.origin + Duration::from_nanos(due);
+            let mut tally = locked(&self.tally);
             tally.heard_at = now;
             if due >= tally.count_from {
                 tally.latency_ns.saturating_record((now - due).as_nanos() as u64);
@@ -88,7 +89,8 @@ impl Consumers {
         stamps: &Arc<Stamps>,
     ) -> io::Result<Self> {
         let subscribes = command.verb().is_some_and(|verb| verb.ends_with("subscribe"));
-        let (mut request, replies) = (Vec::new(), command.replies());
+        let mut request = Vec::new();
+        let replies = command.replies();
         command.encode(&Filling::default(), |_, _| {}, &mut request);
         let Settings { login, targets, database, .. } = settings;
         let copies = if subscribes { count as u64 } else { 1 };
@@ -104,7 +106,8 @@ impl Consumers {
             }
             connection.stream().set_read_timeout(None)?;
             all.sockets.push(connection.stream().try_clone()?);
-            let (stamps, again) = (Arc::clone(stamps), if subscribes { Vec::new() } else { request.clone() });
+            let stamps = Arc::clone(stamps);
+            let again = if subscribes { Vec::new() } else { request.clone() };
             thread::Builder::new().name("consumer".into()).spawn(move || {
                 let consume = || {
                     (0..replies)
@@ -121,7 +124,8 @@ impl Consumers {
     /// Begins a stage whose measurement starts at `count_from`.
     pub(crate) fn begin(&self, count_from: Instant) {
         let mut tally = locked(&self.stamps.tally);
-        (tally.count_from, tally.produced) = (count_from, 0);
+        tally.count_from = count_from;
+        tally.produced = 0;
         tally.latency_ns.reset();
     }
 
@@ -131,7 +135,8 @@ impl Consumers {
         loop {
             let mut tally = locked(&self.stamps.tally);
             tally.failure.take().map_or(Ok(()), Err)?;
-            let (produced, received) = (tally.produced, tally.latency_ns.len());
+            let produced = tally.produced;
+            let received = tally.latency_ns.len();
             if received >= produced * self.copies || tally.heard_at.max(ended_at).elapsed() >= patience {
                 return Ok(Delivery { produced, received, latency_us: latency_us(&tally.latency_ns) });
             }

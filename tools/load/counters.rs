@@ -62,7 +62,10 @@ impl Replies {
 
     fn clear(&mut self) {
         if self.count() + self.unanswered > 0 {
-            (self.outcomes, self.overdue, self.unanswered, self.error_latency_ns) = ([0; 4], 0.0, 0, None);
+            self.outcomes = [0; 4];
+            self.overdue = 0.0;
+            self.unanswered = 0;
+            self.error_latency_ns = None;
             self.latency_ns.reset();
         }
     }
@@ -239,8 +242,13 @@ impl Counters {
         if let Some(service_ns) = &mut self.service_ns {
             service_ns.reset();
         }
-        (self.due, self.sent_late, self.late_max, self.reads) = (0, 0, Duration::ZERO, 0);
-        (self.unsent, self.first_error, self.unread) = (None, None, Duration::ZERO);
+        self.due = 0;
+        self.sent_late = 0;
+        self.late_max = Duration::ZERO;
+        self.reads = 0;
+        self.unsent = None;
+        self.first_error = None;
+        self.unread = Duration::ZERO;
     }
 
     /// The sum of all replies.
@@ -292,7 +300,8 @@ pub(crate) fn percentiles_us(histogram: &Histogram<u64>) -> Vec<(f64, f64)> {
         return Vec::new();
     }
     let mut curve = Vec::new();
-    let (mut rest, least) = (1.0_f64, 1.0 / histogram.len() as f64);
+    let mut rest = 1.0_f64;
+    let least = 1.0 / histogram.len() as f64;
     while rest >= least {
         let quantile = 1.0 - rest;
         curve.push((quantile, histogram.value_at_quantile(quantile) as f64 / 1e3));
@@ -325,7 +334,8 @@ mod tests {
     #[test]
     fn targets_and_operations_are_told_apart_and_summed() {
         let shape = Shape { targets: 2, operations: 3, open: true };
-        let (mut one, mut other) = (Counters::new(shape), Counters::new(shape));
+        let mut one = Counters::new(shape);
+        let mut other = Counters::new(shape);
         let due = Instant::now();
         let at = |us| due + Duration::from_micros(us);
         let times = Times { due, sent: at(1) };

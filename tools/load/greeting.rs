@@ -70,14 +70,16 @@ pub(crate) fn connect<D: Dialect>(
     stream: Stream,
     follower: Option<&Arc<Follower>>,
 ) -> Result<Connection<D>, Unwelcome> {
-    let (login, name) = (&settings.login, || settings.targets[target].name.clone());
+    let login = &settings.login;
+    let name = || settings.targets[target].name.clone();
     let unreachable = |source| Unwelcome::Unreachable { target: name(), source };
     let mut socket =
         BlockingSocket::open(address, CONNECT_TIMEOUT, login.tls.as_ref()).map_err(unreachable)?;
     let mut greeting = Vec::new();
     let expected = dialect.greet(login.password.as_deref(), &mut greeting);
     socket.write_all(&greeting).map_err(unreachable)?;
-    let (mut received, mut received_bytes) = (Vec::new(), 0);
+    let mut received = Vec::new();
+    let mut received_bytes = 0;
     for _ in 0..expected {
         let (outcome, taken) = loop {
             match dialect.reply(&received) {

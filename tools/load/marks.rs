@@ -63,7 +63,8 @@ pub(crate) fn marks(result: &Report) -> Vec<String> {
         let is_judged = objectives.is_some_and(|objectives| !objectives.latencies.is_empty());
         if phase.is_late() && !is_judged && result.search.is_none() {
             let share = 100.0 * open.late_share();
-            let (discredited, advice) = (discredited(phase), "give it cores of its own with --pin");
+            let discredited = discredited(phase);
+            let advice = "give it cores of its own with --pin";
             marks.push(format!(
                 "the generator sent {share:.1}% of what was due late, which discredits {discredited}: {advice}"
             ));

@@ -96,8 +96,10 @@ impl Objective {
         };
         let latencies: Vec<LatencyObjective> = self.bounds().map(latency).collect();
         let errors = self.errors.map(|limit| {
-            let (errors, allowed) = (phase.errors + phase.unanswered, limit.among(requests));
-            let (met, first) = (requests > 0 && errors <= allowed, first_error.map(String::from));
+            let errors = phase.errors + phase.unanswered;
+            let allowed = limit.among(requests);
+            let met = requests > 0 && errors <= allowed;
+            let first = first_error.map(String::from);
             ErrorObjective { limit: limit.to_string(), allowed, errors, met, first }
         });
         let met = latencies.iter().all(|one| one.met) && errors.as_ref().is_none_or(|errors| errors.met);
@@ -133,7 +135,8 @@ mod tests {
 
     #[test]
     fn a_step_is_lost_by_its_quantiles_or_its_errors() {
-        let (p99, p99_9) = (Some(Duration::from_micros(100)), Some(Duration::from_millis(1)));
+        let p99 = Some(Duration::from_micros(100));
+        let p99_9 = Some(Duration::from_millis(1));
         let objective = Objective { latencies: [None, None, p99, p99_9, None], errors: "1%".parse().ok() };
         let mut latency_ns = Histogram::<u64>::new_with_bounds(1, 60_000_000_000, 3).unwrap();
         latency_ns.record_n(50_000, 990).unwrap();

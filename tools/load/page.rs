@@ -117,7 +117,9 @@ mod tests {
     fn no_percentile_is_shown_without_enough_samples() {
         let mut result = example();
         let latency = &mut result.measured.as_mut().unwrap().latency_us;
-        (latency.p99, latency.p99_9, latency.p99_99) = (111_000.0, 222_000.0, 3_330_000.0);
+        latency.p99 = 111_000.0;
+        latency.p99_9 = 222_000.0;
+        latency.p99_99 = 3_330_000.0;
         for (samples, shown) in [(99, 0), (100, 1), (999, 1), (1000, 2), (9999, 2), (10_000, 3)] {
             result.measured.as_mut().unwrap().latency_us.samples = Some(samples);
             for written in [page(&[Side::of(&result)], None), sections::text(&result)] {

@@ -77,7 +77,8 @@ pub(crate) struct Requests<'a> {
 impl<'a> Requests<'a> {
     /// Requests of `mix`, which may differ from that in the settings.
     pub(crate) fn new(settings: &'a Settings, mix: &'a Mix, shared: &'a Shared) -> Self {
-        let (keys, counters) = (settings.key_text.clone(), settings.counter_text.clone());
+        let keys = settings.key_text.clone();
+        let counters = settings.counter_text.clone();
         Self { settings, mix, shared, keys, counters, scratch: Vec::new(), plan: Plan::Drain }
     }
 
@@ -212,7 +213,8 @@ impl<'a> Requests<'a> {
         under_way: UnderWay,
     ) {
         let Settings { values, distribution, load, .. } = self.settings;
-        let (keys, inserts) = (&mut self.keys, &self.shared.inserts);
+        let keys = &mut self.keys;
+        let inserts = &self.shared.inserts;
         let Connection { stream, output, dialect, .. } = connection;
         let value = values.draw(&mut stream.rng);
         let seed = if commands.has_number { stream.rng.u64(..) } else { 0 };
@@ -220,7 +222,8 @@ impl<'a> Requests<'a> {
             let Times { due, sent } = under_way.times;
             self.shared.stamps.make(if due == sent { Instant::now() } else { due }, &mut self.scratch);
         }
-        let (mut index, mut is_used) = (under_way.index, false);
+        let mut index = under_way.index;
+        let mut is_used = false;
         let push_key = |is_another: bool, output: &mut Vec<u8>| {
             if std::mem::replace(&mut is_used, true) && is_another {
                 index = stream.next_index(distribution, inserts.answered());

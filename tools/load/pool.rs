@@ -223,7 +223,8 @@ impl<'a, D: Dialect> Maker<'a, '_, D> {
         let mut connection =
             connect(self.settings, target, targets[target].address, self.dialect.clone(), stream, follower)?;
         // The connection's part of the keys, among all connections to the same server.
-        let (place, places) = (number / targets.len(), (load.connections - target).div_ceil(targets.len()));
+        let place = number / targets.len();
+        let places = (load.connections - target).div_ceil(targets.len());
         let part = |place: usize| (u128::from(load.keys) * place as u128 / places as u128) as u64;
         if self.settings.replay.is_none() {
             connection.to_preload = part(place)..part(place + 1);
@@ -296,7 +297,8 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         // Read before the first request, and again after the warm-up.
         let start = Moment::now(&self.settings.server_pids)?;
         let begin = Instant::now() + if shape.open { LEAD } else { Duration::ZERO };
-        let (enough, spares) = (AtomicBool::new(false), Mutex::default());
+        let enough = AtomicBool::new(false);
+        let spares = Mutex::default();
         let interval = usual_interval(stage_plan.length.unwrap_or_default());
         let count_from = begin + stage_plan.warm_up;
         let served = Served::from(count_from);
@@ -355,7 +357,8 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         collected: &mut Collected,
         watch: &mut Watch<'_>,
     ) {
-        let (settings, stop) = (self.settings, self.stop);
+        let settings = self.settings;
+        let stop = self.stop;
         let seed = settings.load.seed.wrapping_add(self.open_loops << 32);
         self.open_loops += u64::from(stage_plan.rate.is_some());
         let live: usize = self.workers.iter().map(|worker| worker.live).sum();
@@ -378,7 +381,8 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
                     let lane = Lane { share, turn: number, seed: seed.wrapping_add(number as u64) };
                     Schedule::new(rates, settings.arrivals, lane, begin..stage.count_from)
                 });
-                let (tell, core) = (tell.clone(), core(&settings.pins, number));
+                let tell = tell.clone();
+                let core = core(&settings.pins, number);
                 scope.spawn(move || {
                     pin(core);
                     worker.run(stage, schedule, &tell);
@@ -388,7 +392,8 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             }
             let (tell_probe, heard_probe) = mpsc::channel();
             if let Some((probe, rate)) = self.probe.as_mut().zip(probe_rate) {
-                let (alone, begin) = (Lane { share: 1.0, turn: 0, seed }, begin.max(Instant::now()));
+                let alone = Lane { share: 1.0, turn: 0, seed };
+                let begin = begin.max(Instant::now());
                 let schedule = Schedule::new(Rates::steady(rate), Arrivals::Fixed, alone, begin..begin);
                 let stage = &probed;
                 let tell = tell_probe.clone();
@@ -436,7 +441,8 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             self.settings.reply_timeout
         };
         let consumers = self.consumers.as_ref().filter(|_| stage_plan.plan != Plan::Preload);
-        let (sum, delivery) = (timeline.sum, consumers.map(|consumers| consumers.end(patience)).transpose());
+        let sum = timeline.sum;
+        let delivery = consumers.map(|consumers| consumers.end(patience)).transpose();
         let phase = start.filter(|_| ended_at > count_from).map(|start| {
             let ends =
                 Ends { start: &start, end: &end, count_from, duration: ended_at - count_from, drained_at };
@@ -470,7 +476,8 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         if self.workers.iter().all(|worker| worker.live == 0)
             && let Some(last) = self.losses.last()
         {
-            let (target, reason) = (name(last.target), last.reason.to_string());
+            let target = name(last.target);
+            let reason = last.reason.to_string();
             return Err(Failure::NoneLeft { target, reason, answered });
         }
         match failed {

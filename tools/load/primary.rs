@@ -40,7 +40,8 @@ impl PrimaryFinder {
 
     /// The primary that the first node names, and the addresses of all nodes.
     fn ask(&self) -> Result<(Target, Vec<Address>), String> {
-        let (Login { user, password, tls }, mut why) = (self.login.clone(), String::new());
+        let Login { user, password, tls } = self.login.clone();
+        let mut why = String::new();
         let options =
             ClientOptions { user: user.unwrap_or_default(), password, tls, ..ClientOptions::default() };
         for node in &self.nodes {

@@ -17,7 +17,8 @@ pub(crate) fn connect<'a>(
     stop: &'a Stop,
 ) -> Result<Box<dyn Pool + 'a>, Failure> {
     can_pin(&settings.pins)?;
-    let (level, user) = (settings.level, settings.login.user.as_deref());
+    let level = settings.level;
+    let user = settings.login.user.as_deref();
     Ok(match settings.protocol {
         Protocol::Resp => {
             let resp = Resp::new(level, settings.load.wait)

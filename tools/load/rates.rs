@@ -52,7 +52,8 @@ impl FromStr for Burst {
         const FORM: &str = "expected a rate, a length and a period, as in '100k for 200ms every 5s'";
         let (rate, rest) = text.split_once(" for ").ok_or(FORM)?;
         let (length, period) = rest.split_once(" every ").ok_or(FORM)?;
-        let (length, period) = (quantities::duration(length)?, quantities::duration(period)?);
+        let length = quantities::duration(length)?;
+        let period = quantities::duration(period)?;
         if length < LENGTH_MIN || period < length + LENGTH_MIN {
             return Err("a burst and the pause before it last at least 1ms each");
         }
@@ -106,7 +107,8 @@ impl Display for Rates {
             }
         }
         let Some(Burst { rate, length, period }) = self.burst else { return Ok(()) };
-        let (length, period) = (format_duration(length), format_duration(period));
+        let length = format_duration(length);
+        let period = format_duration(period);
         write!(formatter, ", with bursts of {rate} for {length} every {period}")
     }
 }
@@ -142,7 +144,8 @@ impl Rates {
 
     /// The mean rate of a measurement of this `length`.
     pub(crate) fn mean(&self, length: Duration) -> f64 {
-        let (mut at, mut requests) = (Duration::ZERO, 0.0);
+        let mut at = Duration::ZERO;
+        let mut requests = 0.0;
         while at < length {
             let stretch = self.stretch_from(at);
             let part = stretch.length.map_or(length - at, |own| own.min(length - at));

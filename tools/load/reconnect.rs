@@ -68,8 +68,8 @@ impl<D: Dialect> Reconnector<D> {
             let primary = finder.and_then(PrimaryFinder::find);
             for missing in std::mem::take(&mut self.waiting) {
                 let Missing { worker, number, target, ref stream, .. } = missing;
-                let (address, follower) =
-                    (primary.unwrap_or(settings.targets[target].address), explainer.of(target));
+                let address = primary.unwrap_or(settings.targets[target].address);
+                let follower = explainer.of(target);
                 let open =
                     || connect(settings, target, address, self.dialect.clone(), stream.clone(), follower);
                 let made = match follower {

@@ -131,7 +131,8 @@ impl Run<'_, '_> {
             search.tell(verdict == Verdict::Met);
             report.found_per_second = search.found();
             if verdict == Verdict::Met {
-                (self.report.measured, self.report.objectives) = (staged.phase, objectives);
+                self.report.measured = staged.phase;
+                self.report.objectives = objectives;
             }
         }
         self.report.search = Some(report);

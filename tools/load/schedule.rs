@@ -69,9 +69,12 @@ pub(crate) struct Schedule {
 impl Schedule {
     /// A schedule whose measurement begins at the end of `warm_up`.
     pub(crate) fn new(rates: Rates, arrivals: Arrivals, lane: Lane, warm_up: Range<Instant>) -> Self {
-        let (begin, origin) = (warm_up.start.min(warm_up.end), warm_up.end);
+        let begin = warm_up.start.min(warm_up.end);
+        let origin = warm_up.end;
         let stretch = Stretch { from: rates.first(), to: rates.first(), length: Some(origin - begin) };
-        let (random, step, position) = (Rng::with_seed(lane.seed), 1.0 / lane.share, lane.turn as f64);
+        let random = Rng::with_seed(lane.seed);
+        let step = 1.0 / lane.share;
+        let position = lane.turn as f64;
         let mut schedule =
             Self { rates, arrivals, random, step, origin, stretch, begin, position, due: begin };
         schedule.locate();
@@ -148,7 +151,8 @@ mod tests {
         for turn in 0..threads {
             let lane = Lane { share: 1.0 / threads as f64, turn, seed: 0 };
             let mut schedule = Schedule::new(rates.clone(), Arrivals::Fixed, lane, begin..at(1));
-            let (owed, mut sent) = (schedule.owed(at(5)), 0);
+            let owed = schedule.owed(at(5));
+            let mut sent = 0;
             while schedule.due() < at(5) {
                 counts[(schedule.due() - begin).as_secs() as usize] += 1;
                 sent += 1;

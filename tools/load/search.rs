@@ -39,7 +39,8 @@ impl Search {
         let Some(rate) = self.next else { return };
         if self.confirming {
             // Met after all: the earlier failure was due to chance, and the range above is open again.
-            (self.confirming, self.missed) = (false, None);
+            self.confirming = false;
+            self.missed = None;
             if !is_met {
                 self.next = None;
                 return;

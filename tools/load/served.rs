@@ -121,7 +121,8 @@ mod tests {
         assert_eq!(outages(&phase), [(100.0, 400.0)]);
         phase.series[8].errors = 1;
         assert_eq!(outages(&phase), [(100.0, 400.0), (700.0, 300.0)]);
-        (phase.open_loop, phase.series) = (None, Vec::new());
+        phase.open_loop = None;
+        phase.series = Vec::new();
         assert_eq!(outages(&phase).len(), 2, "a closed loop always waits");
         phase.percentiles_us[0].1 = 70_000.0;
         assert_eq!(outages(&phase), [(100.0, 400.0)]);

@@ -156,7 +156,8 @@ impl RunOptions {
     fn check_together(&self, servers: &ServerOptions) -> Result<(), Refused> {
         let Self { sending, work, .. } = self;
         let speaks_resp = servers.protocol == Protocol::Resp;
-        let (is_replay, length) = (self.replay.replay.is_some(), &self.length);
+        let is_replay = self.replay.replay.is_some();
+        let length = &self.length;
         let preloads = work.preload || work.preload_only;
         // A file that is missing gets its own error.
         let is_stream = |path: &String| path == "-" || fs::metadata(path).is_ok_and(|file| !file.is_file());
@@ -326,7 +327,9 @@ impl RunOptions {
         let Pace { duration, until, mean, rates } = self.pace()?;
         let replay = self.recording()?;
         let Work { mix, mix_text, shape, lengths, key_text, counter_text } = work.meant(replay.as_ref())?;
-        let (find_max, start_rate, precision) = (search.find_max, search.start_rate, search.precision);
+        let find_max = search.find_max;
+        let start_rate = search.start_rate;
+        let precision = search.precision;
         let load = LoadSettings {
             target: targets.iter().map(|target| &*target.name).collect::<Vec<_>>().join(","),
             connections: self.connections(targets.len(), replay.as_ref(), shards.is_some())?,
@@ -399,14 +402,17 @@ impl ServerOptions {
         if login.password.is_some() && self.protocol == Protocol::Memcached {
             return Err(Refused::Combination("--password-file: memcached's text protocol has no password"));
         }
-        let (mut primary, mut shards) = (None, None);
+        let mut primary = None;
+        let mut shards = None;
         if self.cluster {
             let (slots, primaries) = Shards::ask(&targets[0], &login).map_err(Refused::Targets)?;
-            (shards, targets) = (Some(slots), primaries);
+            shards = Some(slots);
+            targets = primaries;
         } else if self.primary || self.sentinel.is_some() {
             let (finder, found) =
                 PrimaryFinder::start(&targets, &login, self.sentinel.clone()).map_err(Refused::Targets)?;
-            (primary, targets) = (Some(finder), vec![found]);
+            primary = Some(finder);
+            targets = vec![found];
         }
         Ok(Resolved { targets, primary, shards, login })
     }

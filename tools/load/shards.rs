@@ -29,8 +29,8 @@ impl Shards {
             Reply::Error(error) => return Err(failed(&error.escape_debug())),
             _ => return Err(failed(&"it knows no slots")),
         };
-        let (mut shards, mut targets) =
-            (Self { names: Vec::new(), owners: vec![0; SLOTS as usize] }, Vec::new());
+        let mut shards = Self { names: Vec::new(), owners: vec![0; SLOTS as usize] };
+        let mut targets = Vec::new();
         for range in &ranges {
             let added = shards.add(range, node, &mut targets);
             added.ok_or_else(|| {
@@ -43,7 +43,8 @@ impl Shards {
     fn add(&mut self, range: &Reply, asked: &Target, targets: &mut Vec<Target>) -> Option<()> {
         let Reply::Array(range) = range else { return None };
         let [first, last, Reply::Array(primary), ..] = &range[..] else { return None };
-        let (host, port) = (primary.first()?.text(), primary.get(1)?.text().parse::<u16>().ok()?);
+        let host = primary.first()?.text();
+        let port = primary.get(1)?.text().parse::<u16>().ok()?;
         let name = format!("{host}:{port}");
         if !self.names.contains(&name) {
             let address = match asked.address {

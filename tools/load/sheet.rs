@@ -101,7 +101,8 @@ impl Sheet {
     pub(crate) fn figure(&mut self, title: &str, note: &str, draw: impl FnOnce() -> Option<String>) {
         let Some(plot) = self.is_page.then(draw).flatten() else { return };
         self.begin(Block::Figures);
-        let (title, note) = (escaped(title), escaped(note));
+        let title = escaped(title);
+        let note = escaped(note);
         let _ = write!(self.text, "<figure><h3>{title}</h3>{plot}<p class=note>{note}</p></figure>");
     }
 

@@ -130,7 +130,8 @@ pub(crate) fn percentile_us(mut latencies_ns: Vec<(u64, u64)>, quantile: f64) ->
 
 /// The numbers of latencies by the upper ends of their bands.
 fn bands(latency_ns: &Histogram<u64>) -> BTreeMap<u64, u64> {
-    let (mut bands, mut up_to_ns) = (BTreeMap::new(), 0);
+    let mut bands = BTreeMap::new();
+    let mut up_to_ns = 0;
     for recorded in latency_ns.iter_recorded() {
         let nanos = recorded.value_iterated_to().max(1);
         if nanos > up_to_ns {

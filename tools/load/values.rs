@@ -35,7 +35,8 @@ impl FromStr for Lengths {
 
     fn from_str(text: &str) -> Result<Self, NoLengths> {
         if let Some((least, most)) = text.split_once("..") {
-            let (least, most) = (bytes(least)?, bytes(most)?);
+            let least = bytes(least)?;
+            let most = bytes(most)?;
             return if least <= most { Ok(Self::Uniform(least, most)) } else { Err(NoLengths) };
         }
         if !text.contains(':') {

@@ -131,7 +131,8 @@ impl<'w> Watch<'w> {
     ) {
         let end = stage.count_from + stage.interval * (number + 1);
         let end = ended_at.map_or(end, |ended_at| ended_at.clamp(self.seen_until, end));
-        let (length, all) = (end - self.seen_until, counters.all());
+        let length = end - self.seen_until;
+        let all = counters.all();
         let due_per_second = stage.shape.open.then(|| counters.due as f64 / length.as_secs_f64().max(1e-9));
         let spent_ns =
             servers.as_ref().zip(self.servers.as_ref()).and_then(|(now, then)| now.server_nanos_since(then));
@@ -148,7 +149,8 @@ impl<'w> Watch<'w> {
         {
             self.series.push(slice);
         }
-        (self.seen_until, self.servers) = (end, servers);
+        self.seen_until = end;
+        self.servers = servers;
     }
 
     /// Names the next stage in the live line.

@@ -175,10 +175,14 @@ impl<'a, D: Dialect> Worker<'a, D> {
         self.counters = Counters::new(stage.shape);
         self.measurement = Measurement::new(stage.count_from, stage.shape.open);
         self.measurement.windows = stage.windows.cloned();
-        (self.counting, self.interval, self.cut_at) = (false, 0, Some(stage.count_from));
-        let (mut driven, mut until) = (self.drive(stage, tell), stage.until);
+        self.counting = false;
+        self.interval = 0;
+        self.cut_at = Some(stage.count_from);
+        let mut driven = self.drive(stage, tell);
+        let mut until = stage.until;
         if driven.is_ok() && self.outstanding > 0 && !stage.overrun.is_zero() {
-            (driven, until) = (self.overrun(stage, tell), None);
+            driven = self.overrun(stage, tell);
+            until = None;
         }
         let now = Instant::now();
         let at = until.map_or(now, |until| until.min(now));
@@ -227,7 +231,8 @@ impl<'a, D: Dialect> Worker<'a, D> {
         if self.outstanding == 0 || self.abort.load(Ordering::Relaxed) {
             return Ok(());
         }
-        (self.requests.plan, self.cut_at) = (Plan::Drain, None);
+        self.requests.plan = Plan::Drain;
+        self.cut_at = None;
         self.drive(&Stage { until: None, enough: &AtomicBool::new(false), ..*stage }, tell)
     }
 
@@ -353,7 +358,8 @@ impl<'a, D: Dialect> Worker<'a, D> {
                 counters,
             });
         }
-        (self.counting, self.interval) = (true, number);
+        self.counting = true;
+        self.interval = number;
         self.cut_at = Some(stage.count_from + stage.interval * (number + 1));
     }
 
@@ -361,7 +367,8 @@ impl<'a, D: Dialect> Worker<'a, D> {
     fn tend(&mut self, number: usize, outcome: Result<(), Broken>) -> Result<(), Failed> {
         let Err(reason) = outcome else { return Ok(()) };
         let mut connection = self.connections[number].take().expect("a connection breaks once");
-        let (target, reason) = (connection.target, connection.explained(reason));
+        let target = connection.target;
+        let reason = connection.explained(reason);
         self.live -= 1;
         self.outstanding -= connection.outstanding;
         connection.lost().for_each(|lost| self.requests.settle(lost));
@@ -441,7 +448,8 @@ impl<'a, D: Dialect> Worker<'a, D> {
     /// Processes the replies that were read from a connection, and prepares the requests that follow.
     fn take_replies(&mut self, number: usize, served: &Served) -> Result<(), Broken> {
         let now = Instant::now();
-        let (mut succeeded, mut counted) = (false, 0);
+        let mut succeeded = false;
+        let mut counted = 0;
         let Some(connection) = &mut self.connections[number] else { return Ok(()) };
         let outstanding = connection.outstanding;
         let mut rest = self.buffer.filled();
@@ -522,7 +530,8 @@ impl<'a, D: Dialect> Worker<'a, D> {
             self.connection_limits.requests_max.is_some_and(|most| connection.given() >= most as usize);
         if is_spent && self.requests.more() {
             if let Some(connection) = self.connections[number].take_if(|it| it.outstanding == 0) {
-                (self.live, self.renewing) = (self.live - 1, self.renewing + 1);
+                self.live = self.live - 1;
+                self.renewing = self.renewing + 1;
                 self.replace(number, connection);
             }
         } else if self.schedule.is_none() && self.sharded.is_none() {

@@ -165,7 +165,8 @@ impl Setup {
             delays.push(delay);
         }
         let targets = addresses.chunks_exact(3).map(|three| three[if self.tls { 2 } else { 0 }]).collect();
-        let (program, workers) = (self.program.clone(), self.workers);
+        let program = self.program.clone();
+        let workers = self.workers;
         let plan = Plan {
             program,
             places: places.clone(),

@@ -45,7 +45,8 @@ fn words(line: &str, paths: &[&dyn AsRef<OsStr>]) -> Vec<OsString> {
 impl Servers {
     /// The arguments of a server, with the options of its setup.
     pub(super) fn arguments(&self, node: usize) -> Vec<OsString> {
-        let (address, directory) = (self.address(node), self.data_directory(node));
+        let address = self.address(node);
+        let directory = self.data_directory(node);
         let socket = self.socket(node);
         let mut arguments = match self.setup.software {
             Software::Annulus => self.annulus_arguments(node),
@@ -58,7 +59,8 @@ impl Servers {
                 words("-t 1 -m 8192 -s {} -u root", &[socket])
             }
             Software::Memcached => {
-                let (threads, port) = (self.setup.workers, address.port());
+                let threads = self.setup.workers;
+                let port = address.port();
                 words(&format!("-t {threads} -m 8192 -U 0 -l 127.0.0.1 -p {port} -u root"), &[])
             }
             Software::Other => Vec::new(),
@@ -67,7 +69,8 @@ impl Servers {
             arguments.extend(words("--unixsocket {}", &[socket]));
         }
         let socket = socket.unwrap_or_else(|| directory.join("socket")).display().to_string();
-        let (port, directory) = (address.port().to_string(), directory.display().to_string());
+        let port = address.port().to_string();
+        let directory = directory.display().to_string();
         let filled = |option: &String| {
             option
                 .replace("{port}", &port)
@@ -80,7 +83,9 @@ impl Servers {
     }
 
     fn annulus_arguments(&self, node: usize) -> Vec<OsString> {
-        let (address, workers, durability) = (self.address(node), self.setup.workers, self.setup.durability);
+        let address = self.address(node);
+        let workers = self.setup.workers;
+        let durability = self.setup.durability;
         let mut arguments = match self.count() {
             1 => words(&format!("node --listen {address} --workers {workers}"), &[]),
             _ => self.command(node).get_args().map(OsStr::to_owned).collect(),
@@ -107,7 +112,8 @@ impl Servers {
             Durability::Interval => "yes --appendfsync everysec --auto-aof-rewrite-percentage 0",
             Durability::Always => "yes --appendfsync always --auto-aof-rewrite-percentage 0",
         };
-        let (port, threads) = (self.address(node).port(), self.setup.workers);
+        let port = self.address(node).port();
+        let threads = self.setup.workers;
         let line = format!("--bind 127.0.0.1 --port {port} --io-threads {threads} --appendonly {log}");
         let mut arguments = words(&line, &[]);
         arguments.extend(words(
@@ -130,7 +136,9 @@ impl Servers {
     fn etcd_arguments(&self, node: usize) -> Vec<OsString> {
         let member = |node: usize| format!("{}=http://{}", self.name(node), self.places[node].peers);
         let members = (0..self.count()).map(member).collect::<Vec<_>>().join(",");
-        let (name, clients, peers) = (self.name(node), self.address(node), self.places[node].peers);
+        let name = self.name(node);
+        let clients = self.address(node);
+        let peers = self.places[node].peers;
         let line = format!(
             "--name {name} --data-dir {{}} --initial-cluster {members} --listen-client-urls http://{clients} \
              --advertise-client-urls http://{clients} --listen-peer-urls http://{peers} \

@@ -73,7 +73,9 @@ fn the_page_of_a_machine_has_a_node_and_a_mirror_without_any_peer() {
 fn the_reads_of_a_cache_are_counted_as_hits_or_misses() {
     let findings = findings("cache --scale 0.01 --only moves");
     let figure = |row: usize| findings["rows"][row]["servers"][0]["rounds"][0].as_f64().unwrap();
-    let (hits, misses, kept) = (figure(0), figure(1), figure(2));
+    let hits = figure(0);
+    let misses = figure(1);
+    let kept = figure(2);
     // At this scale nothing is evicted, so each key is missed once. Most of that is in the first half of 16,106 reads.
     assert!((hits + misses - 100.0).abs() < 1e-9 && (20.0..80.0).contains(&hits), "{findings:#}");
     assert!((kept / 4.0..kept / 2.0).contains(&(misses * 80.53)), "{findings:#}");
@@ -82,7 +84,8 @@ fn the_reads_of_a_cache_are_counted_as_hits_or_misses() {
 #[test]
 fn the_sweep_has_a_row_that_does_work_for_every_command_or_a_reason() {
     let findings = findings("sweep --scale 0.01 --shapes 1x1,1x100");
-    let (rows, notes) = (findings["rows"].as_array().unwrap(), findings["notes"].to_string());
+    let rows = findings["rows"].as_array().unwrap();
+    let notes = findings["notes"].to_string();
     let node = Setup::annulus(program("annulus"), 1).start().unwrap();
     let [Reply::Array(names)] = &node.connect(0).unwrap().call(&[vec!["COMMAND", "LIST"]]).unwrap()[..]
     else {

@@ -18,7 +18,8 @@ fn a_cluster_with_tls_serves_a_load_and_leaves_nothing_behind() {
     assert!(cluster.cpu_ns_since(&before).unwrap() > 0);
     assert_eq!(cluster.ask(2, &["EXISTS", "key:000000000019"]).unwrap(), "1");
 
-    let (directory, pids) = (cluster.directory().to_owned(), cluster.pids());
+    let directory = cluster.directory().to_owned();
+    let pids = cluster.pids();
     assert_eq!(pids.len(), 3);
     drop(cluster);
     assert!(!directory.exists());

@@ -67,7 +67,8 @@ impl Progress {
             let line = if self.is_terminal { format!("{ERASE}{line}") } else { line + "\n" };
             // The work goes on although its progress cannot be shown.
             let _ = io::stderr().write_all(line.as_bytes());
-            (self.shown_at, self.has_line) = (now(), self.is_terminal);
+            self.shown_at = now();
+            self.has_line = self.is_terminal;
             self.interval =
                 Some(if self.is_terminal { interval } else { LOG_INTERVAL_MAX.min(interval * 2) });
         }

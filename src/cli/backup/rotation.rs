@@ -61,7 +61,8 @@ pub(super) fn remove_old(new: &Path, keep: NonZeroUsize, allows_smaller: bool) -
     let backups = backups_in(directory_of(new)).map_err(|error| remain(&error))?;
     let surplus: Vec<_> =
         backups.iter().filter(|path| path.file_name() != new.file_name()).skip(keep.get() - 1).collect();
-    let (mut present, mut reasons) = (Worth::default(), Vec::new());
+    let mut present = Worth::default();
+    let mut reasons = Vec::new();
     if !surplus.is_empty() {
         present.add(new).map_err(|error| remain(&error))?;
     }

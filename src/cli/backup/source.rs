@@ -70,7 +70,8 @@ impl Chosen {
     fn apply(self, found: FileEntry) -> FileEntry {
         let FileEntry::Key(saved) = found else { return found };
         let (database, name) = Space::of(&saved.key);
-        let (database, name) = (database.number().into(), name.to_vec());
+        let database = database.number().into();
+        let name = name.to_vec();
         if database == self.from {
             SavedKey { key: name, ..saved }.moved(database, self.into)
         } else {
@@ -147,7 +148,8 @@ pub(crate) fn each_cell<E>(
     store: &Store,
     mut visit: impl FnMut(&[u8], Cell<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
-    let (mut from, mut failed) = (Some(Token(0)), None);
+    let mut from = Some(Token(0));
+    let mut failed = None;
     while let Some(token) = from.filter(|_| failed.is_none()) {
         let visit = |key: &[u8], cell: Cell<'_>| {
             failed = failed.take().or_else(|| visit(key, cell).err());
@@ -343,7 +345,8 @@ impl KeySource {
         purge::collect(true);
         let (give, batches) = mpsc::sync_channel(0);
         let read = move || {
-            let (mut batch, mut bytes) = (Vec::new(), 0);
+            let mut batch = Vec::new();
+            let mut bytes = 0;
             for found in self.keys(selection)? {
                 let FileEntry::Key(key) = found? else { continue };
                 bytes += key.key.len() + key.value.len();
@@ -367,7 +370,8 @@ impl KeySource {
 
     /// Reads all of it, and so checks it.
     pub(crate) fn check(&self, selection: &Selection, json: bool) -> Result<FileContents, CliError> {
-        let (chosen, mut progress) = (selection.chosen, Progress::new(json));
+        let chosen = selection.chosen;
+        let mut progress = Progress::new(json);
         let mut contents = FileContents { description: self.open(chosen)?.1, ..FileContents::default() };
         (contents.libraries, contents.scripts) = match (self, &mut contents.description) {
             _ if !selection.patterns.is_empty() => Default::default(),

@@ -100,7 +100,8 @@ impl Survivor {
     }
 
     fn origin(&self) -> CellOrigin {
-        let (committed, latest) = (self.topology.clone(), self.topology.clone());
+        let committed = self.topology.clone();
+        let latest = self.topology.clone();
         CellOrigin::Member(Box::new(MemberOrigin {
             number: self.number,
             committed,
@@ -160,11 +161,13 @@ pub(super) fn read_nodes(
     target: &Target,
     progress: &mut Progress,
 ) -> Result<(MergedKeys, Vec<String>), CliError> {
-    let (options, mut addresses) = (target.options()?, target.addresses()?);
+    let options = target.options()?;
+    let mut addresses = target.addresses()?;
     // Also those that gossip calls dead: the node that was asked may be the one that is cut off.
     let others = cluster.nodes.iter().map(|node| node.address_for(options.uses_tls()));
     addresses.extend(others.filter_map(|other| other.to_socket_addrs().ok()?.next()).map(Address::Tcp));
-    let (mut nodes, mut failures) = (BTreeMap::new(), BTreeMap::new());
+    let mut nodes = BTreeMap::new();
+    let mut failures = BTreeMap::new();
     for address in addresses {
         if failures.contains_key(&address) {
             continue;
@@ -195,7 +198,8 @@ pub(super) fn read_nodes(
             .map_or_else(|| node.number.to_string(), |it| it.name.to_string())
     };
     let (origins, names): (Vec<_>, Vec<_>) = nodes.values().map(|node| (node.origin(), name(node))).unzip();
-    let (mut merge, mut cells) = (begin(&origins, &names)?, 0);
+    let mut merge = begin(&origins, &names)?;
+    let mut cells = 0;
     for (index, node) in nodes.values_mut().enumerate() {
         if !node.has_values {
             merge.record_incomplete(index);
@@ -225,8 +229,9 @@ fn origin_of(directory: &Path, accepts_loss: bool) -> Result<CellOrigin, CliErro
             state.entries.retain(|entry| entry.index <= state.commit);
             // A clean stop lowers the bound, below that in a copy which was made just before.
             let lowered_by = CLOCK_BOUND_AHEAD * u32::from(has_stopped(directory));
-            let (number, clock_bound, committed) =
-                (metadata.number, metadata.clock_bound.after(lowered_by), state.latest_topology());
+            let number = metadata.number;
+            let clock_bound = metadata.clock_bound.after(lowered_by);
+            let committed = state.latest_topology();
             Ok(CellOrigin::Member(Box::new(MemberOrigin { number, committed, latest, clock_bound })))
         }
         Err(error) if !accepts_loss => Err(unreadable(
@@ -256,11 +261,13 @@ pub(super) fn read_directories(
                    only that of the last primary";
         return Err(CliError::NotDone(why.into()));
     }
-    let (mut merge, mut cells) = (begin(&origins, &names)?, 0);
+    let mut merge = begin(&origins, &names)?;
+    let mut cells = 0;
     let are_alone = origins.iter().all(|origin| matches!(origin, CellOrigin::Alone { .. }));
     let failed = |error: ValuesError| CliError::NotDone(error.to_string());
     let past = until.map(|until| Past::find(directories, until, progress)).transpose()?;
-    let (filter, mut doubts) = (&|key: &[u8]| selection.needs(key), String::new());
+    let filter = &|key: &[u8]| selection.needs(key);
+    let mut doubts = String::new();
     for (index, directory) in directories.iter().enumerate() {
         let read = match &past {
             Some(past) => past.values(index, filter).map(|(store, _)| (store, None)),

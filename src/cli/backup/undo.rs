@@ -39,7 +39,8 @@ impl Timeline {
         progress: &mut Progress,
         mut each: impl FnMut(&[u8]),
     ) -> Result<Self, CliError> {
-        let (mut bytes, failed) = (0, |error: ValuesError| CliError::NotDone(error.to_string()));
+        let mut bytes = 0;
+        let failed = |error: ValuesError| CliError::NotDone(error.to_string());
         let values = PastValues::open(data_dir).map_err(failed)?;
         let mut shortfall = Shortfall::of(data_dir).map_err(failed)?.map(|it| (it, WallTime(0)));
         let flushes = values.read(|records| {
@@ -51,7 +52,8 @@ impl Timeline {
             let _ = progress.show(|| format!("{} MiB of the log read so far", bytes >> 20));
             each(records);
         });
-        let (flushes, now) = (flushes.map_err(failed)?, wall_time());
+        let flushes = flushes.map_err(failed)?;
+        let now = wall_time();
         let latest = flushes.iter().map(|flush| flush.time).fold(now, WallTime::max);
         let earliest = values.earliest().map_err(failed)?.unwrap_or(now);
         let shortfall = shortfall.map(|(why, last)| (why, last.max(earliest)));
@@ -111,7 +113,8 @@ impl Past {
             PastState::Kept(store) => return Ok((*store, Loaded::default())),
             PastState::TooOld => format!("is not kept any more; {}", self.kept),
             PastState::Gap(gap) => {
-                let (from, to) = (in_utc(*gap.start().max(earliest)), in_utc(*gap.end()));
+                let from = in_utc(*gap.start().max(earliest));
+                let to = in_utc(*gap.end());
                 format!("lies in a gap of this member's log, from {from} to {to}: use another member")
             }
         };

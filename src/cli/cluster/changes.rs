@@ -172,7 +172,8 @@ fn not_yet_durable(survey: &Survey, durability: Durability) -> (Vec<String>, Vec
             report.durability == report.durability_wanted && report.durability >= durability
         })
     };
-    let (mut awaited, mut dead) = (Vec::new(), Vec::new());
+    let mut awaited = Vec::new();
+    let mut dead = Vec::new();
     for node in survey.cluster.nodes.iter().filter(|node| !holds(&node.name)) {
         let is_dead = node.liveness == "dead" && !survey.reports.contains_key(&node.name);
         if is_dead { &mut dead } else { &mut awaited }.push(node.name.clone());
@@ -244,9 +245,11 @@ pub(super) fn plan(target: &Target, change: &[String]) -> Result<ExitCode, CliEr
         ["CLUSTER", "PLAN"].into_iter().chain(change.iter().map(String::as_str)).collect();
     let plan: RingPlan = operator.read(&request)?;
     let survey = operator.survey()?;
-    let (bytes, room) = (survey.bytes_of_ring(), survey.room(&plan));
+    let bytes = survey.bytes_of_ring();
+    let room = survey.room(&plan);
     let mut value: Value = json!(plan);
-    (value["bytes"], value["room"]) = (json!(bytes), json!(room));
+    value["bytes"] = json!(bytes);
+    value["room"] = json!(room);
     let factor = factor_after(change).unwrap_or(survey.cluster.settings.replication_factor);
     print(target.json, &value, || words(&plan, bytes, &room, factor))
 }
@@ -271,7 +274,8 @@ fn words(plan: &RingPlan, bytes: f64, rooms: &[NodeRoom], factor: u8) -> String 
     for lack in rooms.iter().filter_map(|room| room.lack.as_ref()) {
         let _ = writeln!(text, "no room, so the change needs --force: {lack}");
     }
-    let (before, after) = (plan.replicas_before, plan.replicas_after);
+    let before = plan.replicas_before;
+    let after = plan.replicas_after;
     if before != after {
         let _ = write!(text, "each key would have {after} replicas instead of {before}");
         let few =

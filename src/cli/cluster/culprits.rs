@@ -15,10 +15,12 @@ fn named(KeyName { database, name }: &KeyName) -> String {
 }
 
 pub(super) fn in_words(survey: &Survey) -> String {
-    let (all, mut text) = (survey.all_culprits(), String::new());
+    let all = survey.all_culprits();
+    let mut text = String::new();
     for (node, culprits) in &survey.culprits {
         if let Some(lock) = &culprits.staying_lock {
-            let (key, seconds) = (named(&lock.key), lock.overdue_ms / 1000);
+            let key = named(&lock.key);
+            let seconds = lock.overdue_ms / 1000;
             let _ = write!(
                 text,
                 "\non {node}, the lock of {key} has stayed for {seconds} s after its transaction's deadline"

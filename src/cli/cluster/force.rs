@@ -23,7 +23,8 @@ pub(super) fn new_cluster(directory: &Path, confirmed: bool, json: bool) -> Resu
     let confirm = |before: &Metadata| if confirmed { Ok(()) } else { ask(before) };
     let metadata = force_new_cluster(directory, id, confirm);
     let metadata = metadata.map_err(|error| CliError::NotDone(error.to_string()))?;
-    let (name, id) = (metadata.name.to_string(), format!("{:016x}", id.0));
+    let name = metadata.name.to_string();
+    let id = format!("{:016x}", id.0);
     print(json, &json!({ "node": name, "cluster": id }), || {
         format!(
             "{name} is the only member of the new cluster {id}: start it as before, then let other nodes join it, \

@@ -124,7 +124,8 @@ pub(super) fn depart(
     verb: &str,
     nodes: &[String],
 ) -> Result<ExitCode, CliError> {
-    let (target, cluster) = (&waiting.target, operator.describe()?);
+    let target = &waiting.target;
+    let cluster = operator.describe()?;
     nodes.iter().try_for_each(|node| find(&cluster, node).map(drop))?;
     // The node that is asked may be one of those that leave, so it goes last.
     let mut nodes = nodes.to_vec();

@@ -42,7 +42,8 @@ pub(super) fn ring(target: &Target) -> Result<ExitCode, CliError> {
         let mut rows = vec![["NODE", "ZONE", "VIRTUAL NODES", "PREFERRED", "HOLDS"].map(String::from)];
         let percent = |share: f64| format!("{:.1}%", share * 100.0);
         rows.extend(owners.iter().map(|Owner { name, zone, virtual_nodes, share }| {
-            let (preferred, held) = (percent(share.preferred), percent(share.held));
+            let preferred = percent(share.preferred);
+            let held = percent(share.held);
             [(*name).into(), (*zone).into(), virtual_nodes.to_string(), preferred, held]
         }));
         format!("{} copies of each key\n\n{}", copies, table(&rows))
@@ -72,7 +73,8 @@ struct Met<'c> {
 
 pub(super) fn explain(key: &[u8], target: &Target) -> Result<ExitCode, CliError> {
     let survey = Operator::new(target)?.survey()?;
-    let (placement, mut cluster) = (placement(&survey.cluster)?, survey.cluster.clone());
+    let placement = placement(&survey.cluster)?;
+    let mut cluster = survey.cluster.clone();
     cluster.nodes.iter_mut().for_each(|node| node.state = survey.state_of(node).to_owned());
     let explanation = placement.ring.explain(placement.token(key));
     let explained = Explained {

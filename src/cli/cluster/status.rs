@@ -26,9 +26,11 @@ pub(super) fn print_status(target: &Target, check: bool) -> Result<ExitCode, Cli
     let mut operator = Operator::new(target)?;
     let mut survey = operator.survey()?;
     survey.cluster.rounds = rounds::of_all(&survey);
-    let (health, differences) = (survey.health(), differences::differences(&survey));
+    let health = survey.health();
+    let differences = differences::differences(&survey);
     let mut value = survey.to_json();
-    (value["health"], value["differences"]) = (json!(health), json!(differences));
+    value["health"] = json!(health);
+    value["differences"] = json!(differences);
     let imports = operator
         .imports
         .unwrap_or_else(|| health.worst() != Some(Severity::Critical) && has_unfinished_import(target));
@@ -54,7 +56,8 @@ pub(crate) fn status(cluster: &Cluster) -> String {
 
 /// The verdict, a table of the nodes, the problems, and what to do.
 pub(super) fn overview(survey: &Survey) -> String {
-    let (cluster, health) = (&survey.cluster, survey.health());
+    let cluster = &survey.cluster;
+    let health = survey.health();
     let leader = cluster.leader.as_deref().unwrap_or("none");
     let state = match health.worst() {
         _ if !cluster.open => "waiting for more nodes".into(),
@@ -95,7 +98,8 @@ fn nodes(survey: &Survey) -> String {
     for node in &survey.cluster.nodes {
         let ClusterNode { name, liveness, zone, clients, peers, .. } = node;
         let votes = if node.votes { "yes" } else { "no" };
-        let (clients, peers) = (clients.to_string(), peers.to_string());
+        let clients = clients.to_string();
+        let peers = peers.to_string();
         places.push([name, survey.state_of(node), liveness, votes, zone, &clients, &peers].map(String::from));
         let report = survey.reports.get(name).filter(|report| !report.release.is_empty());
         contents.push(report.map_or_else(|| ["-"; 5].map(String::from), figures));
@@ -114,7 +118,8 @@ fn nodes(survey: &Survey) -> String {
 fn members(survey: &Survey) -> String {
     let mut rows = vec![["NODE", "ROLE", "STANDING", "POSITION", "LAG", "LACKS"].map(String::from)];
     for node in &survey.cluster.nodes {
-        let (member, follower) = (survey.members.get(&node.name), survey.follower(&node.name));
+        let member = survey.members.get(&node.name);
+        let follower = survey.follower(&node.name);
         let cells = [
             Some(node.name.clone()),
             Some(survey.role_of(node).to_owned()),
@@ -162,7 +167,8 @@ fn progress(survey: &Survey) -> String {
     for (node, report) in &survey.reports {
         let moves = !survey.cluster.paused && pending.clone().any(|name| name == node);
         if (moves || report.state == "recovering") && (1..1000).contains(&report.recovery_permille) {
-            let (percent, left_s) = (report.recovery_permille / 10, report.recovery_left_seconds);
+            let percent = report.recovery_permille / 10;
+            let left_s = report.recovery_left_seconds;
             let _ = writeln!(text, "{node} has received {percent}%, about {left_s} s are left");
         }
     }
@@ -211,7 +217,9 @@ fn advice(cluster: &Cluster) -> String {
                 "in epoch {epoch}, every key still had a replica with data: only late writes may be missing"
             );
         } else if let Some(loss) = &cluster.greatest_loss {
-            let (epoch, percent, tenth) = (loss.epoch, loss.permille / 10, loss.permille % 10);
+            let epoch = loss.epoch;
+            let percent = loss.permille / 10;
+            let tenth = loss.permille % 10;
             let _ = writeln!(
                 text,
                 "the greatest, in epoch {epoch}: no replica had kept the data of {percent}.{tenth}% of the keys"
@@ -223,7 +231,8 @@ fn advice(cluster: &Cluster) -> String {
 
 /// Why a change of the replication factor is delayed, and the command that starts it.
 fn put_off(cluster: &Cluster) -> String {
-    let (replicas, factor) = (cluster.replicas, cluster.settings.replication_factor);
+    let replicas = cluster.replicas;
+    let factor = cluster.settings.replication_factor;
     let is_missing = |node: &&ClusterNode| node.owns() && (node.liveness == "dead" || node.state != "active");
     let mut missing = cluster.nodes.iter().filter(is_missing).peekable();
     let mut text = String::new();
@@ -248,7 +257,8 @@ fn put_off(cluster: &Cluster) -> String {
 
 /// The nodes that a rebalance waits for, and the command that cancels it.
 fn pending(cluster: &Cluster, rebalance: &RebalanceDescription) -> String {
-    let (before, after) = (cluster.replicas, rebalance.replicas);
+    let before = cluster.replicas;
+    let after = rebalance.replicas;
     let verb = if cluster.paused { "wait to move" } else { "move" };
     let mut text = format!("\nkeys {verb} since epoch {}", rebalance.since);
     if before != after {

@@ -66,7 +66,9 @@ pub(super) fn until(
     silence_max: Duration,
     mut pending: impl FnMut(&Survey) -> Result<Vec<String>, CliError>,
 ) -> Result<Vec<String>, CliError> {
-    let (started, mut answered, mut reported) = (now(), now(), Vec::new());
+    let started = now();
+    let mut answered = now();
+    let mut reported = Vec::new();
     loop {
         let reasons = match operator.survey() {
             Ok(survey) => {
@@ -107,7 +109,8 @@ pub(super) fn ok_to_stop(waiting: &Waiting, nodes: &[String]) -> Result<ExitCode
         }
         Ok(survey.objections_to_stop(nodes))
     };
-    let (mut operator, target) = (waiting.operator()?, &waiting.target);
+    let mut operator = waiting.operator()?;
+    let target = &waiting.target;
     let reasons = match waiting.wait {
         true => until(&mut operator, target, Duration::MAX, objections)?,
         false => objections(&operator.survey()?)?,

@@ -34,7 +34,8 @@ pub(super) fn watch(target: &Target) -> Result<ExitCode, CliError> {
         match operator.survey() {
             Ok(survey) => {
                 report_differences(target.json, &facts(&known), &facts(&survey))?;
-                (known, answered) = (survey, now());
+                known = survey;
+                answered = now();
             }
             Err(unasked) if unasked.may_pass && now() - answered < 2 * target.timeout() => {}
             Err(unasked) => return Err(unasked.error),
@@ -74,7 +75,8 @@ fn facts(survey: &Survey) -> Facts<'_> {
 fn report_differences(as_json: bool, before: &Facts<'_>, after: &Facts<'_>) -> Result<(), CliError> {
     let gone = before.keys().filter(|fact| !after.contains_key(*fact));
     for fact in after.keys().chain(gone) {
-        let (was, is) = (before.get(fact), after.get(fact));
+        let was = before.get(fact);
+        let is = after.get(fact);
         if was != is {
             write(format!("{}\n", difference(as_json, *fact, was, is)).as_bytes())?;
         }
@@ -84,7 +86,9 @@ fn report_differences(as_json: bool, before: &Facts<'_>, after: &Facts<'_>) -> R
 
 fn difference(as_json: bool, fact: (&str, &str), was: Option<&String>, is: Option<&String>) -> String {
     let known = |text: Option<&String>| text.filter(|text| !text.is_empty()).cloned();
-    let ((node, field), was, is) = (fact, known(was), known(is));
+    let (node, field) = fact;
+    let was = known(was);
+    let is = known(is);
     let of = if node.is_empty() { String::new() } else { format!("node {node} ") };
     if as_json {
         let what = if field == "pending_nodes" { "movement awaits".into() } else { format!("{of}{field}") };
@@ -106,7 +110,9 @@ mod tests {
 
     #[test]
     fn a_difference_names_its_node_its_field_and_both_values() {
-        let (alive, dead, none) = (String::from("alive"), String::from("dead"), String::new());
+        let alive = String::from("alive");
+        let dead = String::from("dead");
+        let none = String::new();
         let line = difference(true, ("n2", "liveness"), Some(&alive), Some(&dead));
         let line: serde_json::Value = serde_json::from_str(&line).expect("it is JSON");
         assert!(

@@ -38,7 +38,8 @@ pub(super) fn convert(source: &Source, out: &mut Conversion) -> Result<(), Strin
             "with an aclfile that lacks the user default, Redis asks for no password, but the node does",
         );
     }
-    let (has_nopass, passwords) = (default.user.has_nopass(), default.user.passwords().len());
+    let has_nopass = default.user.has_nopass();
+    let passwords = default.user.passwords().len();
     let port = addresses::convert(source, has_nopass || ignored.is_some(), out)?;
     let is_locked = hides_login || port == PlainPort::Strangers;
     let is_used = default.user.is_enabled() && (has_nopass || passwords > 0);
@@ -71,7 +72,8 @@ pub(super) fn convert(source: &Source, out: &mut Conversion) -> Result<(), Strin
 
 /// Sets the password of the node, and lists the steps.
 fn protect(default: &Account<'_>, port: PlainPort, logins: Logins, out: &mut Conversion) {
-    let (Logins { is_used, is_locked, has_manager }, has_nopass) = (logins, default.user.has_nopass());
+    let Logins { is_used, is_locked, has_manager } = logins;
+    let has_nopass = default.user.has_nopass();
     let needs_new_password = is_locked || !is_used || !default.user.is_unrestricted();
     if needs_new_password || !has_nopass {
         out.set("password-file", PASSWORD_FILE);

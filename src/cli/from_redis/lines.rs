@@ -205,7 +205,8 @@ fn words_of(mut line: &[u8], syntax: Syntax) -> Option<Vec<Vec<u8>>> {
         let words = line.split(|byte| *byte == b' ').map(<[u8]>::trim_ascii);
         return Some(words.filter(|word| !word.is_empty()).map(Vec::from).collect());
     }
-    let (mut words, mut bytes) = (Vec::new(), Vec::new());
+    let mut words = Vec::new();
+    let mut bytes = Vec::new();
     while let Some(word) = next_word(&mut line, &mut bytes).ok()? {
         words.push(bytes[word].into());
     }
@@ -218,7 +219,8 @@ fn split(path: &Path, text: &[u8], syntax: Syntax) -> Result<Vec<Line>, String> 
     if text.contains(&0) {
         return Err(format!("{file} is not a text: is it the right file?"));
     }
-    let (end, mut lines) = (if text.contains(&b'\n') { b'\n' } else { b'\r' }, Vec::new());
+    let end = if text.contains(&b'\n') { b'\n' } else { b'\r' };
+    let mut lines = Vec::new();
     for (line, bytes) in (1..).zip(text.split(|byte| *byte == end)) {
         let place = Place::Line { file: file.clone(), line };
         if bytes.trim_ascii_start().starts_with(b"#") {

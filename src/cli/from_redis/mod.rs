@@ -63,7 +63,8 @@ pub(crate) fn first_setting_in(text: &str) -> Option<(&str, &'static str)> {
 fn mutated_files_give_a_valid_configuration_or_an_error_with_its_line() {
     const FILE: &str = "bind 10.0.0.1 -::1\nport 6380\nrequirepass \"top secret\"\nmaxmemory 1gb\nsave 60 1\n\
         appendonly yes\ndir '/a b'\nuser app on >top ~a:* (+get ~b) +@read\nloglevel notice\nunixsocket /s\nhz 20\n";
-    let (mut random, mut converted) = (fastrand::Rng::with_seed(59), 0);
+    let mut random = fastrand::Rng::with_seed(59);
+    let mut converted = 0;
     for _ in 0..300 {
         let mut text = FILE.as_bytes().to_vec();
         for _ in 0..random.u8(1..4) {

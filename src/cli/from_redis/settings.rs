@@ -79,7 +79,8 @@ pub(super) fn convert(source: &Source, out: &mut Conversion) -> Result<(), Strin
 
 /// Sets the option of a line that has one of its own; `None` if the setting is unknown.
 fn fate_of(line: &Line, out: &mut Conversion) -> Result<Option<Fate>, String> {
-    let (name, lost) = (&line.name[..], |why: &str| Fate::Lost(why.into()));
+    let name = &line.name[..];
+    let lost = |why: &str| Fate::Lost(why.into());
     let size = || parse_size(line.value()?).ok_or_else(|| line.error("expected a size, such as 256mb"));
     let count = || line.value()?.parse::<usize>().map_err(|_| line.error("expected a number"));
     let option = option_for(name).unwrap_or_default();

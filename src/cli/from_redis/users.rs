@@ -57,7 +57,10 @@ impl<'a> Accounts<'a> {
         }
         let renamed = renamed_commands(source, out)?;
         let hidden: Vec<_> = renamed.iter().map(|(name, _)| *name).collect();
-        let (mut default, mut others, mut names, mut bytes) = (None, Vec::new(), BTreeSet::new(), 0);
+        let mut default = None;
+        let mut others = Vec::new();
+        let mut names = BTreeSet::new();
+        let mut bytes = 0;
         for line in source.all("user") {
             let account = account_of(line, channels, &hidden, out)?;
             if !names.insert(account.name) {

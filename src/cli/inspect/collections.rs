@@ -70,7 +70,8 @@ impl Contents {
         };
         let mut elements = self.reply.items().chunks(self.width()).peekable();
         while elements.peek().is_some() {
-            let (mut words, mut length) = (vec![name, key], 0);
+            let mut words = vec![name, key];
+            let mut length = 0;
             while let Some(element) =
                 elements.next_if(|_| length < COMMAND_BYTES_HIGH && words.len() < ELEMENTS_MAX)
             {
@@ -128,20 +129,23 @@ fn put_stream(out: &mut Vec<u8>, key: &[u8], stream: &CommandReply) {
     if entries.is_empty() {
         put_command(out, &[b"XADD", key, b"MAXLEN", b"0", b"0-1", b"", b""]);
     }
-    let (last, deleted) =
-        (stream.field("last-generated-id").bytes(), stream.field("max-deleted-entry-id").bytes());
+    let last = stream.field("last-generated-id").bytes();
+    let deleted = stream.field("max-deleted-entry-id").bytes();
     let added = digits(stream.field("entries-added"));
     put_command(out, &[b"XSETID", key, last, b"ENTRIESADDED", &added, b"MAXDELETEDID", deleted]);
     for group in stream.field("groups").items() {
-        let (name, last) = (group.field("name").bytes(), group.field("last-delivered-id").bytes());
+        let name = group.field("name").bytes();
+        let last = group.field("last-delivered-id").bytes();
         let read = digits(group.field("entries-read"));
         put_command(out, &[b"XGROUP", b"CREATE", key, name, last, b"ENTRIESREAD", &read]);
         for consumer in group.field("consumers").items() {
-            let (pending, consumer) = (consumer.field("pending").items(), consumer.field("name").bytes());
+            let pending = consumer.field("pending").items();
+            let consumer = consumer.field("name").bytes();
             put_command(out, &[b"XGROUP", b"CREATECONSUMER", key, name, consumer]);
             for [id, time, count] in pending.iter().filter_map(|entry| entry.items().first_chunk()) {
                 let claim: [&[u8]; 6] = [b"XCLAIM", key, name, consumer, b"0", id.bytes()];
-                let (time, count) = (digits(time), digits(count));
+                let time = digits(time);
+                let count = digits(count);
                 let options: [&[u8]; 6] = [b"TIME", &time, b"RETRYCOUNT", &count, b"JUSTID", b"FORCE"];
                 put_command(out, &[claim, options].concat());
             }

@@ -74,7 +74,8 @@ impl KeyChanges {
     }
 
     fn add(&mut self, stamp: Stamp, record: Record<'_>) {
-        let (mut time, was_gone) = (stamp.wall(), std::mem::replace(&mut self.is_gone, true));
+        let mut time = stamp.wall();
+        let was_gone = std::mem::replace(&mut self.is_gone, true);
         let what = match record {
             Record::Stored { cell, .. } => match cell.content {
                 // A transaction of a ring stores its result with the next change.
@@ -100,7 +101,8 @@ impl KeyChanges {
             Record::Dropped { .. } => "removed".into(),
             _ => "flushed".into(),
         };
-        (self.own, self.count) = (stamp, self.count + 1);
+        self.own = stamp;
+        self.count = self.count + 1;
         self.listed.push_back((time, what));
         self.listed.drain(..self.listed.len().saturating_sub(LISTED_MAX));
     }
@@ -154,11 +156,13 @@ pub(super) fn describe(
     words += &lines("flushes", flushes.len() as u64, &listed);
     if key.is_some() {
         let listed = changes.listed.make_contiguous();
-        (value["change_count"], value["changes"]) = (changes.count.into(), json_of(listed));
+        value["change_count"] = changes.count.into();
+        value["changes"] = json_of(listed);
         words += &lines("changes of the key", changes.count, listed);
     }
     if let Some((shortfall, last)) = &shortfall {
-        (value["shortfall"], value["to"]) = (shortfall.to_string().into(), in_utc(*last).into());
+        value["shortfall"] = shortfall.to_string().into();
+        value["to"] = in_utc(*last).into();
         words += &format!("\nafter {}, {shortfall}", in_utc(*last));
     }
     let is_cut = matches!(shortfall, Some((Shortfall::Cut(_), _)));

@@ -44,7 +44,8 @@ impl BytesAhead {
     pub(super) fn add(&self, bytes: &[u8]) -> io::Result<usize> {
         let mut state = self.lock();
         if state.added == state.taken {
-            (state.added, state.taken) = (0, 0);
+            state.added = 0;
+            state.taken = 0;
         }
         let place = state.added % self.bytes_max;
         let room = self.bytes_max - place.max(state.added - state.taken);
@@ -82,7 +83,8 @@ pub(super) struct AheadReader(pub(super) Arc<BytesAhead>);
 impl Read for AheadReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while !self.0.is_readable(Duration::from_secs(60)) {}
-        let (mut state, bytes_max) = (self.0.lock(), self.0.bytes_max);
+        let mut state = self.0.lock();
+        let bytes_max = self.0.bytes_max;
         if let Some((kind, why)) = state.end.clone().filter(|_| state.added == state.taken) {
             return Err(io::Error::new(kind, why));
         }
@@ -96,10 +98,12 @@ impl Read for AheadReader {
 
 #[test]
 fn bytes_keep_their_order_around_the_ring_and_the_end_comes_last() {
-    let (ahead, mut random) = (BytesAhead::create(50).unwrap(), fastrand::Rng::with_seed(86));
-    let (mut reader, all) =
-        (AheadReader(Arc::clone(&ahead)), (0..5000).map(|_| random.u8(..)).collect::<Vec<_>>());
-    let (mut added, mut read) = (0, Vec::new());
+    let ahead = BytesAhead::create(50).unwrap();
+    let mut random = fastrand::Rng::with_seed(86);
+    let mut reader = AheadReader(Arc::clone(&ahead));
+    let all = (0..5000).map(|_| random.u8(..)).collect::<Vec<_>>();
+    let mut added = 0;
+    let mut read = Vec::new();
     while added < all.len() {
         added += ahead.add(&all[added..all.len().min(added + random.usize(1..40))]).unwrap();
         let mut buffer = vec![0; random.usize(1..30)];

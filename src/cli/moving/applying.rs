@@ -70,14 +70,18 @@ impl Applier {
         reached: Arc<Reached>,
         feed: Option<SourceStream>,
     ) -> Self {
-        let (source, waiting) = (common.shards.get(shard), WaitingUnits::new(common.shards.count()));
-        let (session, stored_at, skipped) = (None, now(), Vec::new());
+        let source = common.shards.get(shard);
+        let waiting = WaitingUnits::new(common.shards.count());
+        let session = None;
+        let stored_at = now();
+        let skipped = Vec::new();
         Self { common, shard, reached, source, feed, session, waiting, stored_at, was_asked: false, skipped }
     }
 
     /// Follows until the target has left its source.
     pub(super) fn run(mut self) -> Result<(), CliError> {
-        let (mut connection, mut reported) = (None, String::new());
+        let mut connection = None;
+        let mut reported = String::new();
         loop {
             let mut step = || {
                 let target = match &mut connection {
@@ -120,7 +124,9 @@ impl Applier {
     }
 
     fn detach(&mut self) {
-        (self.feed, self.session, self.source) = (None, None, self.common.shards.get(self.shard));
+        self.feed = None;
+        self.session = None;
+        self.source = self.common.shards.get(self.shard);
         self.waiting.drop_until(u64::MAX);
         self.reached.is_attached.store(false, Ordering::Release);
     }
@@ -253,7 +259,8 @@ impl Applier {
     /// Asks first whether the source can go on, because a refused PSYNC makes it write a snapshot.
     fn attach(&mut self, target: &mut Committer, position: &Position) -> Result<SourceStream, Setback> {
         let of_source = |error: CliError| Setback::Source(error.to_string());
-        let (lineage, name) = (self.ask_source().map_err(of_source)?, &self.source.name);
+        let lineage = self.ask_source().map_err(of_source)?;
+        let name = &self.source.name;
         self.check_stays(&lineage)?;
         let why = if !lineage.continues(position) {
             other_history(name)
@@ -291,8 +298,8 @@ impl Applier {
         if words[0] == b"FUNCTION" && words.len() == 3 && words[1].eq_ignore_ascii_case(b"load") {
             words.insert(2, b"REPLACE".into());
         }
-        let (name, bytes) =
-            (words[0].escape_ascii(), words.iter().map(|word| word.len() + 16).sum::<usize>());
+        let name = words[0].escape_ascii();
+        let bytes = words.iter().map(|word| word.len() + 16).sum::<usize>();
         let why = if find(&words[0]).is_none() {
             format!("the command {name}, which Annulus lacks")
         } else if change.database >= DATABASES as u64 && words[0] != b"FLUSHALL" {

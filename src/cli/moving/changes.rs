@@ -49,7 +49,8 @@ impl StreamPoint {
     }
 
     pub(super) fn apply_to(self, position: &mut Position) {
-        (position.offset, position.database) = (self.offset, self.database);
+        position.offset = self.offset;
+        position.database = self.database;
         position.has_field_times |= self.has_field_times;
         position.notes.iter_mut().for_each(|notes| notes.lacks_changes = self.is_in_transaction);
     }
@@ -72,7 +73,9 @@ impl Unit {
 
 /// Reads the command that begins at a point.
 pub(super) fn read_unit(input: &mut impl BufRead, start: StreamPoint, holding: Holding) -> io::Result<Unit> {
-    let (mut changes, mut end, mut asks) = (Vec::new(), start, false);
+    let mut changes = Vec::new();
+    let mut end = start;
+    let mut asks = false;
     let mut words = read_command(input, &mut end.offset)?;
     words[0].make_ascii_uppercase();
     match &words[0][..] {
@@ -158,12 +161,13 @@ mod tests {
 
     #[test]
     fn mutated_streams_end_in_an_error_at_an_offset_within_them() {
-        let (mut random, mut refused) = (fastrand::Rng::with_seed(59), 0);
+        let mut random = fastrand::Rng::with_seed(59);
+        let mut refused = 0;
         for _ in 0..20_000 {
             let mut bytes = stream();
             for _ in 0..random.u8(1..4) {
-                let (place, parts) =
-                    (random.usize(..bytes.len()), ["", "9", "-", "*", "$", "\r\n", "99999999999999"]);
+                let place = random.usize(..bytes.len());
+                let parts = ["", "9", "-", "*", "$", "\r\n", "99999999999999"];
                 bytes.splice(place..place + random.usize(..2), parts[random.usize(..parts.len())].bytes());
             }
             let (all, error) = units(&bytes);

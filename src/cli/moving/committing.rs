@@ -62,7 +62,8 @@ impl Committer {
 
     /// Runs changes, and stores the position after them.
     pub(super) fn commit(&mut self, changes: &[&Change], end: Position) -> Committed {
-        let (key, standing) = (&self.key[..], Standing::Following(end).to_string());
+        let key = &self.key[..];
+        let standing = Standing::Following(end).to_string();
         let numbers: Vec<String> = (0..DATABASES).map(|number| number.to_string()).collect();
         let (mut commands, mut selected): (Vec<Vec<&[u8]>>, _) = (vec![vec![&b"MULTI"[..]]], 0);
         if !self.skips_other && !changes.is_empty() && changes.iter().all(|it| it.words[0] != b"FUNCTION") {
@@ -114,7 +115,8 @@ impl Committer {
         end: Position,
     ) -> Committed {
         let is_all = flush.words[0] == b"FLUSHALL";
-        let (mut listing, mut position) = (TargetKeys::connect(&self.server)?, start.clone());
+        let mut listing = TargetKeys::connect(&self.server)?;
+        let mut position = start.clone();
         for database in (0..DATABASES.into()).filter(|it| is_all || *it == flush.database) {
             let mut stop = None;
             let scanned = listing.scan(database, &[], |listing, mut keys| {

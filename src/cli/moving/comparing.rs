@@ -51,7 +51,9 @@ impl FinalComparison<'_> {
         &self,
         mut report: impl FnMut(u64) -> Result<(), CliError>,
     ) -> Result<Option<String>, CliError> {
-        let (mut keys, mut report_at, mut stop) = (0, now(), None);
+        let mut keys = 0;
+        let mut report_at = now();
+        let mut stop = None;
         let findings = compare_with_quiet(self.source, self.copy, &mut |step| {
             if let Step::Scanned { more, .. } = step {
                 keys += more;

@@ -117,7 +117,8 @@ impl Found {
         let [a, b] = sides.each_ref().map(|side| side.as_ref().map(|(_, content)| &content[..]));
         let subject = match kind {
             PartKind::Bytes => {
-                let (a, b) = (a.unwrap_or_default(), b.unwrap_or_default());
+                let a = a.unwrap_or_default();
+                let b = b.unwrap_or_default();
                 let same = a.iter().zip(b).take_while(|(one, other)| one == other).count();
                 let verb = presence(same < a.len(), same < b.len());
                 return format!("byte {} {verb}", place + same);

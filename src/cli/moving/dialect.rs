@@ -62,7 +62,8 @@ fn make_dense(key: &[u8]) -> Vec<Words> {
 
 /// XADD or XTRIM without the options that mean nothing to the target; `None` if it has changed no entry.
 fn with_stream_options_of_clients(mut words: Words) -> Option<Words> {
-    let (mut at, mut names_producer) = (2, false);
+    let mut at = 2;
+    let mut names_producer = false;
     while let Some(option) = words.get(at).map(|word| word.to_ascii_uppercase()) {
         names_producer |= option.starts_with(b"IDMP");
         match &option[..] {

@@ -69,15 +69,11 @@ impl Export {
     pub(crate) fn run(&self) -> Result<ExitCode, CliError> {
         match (&self.follow, &self.file, self.format) {
             (Some(address), ..) => {
-                let (tls_ca, tls_cert, tls_key) = (
-                    self.destination_tls_ca.clone(),
-                    self.destination_tls_cert.clone(),
-                    self.destination_tls_key.clone(),
-                );
-                let (tls, password_file) = (
-                    TlsTarget { tls_ca, tls_name: None, tls_cert, tls_key },
-                    self.destination_password_file.as_deref(),
-                );
+                let tls_ca = self.destination_tls_ca.clone();
+                let tls_cert = self.destination_tls_cert.clone();
+                let tls_key = self.destination_tls_key.clone();
+                let tls = TlsTarget { tls_ca, tls_name: None, tls_cert, tls_key };
+                let password_file = self.destination_password_file.as_deref();
                 follow(&self.target, &Server::at(address, password_file, &tls, self.target.timeout())?)
             }
             (None, Some(file), Some(format)) => self.write_file(file, format),
@@ -124,9 +120,13 @@ impl Export {
         mut file: impl DiskFile,
         remarks: &mut String,
     ) -> Result<(u64, u64), CliError> {
-        let (mut rdb, all, mut bytes) = (RdbFile::new(format), Selection::default(), 0);
+        let mut rdb = RdbFile::new(format);
+        let all = Selection::default();
+        let mut bytes = 0;
         let mut write = |part: Vec<u8>| file.write(bytes, &[&part]).map(|()| bytes += part.len() as u64);
-        let (contents, now, mut keys) = (source.check(&all, self.target.json)?, wall_time(), 0);
+        let contents = source.check(&all, self.target.json)?;
+        let now = wall_time();
+        let mut keys = 0;
         *remarks += &contents.named.lines("left out");
         for library in &contents.libraries {
             let refused = |why| CliError::NotDone(format!("the library {:?} {why}", library.name()));

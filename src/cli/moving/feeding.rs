@@ -56,8 +56,8 @@ const NO_LIBRARIES: &str = "libraries of functions are not copied: that needs +f
 fn check_is_other(source: &Target, client: &mut ClusterClient, destination: &Server) -> Result<(), CliError> {
     let run_id =
         |server: &Server| Some(server.connect().ok()?.info("server").ok()?.get("run_id")?.to_owned());
-    let (own, other) =
-        (client.cluster()?, destination.annulus()?.map(|mut it| it.cluster()).transpose()?.flatten());
+    let own = client.cluster()?;
+    let other = destination.annulus()?.map(|mut it| it.cluster()).transpose()?.flatten();
     let is_same = match own.zip(other) {
         Some((own, other)) => own.id == other.id,
         None => run_id(destination)
@@ -118,8 +118,8 @@ fn without_import(
             if hides_times(key, value, expires_at) {
                 return Err(refused(format_args!("the key {} {}", key.escape_ascii(), Unfit::EarlierImport)));
             }
-            let (value, expires_at) =
-                (&with_true_times(value_type, value)[..], expires_at.map(WallTime::unheld));
+            let value = &with_true_times(value_type, value)[..];
+            let expires_at = expires_at.map(WallTime::unheld);
             let content = Content::Value { value, value_type, expires_at };
             if is_position(key, value) { Ok(()) } else { take(Change::Value(key, Cell { version, content })) }
         }
@@ -131,8 +131,11 @@ impl RunningExport<'_> {
     /// Gives the destination one pass.
     fn pass(&mut self) -> Result<(), BackupError> {
         let Self { keys, receiver, progress, expiries, next, asked_at, .. } = self;
-        let (begun, reached, there) = (now(), keys.moment(), receiver.time());
-        let (mut count, mut has_write) = (0, false);
+        let begun = now();
+        let reached = keys.moment();
+        let there = receiver.time();
+        let mut count = 0;
+        let mut has_write = false;
         let passed = keys.pass(&mut |change| {
             count += 1;
             let is_shown = *next != Pass::Changes && count % 64 == 1;
@@ -150,7 +153,8 @@ impl RunningExport<'_> {
         }
         self.receiver.end_pass(true).map_err(refused)?;
         if self.next == Pass::Changes {
-            (self.asked_at, self.written_at) = (begun, if has_write { now() } else { self.written_at });
+            self.asked_at = begun;
+            self.written_at = if has_write { now() } else { self.written_at };
             // The destination's clock was read first, so no delay can make it seem ahead.
             if self.expiries.has_any() && there.0 > passed.0 + DRIFT_MAX_MS {
                 return Err(refused(format_args!(
@@ -159,7 +163,8 @@ impl RunningExport<'_> {
                 )));
             }
         }
-        (self.next, self.moment) = (Pass::Changes, Some(passed));
+        self.next = Pass::Changes;
+        self.moment = Some(passed);
         Ok(())
     }
 
@@ -182,7 +187,8 @@ impl RunningExport<'_> {
             self.keys.resume(error)?;
             self.progress.erase();
             note("the connection to the source's primary has ended: all keys are copied again");
-            (self.next, self.written_at) = (Pass::Again, now());
+            self.next = Pass::Again;
+            self.written_at = now();
             self.receiver.end_pass(false).map_err(refused)?;
         }
         self.pass()
@@ -199,7 +205,8 @@ impl RunningExport<'_> {
 
     /// Follows until a signal comes.
     fn follow(&mut self, json: bool) -> Result<(), BackupError> {
-        let (mut was_in_step, mut libraries_at) = (false, now());
+        let mut was_in_step = false;
+        let mut libraries_at = now();
         loop {
             let begun = now();
             self.advance()?;
@@ -262,7 +269,8 @@ impl RunningExport<'_> {
     fn follow_until_quiet(&mut self) -> Result<(), BackupError> {
         self.copy_libraries()?;
         // The changes of a pass were made after the one before it began.
-        let (mut last_begun, deadline) = (now(), now() + STOPPING_MAX);
+        let mut last_begun = now();
+        let deadline = now() + STOPPING_MAX;
         loop {
             let begun = now();
             self.advance()?;
@@ -283,13 +291,16 @@ impl RunningExport<'_> {
 
 /// Follows until a signal comes, and then writes the last changes.
 pub(super) fn follow(source: &Target, destination: &Server) -> Result<ExitCode, CliError> {
-    let (mut client, none) = (source.connect()?.with_level(Level::Quorum), Unmet::default());
+    let mut client = source.connect()?.with_level(Level::Quorum);
+    let none = Unmet::default();
     check_is_other(source, &mut client, destination)?;
-    let (beside, mut annulus) = (source.connect()?, destination.annulus()?);
+    let beside = source.connect()?;
+    let mut annulus = destination.annulus()?;
     let restorer = annulus.as_mut().map(|client| Restorer::new(client, Existing::Replace, WallTime(0)));
     let receiver = Receiver::connect(destination, restorer)?;
     check_databases(source, &receiver)?;
-    let (progress, asked_at) = (Progress::until_signal(source.json)?, now());
+    let progress = Progress::until_signal(source.json)?;
+    let asked_at = now();
     let keys =
         FollowedKeys::begin(&mut client, &none).map_err(|error| CliError::NotDone(error.to_string()))?;
     let mut export = RunningExport {

@@ -147,7 +147,8 @@ impl Finishing<'_> {
     pub(super) fn rescue(&self, found: &[Standing]) -> Result<u64, CliError> {
         let mut target = connect_in_order(self.target)?;
         // A process that still follows may have the last changes of a lost source.
-        let (mut found, deadline) = (found.to_vec(), now() + STALLED_MAX);
+        let mut found = found.to_vec();
+        let deadline = now() + STALLED_MAX;
         self.shown.enter(Phase::Comparing);
         while let Some(shard) = found.iter().position(is_short).filter(|_| now() < deadline)
             && matches!(&found[shard], Standing::Following(from) if advances(&mut target, shard, from)?)
@@ -254,11 +255,15 @@ impl Finishing<'_> {
         let sources = shards.all();
         let mut witnesses =
             sources.iter().map(|it| SwitchWitness::begin(it, None)).collect::<Result<Vec<_>, _>>()?;
-        let (begun, mut advanced) = (now(), (0, now()));
-        let (mut apply, mut ended, mut held) = (Some(apply), None, None);
+        let begun = now();
+        let mut advanced = (0, now());
+        let mut apply = Some(apply);
+        let mut ended = None;
+        let mut held = None;
         let found = loop {
             ended.iter().flat_map(AppliersEnded::try_iter).collect::<Result<(), _>>()?;
-            let (found, is_late) = (self.read_standings(target)?, now() >= begun + QUIET_BEFORE);
+            let found = self.read_standings(target)?;
+            let is_late = now() >= begun + QUIET_BEFORE;
             let positions: Vec<_> = found.iter().filter_map(Standing::position).collect();
             if positions.len() != sources.len() {
                 let why = found.iter().find_map(Standing::gap).unwrap_or("the target has lost its position");
@@ -386,7 +391,8 @@ fn leave(target: &mut Session, found: &[Standing], was_quiet: bool) -> Result<()
     let left = |standing: &Standing| match standing.clone() {
         Standing::Following(mut position) => {
             position.notes.iter_mut().for_each(|notes| {
-                (notes.was_quiet, notes.lacks_changes) = (was_quiet, notes.lacks_changes && !was_quiet);
+                notes.was_quiet = was_quiet;
+                notes.lacks_changes = notes.lacks_changes && !was_quiet;
             });
             Standing::Finished(position)
         }

@@ -98,7 +98,8 @@ impl FirstCopy<'_> {
 
     /// Asks for a snapshot, and again if the source gives one up, as it does at a FLUSHALL.
     fn fetch(&self, source: &Server, session: &Session) -> Result<(Snapshot, Link), CliError> {
-        let (directory, mut tries) = (std::env::temp_dir(), 1);
+        let directory = std::env::temp_dir();
+        let mut tries = 1;
         loop {
             let mut link = match Link::attach(source, None)? {
                 Attached::Begins(link) => link,
@@ -132,7 +133,8 @@ impl FirstCopy<'_> {
 
     /// Receives the snapshot of a shard, and begins to read its stream.
     fn receive(&self, shard: usize) -> Result<(Snapshot, Position, SourceStream), CliError> {
-        let (shards, source) = (&self.applying.shards, &self.applying.shards.get(shard));
+        let shards = &self.applying.shards;
+        let source = &self.applying.shards.get(shard);
         let mut session = source.connect()?;
         let backlog = session.client.setting("repl-backlog-size");
         if backlog.is_some_and(|bytes: u64| bytes < BACKLOG_BYTES_LOW) {
@@ -147,7 +149,8 @@ impl FirstCopy<'_> {
         }
         let (snapshot, mut link) = self.fetch(source, &session)?;
         link.start.database = snapshot.stream_database()?;
-        let (source, slots) = (shards.named.name.clone(), shards.digest());
+        let source = shards.named.name.clone();
+        let slots = shards.digest();
         let one_primary = lineage.is_ok_and(|it| it.primary().is_none());
         let proof = Some(Proof { one_primary, ..Proof::default() });
         link.start.notes = Some(PositionNotes { source, slots, proof, ..PositionNotes::default() });
@@ -165,7 +168,8 @@ impl FirstCopy<'_> {
             threads.into_iter().map(|it| it.join().expect("it does not panic")).collect::<Result<Vec<_>, _>>()
         })?;
         self.shown.enter(Phase::Checking);
-        let (mut omissions, mut keys) = (Omissions::default(), 0);
+        let mut omissions = Omissions::default();
+        let mut keys = 0;
         for (snapshot, start, _) in &mut received {
             let found = snapshot.check(room, &mut omissions, &self.shown.done)?;
             start.has_field_times = found.has_field_times;

@@ -86,10 +86,11 @@ impl Follow {
     }
 
     pub(crate) fn run(&self, target: &Target, skips_other: bool) -> Result<ExitCode, CliError> {
-        let (tls_ca, tls_cert, tls_key) =
-            (self.source_tls_ca.clone(), self.source_tls_cert.clone(), self.source_tls_key.clone());
-        let (tls, password_file) =
-            (TlsTarget { tls_ca, tls_name: None, tls_cert, tls_key }, self.source_password_file.as_deref());
+        let tls_ca = self.source_tls_ca.clone();
+        let tls_cert = self.source_tls_cert.clone();
+        let tls_key = self.source_tls_key.clone();
+        let tls = TlsTarget { tls_ca, tls_name: None, tls_cert, tls_key };
+        let password_file = self.source_password_file.as_deref();
         let find = |address| SourceShards::find(Server::at(address, password_file, &tls, target.timeout())?);
         let shards = self.follow.as_ref().map(find).transpose()?.map(Arc::new);
         // This explains why the target cannot be used, for example because it is another server.
@@ -99,7 +100,8 @@ impl Follow {
         let work =
             Arc::new(Move { shards, target: target.clone(), skips_other, finishes: self.finish, shown });
         let mut progress = Progress::until_signal(target.json)?;
-        let ((sender, ended), own) = (mpsc::channel(), Arc::clone(&work));
+        let (sender, ended) = mpsc::channel();
+        let own = Arc::clone(&work);
         thread::Builder::new().name("import".into()).spawn(move || sender.send(own.run()))?;
         let released = loop {
             match ended.recv_timeout(TICK) {
@@ -121,7 +123,8 @@ impl Move {
     fn run(&self) -> Result<Option<u64>, CliError> {
         let server = Server::of_target(&self.target)?;
         let mut target = connect_in_order(&server)?;
-        let (found, room) = (standings(&mut target)?, Room::of(&mut target));
+        let found = standings(&mut target)?;
+        let room = Room::of(&mut target);
         let finishing = Finishing { target: &server, shown: &self.shown };
         let Some(shards) = &self.shards else { return finishing.rescue(&found).map(Some) };
         let has_left = found.iter().any(|standing| matches!(standing, Standing::Finished(_)));
@@ -183,8 +186,8 @@ impl Move {
 
 /// Refuses a source that does not go on where the target is. A mistyped address does not spoil the import.
 fn check_is_same(shards: &SourceShards, found: &[Standing], target: &Server) -> Result<(), CliError> {
-    let (sources, positions) =
-        (shards.all(), found.iter().filter_map(Standing::position).collect::<Vec<_>>());
+    let sources = shards.all();
+    let positions = found.iter().filter_map(Standing::position).collect::<Vec<_>>();
     let lineages: Vec<_> = sources.iter().map(|source| Lineage::ask(&mut source.connect()?)).collect();
     let is_related =
         lineages.iter().flatten().any(|lineage| positions.iter().any(|it| lineage.is_related(it)));

@@ -51,7 +51,8 @@ pub(super) fn hold_in_command(holding: Holding, words: &mut Vec<Vec<u8>>) -> boo
     if words[0] == b"PEXPIREAT" {
         words.truncate(3);
     }
-    let (name, count) = (words[0].clone(), |word: &Vec<u8>| str::from_utf8(word).ok()?.parse::<u32>().ok());
+    let name = words[0].clone();
+    let count = |word: &Vec<u8>| str::from_utf8(word).ok()?.parse::<u32>().ok();
     let option = |first: usize| {
         let mut place = first;
         loop {

@@ -119,7 +119,8 @@ impl Link {
                 Attached::Continues(link)
             }
             ["+FULLRESYNC", id, offset] if let Ok(offset) = offset.parse() => {
-                (link.start.id, link.start.offset) = (id.into(), offset);
+                link.start.id = id.into();
+                link.start.offset = offset;
                 Attached::Begins(link)
             }
             _ => Attached::Refuses(line.trim_start_matches('-').into()),
@@ -143,7 +144,8 @@ impl Link {
         let head = self.line()?;
         let mark = head.strip_prefix("$EOF:").filter(|mark| mark.len() == MARK_BYTES);
         let length = mark.map_or_else(|| head.strip_prefix('$')?.parse().ok(), |_| Some(usize::MAX));
-        let (mut left, mut tail) = (length.ok_or_else(|| io::Error::other(head.clone()))?, Vec::new());
+        let mut left = length.ok_or_else(|| io::Error::other(head.clone()))?;
+        let mut tail = Vec::new();
         // Nothing follows the mark until the source has got an acknowledgement.
         while left > 0 && mark.is_none_or(|mark| tail != mark.as_bytes()) {
             let bytes = self.input.fill_buf()?;
@@ -164,7 +166,8 @@ impl Link {
 
     /// Starts the thread that reads the stream, and tells the source what the target has `reached`.
     pub(super) fn read_ahead(self, reached: Arc<Reached>) -> io::Result<SourceStream> {
-        let (Self { mut input, start, next_id }, ahead) = (self, BytesAhead::create(AHEAD_BYTES_MAX)?);
+        let Self { mut input, start, next_id } = self;
+        let ahead = BytesAhead::create(AHEAD_BYTES_MAX)?;
         let feed = SourceStream {
             input: BufReader::with_capacity(1 << 16, AheadReader(Arc::clone(&ahead))),
             id: next_id.unwrap_or_else(|| start.id.clone()),

@@ -61,10 +61,8 @@ impl Expiries {
             }
             return !is_due;
         };
-        let (is_hash, fields) = (
-            value_type == ValueType::Hash,
-            Outlook::of(value_type, value, WallTime(i64::MAX as u64)).expired as u32,
-        );
+        let is_hash = value_type == ValueType::Hash;
+        let fields = Outlook::of(value_type, value, WallTime(i64::MAX as u64)).expired as u32;
         let due = expires_at
             .into_iter()
             .chain((fields > 0).then(|| soonest(value)).flatten())

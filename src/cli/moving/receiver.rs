@@ -58,7 +58,8 @@ impl<'c> Receiver<'c> {
         if baseline.is_some() {
             shards.iter_mut().for_each(Shard::mark_as_own);
         }
-        let (check_at, libraries) = (now() + CHECK_INTERVAL, Vec::new());
+        let check_at = now() + CHECK_INTERVAL;
+        let libraries = Vec::new();
         Ok(Self { shards, restorer, format, witness, baseline, check_at, libraries, is_atomic: false })
     }
 
@@ -169,8 +170,8 @@ impl<'c> Receiver<'c> {
     ) -> Result<(), CliError> {
         self.end_pass(false)?;
         for index in 0..self.shards.len() {
-            let (mut session, databases) =
-                (self.shards[index].server.connect()?, self.shards[index].databases);
+            let mut session = self.shards[index].server.connect()?;
+            let databases = self.shards[index].databases;
             for database in databases.iter() {
                 if database != Space::DEFAULT {
                     session.select(database.number().into())?;

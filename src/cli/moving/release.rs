@@ -56,7 +56,8 @@ pub(super) struct HeldKeys {
 
 impl HeldKeys {
     pub(super) fn list(target: &Server, holding: Holding) -> Result<Self, CliError> {
-        let (target, (sender, batches)) = (target.clone(), sync_channel(BATCHES_AHEAD));
+        let target = target.clone();
+        let (sender, batches) = sync_channel(BATCHES_AHEAD);
         let list = move || {
             let mut target = TargetKeys::connect(&target)?;
             // Release 0.6.4 refuses the option.
@@ -129,14 +130,18 @@ impl TimeRelease<'_> {
     /// Goes through all keys once, and returns the number of times that it has released. `seen` is told of each batch's
     /// length. A listing that has begun `early` may have lost its connection meanwhile, and is then repeated.
     pub(super) fn pass(&self, early: Option<HeldKeys>, seen: impl Fn(u64)) -> Result<u64, CliError> {
-        let (is_early, mut target) = (early.is_some(), connect_in_order(self.target)?);
+        let is_early = early.is_some();
+        let mut target = connect_in_order(self.target)?;
         let HeldKeys { batches, listing } =
             early.map_or_else(|| HeldKeys::list(self.target, self.holding), Ok)?;
-        let (mut count, mut selected, mut used_at) = (0, 0, clock::now());
+        let mut count = 0;
+        let mut selected = 0;
+        let mut used_at = clock::now();
         for (database, keys) in batches {
             // The target may close a connection that is idle for a second.
             if used_at.elapsed().as_millis() > 500 {
-                (target, selected) = (connect_in_order(self.target)?, 0);
+                target = connect_in_order(self.target)?;
+                selected = 0;
             }
             if std::mem::replace(&mut selected, database) != database {
                 target.select(database)?;

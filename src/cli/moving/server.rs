@@ -63,7 +63,8 @@ impl Server {
 
     /// The nodes of `--target`.
     pub(super) fn of_target(target: &Target) -> Result<Self, CliError> {
-        let (addresses, options) = (target.addresses()?, target.options()?);
+        let addresses = target.addresses()?;
+        let options = target.options()?;
         Ok(Self { name: "the target".into(), addresses, options, slots: Vec::new(), node_id: String::new() })
     }
 

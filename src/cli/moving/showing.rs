@@ -79,7 +79,8 @@ impl Shown {
     /// Shows the progress, and fails if the operator interrupts.
     pub(super) fn show(&self, progress: &mut Progress, lag: &mut Lag) -> Result<(), CliError> {
         let phase = *self.phase.lock().unwrap_or_else(PoisonError::into_inner);
-        let (done, size) = (self.done.load(Ordering::Relaxed), |bytes| ByteSize(bytes).display().iec());
+        let done = self.done.load(Ordering::Relaxed);
+        let size = |bytes| ByteSize(bytes).display().iec();
         let shown = match phase {
             Phase::Receiving => progress.show(|| format!("{} of the snapshot received so far", size(done))),
             Phase::Checking => progress.note("checked", done, None),

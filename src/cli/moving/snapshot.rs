@@ -70,7 +70,8 @@ impl Snapshot {
         omissions: &mut Omissions,
         done: &AtomicU64,
     ) -> Result<Findings, CliError> {
-        let (mut file, mut findings) = (self.open()?, Findings::default());
+        let mut file = self.open()?;
+        let mut findings = Findings::default();
         while let Some(entry) = file.read_entry().map_err(unreadable)? {
             match entry {
                 FileEntry::Key(saved) if saved.key.starts_with(KEY_PREFIX.as_bytes()) => {
@@ -101,11 +102,12 @@ impl Snapshot {
     /// Writes its keys, with held times, its libraries and its scripts. Returns the number of the keys and libraries
     /// that the target has taken, and what it has refused.
     pub(super) fn load(&self, target: &Target, done: &AtomicU64) -> Result<(u64, Omissions), CliError> {
-        let (mut file, mut client) = (self.open()?, target.connect()?.with_level(Level::Quorum));
+        let mut file = self.open()?;
+        let mut client = target.connect()?.with_level(Level::Quorum);
         file.delay_fields(WallTime(NEAR_MS), Holding::FORMAT_2.by_ms);
         file.scripts = Some(Vec::new());
-        let (mut restorer, mut libraries) =
-            (Restorer::new(&mut client, Existing::Replace, WallTime(0)), Vec::new());
+        let mut restorer = Restorer::new(&mut client, Existing::Replace, WallTime(0));
+        let mut libraries = Vec::new();
         let failed = |error: annulus_backup::RestoreError| CliError::Part(error.to_string());
         while let Some(entry) = file.read_entry().map_err(unreadable)? {
             match entry {

@@ -88,7 +88,8 @@ impl SwitchWitness {
 
     fn attach(source: &Server, from: Option<&Position>) -> Result<Self, CliError> {
         let mut session = source.connect()?;
-        let (first, last) = (Lineage::ask(&mut session)?, Lineage::ask(&mut session)?);
+        let first = Lineage::ask(&mut session)?;
+        let last = Lineage::ask(&mut session)?;
         let present = Position { id: first.id.clone(), offset: first.offset, ..Position::default() };
         let from = from.unwrap_or(&present);
         if !first.continues(from) {
@@ -101,7 +102,8 @@ impl SwitchWitness {
                 return Err(session.failure(&"it has forgotten its last changes"));
             }
         };
-        let (name, offset) = (source.name.clone(), from.offset);
+        let name = source.name.clone();
+        let offset = from.offset;
         let was_quiet = from.notes.as_ref().is_none_or(|notes| notes.was_quiet);
         Ok(Self {
             name,
@@ -160,7 +162,8 @@ impl SwitchWitness {
         if of_replica.is_some_and(|changes| changes > self.keys_removed + self.fields_removed) {
             return Err(self.written("by a client of its writable replica"));
         }
-        let ((keys, fields), (keys_before, fields_before)) = (self.last.expired(), self.first.expired());
+        let (keys, fields) = self.last.expired();
+        let (keys_before, fields_before) = self.first.expired();
         // A replica counts no expiries.
         let are_expiries =
             self.fields_removed + fields_before <= fields && self.keys_removed + keys_before <= keys;

@@ -277,7 +277,8 @@ impl Reader {
         let time: &[u8] = if self.has_exact_times { b"PEXPIRETIME" } else { b"PTTL" };
         let commands: Vec<_> =
             keys.iter().flat_map(|key| [vec![&b"TYPE"[..], key], vec![time, key]]).collect();
-        let (heads, now) = (self.session.call_all(&commands)?, wall_time().0);
+        let heads = self.session.call_all(&commands)?;
+        let now = wall_time().0;
         let (base, doubt_ms) = if self.has_exact_times { (0, 0) } else { (now, INEXACT_MS) };
         let head = |[value_type, time]: &[CommandReply; 2]| match (value_type, time.parse::<i64>()) {
             (CommandReply::Error(text), _) => State::Unread(text.clone()),
@@ -315,7 +316,8 @@ impl Reader {
             let count = fitting(alike.map(|(_, walk)| walk.expected_bytes), PIPELINE_BYTES_HIGH);
             let count = fitting(walks[..count].iter().map(|(_, walk)| walk.asked_bytes()), NAME_BYTES_HIGH);
             let words: Vec<_> = walks[..count].iter().map(|(_, walk)| walk.command()).collect();
-            let (mut waiting, mut kept_bytes) = (walks.iter_mut(), 0);
+            let mut waiting = walks.iter_mut();
+            let mut kept_bytes = 0;
             let called = self.session.client.call_all(&words, |reply| {
                 let (place, walk) = waiting.next().expect("each reply has its command");
                 let State::Present(value) = &mut states[*place] else { unreachable!("an error ends a walk") };

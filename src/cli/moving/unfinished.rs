@@ -88,7 +88,8 @@ impl CatchUp {
         };
         let following =
             |standing| if let Standing::Following(position) = standing { Some(position) } else { None };
-        let (deadline, mut first) = (now() + patience, None);
+        let deadline = now() + patience;
+        let mut first = None;
         loop {
             let behind: Vec<_> = standings(target)?
                 .into_iter()

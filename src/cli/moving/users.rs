@@ -23,7 +23,8 @@ fn users_of(source: &Server) -> Result<Vec<Vec<Vec<u8>>>, CliError> {
 
 /// The commands that `rename-command` hides from all users. ACL CAT still lists them.
 fn hidden_commands(source: &Server) -> Result<Vec<&'static str>, CliError> {
-    let (mut session, mut names) = (source.connect()?, BTreeSet::new());
+    let mut session = source.connect()?;
+    let mut names = BTreeSet::new();
     for category in [b"fast", b"slow"] {
         let known =
             |name: &CommandReply| Some(entry(find(name.bytes().split(|it| *it == b'|').next()?)?).name);
@@ -69,13 +70,15 @@ pub(super) fn announce_users(source: &Server) {
 /// Creates the users that the target lacks.
 pub(super) fn carry_users(source: &Server, target: &mut Session) {
     let Ok(users) = users_of(source) else { return say_unlisted() };
-    let (mut known, mut hidden) = (None, None);
+    let mut known = None;
+    let mut hidden = None;
     for words in &users {
         let (Some(name), has) = (words.first(), |rule: &[u8]| words.iter().skip(1).any(|it| it == rule))
         else {
             continue;
         };
-        let (is_open, shown) = (has(b"nopass") && has(b"on"), name.escape_ascii());
+        let is_open = has(b"nopass") && has(b"on");
+        let shown = name.escape_ascii();
         if name == b"default" && is_open && words.last().is_some_and(|rule| rule == b"+@all") {
             continue;
         }

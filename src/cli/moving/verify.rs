@@ -231,7 +231,8 @@ impl<'a> Comparison<'a> {
 
     /// Reads the suspects again and again, until each is decided or the time is over.
     fn settle(&mut self, database: u64) -> Result<(), CliError> {
-        let (deadline, mut looks) = (now() + self.lag * LAGS_MAX, 0);
+        let deadline = now() + self.lag * LAGS_MAX;
+        let mut looks = 0;
         while !self.suspects.is_empty() && (looks < LAGS_MAX || now() < deadline) {
             pause(BETWEEN_LOOKS);
             let keys: Vec<Vec<u8>> = self.suspects.keys().cloned().collect();

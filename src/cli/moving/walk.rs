@@ -140,7 +140,8 @@ impl<'k> Walk<'k> {
             _ => return None,
         };
         let count = if stage == Stage::String { STRING_BYTES_FIRST } else { COUNT_FIRST };
-        let (fields, groups) = (Vec::new(), Vec::new());
+        let fields = Vec::new();
+        let groups = Vec::new();
         Some(Self { key, stage, place: 0, cursor: b"0".into(), count, fields, groups, expected_bytes: 0 })
     }
 
@@ -227,7 +228,8 @@ impl<'k> Walk<'k> {
             _ => self.handle_stream(reply, sink),
         };
         if stage == Stage::String {
-            (self.count, self.expected_bytes) = (STRING_BYTES_LATER, STRING_BYTES_LATER);
+            self.count = STRING_BYTES_LATER;
+            self.expected_bytes = STRING_BYTES_LATER;
         } else if stage == self.stage || self.stage == Stage::FieldTimes {
             let element_bytes = bytes_of(reply).div_ceil(self.count);
             self.count = (PAGE_BYTES_HIGH / element_bytes).clamp(1, COUNT_MAX.min(self.count * COUNT_FIRST));
@@ -299,7 +301,8 @@ impl<'k> Walk<'k> {
 
     fn handle_stream(&mut self, reply: &CommandReply, sink: Sink<'_>) -> Stage {
         let number = |reply: &CommandReply| reply.parse::<u64>().unwrap_or(0);
-        let (items, (group, consumers)) = (reply.items(), self.group());
+        let items = reply.items();
+        let (group, consumers) = self.group();
         let mut add = |kind, group: &[u8], name: &[u8], content: &[u8]| {
             sink(Part { group, ..Part::new(kind, name, content) });
         };
@@ -322,7 +325,8 @@ impl<'k> Walk<'k> {
             }
             Stage::Groups => {
                 for group in items {
-                    let (name, consumers) = (group.field("name").bytes(), number(group.field("consumers")));
+                    let name = group.field("name").bytes();
+                    let consumers = number(group.field("consumers"));
                     add(PartKind::Group, name, &[], group.field("last-delivered-id").bytes());
                     add(PartKind::Consumers, name, &[], &consumers.to_le_bytes());
                     self.groups.push((name.into(), consumers));

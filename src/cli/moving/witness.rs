@@ -132,7 +132,8 @@ pub(super) struct Witness {
 
 impl Witness {
     pub(super) fn begin(shards: &[Server]) -> Result<Self, CliError> {
-        let (mut processes, mut places) = (Vec::new(), Vec::new());
+        let mut processes = Vec::new();
+        let mut places = Vec::new();
         for server in shards {
             for (name, client) in server.processes()? {
                 processes.push(Process::watch(name, client)?);
@@ -172,7 +173,8 @@ impl Witness {
                 let calls = calls.saturating_sub(before.get(command).copied().unwrap_or(0));
                 let expected = self.expected.entry(command.clone()).or_default();
                 if calls > *expected && process.is_write(command) {
-                    let (name, command) = (&process.name, command.to_uppercase().replace('|', " "));
+                    let name = &process.name;
+                    let command = command.to_uppercase().replace('|', " ");
                     return Err(CliError::Part(format!(
                         "another client has written to {name}, with {command}"
                     )));

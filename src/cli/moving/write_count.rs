@@ -73,7 +73,8 @@ fn digest_of(figures: &[Info]) -> Option<u64> {
 impl Baseline {
     /// Has these processes begin to count. Their connections must stay open while `own_writes` rises.
     pub(super) fn begin<'c>(processes: impl Iterator<Item = &'c mut CommandClient>) -> Self {
-        let (mut processes, mut have_begun) = (processes.collect::<Vec<_>>(), true);
+        let mut processes = processes.collect::<Vec<_>>();
+        let mut have_begun = true;
         for client in &mut processes {
             have_begun &= matches!(client.call(&[b"CAPTURE", b"COUNT"]), Ok(CommandReply::Status(_)));
         }

@@ -134,7 +134,8 @@ impl Options {
     /// The options that were given but have no effect in a mirror. A factor that repeats the number of members is true,
     /// and so are the modes of a mirror.
     fn only_for_rings(&self) -> impl Iterator<Item = &'static str> {
-        let (factor, members) = (self.rows.get("replication-factor"), self.bootstrap_expect.map(Whole::get));
+        let factor = self.rows.get("replication-factor");
+        let members = self.bootstrap_expect.map(Whole::get);
         let given = [
             (factor.is_some_and(|factor| Some(*factor) != members), "--replication-factor"),
             (self.rows.contains_key("anti-entropy-interval"), "--anti-entropy-interval"),

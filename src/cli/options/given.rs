@@ -108,7 +108,8 @@ fn variable(option: &str) -> String {
 impl Args for ProcessOptions {
     fn augment_args(command: Command) -> Command {
         let argument = |argument: &Arg| {
-            let (hint, values) = (argument.get_value_hint(), argument.get_possible_values());
+            let hint = argument.get_value_hint();
+            let values = argument.get_possible_values();
             let name = variable(argument.get_long().unwrap_or_default());
             argument.clone().value_parser(AnyText(values)).value_hint(hint).env(name).hide_env_values(true)
         };
@@ -124,7 +125,8 @@ impl FromArgMatches for ProcessOptions {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let parser = Options::command();
         let given = parser.get_arguments().filter_map(|argument| {
-            let (id, name) = (argument.get_id().as_str(), argument.get_long()?.to_owned());
+            let id = argument.get_id().as_str();
+            let name = argument.get_long()?.to_owned();
             let place = match matches.value_source(id)? {
                 ValueSource::CommandLine => Place::Argument(format!("--{name}")),
                 ValueSource::EnvVariable => Place::Variable(variable(&name)),
@@ -147,7 +149,8 @@ impl FromArgMatches for ProcessOptions {
 /// Parses options, of which later ones take precedence. Invalid ones are left out and reported.
 fn parse(given: &[Given]) -> (Options, Vec<Problem>) {
     let parser = Options::command();
-    let (mut arguments, mut problems) = (BTreeMap::new(), Vec::new());
+    let mut arguments = BTreeMap::new();
+    let mut problems = Vec::new();
     for option in given {
         match argument(&parser, option) {
             Ok(argument) => {

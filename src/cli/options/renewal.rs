@@ -109,7 +109,8 @@ impl Renewal {
     pub(crate) fn poll(&mut self) {
         for place in 0..self.watched.len() {
             let Watched { secret, paths, tried, seen } = &mut self.watched[place];
-            let (secret, before) = (*secret, std::mem::replace(seen, contents(paths)));
+            let secret = *secret;
+            let before = std::mem::replace(seen, contents(paths));
             if *seen != before || seen == tried || self.node.is_none() && secret != Secret::Identity {
                 continue;
             }

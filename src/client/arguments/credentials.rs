@@ -67,7 +67,8 @@ pub fn password(path: &Path) -> Result<Password, UnusableFile> {
 pub fn password_of(option: &'static str, path: &Path) -> Result<Password, UnusableFile> {
     let text = read_file(option, path)?;
     let password = secret_in(&text).and_then(Password::new).map(|password| password.of_file(&text));
-    let (path, remedy) = (path.display(), "`head -c 24 /dev/urandom | base64` makes one");
+    let path = path.display();
+    let remedy = "`head -c 24 /dev/urandom | base64` makes one";
     let problem = format!("{path} must hold 1 to {PASSWORD_BYTES_MAX} bytes and one line: {remedy}");
     password.ok_or(UnusableFile { option, problem })
 }
@@ -85,7 +86,9 @@ fn secret_in(text: &[u8]) -> Option<&[u8]> {
 /// Reads an identity from the files that the options in [`CERTIFICATE`] name.
 pub fn of_certificate(paths: [&Path; 3]) -> Result<Identity, UnusableFile> {
     let file = |place: usize| read_file(CERTIFICATE[place], paths[place]);
-    let (own, key, authorities) = (file(0)?, file(1)?, file(2)?);
+    let own = file(0)?;
+    let key = file(1)?;
+    let authorities = file(2)?;
     Identity::of_certificate(&own, &key, &authorities).map_err(|error| {
         let place = place_of(&error);
         unusable(CERTIFICATE[place], paths[place], &explained(&error, [&own, &key, &authorities][place]))

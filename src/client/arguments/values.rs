@@ -29,7 +29,8 @@ pub fn whole_number<T: FromStr>(text: &str) -> Result<T, &'static str> {
 
 /// Parses a number of `unit`.
 pub fn number(text: &str, unit: Unit, bounds: &RangeInclusive<i64>) -> Result<i64, OutOfBounds> {
-    let (least, greatest) = (*bounds.start(), *bounds.end());
+    let least = *bounds.start();
+    let greatest = *bounds.end();
     let expected = match unit {
         Unit::Bytes => return size(text, least as u64, greatest as u64).map(u64::cast_signed),
         Unit::Count => format!("a whole number from {least} to {greatest}, without a unit"),

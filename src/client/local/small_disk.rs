@@ -22,8 +22,8 @@ impl SmallDisk {
         let mut command = Command::new("unshare");
         command.args(["--map-root-user", "--mount", "sh", "-c", &script]);
         let mut holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let (mut output, mut said) =
-            (BufReader::new(holder.stdout.take().expect("it was piped")), String::new());
+        let mut output = BufReader::new(holder.stdout.take().expect("it was piped"));
+        let mut said = String::new();
         let disk = Self { path: format!("/proc/{}/root/mnt", holder.id()).into(), holder };
         output.read_line(&mut said)?;
         let refused =

@@ -58,7 +58,8 @@ impl Blame {
             for place in [None, Some(part.span.first)] {
                 let new = Streak { since: now, last_at: now, failures: 0 };
                 let streak = self.streaks.entry((*node, place)).or_insert(new);
-                (streak.last_at, streak.failures) = (now, streak.failures.saturating_add(1));
+                streak.last_at = now;
+                streak.failures = streak.failures.saturating_add(1);
             }
         }
     }
@@ -99,7 +100,8 @@ mod tests {
     /// The nodes that are named after one failure a second in the parts `failed`, each followed by a success in another
     /// part if `others_agree`.
     fn named(failed: &[u64], culprits: &[u16], others_agree: bool) -> Vec<u16> {
-        let (mut blame, culprits) = (Blame::default(), culprits.iter().copied().map(NodeNumber).collect());
+        let mut blame = Blame::default();
+        let culprits = culprits.iter().copied().map(NodeNumber).collect();
         for (second, first) in (0..).zip(failed) {
             blame.record_failed(Timestamp(second * 1_000_000_000), &part(*first), NodeNumber(1), &culprits);
             if others_agree {

@@ -162,7 +162,8 @@ fn compare_cells(
     view: &RoutingView,
     work: &mut PartWork,
 ) {
-    let (next, mut listed) = (heard.iter().filter_map(|heard| heard.next).min(), span);
+    let next = heard.iter().filter_map(|heard| heard.next).min();
+    let mut listed = span;
     if let Some(next) = next.filter(|next| (span.first..=span.last).contains(next)) {
         if next == span.first {
             work.failed = true;
@@ -182,7 +183,8 @@ fn compare_cells(
     }
     // What still differs after a copy is repaired key by key, which tells why it fails.
     let may_copy = work.tries == 0;
-    let (before, mut copies) = (work.keys.len(), BTreeMap::<Route, Vec<_>>::new());
+    let before = work.keys.len();
+    let mut copies = BTreeMap::<Route, Vec<_>>::new();
     for (key, cells) in keys.into_iter().filter(|(_, cells)| differs(cells, &lowest, until)) {
         let ranks = || cells.iter().map(|cell| cell.map(|cell| cell.rank));
         let newest = ranks().max().flatten();
@@ -239,7 +241,8 @@ mod tests {
     fn replicas_agree_if_all_have_the_newest_or_have_collected_it() {
         let reported =
             |cells: [Option<Summary>; 3], lowest: [u64; 3]| differs(&cells, &lowest.map(Stamp), Stamp(50));
-        let (value, removed) = (cell(9, VALUE), cell(9, Kind::Tombstone));
+        let value = cell(9, VALUE);
+        let removed = cell(9, Kind::Tombstone);
         assert!(!reported([value, value, value], [0; 3]));
         assert!(reported([value, value, None], [0, 0, 9]), "a value is not collected");
         assert!(reported([value, value, cell(8, VALUE)], [0; 3]));

@@ -108,7 +108,8 @@ impl Copying {
     /// added to `single`.
     pub(super) fn record_returned(&mut self, returned: Returned, single: &mut Vec<Box<[u8]>>) {
         let mut cells = returned.cells.into_iter().peekable();
-        let (mut matching, mut named) = (Vec::new(), std::mem::take(&mut self.named).into_iter());
+        let mut matching = Vec::new();
+        let mut named = std::mem::take(&mut self.named).into_iter();
         while let Some((key, cell)) = named.next() {
             // Only what was named is known to be on a majority.
             match cells.next_if(|((other, held), _)| *other == key && held.rank == cell.rank) {

@@ -239,7 +239,8 @@ impl AntiEntropy {
             self.epoch = view.epoch;
             self.parts = driven_parts(view, self.part_bits);
             self.sets = status::renewed(&self.sets, &self.parts);
-            (self.pass, self.blame) = (None, Blame::default());
+            self.pass = None;
+            self.blame = Blame::default();
             self.next_at = self.next_at.min(now.after(SOON));
         }
         if self.pass.is_none() && self.is_anybody_back(view) {
@@ -325,7 +326,9 @@ mod tests {
         let members: Vec<Member> = numbers().map(member).collect();
         let ring = Arc::new(Ring::new(&members, NonZeroUsize::new(3).unwrap(), 7));
         let mut view = RoutingView::new(Epoch(1), ring, NodeNumber(1), numbers());
-        let (mut rounds, now, interval) = (AntiEntropy::new(6), Timestamp(1), Duration::from_secs(60));
+        let mut rounds = AntiEntropy::new(6);
+        let now = Timestamp(1);
+        let interval = Duration::from_secs(60);
         // The clock allows no floor yet.
         rounds.resume(now, &view, CollectionFloor::default(), interval, &mut Vec::new());
         let away =

@@ -50,7 +50,8 @@ fn joins(span: TokenSpan, next: TokenSpan, part_bits: u32) -> bool {
 
 /// Cuts an arc where a part ends, so that a floor rises soon after the comparison.
 fn cut(arc: &RangeInclusive<u64>, part_bits: u32) -> impl Iterator<Item = TokenSpan> + use<> {
-    let (first, last) = (*arc.start(), *arc.end());
+    let first = *arc.start();
+    let last = *arc.end();
     let mut next = Some(first);
     std::iter::from_fn(move || {
         let first = next?;

@@ -196,7 +196,8 @@ impl Pass {
         // The local replica is asked last, because its answer may arrive at once.
         for node in nodes.iter().filter(|node| **node != own).chain(nodes.iter().filter(|node| **node == own))
         {
-            let (operation, floor) = (id_of(*node, round), self.floor);
+            let operation = id_of(*node, round);
+            let floor = self.floor;
             out.push(match step {
                 Step::Range(step) => RoundOrder::Ask(*node, RangeRequest { operation, epoch, floor, step }),
                 Step::Copy(step) => {

@@ -80,10 +80,8 @@ mod tests {
 
     #[test]
     fn a_replica_is_less_behind_with_each_part_that_is_equal() {
-        let (node, quarter) = (NodeNumber(2), |at: u64| TokenSpan {
-            first: Token(at << 62),
-            last: Token(at << 62 | u64::MAX >> 2),
-        });
+        let node = NodeNumber(2);
+        let quarter = |at: u64| TokenSpan { first: Token(at << 62), last: Token(at << 62 | u64::MAX >> 2) };
         let parts = [0, 2].map(|at| RingPart { span: quarter(at), members: vec![node] });
         let (_, mut set) = renewed(&ReplicaSets::new(), &parts).pop_first().unwrap();
         set.sample = Sample { share: 0.125, lacking: [(node, 10)].into() };

@@ -112,8 +112,10 @@ impl ClusterClock {
 
     /// Returns the time in use at `now`, when the machine's clock says `machine`.
     pub fn show(&mut self, now: Timestamp, machine: WallTime) -> WallTime {
-        (self.machine_ms, self.bound_ms) = (ahead_ms(machine, now), ahead_ms(self.bound, now));
-        let (target_ms, used_ms) = (self.target_ms(), self.used_ms());
+        self.machine_ms = ahead_ms(machine, now);
+        self.bound_ms = ahead_ms(self.bound, now);
+        let target_ms = self.target_ms();
+        let used_ms = self.used_ms();
         // If all nodes went back at the same rate, one that is ahead of the others would stay so until they arrive,
         // which can take hours, and they would refuse its versions meanwhile.
         let waits = target_ms < used_ms
@@ -195,8 +197,8 @@ impl ClusterClock {
     fn first_ms(&self) -> i64 {
         // Of two halves of the machines the earlier one is safer, because values that have expired do not come back.
         // But two nodes that restart, one with a clock of yesterday, know that it cannot be earlier than their end.
-        let ((low_ms, high_ms), ended_ms) =
-            (middle(self.machines()), self.bound_ms - milliseconds(CLOCK_BOUND_AHEAD));
+        let (low_ms, high_ms) = middle(self.machines());
+        let ended_ms = self.bound_ms - milliseconds(CLOCK_BOUND_AHEAD);
         let machines_ms = if high_ms - ended_ms < ended_ms - low_ms { high_ms } else { low_ms };
         let in_use: Vec<i64> = self.others_in_use().collect();
         if in_use.is_empty() {
@@ -258,7 +260,8 @@ impl ClusterClock {
         if std::mem::replace(&mut self.ordered, ordered) == ordered {
             return false;
         }
-        (self.stepped_at, self.late_since) = (Some(now), None);
+        self.stepped_at = Some(now);
+        self.late_since = None;
         let ordered_ms = ahead_ms(ordered, now).min(self.target_ms());
         let is_late = ordered_ms > self.used_ms();
         if is_late {
@@ -275,7 +278,8 @@ impl ClusterClock {
         drift_max: Duration,
         active: &[Option<NodeNumber>],
     ) -> Option<WallTime> {
-        let (target_ms, drift_ms) = (self.target_ms(), milliseconds(drift_max));
+        let target_ms = self.target_ms();
+        let drift_ms = milliseconds(drift_max);
         let agrees = |node: &&Option<NodeNumber>| {
             let machine_ms = match node {
                 None => Some(self.machine_ms),

@@ -40,7 +40,8 @@ impl World {
 
     /// How far the time that a node uses is ahead of the true time.
     fn ahead_ms(&mut self, node: usize) -> i64 {
-        let (now, machine) = (self.now(), self.machine(node));
+        let now = self.now();
+        let machine = self.machine(node);
         self.clocks[node].show(now, machine).0 as i64 - (START_MS + self.now_ms) as i64
     }
 
@@ -50,7 +51,8 @@ impl World {
         self.now_ms += 2;
         let reported: Vec<ClockReadings> = (0..self.clocks.len())
             .map(|node| {
-                let (now, machine) = (self.now(), self.machine(node));
+                let now = self.now();
+                let machine = self.machine(node);
                 let in_use = self.clocks[node].show(now, machine);
                 ClockReadings { machine, in_use: self.entered[node].then_some(in_use) }
             })
@@ -74,7 +76,8 @@ impl World {
                 (0..self.clocks.len()).map(|node| (node > 0).then(|| number(node))).collect();
             let now = self.now();
             let wanted = self.clocks[0].wants_step(now, DRIFT, &active);
-            (wants, self.ordered) = (wanted.is_some(), wanted.unwrap_or(self.ordered));
+            wants = wanted.is_some();
+            self.ordered = wanted.unwrap_or(self.ordered);
         }
         wants
     }
@@ -116,7 +119,8 @@ fn machines_that_are_all_corrected_forward_are_followed_by_a_step_that_all_take(
         assert!(matches!(world.clocks[2].compare(DRIFT), Comparison::TimeWrong(1..)));
         assert!(world.resume(2));
         for node in 0..3 {
-            let (now, ordered) = (world.now(), world.ordered);
+            let now = world.now();
+            let ordered = world.ordered;
             assert!(world.clocks[node].follow(now, ordered) && !world.clocks[node].follow(now, ordered));
             // Each learns of it in its own time.
             world.now_ms += 40;
@@ -145,11 +149,13 @@ fn a_node_that_starts_uses_the_time_of_those_that_take_part() {
     world.machines_ahead_ms = vec![HOUR_MS; 3];
     world.report_to_all();
     // The third node restarts, on a machine whose clock was corrected too.
-    (world.clocks[2], world.entered[2]) = (ClusterClock::new(AGREED_FOR), false);
+    world.clocks[2] = ClusterClock::new(AGREED_FOR);
+    world.entered[2] = false;
     assert_eq!(world.ahead_ms(2), HOUR_MS);
     world.report_to_all();
     world.clocks[2].set();
-    let (now, before) = (world.now(), WallTime(START_MS - 1000));
+    let now = world.now();
+    let before = WallTime(START_MS - 1000);
     assert!(!world.clocks[2].follow(now, before), "what its log has of a step before moves it no more");
     let all = world.all_ahead_ms();
     assert!(all.iter().all(|ahead_ms| ahead_ms.abs() < 100), "{all:?}");
@@ -159,7 +165,8 @@ fn a_node_that_starts_uses_the_time_of_those_that_take_part() {
 fn nodes_that_all_start_use_the_time_of_most_machines() {
     let mut world = World::new(&[0, HOUR_MS, 0]);
     for node in 0..3 {
-        (world.clocks[node], world.entered[node]) = (ClusterClock::new(AGREED_FOR), false);
+        world.clocks[node] = ClusterClock::new(AGREED_FOR);
+        world.entered[node] = false;
     }
     world.report_to_all();
     world.clocks.iter_mut().for_each(ClusterClock::set);

@@ -30,7 +30,8 @@ impl Wanted<'_> {
 impl Coordinator {
     /// Returns what is to be proposed for an operation; `None` if the operation needs no consensus.
     pub(super) fn proposal_for<'a>(&mut self, ask: &Ask<'a>, out: &impl Effects) -> Option<Proposed<'a>> {
-        let (now, level) = (self.common.now, ask.context.level);
+        let now = self.common.now;
+        let level = ask.context.level;
         let meets_promise = matches!(ask.action, Action::Put { .. })
             && self.changed.take(ask.hash, now)
             && level == Level::Quorum
@@ -70,7 +71,8 @@ impl Coordinator {
         }
         let report = proposal.report.filter(|report| self.takes_report(report, proposal.epoch));
         let deadline = self.common.now.after(Duration::from_millis(u64::from(proposal.remaining_ms)));
-        let (traces, context) = (Traces::default(), RequestContext { level: Level::Linearizable, durable });
+        let traces = Traces::default();
+        let context = RequestContext { level: Level::Linearizable, durable };
         let wanted = Wanted { client, requester, key, hash, report, proposed, traces, deadline, context };
         self.with_proposers(out, |proposers, env| proposers.propose(&wanted, env));
     }

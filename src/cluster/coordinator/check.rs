@@ -19,7 +19,8 @@ impl Check {
 
     pub(super) fn start<O: Effects>(&mut self, context: &mut OperationContext, env: &mut Env<'_, O>) -> Step {
         context.new_round(env);
-        (self.holders, self.is_denied) = (Set::default(), false);
+        self.holders = Set::default();
+        self.is_denied = false;
         for place in context.replicas.reachable(env.view).iter() {
             context.send(place, env, |_| ReplicaTask::ReadVersion);
         }

@@ -51,7 +51,9 @@ impl ContendedKeys {
 
 #[test]
 fn a_key_is_contended_for_one_period_after_its_second_request() {
-    let (mut keys, period, hash) = (ContendedKeys::default(), Duration::from_nanos(10), KeyHash(1));
+    let mut keys = ContendedKeys::default();
+    let period = Duration::from_nanos(10);
+    let hash = KeyHash(1);
     let reported = [0, 20, 25, 30].map(|now| {
         keys.record(hash, Timestamp(now), period);
         keys.has(hash, Timestamp(now))

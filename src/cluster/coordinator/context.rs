@@ -204,7 +204,10 @@ impl OperationContext {
 
     /// Begins a round: answers to earlier ones no longer count.
     pub(super) fn new_round<O>(&mut self, env: &mut Env<'_, O>) {
-        (self.round, self.asked_at, self.sent_at, self.late) = (env.next_round(), env.now, env.now, None);
+        self.round = env.next_round();
+        self.asked_at = env.now;
+        self.sent_at = env.now;
+        self.late = None;
         self.pending = Set::default();
         self.parked = Set::default();
         self.spare = Set::default();
@@ -229,8 +232,11 @@ impl OperationContext {
         self.pending.insert(place);
         let operation = OperationId::Operation { slot: env.slot, round: self.round };
         self.announce_shareable(env);
-        let (key, task, durable) = (self.key(), task(self.value()), self.request.durable);
-        let (epoch, remaining_ms) = (env.view.epoch, env.remaining_ms);
+        let key = self.key();
+        let task = task(self.value());
+        let durable = self.request.durable;
+        let epoch = env.view.epoch;
+        let remaining_ms = env.remaining_ms;
         let request = ReplicaRequest { operation, epoch, remaining_ms, key, task, durable };
         let to = self.replicas.node(place);
         let may_wait = self.spare.contains(place) && to != env.view.own;

@@ -122,7 +122,9 @@ impl Common {
             handover,
             ..
         } = self;
-        let (clock_bound, now, favourite) = (self.clock_bound, self.now, self.favourite);
+        let clock_bound = self.clock_bound;
+        let now = self.now;
+        let favourite = self.favourite;
         Env {
             slot,
             view,

@@ -118,7 +118,9 @@ impl Forward {
         }
         context.new_round(env);
         let operation = OperationId::Operation { slot: env.slot, round: context.round() };
-        let (remaining_ms, epoch, durable) = (env.remaining_ms, env.view.epoch, context.request.durable);
+        let remaining_ms = env.remaining_ms;
+        let epoch = env.view.epoch;
+        let durable = context.request.durable;
         if let Some(ballot) = self.ballot_to_offer(to, context, env) {
             self.offered = Some(ballot);
             let task = ReplicaTask::Offer { ballot };
@@ -181,9 +183,12 @@ impl Forward {
             return;
         }
         let LastAcceptance { round, epoch, cell, next, reply } = *acceptance;
-        (self.left, self.accepting) = (Some((round, epoch)), true);
+        self.left = Some((round, epoch));
+        self.accepting = true;
         let operation = OperationId::Operation { slot: env.slot, round: context.round() };
-        let (remaining_ms, key, task) = (env.remaining_ms, context.key(), ReplicaTask::Accept { cell, next });
+        let remaining_ms = env.remaining_ms;
+        let key = context.key();
+        let task = ReplicaTask::Accept { cell, next };
         let request =
             ReplicaRequest { operation, epoch, remaining_ms, key, task, durable: context.request.durable };
         env.out.emit(Effect::Send { to: env.view.own, request, may_wait: false });

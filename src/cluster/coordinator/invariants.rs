@@ -58,10 +58,13 @@ mod tests {
 
     /// A coordinator with one read.
     fn coordinator() -> Coordinator {
-        let (clock, config) = (HybridClock::new(WriterId(1)), CoordinatorConfig::default());
+        let clock = HybridClock::new(WriterId(1));
+        let config = CoordinatorConfig::default();
         let mut coordinator = Coordinator::new(Arc::new(view(2, 1, 3)), clock, config, 1);
         coordinator.observe(Timestamp(1), WallTime(1));
-        let (client, hash, level) = (ClientTag(1), KeyHash(1), Level::Quorum);
+        let client = ClientTag(1);
+        let hash = KeyHash(1);
+        let level = Level::Quorum;
         let ask = Ask { client, key: b"k", hash, context: RequestContext::at(level), action: Action::Get };
         coordinator.begin(Timestamp(1), &ask, &mut |_: Effect<'_>| {});
         assert_eq!((coordinator.under_way(), coordinator.first_violation()), (1, None));

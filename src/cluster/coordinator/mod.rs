@@ -171,7 +171,8 @@ impl Coordinator {
 
     /// Sets the timeout of new operations and the allowed clock drift.
     pub fn set_times(&mut self, timeout: Duration, drift_max: Duration) {
-        (self.common.config.timeout, self.common.config.drift_max) = (timeout, drift_max);
+        self.common.config.timeout = timeout;
+        self.common.config.drift_max = drift_max;
     }
 
     /// The timeout of an operation, in milliseconds.
@@ -271,7 +272,8 @@ impl Coordinator {
         if let Some(proposed) = self.proposal_for(ask, out) {
             let Ask { client, key, hash, context, .. } = *ask;
             let deadline = now.after(self.common.config.timeout_for(proposed.value().len()));
-            let (requester, traces) = (None, Traces::default());
+            let requester = None;
+            let traces = Traces::default();
             let wanted =
                 Wanted { client, requester, key, hash, report: None, proposed, traces, deadline, context };
             return self.agree(&wanted, out);
@@ -331,8 +333,8 @@ impl Coordinator {
         self.with(slot, out, Operation::start);
         let operation = self.operations.get_mut(slot)?;
         operation.count_from(begun);
-        let (hedge_after, generation) =
-            (self.common.config.hedge_after_for(operation.value_bytes()), operation.generation);
+        let hedge_after = self.common.config.hedge_after_for(operation.value_bytes());
+        let generation = operation.generation;
         self.timers.push((begun.after(hedge_after), slot as u32, generation));
         self.check_invariants();
         Some((slot as u32, generation))
@@ -545,8 +547,10 @@ impl Coordinator {
         if let Err(ended) = progress {
             let operation = self.operations.remove(slot);
             if ended != Ended::Replied {
-                let ((client, hash, key), (proposed, traces)) = (operation.of(), operation.proposed());
-                let (deadline, context) = (operation.deadline, operation.request());
+                let (client, hash, key) = operation.of();
+                let (proposed, traces) = operation.proposed();
+                let deadline = operation.deadline;
+                let context = operation.request();
                 self.common.counts.reads_confirmed += u64::from(ended == Ended::NeedsConsensus);
                 if !matches!(proposed, Proposed::Change(_)) {
                     let period = self.common.config.hedge_after * CONTENDED_FOR_HEDGES;

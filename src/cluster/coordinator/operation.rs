@@ -441,8 +441,12 @@ mod tests {
         let reported = |traces, asks: bool, above| {
             let above = Version { stamp: Stamp(above), ..Version::default() };
             let proposed = Proposed::Write { content: Kind::Tombstone.with(b""), above };
-            let (client, hash, deadline) = (ClientTag(0), KeyHash(0), Timestamp(1));
-            let (requester, key, context) = (None, &[][..], RequestContext::default());
+            let client = ClientTag(0);
+            let hash = KeyHash(0);
+            let deadline = Timestamp(1);
+            let requester = None;
+            let key = &[][..];
+            let context = RequestContext::default();
             let wanted =
                 Wanted { client, requester, key, hash, report: None, proposed, traces, deadline, context };
             let mut operation = under_way(State::Forward(Forward::new(&wanted)));

@@ -93,7 +93,9 @@ impl Coordinator {
     ) -> u32 {
         let common = &mut self.common;
         common.rounds = common.rounds.wrapping_add(1);
-        let (round, begun, mut kept) = (common.rounds, common.now, self.spare.pop().unwrap_or_default());
+        let round = common.rounds;
+        let begun = common.now;
+        let mut kept = self.spare.pop().unwrap_or_default();
         kept.clear();
         kept.extend_from_slice(key);
         let read = PairedRead { client, context, round, key: kept, hash, with, begun, expected };
@@ -143,7 +145,8 @@ impl Coordinator {
         out: &mut O,
     ) {
         let Some(read) = self.paired_read(slot, round).filter(|read| read.with == from) else { return };
-        let (place, expected) = (slot - FIRST_SLOT, read.expected);
+        let place = slot - FIRST_SLOT;
+        let expected = read.expected;
         let ReplicaResult::Summary(theirs) = *result else { return self.unpair(place, None, out) };
         seeded_bug!(OtherCellCompared => let theirs = expected.unwrap_or(theirs));
         let is_plain = theirs.is_none_or(|cell| self.can_confirm(cell, from));
@@ -151,7 +154,8 @@ impl Coordinator {
         if !is_plain || expected.is_some_and(|expected| expected != theirs) {
             return self.unpair(place, Some(theirs), out);
         }
-        let (read, view) = (&mut self.paired[place], &*self.common.view);
+        let read = &mut self.paired[place];
+        let view = &*self.common.view;
         self.value.clear();
         let own = match expected {
             Some(_) if from == view.own => Some(theirs),

@@ -31,7 +31,8 @@ impl Patience {
             self.answer_ns -= (self.answer_ns - took_ns) / 32;
         } else if asked_at >= self.raised_at {
             let most_ns = 4 * self.answer_ns.max(self.least.as_nanos() as u64 / 2);
-            (self.answer_ns, self.raised_at) = (took_ns.min(most_ns), now);
+            self.answer_ns = took_ns.min(most_ns);
+            self.raised_at = now;
         }
     }
 

@@ -53,7 +53,9 @@ impl Read {
     pub(super) fn new(repairs: bool) -> Self {
         let [answered, asked, whole, refusing] = [Set::default(); 4];
         let newest = Newest::default();
-        let (held, confirmed, passes_locks) = (None, Confirmed::Nothing, false);
+        let held = None;
+        let confirmed = Confirmed::Nothing;
+        let passes_locks = false;
         Self { newest, answered, asked, whole, refusing, held, repairs, confirmed, passes_locks }
     }
 
@@ -219,9 +221,11 @@ impl Read {
         context: &mut OperationContext,
         env: &mut Env<'_, O>,
     ) -> Step {
-        let (quorum, wall) = (context.quorum, env.clock.wall());
+        let quorum = context.quorum;
+        let wall = env.clock.wall();
         // A round may be under way. A write-back would use up its promises, and its proposer shares it with reads.
-        let (version, is_ballot) = (newest.rank.version, newest.rank.version.is_ballot());
+        let version = newest.rank.version;
+        let is_ballot = newest.rank.version.is_ballot();
         seeded_bug!(ReaderPassesPromise => let is_ballot = false);
         if is_ballot
             && !quorum.is_met(self.newest.holders)
@@ -451,8 +455,10 @@ mod tests {
     #[test]
     fn each_read_invariant_is_checked() {
         let reported = |change: fn(&mut Read, &mut OperationContext)| {
-            let (mut read, mut context) = (Read::new(false), OperationContext::of_three());
-            (read.asked, read.whole) = (Set::first(2), Set::first(1));
+            let mut read = Read::new(false);
+            let mut context = OperationContext::of_three();
+            read.asked = Set::first(2);
+            read.whole = Set::first(1);
             read.answered.insert(0);
             context.pending.insert(1);
             assert_eq!(read.first_violation(&context), None);

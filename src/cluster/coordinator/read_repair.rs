@@ -41,7 +41,8 @@ mod tests {
 
     #[test]
     fn fewer_are_compared_while_none_differ_and_all_again_once_some_do() {
-        let (mut read_repair, mut random) = (ReadRepairSampler::default(), fastrand::Rng::with_seed(1));
+        let mut read_repair = ReadRepairSampler::default();
+        let mut random = fastrand::Rng::with_seed(1);
         let mut drawn =
             |signs, reads: u32| (0..reads).filter(|_| read_repair.draw(0.1, signs, &mut random)).count();
         assert!((50..150).contains(&drawn(0, 1000)), "a tenth at first");

@@ -32,7 +32,8 @@ impl Quorum {
     /// Whether the replicas in `by` are enough.
     #[inline]
     pub(super) const fn is_met(self, by: Set) -> bool {
-        let ((holding, enough), (next, enough_next)) = (self.holding, self.next);
+        let (holding, enough) = self.holding;
+        let (next, enough_next) = self.next;
         // This is on the hot path, and keys that do not move have no second set.
         by.common(holding).has_at_least(enough)
             && (enough_next == 0 || by.common(next).has_at_least(enough_next))

@@ -111,7 +111,9 @@ fn the_owner_proposes_that_answers_and_misses_the_fewest() {
 
 #[test]
 fn a_change_forwarded_to_a_node_that_stands_still_has_no_known_outcome() {
-    let (mut world, mut outcomes, mut asked) = (World::new(1, 0), Vec::new(), Vec::new());
+    let mut world = World::new(1, 0);
+    let mut outcomes = Vec::new();
+    let mut asked = Vec::new();
     let coordinator = &mut world.coordinators[0];
     let mut hashes = (0..1_000).map(|number| KeyHash(number << 54));
     let hash = hashes.find(|hash| coordinator.proposer_of(*hash) == Some(NodeNumber(1)));
@@ -142,7 +144,8 @@ fn a_change_forwarded_to_a_node_that_stands_still_has_no_known_outcome() {
 #[test]
 fn a_level_waits_for_as_few_as_it_takes_and_the_others_may_be_told_later() {
     let waiting = |level: Level| {
-        let (mut world, mut sent) = (World::new(1, 0), Vec::new());
+        let mut world = World::new(1, 0);
+        let mut sent = Vec::new();
         let put = Action::Put { value: &[0; 8], expires_at: None };
         let ask = ask_at(level, put);
         let mut keep = |effect: Effect<'_>| {
@@ -184,9 +187,11 @@ fn what_is_written_back_while_a_key_moves_has_the_bytes_of_its_version() {
         Cell { version, content: Content::string(value, expires_at) }
     };
     // The newer cell has expired by this node's clock, and perhaps not by others'.
-    let (older, newer) = (cell(1, b"older", None), cell(2, b"newer", Some(WallTime(999))));
+    let older = cell(1, b"older", None);
+    let newer = cell(2, b"newer", Some(WallTime(999)));
     let ask = ask_at(Level::One, Action::Get);
-    let (mut asked, mut written) = (Vec::new(), 0);
+    let mut asked = Vec::new();
+    let mut written = 0;
     coordinator.begin(Timestamp(0), &ask, &mut |effect: Effect<'_>| {
         if let Effect::Send { to, request, .. } = effect {
             asked.push((to, request.operation, matches!(request.task, ReplicaTask::Read)));
@@ -218,7 +223,8 @@ fn who_came_back_without_its_data_is_told_what_another_has_applied_and_counts_fo
     let mut world = World::new(1, 0);
     let mut view = (*world.coordinators[0].common.view).clone();
     view.set_recovering([NodeNumber(2)]);
-    let (mut sent, mut replies) = (Vec::new(), 0);
+    let mut sent = Vec::new();
+    let mut replies = 0;
     let mut keep = |effect: Effect<'_>| match effect {
         Effect::Send { to, request, .. } => sent.push((to.0, request.operation)),
         Effect::Reply { outcome, .. } => {
@@ -296,7 +302,8 @@ fn a_change_that_runs_out_of_time_while_it_waits_takes_no_room_afterwards() {
 #[test]
 fn a_long_value_has_the_time_that_it_may_take_to_go_over() {
     let mut world = World::new(1, 0);
-    let (coordinator, reported) = (&mut world.coordinators[0], std::cell::Cell::new(0));
+    let coordinator = &mut world.coordinators[0];
+    let reported = std::cell::Cell::new(0);
     let mut keep = |effect: Effect<'_>| {
         if let Effect::Reply { outcome, .. } = effect {
             assert!(matches!(outcome, Err(Failure::Unknown(_))), "{outcome:?}");

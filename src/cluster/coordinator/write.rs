@@ -104,8 +104,11 @@ impl Write {
             self.version = Some(version);
         }
         context.new_round(env);
-        (self.applied, self.superseded, self.overtaken) = (Set::default(), Set::default(), Set::default());
-        (self.full, self.met_ballot) = (Set::default(), false);
+        self.applied = Set::default();
+        self.superseded = Set::default();
+        self.overtaken = Set::default();
+        self.full = Set::default();
+        self.met_ballot = false;
         let mut targets = context.replicas.reachable(env.view);
         self.recovering = context.replicas.recovering(env.view);
         self.held_back = context.replicas.place_of(env.view.own).filter(|&own| targets.contains(own));
@@ -394,9 +397,11 @@ mod tests {
     #[test]
     fn each_write_invariant_is_checked() {
         let reported = |change: fn(&mut Write, &mut OperationContext)| {
-            let (mut write, mut context) = (Write::new(Kind::Tombstone), OperationContext::of_three());
+            let mut write = Write::new(Kind::Tombstone);
+            let mut context = OperationContext::of_three();
             write.version = Some(Version { stamp: Stamp(7), writer: WriterId(1) });
-            (write.applied, write.touched) = (Set::default().with(0), true);
+            write.applied = Set::default().with(0);
+            write.touched = true;
             context.pending.insert(1);
             assert_eq!(write.first_violation(&context, 3), None);
             change(&mut write, &mut context);

@@ -153,8 +153,8 @@ mod tests {
     fn each_write_back_invariant_is_checked() {
         let reported = |change: fn(&mut WriteBack, &mut OperationContext)| {
             let newest = Summary { rank: Rank::default(), kind: Kind::Tombstone };
-            let (mut write_back, mut context) =
-                (WriteBack::new(newest, Set::first(1), Set::first(2)), OperationContext::of_three());
+            let mut write_back = WriteBack::new(newest, Set::first(1), Set::first(2));
+            let mut context = OperationContext::of_three();
             write_back.asked.insert(1);
             context.pending.insert(1);
             assert_eq!(write_back.first_violation(&context), None);

@@ -135,7 +135,9 @@ impl Incoming {
     ) -> Result<(), E> {
         self.held_back = false;
         loop {
-            let (mut messages, mut count, mut at) = ([None; TOGETHER_MAX], 0, self.used);
+            let mut messages = [None; TOGETHER_MAX];
+            let mut count = 0;
+            let mut at = self.used;
             while count < TOGETHER_MAX && self.whole.is_none() {
                 match split_frame(&self.bytes[at..], limits)? {
                     Split::Incomplete { needed_bytes_total } => {
@@ -159,7 +161,8 @@ impl Incoming {
             if let Some(long) = self.whole.take() {
                 let frame = Frame::of_body(&long).expect("an assembly makes nothing shorter");
                 if use_messages(&[Some(ReceivedMessage { frame, long: Some(&long) })])? == 0 {
-                    (self.whole, self.held_back) = (Some(long), true);
+                    self.whole = Some(long);
+                    self.held_back = true;
                     break;
                 }
                 self.whole_total += 1;
@@ -230,11 +233,12 @@ mod tests {
             reported(|incoming| incoming.bytes.extend([2; 4])),
             reported(|incoming| incoming.whole = Some(Bytes::new())),
             reported(|incoming| {
-                let (limits, part) =
-                    (FrameLimits::default(), [&chunk_head(100, 0, 10)[..], &[0; 10]].concat());
+                let limits = FrameLimits::default();
+                let part = [&chunk_head(100, 0, 10)[..], &[0; 10]].concat();
                 let Ok(Split::Frame(frame)) = split_frame(&part, &limits) else { panic!("it is one") };
                 assert_eq!(incoming.assembly.add(frame, &limits).unwrap(), None);
-                (incoming.whole, incoming.held_back) = (Some(Bytes::new()), true);
+                incoming.whole = Some(Bytes::new());
+                incoming.held_back = true;
             }),
             reported(|incoming| *incoming = Incoming { held_back: true, ..Incoming::default() }),
         ];

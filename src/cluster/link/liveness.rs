@@ -66,7 +66,8 @@ impl LinkLiveness {
 
     /// Records that something arrived.
     pub fn record_received(&mut self) {
-        (self.silent_since, self.has_called) = (None, false);
+        self.silent_since = None;
+        self.has_called = false;
     }
 
     /// Whether the other end has been silent for too long.

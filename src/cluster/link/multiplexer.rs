@@ -160,7 +160,8 @@ impl Multiplexer {
 
     /// Handles the end of the mux link. The bytes that have arrived can still be read.
     pub fn handle_loss(&mut self) -> Vec<MuxStreamEvent> {
-        (self.output, self.sent) = (Vec::new(), 0);
+        self.output = Vec::new();
+        self.sent = 0;
         self.mux_streams.values_mut().for_each(|state| state.other_end = OtherEnd::Closed);
         self.mux_streams.values().map(State::event).collect()
     }
@@ -197,7 +198,8 @@ impl Multiplexer {
         }
         let (count, result) = read(state);
         if state.read == state.inbox.len() {
-            (state.inbox, state.read) = (Vec::new(), 0);
+            state.inbox = Vec::new();
+            state.read = 0;
         }
         state.owed += count;
         if is_open && state.owed >= WINDOW_BYTES / 4 {
@@ -218,7 +220,8 @@ impl Multiplexer {
         slices: &[IoSlice<'_>],
         offer: impl FnOnce(&[IoSlice<'_>]) -> usize,
     ) -> io::Result<usize> {
-        let (queued, state) = (self.unsent().len(), self.mux_streams.get_mut(&id).expect(EXISTS));
+        let queued = self.unsent().len();
+        let state = self.mux_streams.get_mut(&id).expect(EXISTS);
         if state.other_end == OtherEnd::Closed {
             return Err(ErrorKind::BrokenPipe.into());
         }
@@ -246,7 +249,8 @@ impl Multiplexer {
             }
             self.overtaking_bytes = overtaking_bytes;
         }
-        (state.in_flight, state.rank) = (state.in_flight + count, None);
+        state.in_flight = state.in_flight + count;
+        state.rank = None;
         let mut left = count;
         let pieces = slices.iter().flat_map(|slice| {
             let part = &slice[..slice.len().min(left)];
@@ -366,7 +370,8 @@ mod tests {
     #[test]
     fn a_mux_stream_that_is_not_read_stops_at_its_window_and_others_go_on() {
         let [mut near, mut far] = <[Multiplexer; 2]>::default();
-        let (slow, quick) = (near.open(7), near.open(8));
+        let slow = near.open(7);
+        let quick = near.open(8);
         let long: Vec<u8> = (0..2 * WINDOW_BYTES).map(|at| (at % 251) as u8).collect();
         assert_eq!(write(&mut near, slow, &long), Ok(WINDOW_BYTES));
         assert_eq!(
@@ -392,7 +397,8 @@ mod tests {
             encode_mux_frame(&MuxFrame::MuxStream(1, MuxStreamFrame::Data(piece)), &mut expected);
         }
         for count in [0, 5, 13, 20, 26, 65_565, 70_039] {
-            let (mut end, mut taken) = (Multiplexer::default(), Vec::<u8>::new());
+            let mut end = Multiplexer::default();
+            let mut taken = Vec::<u8>::new();
             let offer = |slices: &[IoSlice<'_>]| {
                 taken.extend(slices.iter().flat_map(|slice| slice.iter()).take(count));
                 count
@@ -405,7 +411,8 @@ mod tests {
 
     #[test]
     fn long_writes_take_turns_in_their_order() {
-        let ([mut near, mut far], long) = (<[Multiplexer; 2]>::default(), vec![0; WINDOW_BYTES]);
+        let [mut near, mut far] = <[Multiplexer; 2]>::default();
+        let long = vec![0; WINDOW_BYTES];
         let ids = [0, 1, 2, 3].map(|owner| near.open(owner));
         assert_eq!([0, 2, 1].map(|owner| write(&mut near, ids[owner], &long).is_ok()), [true, false, false]);
         near.poll_turns(|_| panic!("the output is full"));
@@ -422,7 +429,8 @@ mod tests {
 
     #[test]
     fn short_writes_overtake_a_long_one_only_so_far() {
-        let (mut end, long) = (Multiplexer::default(), vec![0; WINDOW_BYTES]);
+        let mut end = Multiplexer::default();
+        let long = vec![0; WINDOW_BYTES];
         let ids: Vec<MuxStreamId> = (0..100).map(|owner| end.open(owner)).collect();
         assert_eq!([0, 1].map(|owner| write(&mut end, ids[owner], &long).is_ok()), [true, false]);
         let passed = ids[2..].iter().filter(|id| write(&mut end, **id, &long[..4_000]).is_ok()).count();

@@ -76,7 +76,8 @@ impl GrantedLease {
 #[test]
 fn a_lease_counts_from_the_probe_and_ends_before_the_follower_gives_up() {
     let at = |ms: u64| Timestamp(ms * 1_000_000);
-    let (mut held, mut granted) = (PrimaryLease::default(), GrantedLease::default());
+    let mut held = PrimaryLease::default();
+    let mut granted = GrantedLease::default();
     assert_eq!([100, 299, 300].map(|ms| held.poll_probe(at(ms))), [true, false, true]);
     assert!(granted.handle_probe(at(100)));
     held.handle_grant(at(100));

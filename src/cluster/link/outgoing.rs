@@ -41,7 +41,8 @@ impl Long {
     /// The bytes `from..to` of the body, in two pieces.
     fn part(&self, from: usize, to: usize) -> [&[u8]; 2] {
         let head = &self.frame[LENGTH_BYTES..];
-        let (split, value) = (head.len(), &self.value[..]);
+        let split = head.len();
+        let value = &self.value[..];
         let within = |at: usize| at.clamp(split, split + value.len()) - split;
         [&head[from.min(split)..to.min(split)], &value[within(from)..within(to)]]
     }
@@ -240,7 +241,8 @@ impl Outgoing {
     /// Begins the next part of a long message, if one waits.
     fn begin_chunk(&mut self) -> bool {
         let Some(long) = self.long.front() else { return false };
-        let (total, from) = (long.total(), self.sent);
+        let total = long.total();
+        let from = self.sent;
         let to = total.min(from + CHUNK_BYTES);
         self.chunk = Some(Chunk { head: chunk_head(total, from, to - from), from, to, taken: 0 });
         self.sent = to;
@@ -332,7 +334,9 @@ mod tests {
 
     /// Decodes bytes like a receiver: the bodies of short and long messages, in order.
     fn read(mut bytes: &[u8]) -> Vec<(bool, Vec<u8>)> {
-        let (limits, mut assembly, mut read) = (FrameLimits::default(), Assembly::default(), Vec::new());
+        let limits = FrameLimits::default();
+        let mut assembly = Assembly::default();
+        let mut read = Vec::new();
         while let Ok(Split::Frame(frame)) = split_frame(bytes, &limits) {
             let total = frame.bytes_total();
             if is_chunk(frame) {
@@ -411,7 +415,8 @@ mod tests {
 
     #[test]
     fn what_was_taken_is_not_worth_moving_the_rest_for() {
-        let (mut outgoing, messages) = (Outgoing::default(), frame(1, 1 << 20));
+        let mut outgoing = Outgoing::default();
+        let messages = frame(1, 1 << 20);
         outgoing.short().extend_from_slice(&messages);
         let lies_at = outgoing.short().as_ptr();
         let mut socket = Narrow { taken: Vec::new(), room: 1000 };

@@ -99,7 +99,8 @@ mod tests {
 
     #[test]
     fn a_read_waits_once_and_no_longer_than_its_coordinator() {
-        let (mut reads, later) = (PostponedReads::default(), Timestamp(20_000_000));
+        let mut reads = PostponedReads::default();
+        let later = Timestamp(20_000_000);
         for request in [read(1, 10, b"late"), read(2, 50, b"twice"), read(2, 40, b"twice")] {
             assert!(reads.add(Timestamp(0), &request));
         }
@@ -109,7 +110,8 @@ mod tests {
 
     #[test]
     fn their_memory_is_bounded() {
-        let (mut reads, key) = (PostponedReads::default(), [0; 64 << 10]);
+        let mut reads = PostponedReads::default();
+        let key = [0; 64 << 10];
         let added = (0..1000).filter(|slot| reads.add(Timestamp(0), &read(*slot, 10, &key))).count();
         assert_eq!(added, POSTPONED_BYTES_MAX / key.len());
         assert!(reads.add(Timestamp(0), &read(0, 10, &key)), "it waits already");

@@ -191,7 +191,8 @@ impl StreamSender {
     /// Appends as many frames as the window allows. Subscriptions go first, because clients wait for them.
     pub fn write(&mut self, out: &mut Vec<u8>) {
         while self.sent_bytes.saturating_sub(self.confirmed.bytes) < WINDOW_BYTES {
-            let (start, mut ends_message) = (out.len(), false);
+            let start = out.len();
+            let mut ends_message = false;
             if self.counts.is_empty()
                 && self.notices.is_empty()
                 && (self.backlog.is_empty() || self.confirmed.pauses)
@@ -226,7 +227,9 @@ impl StreamSender {
             encode_relayed(&Relayed::Announced(hash, version), out);
         }
         let end = bytes.len().min(self.offset + PART_BYTES);
-        let (sharded, channel_bytes, total_bytes) = (*sharded, *channel_bytes as u32, bytes.len() as u32);
+        let sharded = *sharded;
+        let channel_bytes = *channel_bytes as u32;
+        let total_bytes = bytes.len() as u32;
         encode_relayed(
             &Relayed::Part { sharded, channel_bytes, total_bytes, part: &bytes[self.offset..end] },
             out,
@@ -285,7 +288,8 @@ impl StreamReceiver {
         self.handled.bytes += frame_bytes as u64;
         match (self.id, relayed) {
             (None, Relayed::Open(id)) => {
-                (self.id, self.handled.stream) = (Some(id), id.number);
+                self.id = Some(id);
+                self.handled.stream = id.number;
                 Some((id, Arrival::Opened))
             }
             (Some(id), Relayed::Count { kind, name, subscribers }) => {
@@ -307,7 +311,8 @@ impl StreamReceiver {
                 if missing > 0 {
                     return Some((id, Arrival::Incomplete));
                 }
-                let (channel_bytes, bytes) = (channel_bytes as usize, std::mem::take(&mut self.parts).into());
+                let channel_bytes = channel_bytes as usize;
+                let bytes = std::mem::take(&mut self.parts).into();
                 Some((
                     id,
                     Arrival::Message(Publication {
@@ -351,7 +356,9 @@ mod tests {
 
     /// Passes on what the sender may send; returns the complete messages.
     fn carry(sender: &mut StreamSender, receiver: &mut StreamReceiver) -> Vec<Publication> {
-        let (mut bytes, mut messages, limits) = (Vec::new(), Vec::new(), FrameLimits::default());
+        let mut bytes = Vec::new();
+        let mut messages = Vec::new();
+        let limits = FrameLimits::default();
         sender.write(&mut bytes);
         assert!(bytes.len() < WINDOW_BYTES as usize + 2 * PART_BYTES);
         let mut rest = &bytes[..];
@@ -367,7 +374,8 @@ mod tests {
 
     #[test]
     fn long_and_short_messages_keep_their_order_within_the_window() {
-        let (mut sender, mut receiver) = (StreamSender::new(ID), StreamReceiver::default());
+        let mut sender = StreamSender::new(ID);
+        let mut receiver = StreamReceiver::default();
         let sent = [0, 3 << 20, 1, PART_BYTES, 0].map(|bytes| Publication::new(b"", &vec![7; bytes], false));
         assert!(sent.iter().all(|message| sender.backlog.push(message)) && sender.backlog.is_congested());
         let mut arrived = Vec::new();
@@ -381,7 +389,8 @@ mod tests {
 
     #[test]
     fn a_pause_holds_messages_and_lets_subscriptions_pass() {
-        let (mut sender, mut receiver) = (StreamSender::new(ID), StreamReceiver::default());
+        let mut sender = StreamSender::new(ID);
+        let mut receiver = StreamReceiver::default();
         carry(&mut sender, &mut receiver);
         assert_eq!(receiver.receipt(false), None, "an unused stream sends nothing");
         for _ in 0..2 {

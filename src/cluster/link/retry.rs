@@ -50,7 +50,8 @@ mod tests {
 
     #[test]
     fn pauses_double_up_to_a_bound_and_begin_anew() {
-        let (mut retry, random) = (Retry::default(), &mut fastrand::Rng::with_seed(1));
+        let mut retry = Retry::default();
+        let random = &mut fastrand::Rng::with_seed(1);
         let mut expected = RETRY_PAUSE_MIN;
         for _ in 0..10 {
             let pause = retry.pause(random);

@@ -68,7 +68,8 @@ mod tests {
 
     #[test]
     fn what_no_client_waits_for_goes_with_the_next_message_or_after_a_while() {
-        let (begun, until) = (Timestamp(1), Some(Timestamp(1).after(COMPANY_TIME_MAX)));
+        let begun = Timestamp(1);
+        let until = Some(Timestamp(1).after(COMPANY_TIME_MAX));
         let mut staged = Staged::default();
         assert_eq!(staged.waits_until(), None, "there is nothing to wait with");
         staged.patient(begun).push(0);

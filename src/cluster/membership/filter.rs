@@ -64,7 +64,8 @@ impl Filter {
             Message::IndirectPing { origin, .. } | Message::ForwardedAck { origin, .. } => Some(origin),
             _ => None,
         };
-        let (head, mut kept) = (&bytes[..bytes.len() - rest.len()], Vec::new());
+        let head = &bytes[..bytes.len() - rest.len()];
+        let mut kept = Vec::new();
         let mut considered = 0_u16;
         let reported = match rest.split_first_chunk::<2>() {
             Some((&reported, members)) => {

@@ -183,7 +183,8 @@ mod tests {
 
     #[test]
     fn one_group_may_exceed_the_bound_for_a_follower_that_needs_it() {
-        let (mut backlog, sizes) = (of(&[1, 1]), BacklogSizes { kept_bytes: 0, behind_bytes: 1_000 });
+        let mut backlog = of(&[1, 1]);
+        let sizes = BacklogSizes { kept_bytes: 0, behind_bytes: 1_000 };
         let mut base_after = |number, bytes| {
             backlog.push(at(1, number), vec![0; bytes].into());
             backlog.trim_for(sizes, number, [1, number].into_iter());

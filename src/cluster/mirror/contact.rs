@@ -106,7 +106,8 @@ impl Contact {
 
     /// Records that the stream has advanced at this time.
     pub fn record_advance(&mut self, at: Timestamp) {
-        (self.advanced_at, self.heard_at) = (self.advanced_at.max(at), self.heard_at.max(at));
+        self.advanced_at = self.advanced_at.max(at);
+        self.heard_at = self.heard_at.max(at);
     }
 
     /// When the other end will have been silent for this time, unless it is heard before.
@@ -124,7 +125,8 @@ mod tests {
     #[test]
     fn heartbeats_excuse_a_stream_only_while_its_end_is_busy_and_not_for_ever() {
         for (is_busy, heard_ms) in [(false, 0), (true, 20_000)] {
-            let (mut contact, mut signs) = (Contact::new(at(0)), Signs::default());
+            let mut contact = Contact::new(at(0));
+            let mut signs = Signs::default();
             for ms in (0..30_000).step_by(50) {
                 signs.record(&MirrorHeartbeat { is_busy, ..MirrorHeartbeat::default() }, at(ms));
                 contact.poll(signs, at(ms));
@@ -142,7 +144,8 @@ mod tests {
 
     #[test]
     fn a_resignation_counts_once_it_has_lasted_and_until_it_is_withdrawn_or_old() {
-        let (mut signs, timeouts) = (Signs::default(), Timeouts::new(500));
+        let mut signs = Signs::default();
+        let timeouts = Timeouts::new(500);
         for (ms, is_unfit, counts) in
             [(0, true, false), (1, true, false), (500, true, true), (550, false, false)]
         {

@@ -52,7 +52,8 @@ impl Gathering {
 
 #[test]
 fn a_node_is_awaited_until_each_of_its_workers_has_answered_for_the_term() {
-    let (mut gathering, node) = (Gathering::new(7, Timestamp(0)), NodeNumber(1));
+    let mut gathering = Gathering::new(7, Timestamp(0));
+    let node = NodeNumber(1);
     for (term, worker) in [(7, 0), (7, 0), (6, 1)] {
         gathering.record(term, node, (worker, 2));
         assert!(gathering.awaits(node));

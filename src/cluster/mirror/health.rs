@@ -42,7 +42,8 @@ impl PrimaryHealth {
     /// The health of the primary `own`, which was just chosen.
     #[must_use]
     pub fn new(own: NodeNumber) -> Self {
-        let (contacts, unfit) = (BTreeMap::new(), BTreeSet::new());
+        let contacts = BTreeMap::new();
+        let unfit = BTreeSet::new();
         Self {
             own,
             contacts,
@@ -77,16 +78,16 @@ impl PrimaryHealth {
         timeouts: Timeouts,
         now: Timestamp,
     ) {
-        let (mut alive, mut useful, mut ahead) = (1, 1, 0);
+        let mut alive = 1;
+        let mut useful = 1;
+        let mut ahead = 0;
         self.unfit.clear();
         for &node in members.iter().filter(|node| **node != self.own) {
             let FollowerNews { stream, signs } = news_of(node);
             let contact = self.contacts.entry(node).or_insert(Contact::new(now));
             contact.poll(signs, now);
-            let (is_unfit, is_whole) = (
-                signs.is_unfit(timeouts, now),
-                stream.is_some_and(|(it, _)| it.standing == Standing::InSync),
-            );
+            let is_unfit = signs.is_unfit(timeouts, now);
+            let is_whole = stream.is_some_and(|(it, _)| it.standing == Standing::InSync);
             // A copy that cannot be saved leads to no commit.
             let stream = stream.filter(|(state, _)| is_whole || !state.is_full && !is_unfit);
             seeded_bug!(CopyIsSilence => let stream = stream.filter(|_| is_whole));
@@ -136,8 +137,10 @@ mod tests {
         is_unfit: bool,
         hangs_after: Option<u64>,
     ) -> [Option<u64>; 3] {
-        let (mut health, members) = (PrimaryHealth::new(NodeNumber(5)), (1..=5).map(NodeNumber).collect());
-        let (mut signs, mut first) = (Signs::default(), [None; 3]);
+        let mut health = PrimaryHealth::new(NodeNumber(5));
+        let members = (1..=5).map(NodeNumber).collect();
+        let mut signs = Signs::default();
+        let mut first = [None; 3];
         for ms in (0..9_000).step_by(50) {
             signs.record(&MirrorHeartbeat { is_unfit, ..MirrorHeartbeat::default() }, at(ms));
             let news = |node: NodeNumber| FollowerNews {
@@ -159,8 +162,8 @@ mod tests {
 
     #[test]
     fn a_primary_needs_a_majority_whose_streams_and_disks_advance() {
-        let (copies, cut_off) =
-            (FollowerState { standing: Standing::Recovering, ..WHOLE }, [Some(1_000), Some(3_000), None]);
+        let copies = FollowerState { standing: Standing::Recovering, ..WHOLE };
+        let cut_off = [Some(1_000), Some(3_000), None];
         assert_eq!(verdicts(2, WHOLE, false, None), [None; 3]);
         assert_eq!(verdicts(2, copies, false, None), [None; 3]);
         assert_eq!(verdicts(1, WHOLE, false, None), cut_off);

@@ -61,7 +61,9 @@ impl Heartbeats {
 
     /// Records a complete turn of the thread `mirror`.
     pub const fn on_turn(&mut self, began_at: Timestamp, is_whole: bool, is_unfit: bool) {
-        (self.turned_at, self.is_whole, self.is_unfit) = (began_at, is_whole, is_unfit);
+        self.turned_at = began_at;
+        self.is_whole = is_whole;
+        self.is_unfit = is_unfit;
     }
 
     /// Records whether a worker is stuck. A primary then resigns, and a follower is no heir.
@@ -138,8 +140,10 @@ impl Heartbeats {
 #[test]
 fn only_a_whole_follower_of_the_term_grants_a_lease_also_while_both_are_busy() {
     use super::at;
-    let ([one, two, three], now) = ([1, 2, 3].map(NodeNumber), at(1_000));
-    let (mut primary, mut follower) = (Heartbeats::default(), Heartbeats::default());
+    let [one, two, three] = [1, 2, 3].map(NodeNumber);
+    let now = at(1_000);
+    let mut primary = Heartbeats::default();
+    let mut follower = Heartbeats::default();
     primary.lead(7, Grants::new(one, [one, two, three].into()));
     primary.grants().unwrap().open();
     follower.follow(7, one);

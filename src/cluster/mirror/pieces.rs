@@ -32,7 +32,9 @@ impl ArrivingPage {
     /// Keeps the records of a passing group that concern the page.
     pub fn keep_passing(&mut self, group: &[u8], token_of: impl Fn(&[u8]) -> Token) {
         seeded_bug!(PassingChangesDropped => return);
-        let (mut rest, mut kept, mut removals) = (group, Vec::new(), &[][..]);
+        let mut rest = group;
+        let mut kept = Vec::new();
+        let mut removals = &[][..];
         while let Some((record, others)) = Record::decode(rest) {
             let bytes = &rest[..rest.len() - others.len()];
             rest = others;
@@ -61,7 +63,8 @@ mod tests {
     #[test]
     fn only_the_changes_of_its_own_keys_wait_for_a_page() {
         let removal = |key: u8| {
-            let (mut bytes, number) = (Vec::new(), key.into());
+            let mut bytes = Vec::new();
+            let number = key.into();
             Record::Removals(number).encode(&mut bytes);
             Record::Dropped { key: &[key], until: Stamp(1), number }.encode(&mut bytes);
             bytes

@@ -52,7 +52,9 @@ impl TopologyLog {
 
     /// Proposes the flushes whose empty entries are committed. Returns whether it has proposed anything.
     pub(super) fn propose_confirmed(&mut self, now: Timestamp) -> bool {
-        let (term, applied, leads) = (self.raft.raft.term, self.applied(), self.leads());
+        let term = self.raft.raft.term;
+        let applied = self.applied();
+        let leads = self.leads();
         self.unconfirmed.retain(|waiting| leads && waiting.entry.0 == term && now < waiting.until);
         let confirmed: Vec<_> =
             self.unconfirmed.extract_if(.., |waiting| waiting.entry.1 <= applied).collect();

@@ -89,7 +89,8 @@ pub(super) fn command_bytes(change: &Change) -> Vec<u8> {
 
 pub(super) fn to_entry(entry: &LogEntry) -> eraftpb::Entry {
     let mut mirrored = eraftpb::Entry::default();
-    (mirrored.term, mirrored.index) = (entry.term, entry.index);
+    mirrored.term = entry.term;
+    mirrored.index = entry.index;
     match &entry.change {
         Change::Nothing => {}
         Change::Topology(_) => mirrored.data = command_bytes(&entry.change).into(),
@@ -130,7 +131,8 @@ pub(super) fn to_snapshot(snapshot: &Snapshot) -> eraftpb::Snapshot {
     let data = postcard::to_stdvec(snapshot).expect("what is in memory can be written");
     let mut mirrored = eraftpb::Snapshot { data: data.into(), ..eraftpb::Snapshot::default() };
     let metadata = mirrored.mut_metadata();
-    (metadata.index, metadata.term) = (snapshot.index, snapshot.term);
+    metadata.index = snapshot.index;
+    metadata.term = snapshot.term;
     metadata.set_conf_state(to_conf_state(&snapshot.voter_set));
     mirrored
 }
@@ -144,11 +146,17 @@ pub(super) fn to_message(message: &Message) -> eraftpb::Message {
     let mut mirrored = eraftpb::Message::default();
     let kind = KINDS.iter().find(|(kind, _)| *kind == message.kind);
     mirrored.set_msg_type(kind.expect("each kind has its row").1);
-    (mirrored.from, mirrored.to, mirrored.term) = (id(message.from), id(message.to), message.term);
-    (mirrored.index, mirrored.log_term) = (message.index, message.log_term);
-    (mirrored.commit, mirrored.commit_term) = (message.commit, message.commit_term);
-    (mirrored.reject, mirrored.reject_hint) = (message.reject, message.reject_hint);
-    (mirrored.request_snapshot, mirrored.priority) = (message.request_snapshot, message.priority);
+    mirrored.from = id(message.from);
+    mirrored.to = id(message.to);
+    mirrored.term = message.term;
+    mirrored.index = message.index;
+    mirrored.log_term = message.log_term;
+    mirrored.commit = message.commit;
+    mirrored.commit_term = message.commit_term;
+    mirrored.reject = message.reject;
+    mirrored.reject_hint = message.reject_hint;
+    mirrored.request_snapshot = message.request_snapshot;
+    mirrored.priority = message.priority;
     mirrored.context = message.context.clone().into();
     mirrored.set_entries(message.entries.iter().map(to_entry).collect::<Vec<_>>().into());
     if let Some(snapshot) = &message.snapshot {

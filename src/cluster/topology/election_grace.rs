@@ -29,7 +29,8 @@ impl ElectionGrace {
         let intervals = now.nanos_since(self.at) / ELECTION_GRACE_HALVED_AFTER.as_nanos() as u64;
         let left = self.late_ticks.checked_shr(intervals as u32).unwrap_or(0);
         if late_ticks >= left || intervals > 0 {
-            (self.late_ticks, self.at) = (late_ticks.max(left), now);
+            self.late_ticks = late_ticks.max(left);
+            self.at = now;
         }
     }
 

@@ -19,7 +19,8 @@ impl TopologyLog {
 
     /// Returns the first invariant that is violated.
     fn first_violation(&self, before: &Before) -> Option<&'static str> {
-        let (log, voter_set) = (&self.raft.raft.raft_log, self.voter_set());
+        let log = &self.raft.raft.raft_log;
+        let voter_set = self.voter_set();
         let limits = self.term_limit.first_violation(self.own);
         let votes = |node| voter_set.voters.contains(node) || voter_set.voters_outgoing.contains(node);
         limits.or(first_violation!([

@@ -49,7 +49,9 @@ impl Log {
     }
 
     pub(super) fn set_hard_state(&mut self, state: &eraftpb::HardState) {
-        (self.term, self.vote, self.commit) = (state.term, convert::node(state.vote), state.commit);
+        self.term = state.term;
+        self.vote = convert::node(state.vote);
+        self.commit = state.commit;
     }
 
     pub(super) fn set_commit(&mut self, commit: Index) {
@@ -106,7 +108,8 @@ impl Log {
 impl Storage for Log {
     fn initial_state(&self) -> raft::Result<RaftState> {
         let mut hard_state = eraftpb::HardState::default();
-        (hard_state.term, hard_state.commit) = (self.term, self.commit);
+        hard_state.term = self.term;
+        hard_state.commit = self.commit;
         hard_state.vote = self.vote.map_or(0, convert::id);
         // A node that has just joined does not know the voters before the leader sends them.
         let voter_set =
@@ -154,7 +157,8 @@ impl Storage for Log {
         // no state that does not have it, and a new one no state that is older than its admission.
         let VoterSet { voters, learners, .. } = &self.snapshot.voter_set;
         let has_restarted = |node: &NodeNumber| {
-            let (then, now) = (self.snapshot.topology.nodes.get(node), self.applied.topology.nodes.get(node));
+            let then = self.snapshot.topology.nodes.get(node);
+            let now = self.applied.topology.nodes.get(node);
             then.zip(now).is_some_and(|(then, now)| {
                 then.process_id != now.process_id && now.state == NodeState::Recovering
             })

@@ -65,7 +65,8 @@ impl TopologyLog {
         topology.epoch.0 += u64::from(SURVIVOR_SKIPS);
         topology.next_incarnation.0 += SURVIVOR_SKIPS;
         topology.skip_terms(SURVIVOR_SKIPS.into());
-        let (index, term) = (applied.index, self.raft.raft.term + 1);
+        let index = applied.index;
+        let term = self.raft.raft.term + 1;
         let voter_set = VoterSet { voters: vec![self.own], ..VoterSet::default() };
         let snapshot = Snapshot { index, term: applied.term, voter_set, topology };
         PersistentState { term, vote: Some(self.own), commit: index, snapshot, entries: Vec::new() }

@@ -369,7 +369,8 @@ impl TopologyLog {
 
     /// Carries out what the library has ready, and corrects the set of voters.
     fn resume(&mut self, now: Timestamp, out: &mut Vec<RaftEffect>) {
-        let (applied, epoch) = (self.applied(), self.topology().epoch);
+        let applied = self.applied();
+        let epoch = self.topology().epoch;
         let before = Before { applied, epoch, leadership: self.leadership };
         self.carry_out(out);
         self.departing.retain(|_, until| now < *until);
@@ -403,7 +404,8 @@ impl TopologyLog {
 
     fn carry_out(&mut self, out: &mut Vec<RaftEffect>) {
         while self.raft.has_ready() {
-            let (voter_set, users) = (self.voter_set().clone(), self.topology().users.revision);
+            let voter_set = self.voter_set().clone();
+            let users = self.topology().users.revision;
             let mut ready = self.raft.ready();
             let log = self.raft.mut_store();
             if !ready.snapshot().is_empty() {
@@ -454,7 +456,8 @@ impl TopologyLog {
                 _ => None,
             };
             let applied = &mut self.raft.mut_store().applied;
-            (applied.index, applied.term) = (entry.index, entry.term);
+            applied.index = entry.index;
+            applied.term = entry.term;
             if let Some(state) = voter_set {
                 applied.voter_set = convert::from_conf_state(&state);
             } else if let Change::Topology(command) = change {

@@ -50,7 +50,8 @@ impl TopologyLog {
     /// As the leader, starts rebalances, and cancels those that cannot succeed. Returns whether it has proposed
     /// anything.
     pub(super) fn keep_moving(&mut self) -> bool {
-        let (term, last) = (self.raft.raft.term, self.raft.raft.raft_log.last_index());
+        let term = self.raft.raft.term;
+        let last = self.raft.raft.raft_log.last_index();
         let proposed = self.moved.0 == term && self.applied() < self.moved.1;
         if !self.leads() || proposed || self.topology().mirror.is_some() {
             return false;

@@ -53,7 +53,8 @@ pub(super) fn judge(message: &Message, raft: &RawNode<Log>, own: NodeNumber) -> 
     ensure(addressed, RejectReason::Useless)?;
     ensure(is_bounded(message), RejectReason::OutOfBounds)?;
     ensure(carries_what_it_may(message), RejectReason::Misplaced)?;
-    let (log, state) = (&raft.raft.raft_log, raft.raft.state);
+    let log = &raft.raft.raft_log;
+    let state = raft.raft.state;
     let same_term = message.term == raft.raft.term;
     let leads = state == StateRole::Leader;
     match message.kind {
@@ -162,7 +163,8 @@ fn agree_with_committed(message: &Message, raft: &RawNode<Log>) -> bool {
 
 /// Whether a snapshot is valid, and a later state than this node's.
 fn is_snapshot_plausible(snapshot: &Snapshot, term: Term, raft: &RawNode<Log>, own: NodeNumber) -> bool {
-    let (log, applied) = (&raft.raft.raft_log, &raft.store().applied);
+    let log = &raft.raft.raft_log;
+    let applied = &raft.store().applied;
     let new = applied.index == 0;
     let entries = snapshot.index.saturating_sub(applied.index);
     let voter_set = &snapshot.voter_set;

@@ -44,7 +44,8 @@ impl TermLimit {
     pub(super) fn new(now: Timestamp) -> Self {
         let raises = RateLimit::new(TERM_RAISES_MAX, TERM_RAISE_INTERVAL, now);
         let transfers = RateLimit::new(1, TRANSFER_INTERVAL, now);
-        let (drawn, held) = (BTreeMap::new(), BTreeMap::new());
+        let drawn = BTreeMap::new();
+        let held = BTreeMap::new();
         Self { votes: raises, others: raises, transfers, campaigns: transfers, drawn, held }
     }
 
@@ -129,7 +130,8 @@ mod tests {
 
     #[test]
     fn each_term_limit_invariant_is_checked() {
-        let (own, other) = (NodeNumber(1), NodeNumber(2));
+        let own = NodeNumber(1);
+        let other = NodeNumber(2);
         let reported = |change: &dyn Fn(&mut TermLimit)| {
             let mut limit = TermLimit::new(Timestamp(1));
             limit.drawn.insert(other, (3, [0; TICKET_BYTES]));

@@ -91,7 +91,8 @@ impl<L: Ord + Copy> Audience<L> {
         if sharded {
             return;
         }
-        let (patterns, mut search) = (&self.0[Subscription::Pattern as usize], Search::default());
+        let patterns = &self.0[Subscription::Pattern as usize];
+        let mut search = Search::default();
         let mut unlimited = Budget::unlimited();
         let steps_before = unlimited.steps_left();
         for (name, Entry { listeners, pattern }) in patterns {

@@ -112,7 +112,8 @@ fn union<'a>(operands: &'a [Operand<'_>], aggregate: Aggregate) -> CollectionRes
     for operand in smallest_first(operands) {
         for scored in operand.members.scored() {
             let (member, score) = scored?;
-            let (place, score) = (found.len(), number_or_zero(aggregate.weighted(score, operand)));
+            let place = found.len();
+            let score = number_or_zero(aggregate.weighted(score, operand));
             let combine = |(_, before): &mut (usize, f64)| *before = aggregate.of(*before, score);
             found.entry(member).and_modify(combine).or_insert((place, score));
         }
@@ -144,7 +145,8 @@ fn intersection<'a>(
 /// The members are in the order of the first operand. Another operand is read whole only if it is smaller.
 fn difference<'a>(operands: &'a [Operand<'_>]) -> CollectionResult<Vec<Scored<'a>>> {
     let first = &operands[0].members;
-    let (mut excluded, mut larger) = (HashSet::new(), Vec::new());
+    let mut excluded = HashSet::new();
+    let mut larger = Vec::new();
     for Operand { members, .. } in &operands[1..] {
         if members.count() >= first.count() {
             larger.push(members);

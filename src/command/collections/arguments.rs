@@ -43,7 +43,8 @@ pub(crate) fn timeout_of_ms(milliseconds: i128, now: WallTime) -> Result<Option<
 pub(crate) fn positions(start: i64, stop: i64, length: usize) -> Range<usize> {
     let length = length as i64;
     let absolute = |index: i64| if index < 0 { index + length } else { index };
-    let (first, last) = (absolute(start).max(0), absolute(stop).min(length - 1));
+    let first = absolute(start).max(0);
+    let last = absolute(stop).min(length - 1);
     if first > last { 0..0 } else { first as usize..last as usize + 1 }
 }
 

@@ -172,7 +172,9 @@ impl<'a> Keys<'a> {
         wanted: ValueType,
         edit: impl FnOnce(&mut Editor<'_>) -> Result<R, CommandError>,
     ) -> Result<R, CommandError> {
-        let (mut edit, mut result, meter) = (Some(edit), None, self.1);
+        let mut edit = Some(edit);
+        let mut result = None;
+        let meter = self.1;
         let compaction = self.0.compaction();
         self.0.change(key, wanted, &mut |draft| {
             let mut editor = Editor::new(draft)?.metered(meter);

@@ -54,7 +54,9 @@ fn pivot<T>(items: &[T], compare: &impl Fn(&T, &T) -> Ordering) -> usize {
         (rises, _) if rises == order(left, right).is_lt() => right,
         _ => left,
     };
-    let (middle, last, eighth) = (items.len() / 2, items.len() - 1, items.len() / 8);
+    let middle = items.len() / 2;
+    let last = items.len() - 1;
+    let eighth = items.len() / 8;
     let around = |center: usize| median(center - eighth, center, center + eighth);
     match items.len() {
         PARTITIONED_MIN => middle,
@@ -67,7 +69,8 @@ fn pivot<T>(items: &[T], compare: &impl Fn(&T, &T) -> Ordering) -> usize {
 fn partition<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> Range<usize> {
     items.swap(0, pivot(items, compare));
     // Equal items gather at both ends, outside of `unequal`. Those in `unseen` were not compared yet.
-    let (mut unequal, mut unseen) = (1..items.len(), 1..items.len());
+    let mut unequal = 1..items.len();
+    let mut unseen = 1..items.len();
     loop {
         while !unseen.is_empty()
             && let order @ (Ordering::Less | Ordering::Equal) = compare(&items[unseen.start], &items[0])
@@ -93,7 +96,8 @@ fn partition<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> Range
         items.swap(unseen.start, unseen.end - 1);
         unseen = unseen.start + 1..unseen.end - 1;
     }
-    let (lower, higher) = (unseen.start - unequal.start, unequal.end - unseen.start);
+    let lower = unseen.start - unequal.start;
+    let higher = unequal.end - unseen.start;
     let (left, right) = items.split_at_mut(unseen.start);
     swap_ends(left, lower.min(unequal.start));
     swap_ends(right, higher.min(right.len() - higher));

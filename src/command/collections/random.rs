@@ -98,7 +98,8 @@ impl Sample {
         if wanted.saturating_mul(4).saturating_mul(length) >= draws_max.saturating_mul(eligible) {
             return Ok(None);
         }
-        let (mut drawn, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut drawn = Vec::new();
+        let mut seen = BTreeSet::new();
         for _ in 0..draws_max {
             if drawn.len() == wanted {
                 return Ok(Some(drawn));
@@ -178,7 +179,8 @@ fn repeat(
     // If repetitions are certain, an element is looked up once, and then copied from its place in the reply.
     let mut places = vec![0..0; if count > length { length } else { 0 }];
     for _ in 0..count {
-        let (position, start) = (random.usize(..length), out.bytes.len());
+        let position = random.usize(..length);
+        let start = out.bytes.len();
         match places.get(position).filter(|place| place.end > 0) {
             Some(place) => out.bytes.extend_from_within(place.clone()),
             None => elements(only(position), shape, out)?,

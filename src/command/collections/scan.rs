@@ -39,7 +39,9 @@ impl Page {
         value_type: ValueType,
         exists: bool,
     ) -> Result<Self, CommandError> {
-        let (mut count, mut pattern, mut with_values) = (SCAN_KEYS, None, value_type != ValueType::Set);
+        let mut count = SCAN_KEYS;
+        let mut pattern = None;
+        let mut with_values = value_type != ValueType::Set;
         let mut next = 3;
         while exists && next < arguments.len() {
             let is = |name: &str| word(arguments, next).eq_ignore_ascii_case(name.as_bytes());

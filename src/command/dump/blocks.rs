@@ -32,7 +32,8 @@ pub(super) fn reply(
     found: Option<(Current<'_>, View<'_>)>,
     arguments: &Arguments<'_>,
 ) -> Result<Reply<'static>, CommandError> {
-    let (first, count) = (usize::try_from(integer(&arguments[2])?), usize::try_from(integer(&arguments[3])?));
+    let first = usize::try_from(integer(&arguments[2])?);
+    let count = usize::try_from(integer(&arguments[3])?);
     let (Ok(first), Ok(count @ ..=BLOCKS_MAX), (digests, [])) = (first, count, arguments[4].as_chunks())
     else {
         return Err(refusal(format!(

@@ -43,7 +43,9 @@ pub fn listing(value_type: ValueType, value: &[u8]) -> Result<Vec<u8>, CommandEr
         ValueType::List => (list::lrange, "LRANGE key 0 -1"),
         ValueType::Stream => (stream::xinfo, "XINFO STREAM key FULL COUNT 0"),
     };
-    let (mut words, mut start, mut bytes) = (Vec::new(), 0, Vec::new());
+    let mut words = Vec::new();
+    let mut start = 0;
+    let mut bytes = Vec::new();
     for word in command.split(' ') {
         words.push(Argument::of_input(start..start + word.len()));
         start += word.len() + 1;

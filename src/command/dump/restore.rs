@@ -41,7 +41,9 @@ fn expiry(base: WallTime, argument: &[u8]) -> Result<Option<WallTime>, CommandEr
 impl<'a> Restoring<'a> {
     /// Parses the arguments of RESTORE. How recently or how often the key was used is checked, and not kept.
     pub(super) fn of_payload(arguments: &Arguments<'a>, bounds: &Bounds) -> Result<Self, CommandError> {
-        let (mut replaces, mut base, mut usage) = (false, bounds.now, None);
+        let mut replaces = false;
+        let mut base = bounds.now;
+        let mut usage = None;
         let mut options = arguments.iter_from(4, 1);
         while let Some(option) = options.next() {
             let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
@@ -87,7 +89,8 @@ impl<'a> Restoring<'a> {
         let parts = arguments.iter_from(KEY_OF_PARTS + 1, 1);
         let bytes = parts.map(|part| cells.string_bytes(part).unwrap_or(0)).sum();
         cells.spend(bytes)?;
-        let (mut payload, bytes_max) = (Vec::new(), VALUE_BYTES_MAX_BOUND + TRAILER_BYTES);
+        let mut payload = Vec::new();
+        let bytes_max = VALUE_BYTES_MAX_BOUND + TRAILER_BYTES;
         let mut append = |part| {
             cells.read(part, |current| match current {
                 None => Err(CommandError::NoSuchKey),

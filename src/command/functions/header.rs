@@ -30,11 +30,14 @@ impl<'s> LibraryHeader<'s> {
         }
         let end = source.iter().position(|byte| *byte == b'\n').ok_or(FunctionError::Header)?;
         // Its words may be quoted like those of an inline request.
-        let (line, mut list, mut scratch) = (&source[..=end], Vec::new(), Vec::new());
+        let line = &source[..=end];
+        let mut list = Vec::new();
+        let mut scratch = Vec::new();
         let Ok(Parsed::Complete { .. }) = parse(line, line.len(), &mut list, &mut scratch) else {
             return Err(FunctionError::Header);
         };
-        let (words, mut name) = (Arguments::new(line, &scratch, &list), None);
+        let words = Arguments::new(line, &scratch, &list);
+        let mut name = None;
         for word in words.iter_from(1, 1) {
             let given = word.split_at_checked(5).filter(|(option, _)| option.eq_ignore_ascii_case(b"name="));
             let (_, given) = given.ok_or_else(|| FunctionError::HeaderWord(quote(word)))?;

@@ -57,7 +57,8 @@ pub(super) fn add_event(call: &Call<'_>, is_changed: bool, event: KeyEvent) {
 
 /// HSETNX key field value
 pub(crate) fn hsetnx(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let (field, value) = (&call.arguments[2], &call.arguments[3]);
+    let field = &call.arguments[2];
+    let value = &call.arguments[3];
     let is_new = live::edit(&mut call.keys, &call.arguments, PAIRS, call.now, |hash| {
         Ok(hash.read().get(FIELDS, field)?.is_none() && hash.put(FIELDS, field, value)?)
     })?;
@@ -99,7 +100,8 @@ pub(crate) fn hgetdel(call: &mut Call<'_>) -> Result<(), CommandError> {
 
 /// HINCRBY key field increment
 pub(crate) fn hincrby(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let (field, increment) = (&call.arguments[2], integer(&call.arguments[3])?);
+    let field = &call.arguments[2];
+    let increment = integer(&call.arguments[3])?;
     live::edit(&mut call.keys, &call.arguments, PAIRS, call.now, |hash| {
         let before = hash.read().get(FIELDS, field)?.map_or(Some(0), |value| parse_integer(&value));
         let before = before.ok_or_else(|| refusal("ERR hash value is not an integer"))?;

@@ -92,7 +92,8 @@ fn expire(call: &mut Call<'_>, scale: Scale) -> Result<(), CommandError> {
     let places = options::before_fields(arguments, 3)?;
     let rule = expiry_rule(arguments.iter_from(places.start, 1).take(places.len()))?;
     let named = options::fields(arguments, places.end, 1)?;
-    let (at, mut is_changed) = (scale.parse(&arguments[2], *now)?, false);
+    let at = scale.parse(&arguments[2], *now)?;
+    let mut is_changed = false;
     let events = keys.events();
     live::edit(keys, arguments, named, *now, |hash| {
         out.array(arguments.len() - named.first);
@@ -131,7 +132,8 @@ fn reply_with_time(call: &mut Call<'_>, scale: Scale) -> Result<(), CommandError
 /// HPERSIST key FIELDS count field [field ...]
 pub(crate) fn hpersist(call: &mut Call<'_>) -> Result<(), CommandError> {
     let Call { arguments, keys, out, now, .. } = call;
-    let (named, mut is_changed) = (options::fields(arguments, 2, 1)?, false);
+    let named = options::fields(arguments, 2, 1)?;
+    let mut is_changed = false;
     live::edit(keys, arguments, named, *now, |hash| {
         out.array(arguments.len() - named.first);
         for field in named.among(arguments) {
@@ -152,7 +154,8 @@ pub(crate) fn hpersist(call: &mut Call<'_>) -> Result<(), CommandError> {
 /// HGETEX key [EX seconds | PX milliseconds | EXAT time | PXAT time | PERSIST] FIELDS count field [field ...]
 pub(crate) fn hgetex(call: &mut Call<'_>) -> Result<(), CommandError> {
     let Call { arguments, keys, out, now, .. } = call;
-    let ((options, named), mut event) = (Options::parse(arguments, false)?, None);
+    let (options, named) = Options::parse(arguments, false)?;
+    let mut event = None;
     let events = keys.events();
     live::edit(keys, arguments, named, *now, |hash| {
         let time = options.time(arguments, *now)?;
@@ -180,7 +183,8 @@ pub(crate) fn hgetex(call: &mut Call<'_>) -> Result<(), CommandError> {
 /// FIELDS count field value [field value ...]
 pub(crate) fn hsetex(call: &mut Call<'_>) -> Result<(), CommandError> {
     let Call { arguments, keys, out, now, .. } = call;
-    let ((options, named), mut events) = (Options::parse(arguments, true)?, [None; 5]);
+    let (options, named) = Options::parse(arguments, true)?;
+    let mut events = [None; 5];
     let counter = keys.events();
     let is_set = live::edit(keys, arguments, named, *now, |hash| {
         if options.key_exists == Some(hash.read().is_empty()) {

@@ -61,7 +61,8 @@ enum Known {
 impl Positions {
     #[inline]
     pub(super) fn of(hash: Collection<'_>, now: WallTime) -> CollectionResult<Self> {
-        let (all, expired) = (hash.len(FIELDS), count_expired(hash, now)?);
+        let all = hash.len(FIELDS);
+        let expired = count_expired(hash, now)?;
         let known = if expired == 0 {
             Known::Gaps(Vec::new())
         } else if Self::searches(hash, expired) < expired {
@@ -102,7 +103,8 @@ impl Positions {
 
 /// The ascending positions of the fields that have these places in the order of expiry.
 fn positions(hash: Collection<'_>, places: Range<usize>) -> CollectionResult<Vec<usize>> {
-    let (mut positions, count) = (Vec::new(), places.len());
+    let mut positions = Vec::new();
+    let count = places.len();
     times::visit_range(hash, places, |field, _| {
         positions.push(hash.rank(FIELDS, field)?);
         Ok(())

@@ -59,7 +59,8 @@ pub(super) fn counted(
     at: usize,
     step: usize,
 ) -> Result<Option<Named>, CommandError> {
-    let (first, count) = (at + 2, usize::try_from(integer(&arguments[at + 1])?).unwrap_or(0));
+    let first = at + 2;
+    let count = usize::try_from(integer(&arguments[at + 1])?).unwrap_or(0);
     Ok((count > 0 && count.checked_mul(step) == Some(arguments.len() - first))
         .then_some(Named { first, step }))
 }
@@ -93,7 +94,8 @@ pub(super) struct Options {
 impl Options {
     /// Parses the options and the fields of HSETEX if the command `sets`, and otherwise of HGETEX.
     pub(super) fn parse(arguments: &Arguments<'_>, sets: bool) -> Result<(Self, Named), CommandError> {
-        let (mut options, mut places) = (Self::default(), before_fields(arguments, 2)?);
+        let mut options = Self::default();
+        let mut places = before_fields(arguments, 2)?;
         while let Some(at) = places.next() {
             let is = |name: &[u8]| arguments[at].eq_ignore_ascii_case(name);
             let scales = [

@@ -84,10 +84,12 @@ pub(crate) fn hrandfield(call: &mut Call<'_>) -> Result<(), CommandError> {
     let sample = Sample::parse(&call.arguments, Some("WITHVALUES"))?;
     let meter = call.keys.meter();
     let hash = call.keys.read(&call.arguments[1], Hash)?;
-    let (now, expired) = (call.now, live::count_expired(hash, call.now)?);
+    let now = call.now;
+    let expired = live::count_expired(hash, call.now)?;
     let is_live =
         |position| Ok(!live::has_expired(hash, &hash.at(FIELDS, position)?.ok_or(Damaged)?.key, now)?);
-    let (length, searches) = (hash.len(FIELDS), Positions::searches(hash, expired));
+    let length = hash.len(FIELDS);
+    let searches = Positions::searches(hash, expired);
     if let Some(drawn) = sample.draw(length, length - expired, searches, is_live, call.random)? {
         let all = Positions::all(hash);
         let fields =

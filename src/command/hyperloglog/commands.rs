@@ -30,8 +30,9 @@ impl From<SketchError> for CommandError {
 
 /// PFADD key [element ...]
 pub(crate) fn pfadd(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let (key, meter, elements) =
-        (word(&call.arguments, 1), call.keys.meter(), call.arguments.iter_from(2, 1));
+    let key = word(&call.arguments, 1);
+    let meter = call.keys.meter();
+    let elements = call.arguments.iter_from(2, 1);
     meter.charge_copy(0, elements.clone().map(<[u8]>::len).sum())?;
     let is_changed = match call.keys.string(key)? {
         Some(value) if is_dense(value)? && call.arguments.len() - 2 <= EDITED_ELEMENTS_MAX => {
@@ -44,7 +45,8 @@ pub(crate) fn pfadd(call: &mut Call<'_>) -> Result<(), CommandError> {
             first.is_some()
         }
         found => {
-            let (mut sketch, mut is_changed) = (sketch_or_empty(found)?, found.is_none());
+            let mut sketch = sketch_or_empty(found)?;
+            let mut is_changed = found.is_none();
             for element in elements {
                 meter.charge(steps_of_raise(&sketch))?;
                 is_changed |= sketch.add(element)?;
@@ -74,7 +76,8 @@ pub(crate) fn pfcount(call: &mut Call<'_>) -> Result<(), CommandError> {
 
 /// PFMERGE destination [source ...]
 pub(crate) fn pfmerge(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let (mut highest, meter) = ([0; REGISTERS], call.keys.meter());
+    let mut highest = [0; REGISTERS];
+    let meter = call.keys.meter();
     let has_dense = merge_keys(call, &mut highest)?;
     let mut sketch = sketch_or_empty(call.keys.string(&call.arguments[1])?)?;
     sketch.change();
@@ -139,7 +142,8 @@ fn estimate_of_union(call: &mut Call<'_>) -> Result<i64, CommandError> {
 
 /// Raises the `highest` to the registers of all keys. Returns whether any of these has a dense sketch.
 fn merge_keys(call: &mut Call<'_>, highest: &mut Registers) -> Result<bool, CommandError> {
-    let (mut has_dense, meter) = (false, call.keys.meter());
+    let mut has_dense = false;
+    let meter = call.keys.meter();
     for key in call.arguments.iter_from(1, 1) {
         let Some(value) = call.keys.string(key)? else { continue };
         meter.charge(STEPS_PER_SKETCH)?;

@@ -28,7 +28,8 @@ impl Histogram {
     }
 
     pub(super) fn estimate(&self) -> i64 {
-        let (all, with) = (REGISTERS as f64, |value: usize| f64::from(self.0[value]));
+        let all = REGISTERS as f64;
+        let with = |value: usize| f64::from(self.0[value]);
         let saturated = all * tau((all - with(SATURATED)) / all);
         let halved = (1..SATURATED).rev().fold(saturated, |sum, value| (sum + with(value)) * 0.5);
         let estimate = (LOG2_E / 2.0 * all * all / (halved + all * sigma(with(0) / all))).round();
@@ -42,14 +43,17 @@ fn sigma(share: f64) -> f64 {
     if share == 1.0 {
         return f64::INFINITY;
     }
-    let (mut power, mut weight, mut sum) = (share, 1.0, share);
+    let mut power = share;
+    let mut weight = 1.0;
+    let mut sum = share;
     loop {
         power *= power;
         let next = sum + power * weight;
         if next == sum {
             return sum;
         }
-        (sum, weight) = (next, 2.0 * weight);
+        sum = next;
+        weight = 2.0 * weight;
     }
 }
 
@@ -58,13 +62,16 @@ fn tau(share: f64) -> f64 {
     if share == 0.0 || share == 1.0 {
         return 0.0;
     }
-    let (mut root, mut weight, mut sum) = (share, 0.5, 1.0 - share);
+    let mut root = share;
+    let mut weight = 0.5;
+    let mut sum = 1.0 - share;
     loop {
         root = root.sqrt();
         let next = sum - (1.0 - root) * (1.0 - root) * weight;
         if next == sum {
             return sum / 3.0;
         }
-        (sum, weight) = (next, weight / 2.0);
+        sum = next;
+        weight = weight / 2.0;
     }
 }

@@ -57,12 +57,14 @@ const fn of_values(value: u8, registers: usize) -> u8 {
 
 /// Passes the indexes and the value of each run to `visit`, and checks that they cover exactly all registers.
 pub(super) fn each_run(bytes: &[u8], mut visit: impl FnMut(Range<usize>, u8)) -> Result<(), SketchError> {
-    let (mut offset, mut first) = (0, 0);
+    let mut offset = 0;
+    let mut first = 0;
     while offset < bytes.len() {
         let run = Run::at(bytes, offset).filter(|run| first + run.registers <= REGISTERS);
         let run = run.ok_or(SketchError::Corrupted)?;
         visit(first..first + run.registers, run.value);
-        (offset, first) = (offset + run.bytes, first + run.registers);
+        offset = offset + run.bytes;
+        first = first + run.registers;
     }
     if first == REGISTERS { Ok(()) } else { Err(SketchError::Corrupted) }
 }
@@ -79,13 +81,17 @@ pub(super) struct Split {
 impl Split {
     /// How an observation of at most [`VALUE_MAX`] changes the runs from `start` on, if it raises its register.
     pub(super) fn of(bytes: &[u8], start: usize, seen: Observation) -> Result<Option<Self>, SketchError> {
-        let (mut previous, mut offset, mut first) = (start, start, 0);
+        let mut previous = start;
+        let mut offset = start;
+        let mut first = 0;
         let run = loop {
             let run = Run::at(bytes, offset).ok_or(SketchError::Corrupted)?;
             if seen.index < first + run.registers {
                 break run;
             }
-            (previous, offset, first) = (offset, offset + run.bytes, first + run.registers);
+            previous = offset;
+            offset = offset + run.bytes;
+            first = first + run.registers;
         };
         if run.value >= seen.value {
             return Ok(None);

@@ -56,7 +56,8 @@ pub fn with_field_times(
     change: impl Fn(WallTime) -> WallTime,
 ) -> Option<Vec<u8>> {
     let edit = || -> CollectionResult<_> {
-        let (mut edits, mut is_changed) = (Edits::default(), false);
+        let mut edits = Edits::default();
+        let mut is_changed = false;
         edits.reset(value.len());
         let mut hash = Editor::new(Draft::new(value, &mut edits))?;
         times::visit_soonest(Collection::new(value.into())?, usize::MAX, |field, at| {

@@ -30,7 +30,8 @@ fn two_keys<'a>(arguments: &Arguments<'a>) -> impl Iterator<Item = &'a [u8]> + u
 
 /// COPY source destination [DB number] [REPLACE]
 pub(crate) fn copy<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    let (mut replace, mut into) = (false, bounds.space);
+    let mut replace = false;
+    let mut into = bounds.space;
     let mut index = 3;
     while let Some(option) = arguments.get(index) {
         match capitals(option).as_slice() {
@@ -49,7 +50,8 @@ pub(crate) fn copy<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a>
 
 /// MOVE key number
 pub(crate) fn relocate<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    let (key, into) = (word(arguments, 1), database(&arguments[2])?);
+    let key = word(arguments, 1);
+    let into = database(&arguments[2])?;
     check_destination(key, key, into, bounds)?;
     multi_key(MultiKey::Relocate { into }, [key].into_iter(), arguments, bounds)
 }

@@ -69,11 +69,13 @@ fn about_all<'a>(scan: Scan) -> Parsed<'a> {
 pub fn scan<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
     let cursor = std::str::from_utf8(&arguments[1]).ok().and_then(|text| text.parse().ok());
     let cursor = cursor.ok_or(CommandError::Cursor)?;
-    let (mut filter, mut count) = (KeyFilter::default(), work::SCAN_KEYS);
+    let mut filter = KeyFilter::default();
+    let mut count = work::SCAN_KEYS;
     let mut index = 2;
     while let Some(option) = arguments.get(index) {
         if option.eq_ignore_ascii_case(b"HELD") {
-            (filter.needs_only_held, index) = (true, index + 1);
+            filter.needs_only_held = true;
+            index = index + 1;
             continue;
         }
         let value = arguments.get(index + 1).ok_or(CommandError::Syntax)?;
@@ -380,7 +382,8 @@ impl Listing {
     /// Returns the reply in two parts: the header and the keys.
     pub fn into_answer(self) -> (Vec<u8>, Vec<u8>) {
         let FoundKeys { dialect, names: KeyPage { bytes, .. }, count, .. } = self.found;
-        let (mut head, cursor) = (Vec::new(), self.next.unwrap_or(0));
+        let mut head = Vec::new();
+        let cursor = self.next.unwrap_or(0);
         match dialect.expect("a program takes the names") {
             Dialect::Native(id) => encode_page_head(id, cursor, count, bytes.len(), &mut head),
             Dialect::Resp(_) => {

@@ -238,7 +238,8 @@ fn move_or_block(call: &mut Call<'_>, from: End, to: End) -> Result<(), CommandE
 }
 
 pub(crate) fn lmove(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let (from, to) = (End::parse(&call.arguments[3])?, End::parse(&call.arguments[4])?);
+    let from = End::parse(&call.arguments[3])?;
+    let to = End::parse(&call.arguments[4])?;
     move_or_nil(call, from, to)
 }
 
@@ -247,7 +248,8 @@ pub(crate) fn rpoplpush(call: &mut Call<'_>) -> Result<(), CommandError> {
 }
 
 pub(crate) fn blmove(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let (from, to) = (End::parse(&call.arguments[3])?, End::parse(&call.arguments[4])?);
+    let from = End::parse(&call.arguments[3])?;
+    let to = End::parse(&call.arguments[4])?;
     move_or_block(call, from, to)
 }
 

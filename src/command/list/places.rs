@@ -49,7 +49,8 @@ pub(crate) fn lset(call: &mut Call<'_>) -> Result<(), CommandError> {
 }
 
 pub(crate) fn lrange(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let (start, stop) = (integer(&call.arguments[2])?, integer(&call.arguments[3])?);
+    let start = integer(&call.arguments[2])?;
+    let stop = integer(&call.arguments[3])?;
     let list = call.keys.read(&call.arguments[1], List)?;
     let positions = positions(start, stop, length(list));
     call.out.array(positions.len());
@@ -61,7 +62,8 @@ pub(crate) fn lrange(call: &mut Call<'_>) -> Result<(), CommandError> {
 }
 
 pub(crate) fn ltrim(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let (start, stop) = (integer(&call.arguments[2])?, integer(&call.arguments[3])?);
+    let start = integer(&call.arguments[2])?;
+    let stop = integer(&call.arguments[3])?;
     let existed = call.keys.edit(&call.arguments[1], List, |list| {
         let length = length(list.read());
         let kept = positions(start, stop, length);

@@ -66,7 +66,10 @@ pub(crate) fn linsert(call: &mut Call<'_>) -> Result<(), CommandError> {
 }
 
 pub(crate) fn lpos(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let (mut rank, mut backwards, mut count, mut compared_max) = (1, false, None, 0);
+    let mut rank = 1;
+    let mut backwards = false;
+    let mut count = None;
+    let mut compared_max = 0;
     let mut options = call.arguments.iter_from(3, 1);
     while let Some(option) = options.next() {
         let value = options.next().ok_or(CommandError::Syntax)?;

@@ -12,7 +12,8 @@ const fn table(bits: u32) -> [u64; 256] {
     let mut table = [0; 256];
     let mut byte = 0;
     while byte < 256 {
-        let (mut remainder, mut bit) = (byte as u64, 0);
+        let mut remainder = byte as u64;
+        let mut bit = 0;
         while bit < bits {
             remainder = if remainder & 1 == 1 { remainder >> 1 ^ POLYNOMIAL } else { remainder >> 1 };
             bit += 1;

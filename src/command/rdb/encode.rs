@@ -164,7 +164,8 @@ fn put_group(out: &mut Vec<u8>, stream: &Parts<'_>, group: Group, kind: u8) -> C
         out.extend(pending.delivered.0.to_le_bytes());
         put_number(out, pending.deliveries);
     }
-    let (consumers, mut owned) = (group.consumers(stream.collection())?, 0);
+    let consumers = group.consumers(stream.collection())?;
+    let mut owned = 0;
     put_number(out, consumers.len() as u64);
     for (name, consumer) in consumers {
         put_string(out, &name);
@@ -187,15 +188,19 @@ fn put_group(out: &mut Vec<u8>, stream: &Parts<'_>, group: Group, kind: u8) -> C
 /// Appends the number of nodes, in four bytes because it is known only afterwards, and the nodes.
 fn put_entries(out: &mut Vec<u8>, stream: &Parts<'_>, format: RdbFormat) -> CollectionResult<()> {
     out.extend([0x80, 0, 0, 0, 0]);
-    let (count_at, mut count) = (out.len() - 4, 0_u32);
-    let (mut entries, mut node, mut bytes) = (stream.entries(0).peekable(), Vec::new(), 0);
+    let count_at = out.len() - 4;
+    let mut count = 0_u32;
+    let mut entries = stream.entries(0).peekable();
+    let mut node = Vec::new();
+    let mut bytes = 0;
     while let Some(entry) = entries.next().transpose()? {
         bytes += entry.1.iter().skip(1).step_by(2).map(|value| value.len() + 2).sum::<usize>();
         node.push(entry);
         if node.len() == NODE_ENTRIES_MAX || bytes >= NODE_BYTES_HIGH || entries.peek().is_none() {
             put_node(out, &node, format);
             node.clear();
-            (count, bytes) = (count + 1, 0);
+            count = count + 1;
+            bytes = 0;
         }
     }
     out[count_at..][..4].copy_from_slice(&count.to_be_bytes());
@@ -203,7 +208,8 @@ fn put_entries(out: &mut Vec<u8>, stream: &Parts<'_>, format: RdbFormat) -> Coll
 }
 
 fn put_node(out: &mut Vec<u8>, entries: &[WholeEntry<'_>], format: RdbFormat) {
-    let (base, names) = (entries[0].0, entries[0].1.iter().step_by(2));
+    let base = entries[0].0;
+    let names = entries[0].1.iter().step_by(2);
     put_string(out, &raw_id(base));
     let mut node = Listpack::begin(out, format);
     // The head has the numbers of entries and of deleted ones, and the names that entries may share.
@@ -211,7 +217,8 @@ fn put_node(out: &mut Vec<u8>, entries: &[WholeEntry<'_>], format: RdbFormat) {
     names.clone().for_each(|name| node.text(name));
     node.integer(0);
     for (id, words) in entries {
-        let (shares_names, before) = (words.iter().step_by(2).eq(names.clone()), node.elements);
+        let shares_names = words.iter().step_by(2).eq(names.clone());
+        let before = node.elements;
         node.integer(if shares_names { HAS_FIELDS_OF_NODE as u64 } else { 0 });
         node.integer(id.ms - base.ms);
         node.integer(id.sequence.wrapping_sub(base.sequence));

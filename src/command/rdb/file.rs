@@ -66,10 +66,12 @@ impl RdbFile {
         } else if hides_times(key, value, expires_at) {
             return Err(Unfit::EarlierImport);
         }
-        let (value, expires_at) = (&with_true_times(value_type, value)[..], expires_at.map(WallTime::unheld));
+        let value = &with_true_times(value_type, value)[..];
+        let expires_at = expires_at.map(WallTime::unheld);
         self.format.check(value_type, value)?;
         self.is_disputed = self.is_disputed || is_disputed(value_type, value);
-        let ((database, name), out) = (Space::of(key), &mut self.buffer);
+        let (database, name) = Space::of(key);
+        let out = &mut self.buffer;
         if self.database.replace(database) != Some(database) {
             out.push(254);
             put_number(out, database.number().into());

@@ -82,7 +82,8 @@ impl<'a> Input<'a> {
             Length::Plain(length) => self.take(length).map(Cow::Borrowed),
             Length::Integer(bytes) => Ok(signed(self.take(bytes as u64)?).to_string().into_bytes().into()),
             Length::Compressed => {
-                let (compressed, length) = (self.number()?, self.number()?);
+                let compressed = self.number()?;
+                let length = self.number()?;
                 let bytes = self.take(compressed)?;
                 if length > compressed * EXPANSION_MAX {
                     return Err(ValueError::Damaged);

@@ -49,7 +49,8 @@ pub fn open_libraries(payload: &[u8]) -> Result<Vec<Cow<'_, [u8]>>, FunctionErro
         return Err(FunctionError::Trailer);
     }
     let mut input = Input { rest: body, decompressed_bytes_left: LIBRARIES_BYTES_MAX as u64 };
-    let (mut sources, mut bytes) = (Vec::new(), 0);
+    let mut sources = Vec::new();
+    let mut bytes = 0;
     while let Ok(kind) = input.byte() {
         let source = match kind {
             LIBRARY => input.string().map_err(|error| match error {

@@ -51,7 +51,8 @@ pub(super) struct Packed<'a> {
 
 impl<'a> Packed<'a> {
     pub(super) fn new(packing: Packing, bytes: &'a [u8]) -> Result<Self, ValueError> {
-        let (mut input, mut integer_bytes) = (Input::plain(bytes), 0);
+        let mut input = Input::plain(bytes);
+        let mut integer_bytes = 0;
         let (is_consistent, declared) = match packing {
             Packing::Listpack | Packing::Ziplist => {
                 let length = long(&mut input)?;

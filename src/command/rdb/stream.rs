@@ -85,13 +85,15 @@ impl Reading<'_, '_, '_> {
                 own.iter().map(|word| &**word).collect()
             };
             self.builder.entry(id, &words)?;
-            (self.first_id, self.length) = (self.first_id.or(Some(id)), self.length + 1);
+            self.first_id = self.first_id.or(Some(id));
+            self.length = self.length + 1;
         }
         Ok(())
     }
 
     fn group(&mut self, last_id: Id) -> Result<(), ValueError> {
-        let (group, delivered_id) = (self.input.string()?, id(self.input)?);
+        let group = self.input.string()?;
+        let delivered_id = id(self.input)?;
         let entries_read = if self.kind >= WITH_COUNTS {
             Some(self.input.number()?).filter(|read| read.cast_signed() >= 0)
         } else {
@@ -107,7 +109,8 @@ impl Reading<'_, '_, '_> {
             }
         }
         for _ in 0..self.input.number()? {
-            let (name, seen) = (self.input.string()?, self.input.time()?);
+            let name = self.input.string()?;
+            let seen = self.input.time()?;
             let active = if self.kind >= WITH_ACTIVITY { self.input.time()? } else { seen };
             self.room.take(group.len() + name.len())?;
             self.builder.consumer(&group, &name, wall(seen), (active >= 0).then(|| wall(active)))?;

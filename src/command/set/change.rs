@@ -28,7 +28,9 @@ pub(crate) fn srem(call: &mut Call<'_>) -> Result<(), CommandError> {
 
 /// SMOVE source destination member
 pub(crate) fn smove(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let (source, destination, member) = (&call.arguments[1], &call.arguments[2], &call.arguments[3]);
+    let source = &call.arguments[1];
+    let destination = &call.arguments[2];
+    let member = &call.arguments[3];
     let types = [call.keys.type_of(source), call.keys.type_of(destination)];
     // Without a source, the type of the destination does not matter.
     if types[0].is_some() && types.iter().flatten().any(|found| *found != ValueType::Set) {
@@ -52,7 +54,8 @@ pub(crate) fn spop(call: &mut Call<'_>) -> Result<(), CommandError> {
     }
     let count =
         call.arguments.get(2).map(|count| at_least(count, 0, "ERR value is out of range, must be positive"));
-    let (count, meter) = (count.transpose()?, call.keys.meter());
+    let count = count.transpose()?;
+    let meter = call.keys.meter();
     call.keys.edit_as(&call.arguments[1], ValueType::Set, KeyEvent::Spop, |editor| {
         let set = Set::new(editor.read())?;
         match count {

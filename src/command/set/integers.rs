@@ -54,7 +54,8 @@ impl<'a> Integers<'a> {
 
     /// The position of a number, or else the position at which it belongs.
     pub(super) fn search(&self, number: i64) -> Result<usize, usize> {
-        let (mut start, mut end) = (0, self.len());
+        let mut start = 0;
+        let mut end = self.len();
         while start < end {
             let middle = start.midpoint(end);
             match self.at(middle).cmp(&number) {

@@ -129,7 +129,8 @@ pub(super) fn add<'m>(
     set: &mut Editor<'_>,
     members: impl Iterator<Item = &'m [u8]>,
 ) -> CollectionResult<usize> {
-    let (mut members, mut added) = (members.peekable(), 0);
+    let mut members = members.peekable();
+    let mut added = 0;
     if let Form::Array(mut array) = Form::of(set.read())? {
         while let Some(number) = members.peek().and_then(|member| parse_integer(member)) {
             if let Err(position) = array.search(number) {

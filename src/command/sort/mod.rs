@@ -37,7 +37,8 @@ pub(crate) fn sort_ro(call: &mut Call<'_>) -> Result<(), CommandError> {
 
 fn run(call: &mut Call<'_>, mut options: Options<'_>) -> Result<(), CommandError> {
     let (mut items, wanted) = read(call, &mut options)?;
-    let (meter, bytes_max) = (call.keys.meter(), call.out.bytes_max);
+    let meter = call.keys.meter();
+    let bytes_max = call.out.bytes_max;
     let mut lookup = Lookup::new(&mut call.keys, call.bounds);
     if options.sorts {
         if !items.weigh(&options, &mut lookup, bytes_max)? {
@@ -53,7 +54,8 @@ fn run(call: &mut Call<'_>, mut options: Options<'_>) -> Result<(), CommandError
             call.out.check_length()
         });
     };
-    let (mut texts, mut places) = (Texts::default(), Vec::new());
+    let mut texts = Texts::default();
+    let mut places = Vec::new();
     lookup.each_result(items.elements(wanted), &options.gets, |found| {
         places.push(texts.push(found.unwrap_or_default()));
         texts.check_length(size_of_val(&places[..]), bytes_max)
@@ -74,7 +76,9 @@ fn read(call: &mut Call<'_>, options: &mut Options<'_>) -> Result<(Items, Range<
     let set = (value_type == ValueType::Set).then(|| Set::new(collection)).transpose()?;
     // Valkey orders a set wherever its accidental order could be stored.
     if set.is_some() && !options.sorts && (options.destination.is_some() || call.is_in_script) {
-        (options.sorts, options.compares_strings, options.by) = (true, true, None);
+        options.sorts = true;
+        options.compares_strings = true;
+        options.by = None;
     }
     let length = match &set {
         Some(set) => set.count(),
@@ -89,7 +93,8 @@ fn read(call: &mut Call<'_>, options: &mut Options<'_>) -> Result<(Items, Range<
         Range { start, end } => start..end,
     };
     let mut items = Items::with_capacity(copied.len());
-    let (count, push) = (copied.len(), |element: &[u8]| items.push(element));
+    let count = copied.len();
+    let push = |element: &[u8]| items.push(element);
     match set {
         Some(set) => set.visit(copied, push)?,
         None if value_type == ValueType::List => list::visit(collection, copied, push)?,

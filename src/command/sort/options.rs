@@ -28,7 +28,8 @@ pub(super) struct Options<'a> {
 
 /// The index of the key behind the last STORE.
 pub(crate) fn destination_at(arguments: &Arguments<'_>) -> Option<usize> {
-    let (mut at, mut destination) = (FIRST, None);
+    let mut at = FIRST;
+    let mut destination = None;
     while at + 1 < arguments.len() {
         let is = |name: &[u8]| arguments[at].eq_ignore_ascii_case(name);
         destination = is(b"store").then_some(at + 1).or(destination);

@@ -29,7 +29,8 @@ impl<'a> Pattern<'a> {
         let Some(star) = searched.iter().position(|byte| *byte == b'*') else {
             return if searched == b"#" { Self::Element } else { Self::Nothing };
         };
-        let (before, rest) = (&text[..star], &text[star + 1..]);
+        let before = &text[..star];
+        let rest = &text[star + 1..];
         let arrow = searched[star + 1..].windows(2).position(|pair| pair == b"->");
         match arrow.filter(|arrow| arrow + 2 < rest.len()) {
             Some(arrow) => Self::Key { before, behind: &rest[..arrow], field: Some(&rest[arrow + 2..]) },

@@ -101,7 +101,8 @@ fn add(call: &mut Call<'_>, mut options: Options) -> Result<(), CommandError> {
     let wants_index = layout::need_index(arguments.iter_from(first + 1, 2));
     let event = if options.increments { KeyEvent::Zincr } else { KeyEvent::Zadd };
     call.keys.edit_as(&arguments[1], ValueType::SortedSet, event, |set| {
-        let (mut count, mut last_score) = (0, None);
+        let mut count = 0;
+        let mut last_score = None;
         for (given, member) in
             std::iter::once(first_score).chain(other_scores).zip(arguments.iter_from(first + 1, 2))
         {

@@ -55,7 +55,8 @@ pub(crate) fn zintercard(call: &mut Call<'_>) -> Result<(), CommandError> {
 
 fn list(call: &mut Call<'_>, operation: Operation) -> Result<(), CommandError> {
     let query = Query::parse(&mut call.keys, &call.arguments, operation, Output::List)?;
-    let (result, shape) = (query.sorted(operation)?, Shape::chosen(query.with_scores, &call.out));
+    let result = query.sorted(operation)?;
+    let shape = Shape::chosen(query.with_scores, &call.out);
     shape.begin_list(result.len(), &mut call.out);
     result.iter().for_each(|(member, score)| write_member(member, *score, shape, &mut call.out));
     Ok(())

@@ -36,7 +36,8 @@ impl Digits {
         }
         let scientific = format!("{:.16e}", score.abs()).replace('.', "");
         let (digits, exponent) = scientific.split_once('e').expect("the format has an exponent");
-        let (digits, exponent) = (digits.trim_end_matches('0'), exponent.parse().expect("it is a number"));
+        let digits = digits.trim_end_matches('0');
+        let exponent = exponent.parse().expect("it is a number");
         let mut text = Self::with_sign(score);
         match exponent {
             -4..17 => text.push_positional(digits, exponent),
@@ -66,7 +67,8 @@ impl Digits {
         if magnitude.is_infinite() {
             return self.push("inf");
         }
-        let ((digits, power), mut buffer) = (grisu2(magnitude), itoa::Buffer::new());
+        let (digits, power) = grisu2(magnitude);
+        let mut buffer = itoa::Buffer::new();
         let digits = buffer.format(digits);
         let exponent = power + digits.len() as i32 - 1;
         if (-6..8).contains(&power) || (power < 0 && exponent.abs() < 4) {
@@ -122,12 +124,14 @@ static POWERS: LazyLock<Vec<Power>> = LazyLock::new(|| {
 /// Digits for a positive, finite double, and the power of ten by which they are multiplied.
 fn grisu2(number: f64) -> (u64, i32) {
     const HIDDEN_BIT: u64 = 1 << 52;
-    let (field, fraction) = ((number.to_bits() >> 52) as i32, number.to_bits() % HIDDEN_BIT);
+    let field = (number.to_bits() >> 52) as i32;
+    let fraction = number.to_bits() % HIDDEN_BIT;
     let significand = if field == 0 { fraction } else { fraction + HIDDEN_BIT };
     // The number and the midpoints to its neighbours, in quarters of its last place. Below a power of two, the
     // neighbour is half as far away.
     let middle = 4 * significand;
-    let (low, high) = (middle - if significand == HIDDEN_BIT { 1 } else { 2 }, middle + 2);
+    let low = middle - if significand == HIDDEN_BIT { 1 } else { 2 };
+    let high = middle + 2;
     let shift = high.leading_zeros();
     let binary = field.max(1) - 1075 - 2 - shift as i32;
 
@@ -136,26 +140,36 @@ fn grisu2(number: f64) -> (u64, i32) {
     let places = (binary + power.binary + 64).unsigned_abs();
     let scale =
         |value: u64| ((u128::from(value << shift) * u128::from(power.significand) + (1 << 63)) >> 64) as u64;
-    let (low, middle, high) = (scale(low) + 1, scale(middle), scale(high) - 1);
+    let low = scale(low) + 1;
+    let middle = scale(middle);
+    let high = scale(high) - 1;
 
     // Takes digits of `high` until what they leave out is within the interval. `unit` is the worth of the last digit.
-    let (mut width, mut distance) = (u128::from(high - low), u128::from(high - middle));
+    let mut width = u128::from(high - low);
+    let mut distance = u128::from(high - middle);
     let mut exponent = (high >> places).ilog10() as i32;
     let mut unit = 10_u64.pow(exponent as u32) << places;
-    let (mut digits, mut rest) = (high / unit, high % unit);
+    let mut digits = high / unit;
+    let mut rest = high % unit;
     while u128::from(rest) + u128::from(exponent < 0) > width {
         if exponent > 0 {
             unit /= 10;
         } else {
-            (rest, width, distance) = (10 * rest, 10 * width, 10 * distance);
+            rest = 10 * rest;
+            width = 10 * width;
+            distance = 10 * distance;
         }
-        (digits, rest, exponent) = (10 * digits + rest / unit, rest % unit, exponent - 1);
+        digits = 10 * digits + rest / unit;
+        rest = rest % unit;
+        exponent = exponent - 1;
     }
 
     // Lowers the last digit as long as that stays within the interval and gets closer to the number.
-    let (mut rest, unit) = (u128::from(rest), u128::from(unit));
+    let mut rest = u128::from(rest);
+    let unit = u128::from(unit);
     while rest + unit <= width && 2 * rest + unit < 2 * distance {
-        (digits, rest) = (digits - 1, rest + unit);
+        digits = digits - 1;
+        rest = rest + unit;
     }
     (digits, exponent - power.decimal)
 }

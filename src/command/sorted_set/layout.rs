@@ -69,7 +69,8 @@ impl Key {
     }
 
     fn joined(first: &[u8], second: &[u8]) -> Self {
-        let (mut bytes, length) = ([0; Self::SHORT_BYTES_MAX], first.len() + second.len());
+        let mut bytes = [0; Self::SHORT_BYTES_MAX];
+        let length = first.len() + second.len();
         if length > bytes.len() {
             return Self::Long([first, second].concat());
         }
@@ -283,7 +284,8 @@ pub(super) fn update(
         let before = SortedSet(set.read()).score(member)?;
         return change(before).map_or(Ok(()), |score| put(set, member, before, score, wants_index));
     }
-    let (mut before, mut new) = (Ok(None), None);
+    let mut before = Ok(None);
+    let mut new = None;
     set.update(INDEX, member, |stored| {
         before = stored.map(|stored| score::split(stored).map(|(score, _)| score)).transpose();
         new = before.ok().and_then(change);

@@ -83,7 +83,8 @@ pub(crate) fn zremrangebylex(call: &mut Call<'_>) -> Result<(), CommandError> {
 fn list(call: &mut Call<'_>, by: Option<By>, direction: Option<Direction>) -> Result<(), CommandError> {
     let query = Query::parse(&call.arguments, by, direction, true)?;
     let set = SortedSet::read(&mut call.keys, &call.arguments[1])?;
-    let (ranks, shape) = (query.ranks(set)?, Shape::chosen(query.with_scores, &call.out));
+    let ranks = query.ranks(set)?;
+    let shape = Shape::chosen(query.with_scores, &call.out);
     shape.begin_list(ranks.len(), &mut call.out);
     Ok(set.write(ranks, query.direction, shape, &mut call.out)?)
 }
@@ -121,7 +122,10 @@ impl<'a> Query<'a> {
         mut direction: Option<Direction>,
         may_list_scores: bool,
     ) -> Result<Self, CommandError> {
-        let (mut offset, mut count, mut with_scores, mut next) = (0, -1, false, 4);
+        let mut offset = 0;
+        let mut count = -1;
+        let mut with_scores = false;
+        let mut next = 4;
         while let Some(option) = arguments.get(next) {
             let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
             if may_list_scores && is("WITHSCORES") {
@@ -140,7 +144,8 @@ impl<'a> Query<'a> {
             }
             next += 1;
         }
-        let (by, direction) = (by.unwrap_or(By::Rank), direction.unwrap_or(Ascending));
+        let by = by.unwrap_or(By::Rank);
+        let direction = direction.unwrap_or(Ascending);
         match by {
             By::Rank if count != -1 => {
                 let text =

@@ -48,7 +48,8 @@ fn rank(call: &mut Call<'_>, direction: Direction) -> Result<(), CommandError> {
         4 => return Err(CommandError::Syntax),
         _ => return Err(CommandError::Arity),
     };
-    let (set, member) = (SortedSet::read(&mut call.keys, &call.arguments[1])?, &call.arguments[2]);
+    let set = SortedSet::read(&mut call.keys, &call.arguments[1])?;
+    let member = &call.arguments[2];
     match set.score(member)? {
         None if with_score => call.out.nil_array(),
         None => call.out.nil(),

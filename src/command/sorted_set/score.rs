@@ -68,7 +68,8 @@ impl Stored {
         let bits = score.abs().to_bits();
         let first =
             (bits >> FRACTION_BITS).saturating_sub(EXPONENT_OFFSET).clamp(TINY.into(), HUGE.into()) as u8;
-        let (mut bytes, mut length) = ([first; BYTES_MAX], 1);
+        let mut bytes = [first; BYTES_MAX];
+        let mut length = 1;
         if bits == 0 {
             bytes[0] = ZERO;
         } else if first == TINY || first == HUGE {

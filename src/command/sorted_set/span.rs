@@ -119,7 +119,8 @@ impl<'a> Cut<'a> {
 /// Redis specifies ranges of members only for equal scores. With different scores, the result is still that of Valkey
 /// if the members ascend with their scores.
 fn count_below(set: SortedSet<'_>, member: &[u8]) -> CollectionResult<usize> {
-    let (mut start, mut end) = (0, set.count());
+    let mut start = 0;
+    let mut end = set.count();
     let lowest = set.at(0)?.1;
     if lowest == set.at(end - 1)?.1 {
         return set.count_before(lowest, member);

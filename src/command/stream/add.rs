@@ -62,7 +62,9 @@ struct Addition {
 
 impl Addition {
     fn parse(arguments: Arguments<'_>) -> Result<Self, CommandError> {
-        let (mut trim, mut creates, mut at) = (Trim::default(), true, 2);
+        let mut trim = Trim::default();
+        let mut creates = true;
+        let mut at = 2;
         let id = loop {
             let Some(word) = arguments.get(at) else { break NewId::Any };
             match trim.parse_option(arguments, at)? {
@@ -93,8 +95,10 @@ pub(crate) fn xadd(call: &mut Call<'_>) -> Result<(), CommandError> {
             return Ok(None);
         }
         let stream = Stream::open(editor.read())?;
-        let (head, id) = (stream.head, id.choose(stream.last_id()?, call.now)?);
-        let (names, values) = (arguments.iter_from(fields_at, 2), arguments.iter_from(fields_at + 1, 2));
+        let head = stream.head;
+        let id = id.choose(stream.last_id()?, call.now)?;
+        let names = arguments.iter_from(fields_at, 2);
+        let values = arguments.iter_from(fields_at + 1, 2);
         let fields = stream.encode((arguments.len() - fields_at) / 2, names, values)?;
         entries::append(editor, id, &fields)?;
         is_trimmed = trim.apply(editor, head)? > 0;
@@ -108,7 +112,8 @@ pub(crate) fn xadd(call: &mut Call<'_>) -> Result<(), CommandError> {
 }
 
 pub(crate) fn xtrim(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let (mut trim, mut at) = (Trim::default(), 2);
+    let mut trim = Trim::default();
+    let mut at = 2;
     while at < call.arguments.len() {
         match trim.parse_option(call.arguments, at)? {
             0 => return Err(CommandError::Syntax),
@@ -129,7 +134,8 @@ pub(crate) fn xsetid(call: &mut Call<'_>) -> Result<(), CommandError> {
     let too_small =
         |what, than| refusal(format!("ERR The {what} specified in XSETID is smaller than {than}"));
     let last_id = Id::parse(&call.arguments[2])?;
-    let (mut entries_added, mut deleted_id_max) = (None, Id::MIN);
+    let mut entries_added = None;
+    let mut deleted_id_max = Id::MIN;
     let mut options = call.arguments.iter_from(3, 1);
     while let Some(option) = options.next() {
         let value = options.next().ok_or(CommandError::Syntax)?;

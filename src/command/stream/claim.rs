@@ -67,7 +67,8 @@ impl Claim {
 
     /// Decides about an id that has this state in the ledger.
     fn decide(&mut self, stream: Collection<'_>, id: Id, stored: Option<Pending>) -> CollectionResult<()> {
-        let (terms, now) = (&self.terms, self.consumer.seen);
+        let terms = &self.terms;
+        let now = self.consumer.seen;
         if !entries::contains(stream, id)? {
             if stored.is_some() {
                 self.changes.insert(id, None);
@@ -109,7 +110,8 @@ impl Claim {
         arguments: Arguments<'_>,
         events: &Events,
     ) -> CollectionResult<()> {
-        let (key, name) = (&arguments[1], &arguments[3]);
+        let key = &arguments[1];
+        let name = &arguments[3];
         if events.are_on() && self.group.consumer(editor.read(), name)?.is_none() {
             events.add(key, KeyEvent::XgroupCreateconsumer);
         }
@@ -166,7 +168,8 @@ fn parse_claim(arguments: Arguments<'_>, now: WallTime) -> Result<(Vec<Id>, Term
 }
 
 pub(crate) fn xclaim(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let (arguments, events) = (call.arguments, call.keys.events());
+    let arguments = call.arguments;
+    let events = call.keys.events();
     call.keys.edit(&arguments[1], ValueType::Stream, |editor| {
         let stream = editor.read();
         let mut group = find_group(stream, arguments)?;
@@ -183,9 +186,11 @@ pub(crate) fn xclaim(call: &mut Call<'_>) -> Result<(), CommandError> {
 }
 
 pub(crate) fn xautoclaim(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let (arguments, events) = (call.arguments, call.keys.events());
+    let arguments = call.arguments;
+    let events = call.keys.events();
     let mut terms = Terms { idle_ms_min: parse_idle_ms_min(arguments, "XAUTOCLAIM")?, ..Terms::default() };
-    let (start, mut count) = (Id::parse_start(&arguments[5])?, COUNT_DEFAULT);
+    let start = Id::parse_start(&arguments[5])?;
+    let mut count = COUNT_DEFAULT;
     let mut options = arguments.iter_from(6, 1);
     while let Some(option) = options.next() {
         if option.eq_ignore_ascii_case(b"justid") {
@@ -198,7 +203,8 @@ pub(crate) fn xautoclaim(call: &mut Call<'_>) -> Result<(), CommandError> {
         count = usize::try_from(given.ok_or_else(|| refusal("ERR COUNT must be > 0"))?).unwrap_or(usize::MAX);
     }
     call.keys.edit(&arguments[1], ValueType::Stream, |editor| {
-        let (stream, out) = (editor.read(), &mut call.out);
+        let stream = editor.read();
+        let out = &mut call.out;
         let mut claim = Claim::new(stream, find_group(stream, arguments)?, &arguments[3], terms, call.now)?;
         let cursor = decide_from(&mut claim, stream, start, count)?;
         out.array(3);

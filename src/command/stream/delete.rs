@@ -36,7 +36,8 @@ pub(crate) fn xdel(call: &mut Call<'_>) -> Result<(), CommandError> {
         if editor.read().is_empty() {
             return Ok(0);
         }
-        let (mut head, mut removed) = (Stream::open(editor.read())?.head, 0);
+        let mut head = Stream::open(editor.read())?.head;
+        let mut removed = 0;
         for id in Id::parse_all(call.arguments, 2)? {
             removed += usize::from(delete(editor, &mut head, id)?);
         }
@@ -61,7 +62,8 @@ pub(crate) fn xackdel(call: &mut Call<'_>) -> Result<(), CommandError> {
 
 /// Parses the options from the index `at` on, and returns the indexes of the ids too.
 fn parse(arguments: Arguments<'_>, mut at: usize) -> Result<(References, Range<usize>), CommandError> {
-    let (mut references, mut places) = (None, None);
+    let mut references = None;
+    let mut places = None;
     while let Some(option) = arguments.get(at) {
         if let Some(count) = arguments.get(at + 1).filter(|_| option.eq_ignore_ascii_case(b"ids")) {
             let count = at_least(count, 1, "ERR Number of IDs must be a positive integer")?;
@@ -72,7 +74,8 @@ fn parse(arguments: Arguments<'_>, mut at: usize) -> Result<(References, Range<u
             places = Some(at - count..at);
         } else {
             let first = References::parse(option).filter(|_| references.is_none());
-            (references, at) = (Some(first.ok_or(CommandError::Syntax)?), at + 1);
+            references = Some(first.ok_or(CommandError::Syntax)?);
+            at = at + 1;
         }
     }
     Ok((references.unwrap_or_default(), places.ok_or(CommandError::Syntax)?))
@@ -90,7 +93,8 @@ fn delete_each(call: &mut Call<'_>, acknowledges: bool) -> Result<(), CommandErr
         }
         let ids: Vec<Id> = places.map(|at| Id::parse(&arguments[at])).collect::<Result<_, _>>()?;
         let readers = references.among_groups(editor.read())?;
-        let (mut head, mut has_removed) = (Stream::open(editor.read())?.head, false);
+        let mut head = Stream::open(editor.read())?.head;
+        let mut has_removed = false;
         for id in ids {
             out.integer(if !group.map_or(Ok(true), |group| group.remove_pending(editor, id))? {
                 ABSENT

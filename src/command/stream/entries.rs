@@ -40,7 +40,8 @@ pub(super) struct Head {
 impl Head {
     fn read(bytes: &[u8]) -> CollectionResult<Self> {
         let mut reader = Reader(bytes);
-        let (last_id_min, deleted_id_max) = (Id::read(&mut reader)?, Id::read(&mut reader)?);
+        let last_id_min = Id::read(&mut reader)?;
+        let deleted_id_max = Id::read(&mut reader)?;
         let [entries_gone, removed_in_a_row, groups_created] = reader.numbers()?;
         Ok(Self { last_id_min, deleted_id_max, entries_gone, removed_in_a_row, groups_created })
     }
@@ -186,7 +187,8 @@ pub(super) fn remove(
     head: &mut Head,
     positions: Range<usize>,
 ) -> CollectionResult<()> {
-    let (count, before) = (positions.len(), length(editor.read()));
+    let count = positions.len();
+    let before = length(editor.read());
     if positions.end == before {
         head.last_id_min = head.last_id_min.max(last_entry_id(editor.read())?);
     }

@@ -14,13 +14,15 @@ fn quotation(word: &[u8]) -> Cow<'_, str> {
 
 /// The key is absent, or its stream lacks the group. `ending` is the rest of the sentence.
 pub(super) fn no_key_or_group(key: &[u8], group: &[u8], ending: &str) -> CommandError {
-    let (key, group) = (quotation(name_of(key)), quotation(group));
+    let key = quotation(name_of(key));
+    let group = quotation(group);
     refusal(format!("NOGROUP No such key '{key}' or consumer group '{group}'{ending}"))
 }
 
 /// The stream exists, but lacks the group.
 pub(super) fn no_group(key: &[u8], group: &[u8]) -> CommandError {
-    let (key, group) = (quotation(name_of(key)), quotation(group));
+    let key = quotation(name_of(key));
+    let group = quotation(group);
     refusal(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))
 }
 

@@ -43,7 +43,8 @@ pub(super) fn encode<'w>(
 
 /// Begins an entry that has this list of names.
 fn begin(table: &[u8], list: &[u8]) -> Result<Encoded, Damaged> {
-    let (mut lists, mut place) = (Reader(table), 1);
+    let mut lists = Reader(table);
+    let mut place = 1;
     while !lists.0.is_empty() {
         if lists.counted()? == list {
             return Ok(Encoded { value: Record::of(&[place]), grown_table: None });

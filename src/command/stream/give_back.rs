@@ -29,7 +29,9 @@ fn parse(arguments: Arguments<'_>) -> Result<(Vec<Id>, Deliveries, bool), Comman
         b"FATAL" => Deliveries::Exactly(Pending::DELIVERIES_MAX),
         _ => return Err(refusal("ERR mode must be SILENT, FAIL, or FATAL")),
     };
-    let (mut words, mut ids, mut is_forced) = (arguments.iter_from(4, 1), Vec::new(), false);
+    let mut words = arguments.iter_from(4, 1);
+    let mut ids = Vec::new();
+    let mut is_forced = false;
     while let Some(option) = words.next() {
         let mut value = || words.next().ok_or_else(|| unknown_option("XNACK", option));
         if option.eq_ignore_ascii_case(b"ids") {
@@ -55,10 +57,12 @@ fn parse(arguments: Arguments<'_>) -> Result<(Vec<Id>, Deliveries, bool), Comman
 
 /// XNACK key group SILENT | FAIL | FATAL IDS count id [id ...] [RETRYCOUNT count] \[FORCE\]
 pub(crate) fn xnack(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let (key, name) = (&call.arguments[1], &call.arguments[2]);
+    let key = &call.arguments[1];
+    let name = &call.arguments[2];
     let count = call.keys.edit(key, ValueType::Stream, |editor| {
         let group = Group::find(editor.read(), name)?.ok_or_else(|| no_key_or_group(key, name, ""))?;
-        let ((ids, change, is_forced), mut count) = (parse(call.arguments)?, 0);
+        let (ids, change, is_forced) = parse(call.arguments)?;
+        let mut count = 0;
         for id in ids {
             let before = match group.pending(editor.read(), id)? {
                 Some(pending) => pending.deliveries,

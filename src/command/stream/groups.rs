@@ -52,7 +52,8 @@ pub(crate) struct Pending {
 /// The positions of the keys that begin with the numbers of `prefix` and then `last`.
 fn with_prefix(stream: Collection<'_>, prefix: &[u64], last: u64) -> CollectionResult<Range<usize>> {
     let rank = |last| stream.rank(LEDGER, &Record::named(prefix, &Record::of(&[last])));
-    let (start, end) = (rank(last)?, rank(last.checked_add(1).ok_or(Damaged)?)?);
+    let start = rank(last)?;
+    let end = rank(last.checked_add(1).ok_or(Damaged)?)?;
     if start <= end { Ok(start..end) } else { Err(Damaged.into()) }
 }
 
@@ -173,7 +174,8 @@ impl Group {
 
     /// All consumers in the order of their names.
     pub(crate) fn consumers(&self, stream: Collection<'_>) -> CollectionResult<Vec<(Vec<u8>, Consumer)>> {
-        let (mut consumers, name_at) = (Vec::new(), self.consumer_key(b"").len());
+        let mut consumers = Vec::new();
+        let name_at = self.consumer_key(b"").len();
         for entry in stream.range(LEDGER, self.positions(stream, CONSUMER)?) {
             let entry = entry?;
             consumers

@@ -59,7 +59,8 @@ const HELP: &[&str] = &[
 ];
 
 pub(crate) fn xinfo(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let (arguments, out) = (call.arguments, &mut call.out);
+    let arguments = call.arguments;
+    let out = &mut call.out;
     let asked = SUBCOMMANDS.choose(&arguments)?;
     if asked == Subcommand::Help {
         reply::lines(out.bytes, HELP);
@@ -153,7 +154,8 @@ fn reply_stream(stream: &Stream<'_>, out: &mut Replies<'_>) -> Result<(), Comman
 }
 
 fn reply_groups(stream: &Stream<'_>, out: &mut Replies<'_>) -> Result<(), CommandError> {
-    let (extent, groups) = (Extent::of(stream)?, Group::all(stream.collection)?);
+    let extent = Extent::of(stream)?;
+    let groups = Group::all(stream.collection)?;
     out.array(groups.len());
     for (name, group) in groups {
         begin_named(out, 6, &name);
@@ -185,7 +187,8 @@ fn reply_consumers(
 }
 
 fn reply_in_full(stream: &Stream<'_>, count: usize, out: &mut Replies<'_>) -> Result<(), CommandError> {
-    let (extent, groups) = (Extent::of(stream)?, Group::all(stream.collection)?);
+    let extent = Extent::of(stream)?;
+    let groups = Group::all(stream.collection)?;
     out.map(9);
     extent_fields(&extent, out);
     out.text("entries");

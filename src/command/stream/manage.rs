@@ -70,7 +70,8 @@ struct Options {
 
 impl Options {
     fn parse(arguments: Arguments<'_>, asked: Subcommand) -> Result<Self, CommandError> {
-        let (mut options, mut words) = (Self::default(), arguments.iter_from(5, 1));
+        let mut options = Self::default();
+        let mut words = arguments.iter_from(5, 1);
         while let Some(option) = words.next() {
             if asked == Subcommand::Create && option.eq_ignore_ascii_case(b"mkstream") {
                 options.creates_stream = true;
@@ -98,7 +99,8 @@ pub(crate) fn xgroup(call: &mut Call<'_>) -> Result<(), CommandError> {
         return Ok(());
     }
     let options = Options::parse(arguments, asked)?;
-    let (key, name) = (&arguments[2], &arguments[3]);
+    let key = &arguments[2];
+    let name = &arguments[3];
     let count = call.keys.edit(key, ValueType::Stream, |editor| {
         if editor.read().is_empty() && !options.creates_stream {
             return Err(refusal(

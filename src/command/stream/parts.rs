@@ -34,7 +34,8 @@ impl<'a> Parts<'a> {
 
     /// The entries that take at least so many bytes, without the names that they share.
     pub(crate) fn entries(&self, bytes_min: usize) -> impl Iterator<Item = CollectionResult<WholeEntry<'_>>> {
-        let (all, mut previous) = (self.0.collection.all(ENTRIES), Id::MIN);
+        let all = self.0.collection.all(ENTRIES);
+        let mut previous = Id::MIN;
         all.filter(move |entry| !matches!(entry, Ok(entry) if entry.value.len() < bytes_min)).map(
             move |entry| {
                 let entry = entry?;

@@ -85,7 +85,8 @@ impl<'a> Selection<'a> {
 
 pub(crate) fn xpending(call: &mut Call<'_>) -> Result<(), CommandError> {
     let selection = (call.arguments.len() > 3).then(|| Selection::parse(call.arguments)).transpose()?;
-    let (key, name) = (&call.arguments[1], &call.arguments[2]);
+    let key = &call.arguments[1];
+    let name = &call.arguments[2];
     let stream = call.keys.read(key, ValueType::Stream)?;
     let group = Group::find(stream, name)?.ok_or_else(|| no_key_or_group(key, name, ""))?;
     match selection {

@@ -18,7 +18,8 @@ pub(super) struct Extent {
 
 impl Extent {
     pub(super) fn of(stream: &Stream<'_>) -> CollectionResult<Self> {
-        let (length, first_id) = (length(stream.collection), entries::id_at(stream.collection, 0)?);
+        let length = length(stream.collection);
+        let first_id = entries::id_at(stream.collection, 0)?;
         Ok(Self { totals: stream.totals()?, length, first_id })
     }
 

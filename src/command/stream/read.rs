@@ -48,7 +48,8 @@ impl<'a> Request<'a> {
             let text = "option is only supported by XREADGROUP. You called XREAD instead.";
             if is_of_group { Ok(()) } else { Err(refusal(format!("ERR The {option} {text}"))) }
         };
-        let (mut request, mut at) = (Self { count: usize::MAX, ..Self::default() }, 1);
+        let mut request = Self { count: usize::MAX, ..Self::default() };
+        let mut at = 1;
         loop {
             let option = arguments.get(at).ok_or(CommandError::Syntax)?;
             let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
@@ -136,7 +137,8 @@ fn read(call: &mut Call<'_>, is_of_group: bool) -> Result<(), CommandError> {
     for (key, word) in arguments.iter_from(request.keys_at, 1).zip(arguments.iter_from(ids_at, 1)) {
         streams.push((key, request.resolve(key, call.keys.read(key, ValueType::Stream)?, word)?));
     }
-    let (start, mut served) = (call.out.bytes.len(), 0);
+    let start = call.out.bytes.len();
+    let mut served = 0;
     for (key, after) in &streams {
         served += usize::from(read_one(call, &request, key, *after)?);
     }
@@ -163,7 +165,8 @@ fn read(call: &mut Call<'_>, is_of_group: bool) -> Result<(), CommandError> {
 
 /// Reads one stream. Returns whether it has a part in the reply.
 fn read_one(call: &mut Call<'_>, request: &Request<'_>, key: &[u8], after: Id) -> Result<bool, CommandError> {
-    let (out, now) = (&mut call.out, call.now);
+    let out = &mut call.out;
+    let now = call.now;
     let Some((group_name, name)) = request.member else {
         let stream = call.keys.read(key, ValueType::Stream)?;
         let positions = entries::first(entries::positions(stream, &after.above())?, request.count);
@@ -220,7 +223,8 @@ impl Delivery<'_, '_> {
         if positions.is_empty() {
             return Ok(false);
         }
-        let (stream, mut ids) = (Stream::open(editor.read())?, Vec::new());
+        let stream = Stream::open(editor.read())?;
+        let mut ids = Vec::new();
         reply_name(self.key, self.out);
         stream.reply_range(entries::first(positions, self.request.count), false, self.out, &mut |id| {
             ids.push(id);
@@ -239,7 +243,8 @@ impl Delivery<'_, '_> {
 
     /// Delivers the pending entries of the consumer once more. One that was deleted has nil for its fields.
     fn deliver_again(&mut self, editor: &mut Editor<'_>, after: Id) -> Result<(), CommandError> {
-        let (stream, owner) = (Stream::open(editor.read())?, Some(self.consumer.number));
+        let stream = Stream::open(editor.read())?;
+        let owner = Some(self.consumer.number);
         let positions = self.group.pending_positions(stream.collection, owner, &after.above())?;
         let positions = entries::first(positions, self.request.count);
         reply_name(self.key, self.out);

@@ -51,7 +51,8 @@ impl Only {
 
     /// The reply of a command at the time `now_ms`, with a space for each line break.
     fn run(&mut self, run: Run, line: &str, now_ms: u64) -> Result<String, CommandError> {
-        let (mut words, mut bytes) = (Words::default(), Vec::new());
+        let mut words = Words::default();
+        let mut bytes = Vec::new();
         line.split(' ').for_each(|word| words.push(word.as_bytes()));
         let mut call = Call {
             arguments: words.arguments(),
@@ -140,7 +141,9 @@ fn wrong_entries_cause_no_panic() {
         (xgroup, "XGROUP DESTROY s g"),
         (xtrim, "XTRIM s MAXLEN 0"),
     ];
-    let (sample, mut random, mut refused) = (sample(), fastrand::Rng::with_seed(1), 0);
+    let sample = sample();
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut refused = 0;
     for _ in 0..500 {
         let (sequence, key, value) = SAMPLE[random.usize(..SAMPLE.len())];
         let mut wrong = [key.to_vec(), value.to_vec()];

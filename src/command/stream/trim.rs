@@ -135,7 +135,8 @@ impl Trim {
         if let Some(Kept::From(_)) = self.kept {
             candidates = candidates.min(excess);
         }
-        let (mut needed, mut removed) = (0, 0);
+        let mut needed = 0;
+        let mut removed = 0;
         while needed + removed < candidates && removed < self.allowed(excess) {
             let id = entries::id_at(editor.read(), needed)?;
             if readers.release(editor, id)? {

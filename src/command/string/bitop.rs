@@ -23,7 +23,9 @@ pub(crate) fn evaluate(
     if !matches!(operator, Operator::OfAll(_) | Operator::Not) && cells.protocol() < ProtocolVersions::V24 {
         return Err(ProgramError::NotUpgraded("BITOP with DIFF, DIFF1, ANDOR or ONE").into());
     }
-    let (target, sources, mut longest) = (&arguments[2], || arguments.iter_from(3, 1), 0);
+    let target = &arguments[2];
+    let sources = || arguments.iter_from(3, 1);
+    let mut longest = 0;
     for key in sources() {
         longest = longest.max(cells.string_bytes(key).ok_or(Rejection::WrongType)?);
     }

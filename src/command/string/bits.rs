@@ -77,7 +77,8 @@ pub fn count(value: View<'_>, start: i64, end: i64, unit: Unit) -> u64 {
         return 0;
     }
     let Some((first, last)) = bit_range(value, start, end, unit) else { return 0 };
-    let (head, tail) = ((first / 8) as usize, (last / 8) as usize);
+    let head = (first / 8) as usize;
+    let tail = (last / 8) as usize;
     let whole = pieces(value, head..tail + 1).map(|(_, piece)| count_ones(&piece)).sum::<u64>();
     let before = byte(value, head) & !(0xFF >> (first % 8));
     let behind = byte(value, tail) & (0x7F_u8 >> (last % 8));
@@ -86,7 +87,8 @@ pub fn count(value: View<'_>, start: i64, end: i64, unit: Unit) -> u64 {
 
 /// The pieces of a range within the value, each with its offset.
 fn pieces(value: View<'_>, range: Range<usize>) -> impl Iterator<Item = (usize, Cow<'_, [u8]>)> {
-    let (end, bytes) = (range.end, if value.parts().1.is_some() { PIECE_BYTES } else { usize::MAX });
+    let end = range.end;
+    let bytes = if value.parts().1.is_some() { PIECE_BYTES } else { usize::MAX };
     range.step_by(bytes).filter_map(move |at| Some((at, value.get(at..end.min(at.saturating_add(bytes)))?)))
 }
 
@@ -119,7 +121,8 @@ pub fn is_empty_from(value: View<'_>, start: i64, unit: Unit) -> bool {
 #[must_use]
 pub fn position(value: View<'_>, on: bool, start: i64, end: i64, unit: Unit) -> Option<u64> {
     let (first, last) = bit_range(value, start, end, unit)?;
-    let (head, tail) = ((first / 8) as usize, (last / 8) as usize);
+    let head = (first / 8) as usize;
+    let tail = (last / 8) as usize;
     // Inverts the byte if a 0 is searched, so that the search is always for a 1.
     let turned = |byte: u8| if on { byte } else { !byte };
     let found = |index: usize, byte: u8| {
@@ -184,7 +187,8 @@ fn bit_range(value: View<'_>, start: i64, end: i64, unit: Unit) -> Option<(u64, 
     let per_unit = if unit == Unit::Bit { 1 } else { 8 };
     let total = i64::try_from(value.len()).ok()?.checked_mul(8 / per_unit)?;
     let from_end = |index: i64| if index < 0 { index.saturating_add(total).max(0) } else { index };
-    let (first, last) = (from_end(start), from_end(end).min(total - 1));
+    let first = from_end(start);
+    let last = from_end(end).min(total - 1);
     let in_bits = |index: i64| u64::try_from(index).ok().map(|index| index * per_unit as u64);
     if first > last { None } else { Some((in_bits(first)?, in_bits(last)? + per_unit as u64 - 1)) }
 }
@@ -242,7 +246,8 @@ mod tests {
         for _ in 0..2_000 {
             let filler = [0x00, 0xFF, 0xA5][random.usize(..3)];
             let mut value = vec![filler; random.usize(..70)];
-            let (base, mut edits) = (value.clone(), Edits::default());
+            let base = value.clone();
+            let mut edits = Edits::default();
             edits.reset(base.len());
             for _ in 0..random.usize(..3) {
                 let at = random.usize(..=value.len());
@@ -253,7 +258,8 @@ mod tests {
             }
             let view = if random.bool() { View::new(&base, Some(&edits)) } else { value[..].into() };
             let unit = if random.bool() { Unit::Bit } else { Unit::Byte };
-            let (start, end) = (random.i64(-600..600), random.i64(-600..600));
+            let start = random.i64(-600..600);
+            let end = random.i64(-600..600);
             let bits = listed(&value, start, end, unit);
             if start >= 0 || end >= 0 || start <= end {
                 let set = bits.iter().filter(|(_, on)| *on).count() as u64;
@@ -288,7 +294,8 @@ mod tests {
 
     #[test]
     fn a_bit_beyond_the_limit_is_refused_before_anything_is_allocated() {
-        let (mut byte, mut made) = ([0], Bytes::new());
+        let mut byte = [0];
+        let mut made = Bytes::new();
         for (offset, bytes_max) in [(u64::MAX, 1 << 20), (8, 1)] {
             let done = set_bit(None, offset, true, bytes_max, &mut byte, &mut made);
             assert_eq!(done, Err(Rejection::ValueTooLarge));

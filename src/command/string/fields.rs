@@ -159,7 +159,9 @@ impl Written {
 
 /// Parses the fields after the key.
 fn parse(arguments: &Arguments<'_>, value_bytes_max: usize) -> Result<Vec<Field>, CommandError> {
-    let (mut words, mut overflow, mut fields) = (arguments.iter_from(2, 1), Overflow::Wrap, Vec::new());
+    let mut words = arguments.iter_from(2, 1);
+    let mut overflow = Overflow::Wrap;
+    let mut fields = Vec::new();
     // A field has at most four words, and two for its OVERFLOW.
     if arguments.len() > 2 + 6 * BIT_FIELDS_MAX {
         return Err(StringError::TooManyFields.into());
@@ -177,7 +179,9 @@ fn parse(arguments: &Arguments<'_>, value_bytes_max: usize) -> Result<Vec<Field>
             }
             b"GET" => fields.push(Field::parse(next()?, next()?, value_bytes_max)?),
             b"SET" | b"INCRBY" => {
-                let (kind, offset, number) = (next()?, next()?, next()?);
+                let kind = next()?;
+                let offset = next()?;
+                let number = next()?;
                 let field = Field::parse(kind, offset, value_bytes_max)?;
                 let action = if name == b"SET" { Action::Set } else { Action::Add };
                 fields.push(Field { action: action(integer(number)?, overflow), ..field });
@@ -223,12 +227,14 @@ pub(crate) fn evaluate(
     cells: &mut impl Cells,
     value_bytes_max: usize,
 ) -> Result<Reply<'static>, CommandError> {
-    let (key, fields) = (&arguments[1], parse(arguments, value_bytes_max)?);
+    let key = &arguments[1];
+    let fields = parse(arguments, value_bytes_max)?;
     if fields.iter().any(|field| field.writes() && field.bytes().end > value_bytes_max) {
         return Err(CommandError::ValueTooLarge);
     }
     let (written, expires_at, reply) = cells.read_view(key, |found| {
-        let (current, value) = (found.map(|it| it.0), found.map(|it| it.1).unwrap_or_default());
+        let current = found.map(|it| it.0);
+        let value = found.map(|it| it.1).unwrap_or_default();
         Current::check_string(current).map(|()| {
             let mut written = Written::of(&fields, value);
             let numbers = fields.iter().map(|field| field.apply(value, &mut written));

@@ -143,7 +143,8 @@ fn split(mantissa: u64, shift: i32) -> (String, u64) {
         _ => 0,
     };
     if places == unit {
-        (whole, places) = (whole + 1, 0);
+        whole = whole + 1;
+        places = 0;
     }
     (whole.to_string(), places)
 }
@@ -161,7 +162,8 @@ fn shifted(mantissa: u64, shift: u32) -> String {
         let mut carry = 0;
         for digit in &mut digits {
             let product = (*digit << step) + carry;
-            (*digit, carry) = (product % BASE, product / BASE);
+            *digit = product % BASE;
+            carry = product / BASE;
         }
         while carry > 0 {
             digits.push(carry % BASE);

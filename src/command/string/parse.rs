@@ -52,7 +52,9 @@ fn expiry_options<'a>(
     now: WallTime,
     mut other: impl FnMut(&[u8], &mut dyn Iterator<Item = &'a [u8]>) -> Option<()>,
 ) -> Result<Option<ExpiryChange>, CommandError> {
-    let (mut words, mut time, mut has_flag) = (arguments.iter_from(first, 1), None::<(Vec<u8>, _)>, false);
+    let mut words = arguments.iter_from(first, 1);
+    let mut time = None::<(Vec<u8>, _)>;
+    let mut has_flag = false;
     while let Some(name) = words.next().map(capitals) {
         match name.as_slice() {
             b"EX" | b"PX" | b"EXAT" | b"PXAT" if !has_flag && time.as_ref().is_none_or(|it| it.0 == name) => {
@@ -68,7 +70,9 @@ fn expiry_options<'a>(
 /// SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] \[GET\]
 /// [EX seconds | PX ms | EXAT seconds | PXAT ms | KEEPTTL]
 pub fn set<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    let (mut condition, mut equal_to, mut reply) = (Condition::Always, None, SetReply::Status);
+    let mut condition = Condition::Always;
+    let mut equal_to = None;
+    let mut reply = SetReply::Status;
     let mut comparison = None;
     let expiry = expiry_options(arguments, 3, (b"KEEPTTL", ExpiryChange::Keep), bounds.now, |name, rest| {
         let conditional = condition != Condition::Always || equal_to.is_some() || comparison.is_some();
@@ -84,7 +88,8 @@ pub fn set<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
         }
         Some(())
     })?;
-    let (value, expiry) = (word(arguments, 2), expiry.unwrap_or(ExpiryChange::Clear));
+    let value = word(arguments, 2);
+    let expiry = expiry.unwrap_or(ExpiryChange::Clear);
     match comparison.transpose()? {
         None => update(arguments, Update::Set { value, condition, equal_to, expiry, reply }),
         Some(comparison) => update(arguments, Update::SetIf { value, comparison, expiry, reply }),
@@ -108,14 +113,16 @@ pub(crate) fn psetex<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'
 
 /// SETNX key value
 pub(crate) fn setnx<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
-    let (condition, reply) = (Condition::Absent, SetReply::Flag);
+    let condition = Condition::Absent;
+    let reply = SetReply::Flag;
     let value = word(arguments, 2);
     update(arguments, Update::Set { value, condition, equal_to: None, expiry: ExpiryChange::Clear, reply })
 }
 
 /// GETSET key value
 pub(crate) fn getset<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
-    let (condition, reply) = (Condition::Always, SetReply::Previous);
+    let condition = Condition::Always;
+    let reply = SetReply::Previous;
     let value = word(arguments, 2);
     update(arguments, Update::Set { value, condition, equal_to: None, expiry: ExpiryChange::Clear, reply })
 }
@@ -233,7 +240,8 @@ pub(crate) fn msetex<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'
     if options > OPTIONS_MAX {
         return Err(CommandError::Syntax);
     }
-    let (mut condition, keep) = (Condition::Always, (&b"KEEPTTL"[..], ExpiryChange::Keep));
+    let mut condition = Condition::Always;
+    let keep = (&b"KEEPTTL"[..], ExpiryChange::Keep);
     let expiry = expiry_options(arguments, 2 + 2 * count, keep, bounds.now, |name, _| {
         match name {
             b"NX" if condition != Condition::Present => condition = Condition::Absent,
@@ -313,7 +321,10 @@ pub(crate) fn bitop<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a
 
 /// LCS key key [LEN] [IDX] [MINMATCHLEN bytes] [WITHMATCHLEN]
 pub(crate) fn lcs<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    let (mut length, mut indexes, mut with_lengths, mut bytes_min) = (false, false, false, 0);
+    let mut length = false;
+    let mut indexes = false;
+    let mut with_lengths = false;
+    let mut bytes_min = 0;
     let mut words = arguments.iter_from(3, 1);
     while let Some(name) = words.next().map(capitals) {
         match name.as_slice() {
@@ -352,8 +363,8 @@ pub(crate) fn setv<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a>
         };
         condition.replace(given).is_none().then_some(())
     })?;
-    let (condition, expiry) =
-        (condition.unwrap_or(Ok(Condition::Always))?, expiry.unwrap_or(ExpiryChange::Clear));
+    let condition = condition.unwrap_or(Ok(Condition::Always))?;
+    let expiry = expiry.unwrap_or(ExpiryChange::Clear);
     let value = word(arguments, 2);
     update(arguments, Update::Set { value, condition, equal_to: None, expiry, reply: SetReply::Version })
 }

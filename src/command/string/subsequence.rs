@@ -111,8 +111,10 @@ fn table(one: &[u8], other: &[u8], words: usize) -> Vec<u64> {
 /// The runs of a longest common subsequence, the last one first.
 fn runs(one: &[u8], other: &[u8]) -> Vec<Run> {
     let words = other.len().div_ceil(WORD_BITS);
-    let (table, mut runs) = (table(one, other, words), Vec::<Run>::new());
-    let (mut row, mut column) = (one.len(), other.len());
+    let table = table(one, other, words);
+    let mut runs = Vec::<Run>::new();
+    let mut row = one.len();
+    let mut column = other.len();
     while row > 0 && column > 0 {
         let place = column - 1;
         if one[row - 1] == other[place] {
@@ -155,7 +157,8 @@ mod tests {
             let letters = random.u8(1..40);
             let [one, other]: [Vec<u8>; 2] =
                 [(); 2].map(|()| (0..random.usize(..200)).map(|_| random.u8(..letters)).collect());
-            let (runs, mut ends) = (runs(&one, &other), [one.len(), other.len()]);
+            let runs = runs(&one, &other);
+            let mut ends = [one.len(), other.len()];
             for &Run { starts, bytes } in &runs {
                 assert_eq!(one[starts[0]..ends[0]][..bytes], other[starts[1]..ends[1]][..bytes]);
                 ends = starts;

@@ -89,7 +89,8 @@ impl Actions {
     }
 
     fn set(&mut self, action: Action, allowed: bool) {
-        let (word, bit) = (&mut self.0[usize::from(action.0) / 64], 1 << (action.0 % 64));
+        let word = &mut self.0[usize::from(action.0) / 64];
+        let bit = 1 << (action.0 % 64);
         if allowed { *word |= bit } else { *word &= !bit }
     }
 

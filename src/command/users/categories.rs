@@ -222,9 +222,11 @@ pub(super) fn subcommands() -> impl Iterator<Item = (&'static str, &'static str,
 
 /// Number of all subcommands.
 pub(super) const fn subcommand_count() -> usize {
-    let (mut rows, mut count) = (SUBCOMMANDS, 0);
+    let mut rows = SUBCOMMANDS;
+    let mut count = 0;
     while let [(_, _, names), other_rows @ ..] = rows {
-        (rows, count) = (other_rows, count + names.len());
+        rows = other_rows;
+        count = count + names.len();
     }
     count
 }

@@ -491,8 +491,8 @@ fn of_request(user: &User, envelope: &Envelope<'_>, level: Level, budget: &mut B
         }
         _ => NeededDatabases::Some { selected, named: None },
     };
-    let (keys, needs) =
-        (name.map(|name| (access, name)).into_iter(), OtherRights { databases, ..OtherRights::NOTHING });
+    let keys = name.map(|name| (access, name)).into_iter();
+    let needs = OtherRights { databases, ..OtherRights::NOTHING };
     let level = envelope.level.unwrap_or(level);
     let is_allowed = selected
         .zip(name)
@@ -552,7 +552,8 @@ mod tests {
     /// What the user may not do of an inline command, if anything.
     fn forbidden(user: &User, line: &str) -> Option<String> {
         let line = format!("{line}\r\n");
-        let (mut list, mut scratch) = (Vec::new(), Vec::new());
+        let mut list = Vec::new();
+        let mut scratch = Vec::new();
         request::parse(line.as_bytes(), line.len(), &mut list, &mut scratch).expect("it is a request");
         let arguments = Arguments::new(line.as_bytes(), &scratch, &list);
         let id = crate::spec::find(&arguments[0]).expect("it is a command");
@@ -687,7 +688,8 @@ mod tests {
             [(0, Level::One), (1, Level::Quorum)].map(|(it, level)| (Space::database(it).unwrap(), level));
         for (user, (space, level)) in rules.iter().flat_map(|rules| places.map(|it| (user(rules), it))) {
             for id in (0..crate::spec::COMMANDS.len() as u16).map(CommandId) {
-                let (spec, mut words) = (entry(id), crate::words::Words::default());
+                let spec = entry(id);
+                let mut words = crate::words::Words::default();
                 for word in [spec.name, "k", "1", "get", "x", "store", "y"] {
                     words.push(word.as_bytes());
                     let Some(key) = spec.only_key(&words.arguments()) else { continue };
@@ -702,8 +704,10 @@ mod tests {
     #[test]
     fn comparing_keys_with_patterns_takes_a_limited_time() {
         let forbidden = |rules: &str, keys| {
-            let (user, key) = (user(&format!("{rules} +mget")), (KeyAccess::READ, &b"x63"[..]));
-            let (keys, budget) = (std::iter::repeat_n(key, keys), &mut Budget::new(10_000));
+            let user = user(&format!("{rules} +mget"));
+            let key = (KeyAccess::READ, &b"x63"[..]);
+            let keys = std::iter::repeat_n(key, keys);
+            let budget = &mut Budget::new(10_000);
             user.check_keys(named("mget"), None, &keys, OtherRights::NOTHING, Level::Quorum, budget).err()
         };
         let many = (0..64).map(|number| format!("~*x{number}*")).collect::<Vec<_>>().join(" ");
@@ -717,7 +721,8 @@ mod tests {
 
     #[test]
     fn requests_of_a_batch_are_checked_at_its_level() {
-        let (user, limits) = (user("~* +get levels=quorum"), FrameLimits::default());
+        let user = user("~* +get levels=quorum");
+        let limits = FrameLimits::default();
         let forbidden = |of_batch, of_request| {
             let mut frame = Vec::new();
             let mut batch = RequestBatchWriter::begin(RequestId(1), of_batch, false, &mut frame);
@@ -738,7 +743,9 @@ mod tests {
     fn a_native_write_with_a_condition_also_needs_read_access() {
         let writer = user("%W~* +set +del");
         for (condition, may) in [(Condition::Always, true), (Condition::Present, false)] {
-            let (key, value, expiry) = (b"k", b"v", ExpiryChange::Clear);
+            let key = b"k";
+            let value = b"v";
+            let expiry = ExpiryChange::Clear;
             for request in
                 [Request::Put { key, value, condition, expiry }, Request::Remove { key, condition }]
             {

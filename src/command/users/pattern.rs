@@ -42,7 +42,8 @@ impl KeyPattern {
     pub(super) fn new(access: KeyAccess, text: &str) -> Self {
         let head_bytes = text.find(['*', '?', '[', '\\']).unwrap_or(text.len());
         let (head, rest) = text.as_bytes().split_at(head_bytes);
-        let (word, mask) = (first_word(head), first_word(&vec![u8::MAX; head_bytes]));
+        let word = first_word(head);
+        let mask = first_word(&vec![u8::MAX; head_bytes]);
         let rest = (rest != b"*").then(|| Arc::new(Pattern::new(rest, usize::MAX)));
         Self { access, text: text.into(), head_bytes, word, mask, rest }
     }
@@ -71,12 +72,15 @@ impl KeyPattern {
 
 #[test]
 fn a_compiled_pattern_matches_what_its_text_matches() {
-    let (mut random, mut matched) = (fastrand::Rng::with_seed(1), 0);
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut matched = 0;
     let parts = ["a", "é", "aaaaaaa", "\0", "*", "*", "?", "[ab]", "\\", "["];
     let mut draw = |kinds| (0..random.u8(..5)).map(|_| parts[random.usize(..kinds)]).collect::<String>();
     for _ in 0..50_000 {
-        let (text, name) = (draw(parts.len()), draw(5).into_bytes());
-        let (pattern, budget) = (KeyPattern::new(KeyAccess::BOTH, &text), &mut Budget::unlimited());
+        let text = draw(parts.len());
+        let name = draw(5).into_bytes();
+        let pattern = KeyPattern::new(KeyAccess::BOTH, &text);
+        let budget = &mut Budget::unlimited();
         let matches = pattern.allows(KeyAccess::READ, &name, first_word(&name), budget);
         assert_eq!(matches, annulus_value::glob::matches(text.as_bytes(), &name), "{text:?} {name:?}");
         matched += usize::from(matches);

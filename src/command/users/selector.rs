@@ -363,7 +363,8 @@ impl Selector {
 
     /// All rules, as ACL LIST shows them.
     pub fn describe(&self, out: &mut String) {
-        let (keys, channels) = (self.keys(), self.channels());
+        let keys = self.keys();
+        let channels = self.channels();
         let space = if keys.is_empty() { "" } else { " " };
         let reset = if self.all_channels { "" } else { "resetchannels " };
         let behind = if channels.is_empty() { "" } else { " " };

@@ -49,7 +49,8 @@ impl Chronicle {
         if self.seen.as_ref().is_some_and(is_known) {
             return;
         }
-        let (cluster, wall) = (describe(&core.shared, &core.cluster, now), core.clock.wall());
+        let cluster = describe(&core.shared, &core.cluster, now);
+        let wall = core.clock.wall();
         let (losses, next_node) = self.known.get_or_insert_with(|| {
             let stored = core.metadata.persistent_state.latest_topology();
             (stored.losses, stored.next_node)
@@ -74,7 +75,8 @@ impl Chronicle {
 fn audit_members(before: &Topology, after: &Topology, first: NodeNumber) {
     for (_, node) in after.nodes.range(first..) {
         let verb = if before.node_named(&node.name).is_some() { "replace" } else { "join" };
-        let (user, what) = (format!("node {}", node.name), format!("{verb} {}", node.name));
+        let user = format!("node {}", node.name);
+        let what = format!("{verb} {}", node.name);
         AuditedChange { category: "cluster", user, client: Some(node.peer_address), what }.ended(Ok(()));
     }
 }

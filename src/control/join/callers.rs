@@ -96,12 +96,14 @@ impl Callers<'_> {
         if let Some(member) = Member::calling(&theirs, &addresses, self.own) {
             self.heard().record_member(member);
         } else if theirs.purpose == Purpose::Join {
-            let (mut heard, id) = (self.heard(), theirs.process_id.0.get());
+            let mut heard = self.heard();
+            let id = theirs.process_id.0.get();
             if heard.askers.len() < usize::from(NODES_MAX) || heard.askers.contains_key(&id) {
                 heard.askers.insert(id, (now, rank_in(&extension)));
             }
         }
-        let (node, process_id) = (NodeNumber(0), self.process_id);
+        let node = NodeNumber(0);
+        let process_id = self.process_id;
         let own = Handshake { purpose: Purpose::Welcome, node, process_id, ..theirs };
         stream.write_all(&encode_ranked(&own, Some(self.rank)))
     }
@@ -122,7 +124,8 @@ pub(super) fn rank_in(extension: &[u8]) -> Option<SocketAddr> {
 
 /// Reads a handshake, and its extension.
 pub(super) fn read_handshake(stream: &mut dyn Blocking) -> io::Result<(Handshake, Vec<u8>)> {
-    let (mut bytes, mut extension) = ([0; HANDSHAKE_BYTES], Vec::new());
+    let mut bytes = [0; HANDSHAKE_BYTES];
+    let mut extension = Vec::new();
     stream.read_exact(&mut bytes)?;
     stream.take(extension_bytes(&bytes) as u64).read_to_end(&mut extension)?;
     let handshake = decode_handshake(&bytes).map_err(io::Error::other)?;

@@ -31,7 +31,8 @@ pub(crate) enum Reason {
 impl Reason {
     /// Says what has happened to the node with this name and directory, and what to do.
     pub(crate) fn explain(self, name: &Name, directory: &Path) -> String {
-        let (mark, directory) = (directory.join(FILE), directory.display());
+        let mark = directory.join(FILE);
+        let directory = directory.display();
         let anew = format!("disable its service, or empty {directory} to let it join as a new node");
         match self {
             Self::Left => format!("this node has left its cluster, and other nodes own its keys: {anew}"),

@@ -96,8 +96,12 @@ impl Evaluated {
         self.reply.clear();
         self.value.clear();
         self.events.clear();
-        (self.long, self.must_store_version, self.ends_round) = (None, false, false);
-        (self.uses_reserve, self.is_edited, self.has_read_all) = (false, false, false);
+        self.long = None;
+        self.must_store_version = false;
+        self.ends_round = false;
+        self.uses_reserve = false;
+        self.is_edited = false;
+        self.has_read_all = false;
         self.is_stopped = false;
     }
 

@@ -62,9 +62,10 @@ impl AttemptId {
         let (deadline, rest) = rest.split_first_chunk()?;
         let (flushed, rest) = rest.split_first_chunk()?;
         let (durable, rest) = rest.split_first()?;
-        let (stamp, writer) = (Stamp(u64::from_le_bytes(*stamp)), WriterId(u32::from_le_bytes(*writer)));
-        let (deadline, flushed) =
-            (WallTime(u64::from_le_bytes(*deadline)), Epoch(u64::from_le_bytes(*flushed)));
+        let stamp = Stamp(u64::from_le_bytes(*stamp));
+        let writer = WriterId(u32::from_le_bytes(*writer));
+        let deadline = WallTime(u64::from_le_bytes(*deadline));
+        let flushed = Epoch(u64::from_le_bytes(*flushed));
         Some((Self { number: Version { stamp, writer }, deadline, flushed, durable: *durable != 0 }, rest))
     }
 }
@@ -115,7 +116,8 @@ mod tests {
         let number = Version { stamp: Stamp(7), writer: WriterId(513) };
         let attempt = AttemptId { number, deadline: WallTime(9), flushed: Epoch(3), durable: true };
         for under in [None, Some((&b""[..], None)), Some((&b"value"[..], Some(WallTime(77))))] {
-            let (lock, mut edits) = (Lock { attempt, under }, crate::patch::Edits::default());
+            let lock = Lock { attempt, under };
+            let mut edits = crate::patch::Edits::default();
             edits.replace().extend_from_slice(under.unwrap_or_default().0);
             let marker =
                 Lock::put(attempt, under.map(|(_, expiry)| expiry), &mut Draft::new(&[], &mut edits));

@@ -68,7 +68,9 @@ mod tests {
         for seed in 0..if cfg!(miri) { 3 } else { 300 } {
             let random = &mut fastrand::Rng::with_seed(seed);
             let first: Vec<u8> = (0..random.usize(..300)).map(|_| random.u8(..3)).collect();
-            let (mut value, mut bytes, mut buffer) = (first.clone(), Vec::new(), Vec::new());
+            let mut value = first.clone();
+            let mut bytes = Vec::new();
+            let mut buffer = Vec::new();
             for _ in 0..random.usize(1..6) {
                 let mut edits = Edits::default();
                 edits.reset(value.len());
@@ -79,7 +81,8 @@ mod tests {
                 bytes.extend(PatchChain::encode(patch));
                 patch.apply(&mut value);
             }
-            let (patch_chain, mut joined) = (PatchChain::decode(&bytes).unwrap(), first.clone());
+            let patch_chain = PatchChain::decode(&bytes).unwrap();
+            let mut joined = first.clone();
             assert_eq!(patch_chain.join(&[&first[..], b"x"].concat(), &mut buffer), None, "seed {seed}");
             patch_chain.join(&first, &mut buffer).unwrap().apply(&mut joined);
             assert_eq!(joined, value, "seed {seed}");

@@ -82,7 +82,8 @@ pub fn put_keyed_cell(key: &[u8], cell: &Cell<'_>, value_bytes: usize, out: &mut
 #[inline]
 pub fn keyed_cell<'a>(reader: &mut Reader<'a>) -> Result<(&'a [u8], Cell<'a>), Malformed> {
     let content = reader.u8(Field::Header)?;
-    let (key_bytes, value_bytes) = (reader.u32(Field::Key)?, reader.u32(Field::Value)?);
+    let key_bytes = reader.u32(Field::Key)?;
+    let value_bytes = reader.u32(Field::Value)?;
     let version = reader.version(Field::Version)?;
     let kind = kind_of(content, reader)?;
     let key = reader.bytes(key_bytes, Field::Key)?;

@@ -39,7 +39,9 @@ impl<'a> LoggedGroups<'a> {
     /// Divides a block. One that is malformed has no position.
     #[must_use]
     pub fn of(block: &'a [u8]) -> Self {
-        let (mut found, mut rest, mut has_changes) = (Self::default(), block, false);
+        let mut found = Self::default();
+        let mut rest = block;
+        let mut has_changes = false;
         let mut open: Option<LoggedGroup<'a>> = None;
         while !rest.is_empty() {
             let Some((record, others)) = Record::decode(rest) else { return Self::default() };
@@ -52,7 +54,8 @@ impl<'a> LoggedGroups<'a> {
                         }
                         None => found.has_other_changes = has_changes,
                     }
-                    (found.position, has_changes) = (position, false);
+                    found.position = position;
+                    has_changes = false;
                 }
                 Record::Removals(_) => {}
                 _ => has_changes = true,

@@ -169,7 +169,8 @@ impl<'a> Record<'a> {
             return Some((Record::Patched { key, base, version, expires_at, patch }, reader.rest()));
         }
         let key_bytes = reader.u32(Field::Key).ok()?;
-        let (until, number) = (Stamp(reader.u64(Field::Version).ok()?), reader.u64(Field::Operands).ok()?);
+        let until = Stamp(reader.u64(Field::Version).ok()?);
+        let number = reader.u64(Field::Operands).ok()?;
         let key = reader.bytes(key_bytes, Field::Key).ok()?;
         let record = match content {
             POSITION => Record::Position {

@@ -412,7 +412,8 @@ mod tests {
         for seed in 0..if cfg!(miri) { 5 } else { 3000 } {
             let random = &mut fastrand::Rng::with_seed(seed);
             let base: Vec<u8> = (0..random.usize(..300)).map(|_| random.u8(..3)).collect();
-            let (mut model, mut edits) = (base.clone(), Edits::default());
+            let mut model = base.clone();
+            let mut edits = Edits::default();
             edits.reset(base.len());
             let mut draft = Draft::new(&base, &mut edits);
             for _ in 0..random.usize(..40) {
@@ -439,7 +440,8 @@ mod tests {
             }
             assert_eq!(draft.view().whole(), model, "seed {seed}");
 
-            let (mut bytes, mut patched) = (Vec::new(), base.clone());
+            let mut bytes = Vec::new();
+            let mut patched = base.clone();
             let mut edited = base.clone();
             edited.resize(model.len(), 0);
             Difference::Edits(&edits).overwrite(&mut edited);
@@ -454,7 +456,8 @@ mod tests {
 
     #[test]
     fn overlapping_changes_hold_a_bounded_number_of_bytes() {
-        let (base, mut edits) = ([0; 1000], Edits::default());
+        let base = [0; 1000];
+        let mut edits = Edits::default();
         edits.reset(base.len());
         let mut draft = Draft::new(&base, &mut edits);
         (0..=255).for_each(|round| draft.write(usize::from(round % 2) * 400, &[round; 600]));
@@ -464,7 +467,9 @@ mod tests {
 
     #[test]
     fn a_patch_has_only_what_differs_and_notices_other_bytes_there() {
-        let (mut base, mut edits, mut bytes) = (vec![7; 100_000], Edits::default(), Vec::new());
+        let mut base = vec![7; 100_000];
+        let mut edits = Edits::default();
+        let mut bytes = Vec::new();
         edits.reset(base.len());
         Draft::new(&base, &mut edits).get_mut(5000..9000).unwrap()[100] = 8;
         let patch = edits.patch(&base, &mut bytes);

@@ -39,7 +39,8 @@ impl Part {
     /// What it has of a range of the value, which must overlap it.
     #[inline]
     pub(super) fn within(self, range: Range<usize>) -> Self {
-        let (offset, end) = (self.offset.max(range.start), self.end.min(range.end));
+        let offset = self.offset.max(range.start);
+        let end = self.end.min(range.end);
         Self { offset, end, start: self.start + (offset - self.offset) }
     }
 
@@ -133,7 +134,8 @@ impl Parts {
     /// Calls `each` with the parts in the order of their offsets.
     pub(super) fn in_order(&self, mut each: impl FnMut(Part)) {
         // The few parts of a command are sorted without an allocation.
-        let (mut few, mut many) = ([0; 32], Vec::new());
+        let mut few = [0; 32];
+        let mut many = Vec::new();
         let keys = few.get_mut(..self.parts.len()).unwrap_or_else(|| {
             many.resize(self.parts.len(), 0);
             &mut many
@@ -172,7 +174,8 @@ impl Parts {
     /// A part that overlaps a range with bytes.
     #[inline(always)]
     pub(super) fn any_in(&self, range: Range<usize>) -> Option<&Part> {
-        let (mut zone, last) = (range.start / ZONE_BYTES, (range.end - 1) / ZONE_BYTES);
+        let mut zone = range.start / ZONE_BYTES;
+        let last = (range.end - 1) / ZONE_BYTES;
         loop {
             let mut next = *self.chains.get(self.chain_of(zone))?;
             while let Some(link) = self.links.get(next as usize) {
@@ -259,7 +262,8 @@ impl Parts {
             } else if part.end > range.end {
                 *part = part.within(range.end..part.end);
             } else {
-                (*part, dead) = (Part::DEAD, dead + 1);
+                *part = Part::DEAD;
+                dead = dead + 1;
             }
         };
         if zones_of(&range).len() > self.parts.len().max(2) {
@@ -267,7 +271,8 @@ impl Parts {
         } else if !self.is_empty() {
             for zone in zones_of(&range) {
                 let chain = self.chain_of(zone);
-                let (mut previous, mut index) = (END, self.chains[chain]);
+                let mut previous = END;
+                let mut index = self.chains[chain];
                 while let Some(&link) = self.links.get(index as usize) {
                     let part = &mut self.parts[link.part as usize];
                     cut(part);

@@ -35,7 +35,9 @@ impl Recent {
     pub(super) fn add(&mut self, range: &Range<usize>, start: usize) {
         if let (Ok(end), Ok(start)) = (u32::try_from(range.end), u32::try_from(start)) {
             let place = place_of(range.start);
-            (self.offsets[place], self.ends[place], self.starts[place]) = (range.start as u32, end, start);
+            self.offsets[place] = range.start as u32;
+            self.ends[place] = end;
+            self.starts[place] = start;
         }
     }
 

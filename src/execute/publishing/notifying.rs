@@ -36,7 +36,8 @@ impl Publishing {
         (key, version): (&[u8], Option<Version>),
         event: KeyEvent,
     ) {
-        let (classes, (space, name)) = (shared.store.listeners().announcements().classes(), Space::of(key));
+        let classes = shared.store.listeners().announcements().classes();
+        let (space, name) = Space::of(key);
         if !space.is_database() || !classes.include(event) {
             return;
         }

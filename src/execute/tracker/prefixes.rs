@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn all_prefixes_of_a_name_are_found_and_no_others() {
-        let (mut prefixes, all) = (Prefixes::default(), ["", "a", "aa", "ab", "abb", "abd", "b"]);
+        let mut prefixes = Prefixes::default();
+        let all = ["", "a", "aa", "ab", "abb", "abd", "b"];
         assert!(all.iter().enumerate().all(|(slot, prefix)| prefixes.set(&Bytes::from(*prefix), slot, true)));
         for name in ["", "a", "abc", "abdd", "ac", "c"] {
             let expected = (0..all.len()).rev().filter(|slot| name.starts_with(all[*slot]));

@@ -173,7 +173,8 @@ fn load(stack: &Stack<'_>) -> Outcome {
     let name = if stack.kind(2).is_nothing() { b"=(load)" } else { stack.bytes_argument(2)? };
     let mut code = Buffer::new(stack);
     while code.as_slice().len() <= SOURCE_BYTES_MAX {
-        let (piece, length) = (stack.push_copy(1), code.as_slice().len());
+        let piece = stack.push_copy(1);
+        let length = code.as_slice().len();
         stack.work(WORK_PER_CHECK)?;
         if let Err(raised) = stack.call(piece, false, None) {
             return not_loaded(stack, raised);
@@ -258,7 +259,8 @@ fn tostring(stack: &Stack<'_>) -> Outcome {
 /// Lua's own check of the range overflows (CVE-2025-46817).
 fn unpack(stack: &Stack<'_>) -> Outcome {
     stack.expect_kind(1, Kind::Table)?;
-    let (first, last) = (stack.integer_or(2, 1)? as i32, stack.integer_or(3, stack.length(1) as i64)? as i32);
+    let first = stack.integer_or(2, 1)? as i32;
+    let last = stack.integer_or(3, stack.length(1) as i64)? as i32;
     if i64::from(last) - i64::from(first) >= RESULTS_MAX {
         return Err("too many results to unpack".into());
     }

@@ -103,7 +103,8 @@ pub(super) fn put_reply(
     out: &mut Vec<u8>,
 ) -> Result<(), Raise> {
     let has_booleans = stack.run().resp == RespVersion::Three;
-    let (resp, bytes_max) = (call.resp, call.reply_bytes_max);
+    let resp = call.resp;
+    let bytes_max = call.reply_bytes_max;
     let mut writer = Writer { stack, resp, has_booleans, start: out.len(), bytes_max, out };
     writer.value(slot, 0)?;
     writer.make_room(0)
@@ -163,7 +164,8 @@ impl Writer<'_> {
 
     /// Appends a table that stands for a single value, and returns whether it is one.
     fn scalar(&mut self, table: Slot) -> Result<bool, Raise> {
-        let (stack, resp) = (self.stack, self.resp);
+        let stack = self.stack;
+        let resp = self.resp;
         if let Some(text) = stack.field_of_kind(table, "err", Kind::String) {
             self.text(text, |out, text| reply::error(out, before_zero(text)))?;
         } else if let Some(text) = stack.field_of_kind(table, "ok", Kind::String) {
@@ -218,7 +220,8 @@ impl Writer<'_> {
     }
 
     fn array(&mut self, table: Slot, depth: usize) -> Result<(), Raise> {
-        let (stack, mut length) = (self.stack, 0);
+        let stack = self.stack;
+        let mut length = 0;
         while stack.kind(stack.push_element(table, length + 1)) != Kind::Nil {
             stack.pop();
             stack.work(16)?;

@@ -68,7 +68,8 @@ impl Libraries {
         }
         let place = self.places.len() + 1;
         let compiled = self.enter(None, |stack| {
-            let (all, library) = (stack.push_kept(Kept::Compiled), stack.push_table(REGISTERED, 0));
+            let all = stack.push_kept(Kept::Compiled);
+            let library = stack.push_table(REGISTERED, 0);
             stack.limit_memory(COMPILER_BYTES_MAX);
             match stack.load(code, c"@user_function") {
                 Err(Raise::Thrown) => {

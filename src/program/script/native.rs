@@ -189,7 +189,8 @@ impl Stack<'_> {
 
     /// Returns the number of keys of `table`, and the highest one if all are positive integers.
     pub(super) fn count_keys(&self, table: Slot) -> Result<(usize, Option<usize>), Raise> {
-        let (mut count, mut highest) = (0, Some(0));
+        let mut count = 0;
+        let mut highest = Some(0);
         self.for_each(table, |key, _| {
             let number = if self.kind(key) == Kind::Number { self.number(key) } else { None };
             let index =

@@ -104,7 +104,9 @@ impl<'a> Format<'a> {
 }
 
 fn pack(stack: &Stack<'_>) -> Outcome {
-    let (mut format, mut out, mut slot) = (Format::new(stack)?, Buffer::new(stack), 1);
+    let mut format = Format::new(stack)?;
+    let mut out = Buffer::new(stack);
+    let mut slot = 1;
     // A missing argument is reported as nil.
     stack.push_nil();
     while let Some(item) = format.next(out.as_slice().len())? {
@@ -136,7 +138,8 @@ fn pack(stack: &Stack<'_>) -> Outcome {
 }
 
 fn unpack(stack: &Stack<'_>) -> Outcome {
-    let (mut format, data) = (Format::new(stack)?, stack.bytes_argument(2)?);
+    let mut format = Format::new(stack)?;
+    let data = stack.bytes_argument(2)?;
     let offset = (stack.integer_or(3, 1)? as usize).checked_sub(1);
     let mut offset = offset.ok_or_else(|| stack.bad_argument(3, "offset must be 1 or greater"))?;
     let top = stack.top();
@@ -184,7 +187,8 @@ fn read_number(format: &Format<'_>, letter: u8, field: &[u8]) -> f64 {
 }
 
 fn size(stack: &Stack<'_>) -> Outcome {
-    let (mut format, mut total) = (Format::new(stack)?, 0);
+    let mut format = Format::new(stack)?;
+    let mut total = 0;
     while let Some(item) = format.next(total)? {
         match (item.letter, item.bytes) {
             (b's', _) => return Err(stack.bad_argument(1, "option 's' has no fixed size")),

@@ -23,7 +23,9 @@ const SHARED_FIELDS: &str = "log LOG_DEBUG LOG_VERBOSE LOG_NOTICE LOG_WARNING \
 
 /// Builds the globals of loading libraries.
 pub(super) fn build(stack: &Stack<'_>) -> Result<(), Raise> {
-    let (of_scripts, globals, api) = (stack.push_table(0, 0), stack.push_table(0, 2), stack.push_table(0, 0));
+    let of_scripts = stack.push_table(0, 0);
+    let globals = stack.push_table(0, 2);
+    let api = stack.push_table(0, 0);
     server::fill(stack, of_scripts);
     for name in SHARED_FIELDS.split(' ') {
         stack.push_field(of_scripts, name);
@@ -82,7 +84,8 @@ pub(super) fn run(stack: &Stack<'_>, memory_bytes_max: usize) -> Result<Result<S
 
 /// What the array of registered functions says of them.
 pub(super) fn describe(stack: &Stack<'_>, registered: Slot) -> Result<Vec<Function>, FunctionError> {
-    let (mut functions, mut described_bytes) = (Vec::new(), 0);
+    let mut functions = Vec::new();
+    let mut described_bytes = 0;
     for index in 1..=stack.length(registered) {
         let entry = stack.push_element(registered, index);
         let name = stack.with_bytes(stack.push_element(entry, NAME), |name| checked_name("Function", name));
@@ -111,7 +114,8 @@ fn require(stack: &Stack<'_>, holds: bool, problem: &str) -> Result<(), Raise> {
 }
 
 fn register_function(stack: &Stack<'_>) -> Outcome {
-    let (count, registered) = (stack.top(), stack.push_kept(Kept::Registered));
+    let count = stack.top();
+    let registered = stack.push_kept(Kept::Registered);
     let is_loading = stack.kind(registered) == Kind::Table;
     require(stack, is_loading, "server.register_function can only be called on FUNCTION LOAD command")?;
     require(stack, matches!(count, 1 | 2), "wrong number of arguments to server.register_function")?;

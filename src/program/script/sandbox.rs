@@ -86,7 +86,8 @@ pub(super) fn refuse_unknown_names(stack: &Stack<'_>, table: Slot) {
 
 /// Pops what `getmetatable` shall return, and replaces the table below it by a read-only view.
 pub(super) fn protect(stack: &Stack<'_>) -> Result<(), Raise> {
-    let (contents, metatable) = (stack.top() - 1, stack.top());
+    let contents = stack.top() - 1;
+    let metatable = stack.top();
     stack.wrap("__metatable");
     stack.push_copy(contents);
     stack.set_field(metatable, "__index");

@@ -80,7 +80,8 @@ fn with_command(stack: &Stack<'_>, act: impl FnOnce(&mut Run) -> Outcome) -> Out
     if stack.top() == 0 {
         return Err(throw(stack, "ERR Please specify at least one argument for this call"));
     }
-    let (mut charged_bytes, mut are_words) = (0, true);
+    let mut charged_bytes = 0;
+    let mut are_words = true;
     stack.for_each_word(|word| match word {
         Word::Text(text) => charged_bytes += text.len(),
         Word::Number(_) => charged_bytes += NUMBER_BYTES_MAX,

@@ -8,7 +8,8 @@ use annulus_command::config::script::SOURCE_BYTES_MAX;
 
 /// The value of each byte as a hexadecimal digit, or 255.
 const DIGITS: [u8; 256] = {
-    let (mut digits, mut byte) = ([u8::MAX; 256], 0);
+    let mut digits = [u8::MAX; 256];
+    let mut byte = 0;
     while byte < digits.len() {
         if let Some(digit) = (byte as u8 as char).to_digit(16) {
             digits[byte] = digit as u8;
@@ -31,10 +32,13 @@ impl Sha {
     /// Reads 40 hexadecimal digits of either case.
     pub fn parse(hex: &[u8]) -> Option<Self> {
         let hex: &[u8; 40] = hex.try_into().ok()?;
-        let (mut bytes, mut all) = ([0; 20], 0);
+        let mut bytes = [0; 20];
+        let mut all = 0;
         for (byte, &[high, low]) in bytes.iter_mut().zip(hex.as_chunks().0) {
-            let (high, low) = (DIGITS[usize::from(high)], DIGITS[usize::from(low)]);
-            (*byte, all) = (high << 4 | low, all | high | low);
+            let high = DIGITS[usize::from(high)];
+            let low = DIGITS[usize::from(low)];
+            *byte = high << 4 | low;
+            all = all | high | low;
         }
         (all < 16).then_some(Self(bytes))
     }
@@ -97,7 +101,8 @@ impl Script {
     /// The error is the text of an error reply.
     pub fn new(source: &[u8]) -> Result<Self, Vec<u8>> {
         check_size(source).map_err(|problem| format!("ERR {problem}"))?;
-        let (mut flags, mut shebang_bytes) = (ScriptFlags::default(), 0);
+        let mut flags = ScriptFlags::default();
+        let mut shebang_bytes = 0;
         if source.starts_with(b"#!") {
             shebang_bytes =
                 source.iter().position(|&byte| byte == b'\n').ok_or("ERR Invalid script shebang")?;

@@ -41,7 +41,8 @@ fn push_range(stack: &Stack<'_>, start: usize, end: usize) {
 }
 
 fn search(stack: &Stack<'_>, gives_range: bool) -> Outcome {
-    let (text, needle) = (stack.bytes_argument(1)?, stack.bytes_argument(2)?);
+    let text = stack.bytes_argument(1)?;
+    let needle = stack.bytes_argument(2)?;
     let first = match stack.integer_or(3, 1)? {
         from_end @ ..0 => from_end + text.len() as i64,
         position => position - 1,
@@ -117,14 +118,18 @@ fn gsub(stack: &Stack<'_>) -> Outcome {
         return Err(stack.bad_argument(REPLACEMENT, "string/function/table expected"));
     }
     stack.work(pattern.len())?;
-    let (mut matcher, mut result) = (Matcher::new(stack, text), Buffer::new(stack));
-    let (mut at, mut copied, mut count) = (0, 0, 0);
+    let mut matcher = Matcher::new(stack, text);
+    let mut result = Buffer::new(stack);
+    let mut at = 0;
+    let mut copied = 0;
+    let mut count = 0;
     while count < count_max && at <= text.len() {
         let end = matcher.match_at(at, pattern)?;
         if let Some(end) = end {
             result.put(&text[copied..at])?;
             put_replacement(stack, &matcher, &text[at..end], &mut result)?;
-            (copied, count) = (end, count + 1);
+            copied = end;
+            count = count + 1;
         }
         at = end.unwrap_or(0).max(at + 1);
         if is_anchored {

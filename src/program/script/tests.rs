@@ -390,8 +390,8 @@ fn memory_is_limited_but_garbage_is_collected() {
 
 #[test]
 fn the_caller_sets_the_limits_and_the_errors_name_them() {
-    let (large, long) =
-        ("return #('a'):rep(3e6)", "local s = ('a'):rep(1e4) return {s, s, s, s, s, s, s, s, s, s, s}");
+    let large = "return #('a'):rep(3e6)";
+    let long = "local s = ('a'):rep(1e4) return {s, s, s, s, s, s, s, s, s, s, s}";
     let mut bench = Bench::new();
     bench.bytes_max = 2 << 20;
     assert!(bench.run(large).unwrap_err().to_string().contains("used more than 2 MiB of memory"));

@@ -110,7 +110,8 @@ impl Batches {
         forming: &[Forming],
         owners: &HashMap<KeyHash, Option<usize>>,
     ) -> Option<usize> {
-        let (mut related, mut new_keys) = (None, 0);
+        let mut related = None;
+        let mut new_keys = 0;
         for key in &job.declared {
             match owners.get(key) {
                 _ if self.declared.contains(key) => return None,

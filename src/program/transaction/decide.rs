@@ -140,7 +140,8 @@ pub fn decide_offloaded<N: Proposing>(
         Some((Step::Try(blocking, shipped), _)) => (shipped, Some(blocking)),
         _ => unreachable!("only programs are large"),
     };
-    let (mut evaluated, mut program) = (Evaluated::default(), Program { blocking, ..shipped.program() });
+    let mut evaluated = Evaluated::default();
+    let mut program = Program { blocking, ..shipped.program() };
     let mut deciding =
         Deciding { input, present: found(input.current, input.edits), node, evaluated: &mut evaluated };
     let (action, is_blocked) = deciding.evaluate(&mut program, shipped.sources.is_empty(), evaluator);
@@ -208,7 +209,8 @@ impl<N: Proposing> Deciding<'_, N> {
     fn seen(&self) -> Seen {
         let ChangeInput { key, known, version, .. } = *self.input;
         let dropped = || Version { stamp: self.node.dropped(key), ..Version::default() };
-        let (is_live, epoch) = (self.present.is_some(), self.node.epochs().0);
+        let is_live = self.present.is_some();
+        let epoch = self.node.epochs().0;
         Seen { version: known.stored.unwrap_or_else(dropped), is_live, epoch, at: version.stamp }
     }
 
@@ -226,7 +228,8 @@ impl<N: Proposing> Deciding<'_, N> {
 
     /// Reads the key, and its value if there is a `bytes_max` for that.
     fn read(&mut self, bytes_max: Option<usize>) -> CellAction {
-        let (seen, ChangeInput { known, version, .. }) = (self.seen(), *self.input);
+        let seen = self.seen();
+        let ChangeInput { known, version, .. } = *self.input;
         let kept = if known.is_stored_anew { Seen { version, ..seen } } else { seen };
         self.evaluated.ends_round = kept.version == version;
         let Some(bytes_max) = bytes_max else {
@@ -238,7 +241,8 @@ impl<N: Proposing> Deciding<'_, N> {
     }
 
     fn lock(&mut self, attempt: AttemptId, watched: Option<Seen>) -> CellAction {
-        let (seen, bytes_max) = (self.seen(), SENT_VALUE_BYTES_MAX);
+        let seen = self.seen();
+        let bytes_max = SENT_VALUE_BYTES_MAX;
         if watched.is_some_and(|watched| !watched.lasts_until(&seen)) {
             return self.read(Some(bytes_max));
         }
@@ -365,8 +369,8 @@ impl<N: Proposing> Deciding<'_, N> {
         evaluator: &mut Evaluator,
     ) -> (CellAction, bool) {
         let time = program.follow(self.changed_at());
-        let (mut source, mut outcome) =
-            (OneKey::new(self.input.key, self.input.current, self.input.edits), Outcome::default());
+        let mut source = OneKey::new(self.input.key, self.input.current, self.input.edits);
+        let mut outcome = Outcome::default();
         let result = evaluator.evaluate(program, &mut source, self.node, &mut outcome);
         let is_blocked = outcome.blocked.is_some();
         // Other programs of this round may take as long.

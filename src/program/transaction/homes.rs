@@ -29,7 +29,8 @@ impl Route {
 
     /// The home at the node with most bytes of these values, unless that has hardly more of them than this node.
     pub(super) fn of_values(values: &[(KeyHash, usize)], surroundings: &Surroundings<'_>) -> Option<Self> {
-        let (placement, mut held) = (surroundings.placement, BTreeMap::<NodeNumber, usize>::new());
+        let placement = surroundings.placement;
+        let mut held = BTreeMap::<NodeNumber, usize>::new();
         for (hash, bytes) in values {
             placement.replicas(*hash).iter().for_each(|node| *held.entry(*node).or_default() += bytes);
         }

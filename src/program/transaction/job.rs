@@ -104,7 +104,9 @@ impl Job {
         surroundings: &Surroundings<'_>,
     ) -> (Self, Option<Vec<u8>>) {
         let may_travel = program.setting.lot.is_none();
-        let (mut declared, mut first, mut is_only) = (Vec::new(), None::<Vec<u8>>, may_travel);
+        let mut declared = Vec::new();
+        let mut first = None::<Vec<u8>>;
+        let mut is_only = may_travel;
         let mut add = |key: &[u8]| {
             // All calls of a function only read its cell, so they need not wait for each other. No proposer has it.
             if Space::of(key).0 == Space::FUNCTIONS {
@@ -250,7 +252,8 @@ impl Job {
                     self.travel = Travel::Left(1);
                 }
                 let first = self.first.as_ref().map(|(key, _)| KeyHash::of(key, surroundings.hash_seed));
-                (self.met, self.met_until) = (first.or(self.declared.first().copied()), surroundings.now);
+                self.met = first.or(self.declared.first().copied());
+                self.met_until = surroundings.now;
             }
             Setback::Elsewhere(route) => self.route = Some(route),
             Setback::Late => {
@@ -261,7 +264,8 @@ impl Job {
             Setback::Crowded => self.group_max = 1,
             Setback::Regrouped => {}
             Setback::NoRoom => {
-                (self.group_max, error) = (1, Failure::Refused(Cause::OutOfMemory).into());
+                self.group_max = 1;
+                error = Failure::Refused(Cause::OutOfMemory).into();
                 self.failures += if was_alone { FAILURES_MAX + 1 } else { 0 };
             }
             Setback::Failed(cause) => {
@@ -272,8 +276,10 @@ impl Job {
                     (true, true) => FAILURES_MAX + 1,
                     (true, false) => 1,
                 };
-                (self.group_max, self.not_before) = (1, surroundings.now.after(FAILURE_PAUSE));
-                (self.has_failed, error) = (true, Failure::Refused(cause).into());
+                self.group_max = 1;
+                self.not_before = surroundings.now.after(FAILURE_PAUSE);
+                self.has_failed = true;
+                error = Failure::Refused(cause).into();
             }
         }
         if self.failures > FAILURES_MAX || self.is_overdue(surroundings) {

@@ -156,8 +156,8 @@ impl Transactions {
                 if let Some(seed) = self.sink.traced_seed
                     && let Some(key) = job.find_key(|key| homes::Route::of_contended(key) == route)
                 {
-                    (job.met, job.met_until) =
-                        (job.met.or(Some(KeyHash::of(&key, seed))), Timestamp(u64::MAX));
+                    job.met = job.met.or(Some(KeyHash::of(&key, seed)));
+                    job.met_until = Timestamp(u64::MAX);
                 }
                 self.start(Task::Shipped(Shipped::to_home(job, route)));
             }
@@ -202,7 +202,8 @@ impl Transactions {
         });
         let tail = decoded.as_ref().map(|(_, tail)| *tail).unwrap_or_default();
         let answer = decoded.map(|(answer, _)| answer);
-        let (slot, key) = (ticket.task as usize, ticket.key as usize);
+        let slot = ticket.task as usize;
+        let key = ticket.key as usize;
         match self.tasks.get_mut(slot) {
             Some(Task::Shipped(shipped)) => shipped.answer(answer, tail),
             Some(Task::Attempt(attempt)) => attempt.answer(key, answer, tail),
@@ -270,7 +271,8 @@ impl Transactions {
     }
 
     fn advance_task(&mut self, slot: usize, surroundings: &mut Surroundings<'_>) {
-        let (sink, task) = (&mut self.sink, slot as u32);
+        let sink = &mut self.sink;
+        let task = slot as u32;
         let progress = match self.tasks.get_mut(slot) {
             Some(Task::Shipped(shipped)) => shipped.advance(task, surroundings, sink),
             Some(Task::Attempt(attempt)) => attempt.advance(task, surroundings, sink),
@@ -306,7 +308,8 @@ impl Transactions {
                 self.sink.reply(&job, Err(ProgramError::TooManyPasses.into()));
                 continue;
             }
-            let (tag, task) = (job.tag, self.tasks.insert(Task::Listing(job, name)));
+            let tag = job.tag;
+            let task = self.tasks.insert(Task::Listing(job, name));
             self.sink.outputs.push(Output::Scan { task, tag, scan });
         }
     }

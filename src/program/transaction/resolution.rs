@@ -41,7 +41,8 @@ impl Resolution {
             }
             (None, Ok(Answer::Record(Some(record)))) => {
                 let record = Record::decode(record.0);
-                (self.has_record, self.has_failed) = (Some(true), record.is_none());
+                self.has_record = Some(true);
+                self.has_failed = record.is_none();
                 for (key, new) in record.into_iter().flat_map(|record| record.0) {
                     self.window.add(0, key.0, &Step::Release { attempt, new });
                 }

@@ -71,7 +71,8 @@ impl Need {
     /// Whether it is met at a key that is written, whose cell has these sizes before and after. The nodes have
     /// reserves of `reserve_bytes`.
     pub(super) fn is_met(self, room: Room, (before, after): (usize, usize), reserve_bytes: i64) -> bool {
-        let (Self { growth, share, .. }, needed) = (self, self.growth + self.record_bytes);
+        let Self { growth, share, .. } = self;
+        let needed = self.growth + self.record_bytes;
         let (spent_parts, is_disk_full) = match room {
             Room::Ample => return true,
             Room::Bytes(bytes) if i64::from(bytes) >= before as i64 + needed => return true,
@@ -110,7 +111,8 @@ mod tests {
     #[test]
     fn each_share_of_the_reserve_ends_where_it_should() {
         let is_met = |growth: i64, spent, is_disk_full| {
-            let (room, sizes) = (Room::short((spent, RESERVE), is_disk_full), (800, (800 + growth) as usize));
+            let room = Room::short((spent, RESERVE), is_disk_full);
+            let sizes = (800, (800 + growth) as usize);
             [Portion::Nothing, Portion::Half, Portion::Whole]
                 .map(|share| Need { growth, record_bytes: 100, share }.is_met(room, sizes, RESERVE))
         };

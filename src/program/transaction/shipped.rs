@@ -97,7 +97,8 @@ impl Shipped {
                 if let Some(change) = self.encode(job, with_sources, surroundings) {
                     let ticket = Some(Ticket { task, key: 0, is_final: !job.only_reads() });
                     let durable = job.program.setting.durable;
-                    let (key, adds) = (self.key.clone(), !self.visits);
+                    let key = self.key.clone();
+                    let adds = !self.visits;
                     sink.outputs.push(Output::Change { ticket, key, change, durable, adds });
                     return Progress::Waits;
                 }
@@ -195,7 +196,8 @@ impl Step<'_> {
     pub fn encode_own(program: &Program) -> Vec<u8> {
         let lengths = program.commands.iter().map(|command| command.len() as u32).collect();
         let words = program.commands.iter().flat_map(|command| command.iter_from(0, 1)).map(Blob).collect();
-        let (setting, sources) = (program.setting, Vec::new());
+        let setting = program.setting;
+        let sources = Vec::new();
         Step::Run(ShippedProgram { setting, user: None, watched: None, lengths, words, sources }).encode()
     }
 }
@@ -203,8 +205,10 @@ impl Step<'_> {
 impl ShippedProgram<'_> {
     /// The program, without its watches.
     pub(super) fn program(&self) -> Program {
-        let (setting, user) = (self.setting, self.user.map(Caller::decode));
-        let (mut program, mut words) = (Program { setting, user, ..Program::default() }, self.words.iter());
+        let setting = self.setting;
+        let user = self.user.map(Caller::decode);
+        let mut program = Program { setting, user, ..Program::default() };
+        let mut words = self.words.iter();
         for length in &self.lengths {
             program.commands.push(words.by_ref().take(*length as usize).map(|word| word.0));
         }
@@ -239,7 +243,8 @@ impl Visit<'_> {
         };
         let (mut job, _) = Job::new(tag, program, surroundings);
         // It ranks above the first attempts of other workers, which therefore come here too.
-        (job.conflicts, job.locks_reads) = (1, self.locks_reads);
+        job.conflicts = 1;
+        job.locks_reads = self.locks_reads;
         job.travel = Travel::Visits { may_move: self.may_move };
         (job, obstacle)
     }

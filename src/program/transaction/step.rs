@@ -327,6 +327,7 @@ pub(crate) fn committed_values<'a>(
     key: &[u8],
     record: &'a [u8],
 ) -> impl Iterator<Item = ((AttemptId, &'a [u8]), Value<'a>)> + use<'a> {
-    let (attempt, keys) = (attempt_of_record(key), Record::decode(record).map(|record| record.0));
+    let attempt = attempt_of_record(key);
+    let keys = Record::decode(record).map(|record| record.0);
     keys.into_iter().flatten().filter_map(move |(key, new)| Some(((attempt?, key.0), new?)))
 }

@@ -134,7 +134,8 @@ struct Worker {
 impl Worker {
     /// A worker whose attempt has sent its locks.
     fn locking() -> Self {
-        let (mut worker, mut program) = (Self::default(), Program::default());
+        let mut worker = Self::default();
+        let mut program = Program::default();
         program.commands.push("mset a 1 b 2".split(' ').map(str::as_bytes));
         worker.with(|transactions, surroundings| transactions.begin(ProgramTag(0), program, surroundings));
         assert_eq!(worker.advance(), ["lock a", "lock b"]);

@@ -117,14 +117,16 @@ mod tests {
     }
 
     fn write(answers: &[ReplicaResponse<'static>]) -> Vec<u8> {
-        let (mut writer, mut out) = (AnswerWriter::default(), Vec::new());
+        let mut writer = AnswerWriter::default();
+        let mut out = Vec::new();
         answers.iter().for_each(|answer| writer.write(answer, &mut out));
         out
     }
 
     /// The decoded responses, and the number of frames.
     fn read(mut bytes: &[u8]) -> (Vec<String>, usize) {
-        let (mut said, mut frames) = (Vec::new(), 0);
+        let mut said = Vec::new();
+        let mut frames = 0;
         while let Ok(Split::Frame(frame)) = split_frame(bytes, &FrameLimits::default()) {
             match decode_peer(frame, &FrameLimits::default()) {
                 Ok(PeerMessage::ReplicaResponse(answer)) => said.push(format!("{answer:?}")),
@@ -162,7 +164,8 @@ mod tests {
 
     #[test]
     fn what_stands_behind_something_else_is_a_frame_of_its_own() {
-        let (mut writer, mut out) = (AnswerWriter::default(), Vec::new());
+        let mut writer = AnswerWriter::default();
+        let mut out = Vec::new();
         writer.write(&applied(1, true), &mut out);
         encode_answer(&refused(2), &mut out);
         writer.write(&applied(3, true), &mut out);

@@ -61,7 +61,8 @@ impl Assembly {
         if number(Field::Header)? != usize::from(CHUNK) {
             return Err(broken(Field::Header, Fault::Undefined));
         }
-        let (total, offset) = (number(Field::FrameLength)?, number(Field::Operands)?);
+        let total = number(Field::FrameLength)?;
+        let offset = number(Field::Operands)?;
         let part = reader.rest();
         if total < FRAME_BYTES_MIN as usize {
             return Err(broken(Field::FrameLength, Fault::Truncated));
@@ -148,7 +149,8 @@ mod tests {
     fn a_message_in_parts_comes_back_as_it_was() {
         let message: Vec<u8> = (0..10_000u32).flat_map(u32::to_le_bytes).collect();
         for step in [1, 7, 4096, message.len()] {
-            let (mut assembly, limits) = (Assembly::default(), limits(41_000));
+            let mut assembly = Assembly::default();
+            let limits = limits(41_000);
             for _ in 0..2 {
                 let mut whole = None;
                 for from in (0..message.len()).step_by(step) {
@@ -184,7 +186,8 @@ mod tests {
 
     #[test]
     fn room_is_made_in_proportion_to_what_has_come() {
-        let (mut assembly, limits) = (Assembly::default(), limits(u32::MAX));
+        let mut assembly = Assembly::default();
+        let limits = limits(u32::MAX);
         let head = chunk_head(1 << 30, 0, 10);
         assert_eq!(add(&mut assembly, &[&head[..], &[7; 10]].concat(), &limits), Ok(None));
         assert!(assembly.bytes.capacity() <= 10 * ROOM_FACTOR, "{}", assembly.bytes.capacity());

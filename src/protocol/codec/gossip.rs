@@ -82,9 +82,11 @@ impl Codec<Peer> for GossipCodec {
 
     fn decode_header(&mut self, buf: impl Buf) -> Result<Header<Peer>, ProtocolError> {
         decode(buf, |reader| {
-            let (kind, probe) = (reader.u8(Field::Header)?, reader.u8(Field::Header)?);
+            let kind = reader.u8(Field::Header)?;
+            let probe = reader.u8(Field::Header)?;
             let src_incarnation = reader.u16(Field::Header)?;
-            let (src, dst) = (peer(reader)?, peer(reader)?);
+            let src = peer(reader)?;
+            let dst = peer(reader)?;
             let message = match (kind, probe) {
                 (kind::PING, _) => Message::Ping(probe),
                 (kind::ACK, _) => Message::Ack(probe),
@@ -125,7 +127,8 @@ impl Codec<Peer> for GossipCodec {
 
     fn decode_member(&mut self, buf: impl Buf) -> Result<Member<Peer>, ProtocolError> {
         decode(buf, |reader| {
-            let (id, incarnation) = (peer(reader)?, reader.u16(Field::Operands)?);
+            let id = peer(reader)?;
+            let incarnation = reader.u16(Field::Operands)?;
             let state = match reader.u8(Field::Operands)? {
                 state::ALIVE => State::Alive,
                 state::SUSPECTED => State::Suspect,
@@ -163,7 +166,8 @@ fn put_peer(peer: Peer, buf: &mut impl BufMut) {
 }
 
 fn peer(reader: &mut Reader<'_>) -> Result<Peer, Malformed> {
-    let (node, renewal) = (NodeNumber(reader.u16(Field::Header)?), reader.u32(Field::Header)?);
+    let node = NodeNumber(reader.u16(Field::Header)?);
+    let renewal = reader.u32(Field::Header)?;
     Ok(Peer { node, incarnation: Incarnation(reader.u32(Field::Header)?), renewal })
 }
 
@@ -176,7 +180,8 @@ mod tests {
     }
 
     fn messages() -> Vec<Message<Peer>> {
-        let (peer, probe_number) = (someone(3), 9);
+        let peer = someone(3);
+        let probe_number = 9;
         vec![
             Message::Ping(probe_number),
             Message::Ack(probe_number),

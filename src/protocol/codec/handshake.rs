@@ -243,7 +243,10 @@ mod tests {
         let mut later = encode_handshake(&handshake);
         assert_eq!(extension_bytes(&later), 0);
         assert_eq!(extension_bytes(&[b'x'; HANDSHAKE_BYTES]), 0, "no reader waits for more of this");
-        (later[4], later[26], later[27], later[31]) = (99, 5, 1, 77);
+        later[4] = 99;
+        later[26] = 5;
+        later[27] = 1;
+        later[31] = 77;
         assert_eq!((decode_handshake(&later), extension_bytes(&later)), (Ok(handshake), 261));
     }
 }

@@ -272,7 +272,8 @@ fn a_message_has_the_documented_bytes_and_a_part_of_its_head_is_none() {
 
 #[test]
 fn a_message_that_shares_its_records_has_the_same_bytes() {
-    let (head, value) = (ToFollower::Piece { next: None }, Bytes::from(vec![7; 300]));
+    let head = ToFollower::Piece { next: None };
+    let value = Bytes::from(vec![7; 300]);
     let shared = StreamedParts::sharing(&head, vec![Bytes::from_static(b"ab"), value.clone()]);
     assert_eq!(shared.joined(), encode_streamed(&head, &[b"ab", &value]));
     assert_eq!(shared.parts().last().map(|part| part.as_ptr()), Some(value.as_ptr()));

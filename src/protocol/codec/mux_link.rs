@@ -157,7 +157,8 @@ pub fn decode_mux_frame(input: &[u8]) -> Result<Option<(MuxFrame<'_>, usize)>, P
     let Some((&[kind, number @ .., a, b, c, d], rest)) = input.split_first_chunk::<HEAD_BYTES>() else {
         return Ok(None);
     };
-    let (number, length) = (u64::from_le_bytes(number), u32::from_le_bytes([a, b, c, d]) as usize);
+    let number = u64::from_le_bytes(number);
+    let length = u32::from_le_bytes([a, b, c, d]) as usize;
     if length > PAYLOAD_BYTES_MAX {
         return Err(broken(Field::FrameLength, Fault::TooLarge));
     }
@@ -183,7 +184,8 @@ pub fn decode_mux_frame(input: &[u8]) -> Result<Option<(MuxFrame<'_>, usize)>, P
         (13, []) => MuxFrame::Return(number),
         (14, []) => MuxFrame::Gather(number),
         (15, &[a, b, c, d]) => {
-            let (worker, workers) = (u16::from_le_bytes([a, b]), u16::from_le_bytes([c, d]));
+            let worker = u16::from_le_bytes([a, b]);
+            let workers = u16::from_le_bytes([c, d]);
             MuxFrame::Gathered { term: number, worker, workers }
         }
         (16, _) => MuxFrame::List(payload),

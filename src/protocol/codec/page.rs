@@ -267,7 +267,8 @@ fn listing<'a>(
     mut reader: Reader<'a>,
     limits: &FrameLimits,
 ) -> Result<Listing<'a>, Malformed> {
-    let (next, keys) = (reader.u64(Field::Operands)?, reader.u64(Field::Operands)?);
+    let next = reader.u64(Field::Operands)?;
+    let keys = reader.u64(Field::Operands)?;
     Ok(Listing { operation, next, keys, cells: inventory_cells(reader, limits)? })
 }
 
@@ -338,7 +339,8 @@ impl RangeDigests<'_> {
     pub fn iter(&self) -> impl Iterator<Item = SliceDigest> {
         self.digests.chunks_exact(DIGEST_BYTES).map(|bytes| {
             let mut reader = Reader::new(bytes);
-            let (cells, sum) = (reader.u32(Field::Operands), reader.u64(Field::Operands));
+            let cells = reader.u32(Field::Operands);
+            let sum = reader.u64(Field::Operands);
             SliceDigest { cells: cells.unwrap_or(0), sum: sum.unwrap_or(0) }
         })
     }
@@ -444,7 +446,8 @@ fn request(code: u8, operation: OperationId, mut reader: Reader<'_>) -> Result<R
     let step = match code {
         step::FENCE => RangeStep::Fence,
         step::DIGEST => {
-            let (span, above) = (span(&mut reader)?, Stamp(reader.u64(Field::Operands)?));
+            let span = span(&mut reader)?;
+            let above = Stamp(reader.u64(Field::Operands)?);
             let bits = reader.u8(Field::Operands)?;
             let are_few = || {
                 let slice = |token: Token| token.0 >> (u64::BITS - u32::from(bits));

@@ -524,7 +524,8 @@ mod tests {
             cursor: 0x0304,
             count: 5,
         };
-        let (span, above) = (TokenSpan { first: Token(0x0102), last: Token(0x0304_0506) }, Stamp(0x0708));
+        let span = TokenSpan { first: Token(0x0102), last: Token(0x0304_0506) };
+        let above = Stamp(0x0708);
         let steps = [
             RangeStep::Fence,
             RangeStep::Digest { span, above, bits: 12 },
@@ -541,8 +542,8 @@ mod tests {
     fn messages() -> Vec<PeerMessage<'static>> {
         let prepare = |whole| ReplicaTask::Prepare { ballot: VERSION, whole };
         let mut left = Vec::new();
-        let (mut tasks, mut verdicts) =
-            (vec![ReplicaTask::Read, ReplicaTask::ReadVersion, prepare(false), prepare(true)], verdicts());
+        let mut tasks = vec![ReplicaTask::Read, ReplicaTask::ReadVersion, prepare(false), prepare(true)];
+        let mut verdicts = verdicts();
         tasks.push(ReplicaTask::Offer { ballot: VERSION });
         for cell in cells() {
             tasks.extend([
@@ -555,20 +556,22 @@ mod tests {
             tasks.push(ReplicaTask::AcceptOver { base: None, cell, next: None });
             tasks.push(ReplicaTask::AcceptOver { base: Some(cell.rank()), cell, next: Some(VERSION) });
             for next in [None, Some(VERSION)] {
-                let (round, reply) = (OperationId::Proposal { slot: 8, round: 9 }, &b"a reply"[..]);
+                let round = OperationId::Proposal { slot: 8, round: 9 };
+                let reply = &b"a reply"[..];
                 let acceptance = LastAcceptance { round, epoch: Epoch(3), cell, next, reply };
                 left.push(PeerMessage::LastAcceptance(OPERATION, acceptance));
             }
             verdicts.extend([ReplicaResult::Cell(Some(cell)), ReplicaResult::Summary(Some(cell.summary()))]);
             let value = matches!(cell.content, Content::Value { .. }).then(|| cell.content.value());
             for value in [None, value] {
-                let (summary, room) = (Some(cell.summary()), Room::Bytes(u32::MAX - 1));
+                let summary = Some(cell.summary());
+                let room = Room::Bytes(u32::MAX - 1);
                 verdicts.push(ReplicaResult::Promised(Promise { summary, value, room }));
             }
         }
         let request = |task| {
-            let (request, durable) =
-                (ReplicaRequest::example(OPERATION, task), task == ReplicaTask::ReadVersion);
+            let request = ReplicaRequest::example(OPERATION, task);
+            let durable = task == ReplicaTask::ReadVersion;
             PeerMessage::ReplicaRequest(ReplicaRequest { key: b"the key", durable, ..request })
         };
         let answer = |result| PeerMessage::ReplicaResponse(ReplicaResponse { operation: OPERATION, result });
@@ -687,7 +690,8 @@ mod tests {
         let value = Content::string(b"longer", None);
         let task = ReplicaTask::Write(Cell { version: VERSION, content: value });
         for (key, field) in [(&b"long"[..], Field::Key), (b"key", Field::Value)] {
-            let (operation, epoch) = (OPERATION, Epoch(1));
+            let operation = OPERATION;
+            let epoch = Epoch(1);
             let request = ReplicaRequest { operation, epoch, remaining_ms: 1, key, task, durable: false };
             let bytes = encode(&PeerMessage::ReplicaRequest(request));
             let error = decode_peer(frame(&bytes), &limits).unwrap_err();

@@ -75,7 +75,8 @@ pub(super) fn decode_report(detail: u8, reader: &mut Reader<'_>) -> Result<Optio
     if !matches!(detail, proposed::CHANGE_REPORTED | proposed::CHANGE_PROMISED) {
         return Ok(None);
     }
-    let (node, rank) = (NodeNumber(reader.u16(Field::Operands)?), rank(reader)?);
+    let node = NodeNumber(reader.u16(Field::Operands)?);
+    let rank = rank(reader)?;
     let is_promised = detail == proposed::CHANGE_PROMISED;
     let promise = is_promised.then(|| Ok((reader.version(Field::Version)?, room(reader)?))).transpose()?;
     if promise.is_some_and(|(ballot, _): (Version, _)| !ballot.is_ballot()) {
@@ -130,7 +131,8 @@ pub(super) fn decode<'a>(
 /// Appends a frame with `acceptance` to `out`, for the coordinator of the operation.
 pub fn encode_last_acceptance(operation: OperationId, acceptance: &LastAcceptance<'_>, out: &mut Vec<u8>) {
     let LastAcceptance { round, epoch, cell, next, reply } = *acceptance;
-    let (start, summary) = (begin_frame(out), cell.summary());
+    let start = begin_frame(out);
+    let summary = cell.summary();
     put_head(kind::LAST_ACCEPTANCE, content_of(&summary.kind), 0, operation, out);
     let (place, round) = round.as_numbers();
     out.extend_from_slice(&place.to_le_bytes());

@@ -236,7 +236,8 @@ fn address(bytes: &[u8]) -> Result<Option<SocketAddr>, Malformed> {
         return Ok(None);
     }
     let mut reader = Reader::new(bytes);
-    let (port, ip) = (reader.u16(Field::Operands)?, reader.rest());
+    let port = reader.u16(Field::Operands)?;
+    let ip = reader.rest();
     let ip =
         <[u8; 4]>::try_from(ip).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(ip).map(IpAddr::from));
     Ok(Some(SocketAddr::new(ip.map_err(|_| Malformed::new(Field::Operands, Fault::Undefined))?, port)))
@@ -274,7 +275,8 @@ mod tests {
                          \x01\0\0\0n\0\0\0\0\x01\0\0\x001\x06\0\0\0\x02\x01\x0a\x01\x02\x03\x01\0\0\0\x01\0\0\0c";
         assert_eq!(encode_session(&sample()), expected);
         for peer in [None, sample().peer, Some("[2001:db8::7]:65535".parse().unwrap())] {
-            let (id, switches) = (peer.map(|_| 1 << 50), Switches::of_bits(peer.map_or(0, |_| 0b1101)));
+            let id = peer.map(|_| 1 << 50);
+            let switches = Switches::of_bits(peer.map_or(0, |_| 0b1101));
             let session = ProxiedSession { peer, resp: None, misses_watch: true, id, switches, ..sample() };
             let bytes = encode_session(&session);
             assert!((0..bytes.len()).all(|end| decode_session(&bytes[..end]) == Ok(None)));
@@ -292,8 +294,8 @@ mod tests {
             idle: Duration::from_nanos(1),
         };
         let session = ProxiedSession { connection: Some(connection), ..earlier.clone() };
-        let (bytes, added) =
-            (encode_session(&session), b"\x04\0\0\0/s:0\x09\0\0\0\x02\x01\0\0\0\0\0\0\x01\0\0\0\0\0\0\0");
+        let bytes = encode_session(&session);
+        let added = b"\x04\0\0\0/s:0\x09\0\0\0\x02\x01\0\0\0\0\0\0\x01\0\0\0\0\0\0\0";
         assert_eq!(bytes[4..], [&encode_session(&earlier)[4..], added].concat());
         assert_eq!(decode_session(&bytes), Ok(Some((session, bytes.len()))));
         let connection = Some(ProxiedConnection { local: "a\nb", ..connection });

@@ -73,7 +73,8 @@ pub(super) fn decode<'a>(
     if detail != 0 {
         return Err(Malformed::new(Field::Header, Fault::Undefined));
     }
-    let (epoch, floor) = (Epoch(reader.u64(Field::Operands)?), Stamp(reader.u64(Field::Operands)?));
+    let epoch = Epoch(reader.u64(Field::Operands)?);
+    let floor = Stamp(reader.u64(Field::Operands)?);
     let cells = match step {
         CopyStep::Request => page::inventory_cells(reader, limits)?,
         CopyStep::Response | CopyStep::Store => page::cells(reader, limits)?,

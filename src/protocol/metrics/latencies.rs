@@ -84,7 +84,8 @@ impl Latencies {
     pub fn doubling_buckets(&self) -> Vec<(u64, u64)> {
         let Some(histogram) = &self.histogram else { return Vec::new() };
         let mut buckets = Vec::new();
-        let (mut up_to_us, total) = (1_u64, histogram.len());
+        let mut up_to_us = 1_u64;
+        let total = histogram.len();
         loop {
             let count = histogram.count_between(0, up_to_us * 1000);
             if count > 0 {

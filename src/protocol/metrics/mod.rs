@@ -288,7 +288,8 @@ impl Recorder {
             }
         };
         let Self { ref operations, errors, totals, ref counters, .. } = *self;
-        let (operations, counters) = (operations.iter().enumerate().map(copy).collect(), counters.clone());
+        let operations = operations.iter().enumerate().map(copy).collect();
+        let counters = counters.clone();
         Self {
             operations,
             errors,
@@ -391,7 +392,8 @@ impl Recorder {
         while let Some(operation) = self.touched.pop() {
             let entry = &mut self.operations[usize::from(operation)];
             let count = u64::from(std::mem::take(&mut entry.pending));
-            (entry.count, entry.sent) = (entry.count + count, (0, 0));
+            entry.count = entry.count + count;
+            entry.sent = (0, 0);
             let at_one = u64::from(std::mem::take(&mut entry.pending_at_one)).min(count);
             if count > at_one {
                 entry.record_many(None, elapsed_ns, count - at_one);
@@ -415,7 +417,8 @@ impl Recorder {
     pub fn take_held(&mut self, mut held: impl FnMut(PendingRequests)) {
         self.touched.retain(|&operation| {
             let entry = &mut self.operations[usize::from(operation)];
-            let (count, at_one) = (entry.pending - entry.sent.0, entry.pending_at_one - entry.sent.1);
+            let count = entry.pending - entry.sent.0;
+            let at_one = entry.pending_at_one - entry.sent.1;
             (entry.pending, entry.pending_at_one) = entry.sent;
             if count > 0 {
                 held(PendingRequests { operation, count, at_one });
@@ -465,7 +468,8 @@ impl Recorder {
             *ours += theirs;
         }
         self.codes.merge(&other.codes);
-        let (ours, theirs) = (&mut self.totals, other.totals);
+        let ours = &mut self.totals;
+        let theirs = other.totals;
         ours.connections_accepted += theirs.connections_accepted;
         ours.connections_refused += theirs.connections_refused;
         ours.connections_handed_over += theirs.connections_handed_over;
@@ -532,7 +536,8 @@ mod tests {
 
     #[test]
     fn only_the_requests_that_waited_for_the_disk_get_its_time() {
-        let (mut recorder, mut held) = (Recorder::new(2), Vec::new());
+        let mut recorder = Recorder::new(2);
+        let mut held = Vec::new();
         recorder.count(0);
         recorder.record_sent();
         [0, 1, 1].into_iter().for_each(|operation| recorder.count(operation));
@@ -560,7 +565,8 @@ mod tests {
 
     #[test]
     fn merging_merges_histograms_not_percentiles() {
-        let (mut fast, mut slow) = (Recorder::new(1), Recorder::new(1));
+        let mut fast = Recorder::new(1);
+        let mut slow = Recorder::new(1);
         for _ in 0..98 {
             fast.count(0);
             fast.finish_turn(100);

@@ -20,7 +20,8 @@ impl Rate {
     /// Takes a sample if the last one is old enough.
     pub(super) fn sample(&mut self, now: Timestamp, requests: impl FnOnce() -> u64) {
         if now >= self.later.0.after(RATE_INTERVAL) {
-            (self.earlier, self.later) = (self.later, (now, requests()));
+            self.earlier = self.later;
+            self.later = (now, requests());
         }
     }
 
@@ -38,7 +39,8 @@ mod tests {
 
     #[test]
     fn the_rate_is_that_of_the_last_seconds() {
-        let (mut rate, second) = (Rate::default(), |seconds: u64| Timestamp(seconds * 1_000_000_000));
+        let mut rate = Rate::default();
+        let second = |seconds: u64| Timestamp(seconds * 1_000_000_000);
         for at in 1..=10 {
             rate.sample(second(at), || at * 500);
         }

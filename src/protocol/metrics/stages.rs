@@ -188,7 +188,8 @@ mod tests {
     fn stages_are_kept_apart_by_operation_and_level_and_merged_as_histograms() {
         let timing =
             |queue_ns, local_ns| Timing { queue_ns, local_ns, replicas_ns: 5_000, disk_ns: 0, flush_ns: 70 };
-        let (mut ours, mut theirs) = (LeveledStages::new(3), LeveledStages::new(3));
+        let mut ours = LeveledStages::new(3);
+        let mut theirs = LeveledStages::new(3);
         ours.record_many(1, Level::Quorum, &timing(100, 0), 1);
         theirs.record_many(1, Level::Quorum, &timing(100_000, 900), 1);
         theirs.record_many(1, Level::One, &timing(7, 7), 1);

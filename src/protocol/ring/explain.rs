@@ -42,7 +42,8 @@ pub struct Explanation {
 }
 
 pub(super) fn explain(walk: &Walk<'_>, token: Token, start: usize) -> Explanation {
-    let (mut steps, mut preference_list) = (Vec::new(), Vec::new());
+    let mut steps = Vec::new();
+    let mut preference_list = Vec::new();
     walk.from(start, &mut preference_list, |&Place { token, member }, reason| {
         steps.push(Step { token, node: member.node, zone: member.zone, reason });
     });

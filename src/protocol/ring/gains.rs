@@ -60,7 +60,8 @@ mod tests {
 
     fn lacking(old: &[u16], new: &[u16]) -> Vec<u16> {
         let numbers = |list: &[u16]| list.iter().copied().map(NodeNumber).collect::<Vec<_>>();
-        let (old, new) = (numbers(old), numbers(new));
+        let old = numbers(old);
+        let new = numbers(new);
         new.iter().filter(|&&node| lacks(node, &old, &new)).map(|node| node.0).collect()
     }
 

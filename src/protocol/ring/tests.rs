@@ -140,7 +140,8 @@ fn compare(before: &Ring, after: &Ring, mut each: impl FnMut(&[NodeNumber], &[No
 fn a_join_moves_exactly_what_the_newcomer_then_holds() {
     for (nodes, zones) in [(1, 1), (2, 2), (3, 1), (12, 2), (12, 4), (12, 1)] {
         let members = members(nodes + 1, zones);
-        let (before, after) = (ring(&members[..usize::from(nodes)], 3), ring(&members, 3));
+        let before = ring(&members[..usize::from(nodes)], 3);
+        let after = ring(&members, 3);
         let newcomer = NodeNumber(nodes);
         compare(&before, &after, |old, new| {
             let gained: Vec<_> = new.iter().filter(|node| !old.contains(node)).collect();

@@ -39,7 +39,8 @@ impl Survey {
     /// Why a node is neither the primary nor a whole follower that keeps up with it, if so.
     #[must_use]
     pub fn why_out_of_step(&self, node: &ClusterNode) -> Option<String> {
-        let (name, state) = (&node.name, self.state_of(node));
+        let name = &node.name;
+        let state = self.state_of(node);
         let member = self
             .members
             .get(name)

@@ -52,8 +52,8 @@ impl Survey {
             self.why_unusable(node, names)
                 .or_else(|| is_full.then(|| format!("the disk of {} is full", node.name)))
         };
-        let (stopped, left) =
-            (self.numbers(stops), self.numbers(|node| !stops(node) && why_not(node).is_none()));
+        let stopped = self.numbers(stops);
+        let left = self.numbers(|node| !stops(node) && why_not(node).is_none());
         let at_risk = Placement::of(cluster).map_or(0.0, |placement| {
             placement
                 .share_where(|list| list.iter().any(|it| stopped.contains(it)) && lacks_majority(list, &left))
@@ -132,7 +132,8 @@ impl Survey {
         if self.cluster.mirror.is_some() {
             return self.why_out_of_step(node);
         }
-        let (name, state) = (&node.name, self.state_of(node));
+        let name = &node.name;
+        let state = self.state_of(node);
         if state != "active" {
             return Some(format!("{name} is {state}"));
         }

@@ -60,7 +60,8 @@ impl Survey {
         let nodes = &self.cluster.nodes;
         let shares =
             Placement::of(&self.cluster).map(|placement| placement.shares(nodes)).unwrap_or_default();
-        let (mut bytes, mut held) = (0.0, 0.0);
+        let mut bytes = 0.0;
+        let mut held = 0.0;
         // A recovering node holds less than its share.
         for (node, share) in nodes.iter().zip(shares).filter(|(node, _)| self.state_of(node) == "active") {
             if let Some(report) = self.reports.get(&node.name) {
@@ -100,7 +101,8 @@ fn room(node: &str, report: &NodeReport, receives_bytes: u64) -> NodeRoom {
         Some(format!("{node} would need {:.0}% of its memory limit", memory_bytes.share() * 100.0))
     } else {
         lacks_disk.map(|disk| {
-            let (needed, free) = (disk_bytes.div_ceil(1 << 20), disk.free_bytes >> 20);
+            let needed = disk_bytes.div_ceil(1 << 20);
+            let free = disk.free_bytes >> 20;
             format!("{node} would need {needed} MiB of its disk, where {free} MiB are free")
         })
     };

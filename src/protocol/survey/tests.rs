@@ -24,7 +24,8 @@ fn survey(count: u16, replicas: u8) -> Survey {
         "nodes": (1..=count).map(node).collect::<Vec<_>>(),
     });
     let report = |number: u16| {
-        let (state, memory_bytes) = ("active".into(), Usage { used: 600, max: 1000 });
+        let state = "active".into();
+        let memory_bytes = Usage { used: 600, max: 1000 };
         let report =
             NodeReport { state, incarnation: number.into(), epoch: 7, memory_bytes, ..NodeReport::default() };
         (format!("n{number}"), report)
@@ -62,7 +63,8 @@ fn no_node_may_stop_while_another_of_its_keys_is_missing_in_any_way() {
     let n1 = ["n1".to_owned()];
     assert_eq!(survey(3, 3).objections_to_stop(&n1), [""; 0]);
     for (number, trouble) in troubles.into_iter().enumerate() {
-        let (mut three, mut five) = (survey(3, 3), survey(5, 5));
+        let mut three = survey(3, 3);
+        let mut five = survey(5, 5);
         trouble(&mut three);
         trouble(&mut five);
         assert!(three.objections_to_stop(&n1).iter().any(|it| it.contains("n2")), "trouble {number}");
@@ -186,7 +188,8 @@ fn no_member_of_three_may_stop_while_another_is_out_of_step_in_any_way() {
         assert_eq!([healthy.unsettled(&[]), healthy.objections_to_stop(&n1)].concat(), [""; 0]);
     }
     for (problem, trouble) in troubles {
-        let (mut three, mut five) = (mirror(3), mirror(5));
+        let mut three = mirror(3);
+        let mut five = mirror(5);
         trouble(&mut three);
         trouble(&mut five);
         assert_eq!(problems(&three), [problem]);
@@ -212,7 +215,8 @@ fn a_mirror_fails_without_a_primary_and_warns_of_even_members_and_differences() 
 #[test]
 fn a_member_that_is_cut_off_speaks_for_itself_and_of_no_leader() {
     let mut survey = mirror(3);
-    (survey.cluster.reported_by, survey.cluster.leader) = ("n2".into(), None);
+    survey.cluster.reported_by = "n2".into();
+    survey.cluster.leader = None;
     survey.reports.retain(|name, _| name == "n2");
     survey.members.retain(|name, _| name == "n2");
     assert_eq!(problems(&survey)[..2], ["no_primary", "no_leader"]);

@@ -86,7 +86,8 @@ impl Authority {
     /// Creates an authority; returns its certificate and its key in PEM format.
     #[must_use]
     pub fn generate(validity: Validity) -> (String, String) {
-        let (certificate, key) = (parameters(Some(validity)), new_key());
+        let certificate = parameters(Some(validity));
+        let key = new_key();
         let certificate = certificate.self_signed(&key).expect("the certificate can be encoded");
         (certificate.pem(), key.serialize_pem())
     }
@@ -163,7 +164,8 @@ fn parameters(validity: Option<Validity>) -> CertificateParams {
 fn set_validity(parameters: &mut CertificateParams, validity: Option<Validity>) {
     if let Some(Validity { from, until }) = validity {
         let epoch = date_time_ymd(1970, 1, 1);
-        (parameters.not_before, parameters.not_after) = (epoch + from, epoch + until);
+        parameters.not_before = epoch + from;
+        parameters.not_after = epoch + until;
     }
 }
 

@@ -124,7 +124,8 @@ fn common_names_are_found_among_other_attributes_and_not_inside_them() {
         element(0x31, &element(0x30, &[&[0x06, 3, 0x55, 0x04, kind][..], &element(tag, value)].concat()))
     };
     let names = |attributes: &[&[u8]]| common_names(&element(0x30, &attributes.concat()));
-    let (organization, name) = (attribute(10, 0x0c, &[b'o'; 130]), attribute(3, 0x0c, b"app"));
+    let organization = attribute(10, 0x0c, &[b'o'; 130]);
+    let name = attribute(3, 0x0c, b"app");
     assert_eq!(names(&[&organization, &attribute(3, 0x1e, b"\0U\0s"), &name]), ["Us", "app"]);
     // An organization whose name contains the bytes of a common name.
     assert_eq!(names(&[&attribute(10, 0x0c, &name)]), [""; 0]);

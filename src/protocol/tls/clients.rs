@@ -99,7 +99,8 @@ impl ClientSessions {
             .with_client_cert_verifier(Arc::clone(&tickets) as Arc<dyn ClientCertVerifier>)
             .with_cert_resolver(Arc::clone(&general.cert_resolver));
         config.session_storage = Arc::clone(&general.session_storage);
-        (config.ticketer, config.send_tls13_tickets) = (tickets, 1);
+        config.ticketer = tickets;
+        config.send_tls13_tickets = 1;
         Ok(config)
     }
 }

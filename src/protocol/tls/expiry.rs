@@ -19,7 +19,8 @@ pub(super) fn first_expiry_s(
     authorities: &[CertificateDer<'static>],
 ) -> Option<i64> {
     let own = chain.iter().filter_map(|certificate| Fields::of(certificate).expires_at_s).min()?;
-    let ((first, others), provider) = (chain.split_first()?, cryptography());
+    let (first, others) = chain.split_first()?;
+    let provider = cryptography();
     let still_valid = UnixTime::since_unix_epoch(Duration::from_secs(own.max(0).cast_unsigned()));
     // Authorities may have the same name, so the signature decides.
     let has_signed = |authority: &CertificateDer<'static>| {
@@ -37,8 +38,8 @@ pub(super) fn first_expiry_s(
 fn lasts_until_s(authority: &Fields, all: &[Fields], depth: usize) -> Option<i64> {
     let has_issuer = depth > 0 && authority.issuer != authority.subject;
     let issuers = all.iter().filter(|other| has_issuer && other.subject == authority.issuer);
-    let (own, above) =
-        (authority.expires_at_s?, issuers.filter_map(|it| lasts_until_s(it, all, depth - 1)).max());
+    let own = authority.expires_at_s?;
+    let above = issuers.filter_map(|it| lasts_until_s(it, all, depth - 1)).max();
     Some(above.map_or(own, |above| above.min(own)))
 }
 
@@ -52,7 +53,8 @@ mod tests {
 
     /// A certificate that expires when a year begins. Only that of the node is no authority.
     fn made(name: &str, year: i32, issuer: Option<&Made>) -> Made {
-        let (mut parameters, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut parameters = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         parameters.distinguished_name.push(DnType::CommonName, name);
         parameters.not_after = date_time_ymd(year, 1, 1);
         parameters.is_ca =
@@ -70,7 +72,8 @@ mod tests {
             let root = made("root", root, None);
             let middle = made("middle", middle, Some(&root));
             let [node, middle, root] = [made("node", node, Some(&middle)).0, middle.0, root.0];
-            let (old, new) = (made("root", 2020, None).0, made("root", 2090, None).0);
+            let old = made("root", 2020, None).0;
+            let new = made("root", 2090, None).0;
             assert_eq!(first_expiry_s(&[node.clone(), middle.clone()], &[old, root.clone(), new]), earliest);
             assert_eq!(first_expiry_s(&[node], &[middle, root]), earliest);
         }

@@ -248,8 +248,10 @@ impl Credentials {
             .with_client_auth_cert(chain.clone(), key.clone_key())
             .map_err(IdentityError::of_certificate)?;
         // Links are long-lived, and each new one is authenticated anew.
-        (connects.resumption, connects.enable_sni) = (Resumption::disabled(), false);
-        let (key, connects) = (Arc::new(key), Arc::new(connects));
+        connects.resumption = Resumption::disabled();
+        connects.enable_sni = false;
+        let key = Arc::new(key);
+        let connects = Arc::new(connects);
         Ok(Self {
             chain,
             key,

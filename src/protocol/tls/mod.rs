@@ -88,7 +88,8 @@ impl TlsOptions {
                 builder.with_client_auth_cert(chain, key).map_err(IdentityError::of_certificate)?
             }
         };
-        (config.resumption, config.enable_sni) = (Resumption::disabled(), server_name.is_some());
+        config.resumption = Resumption::disabled();
+        config.enable_sni = server_name.is_some();
         Ok(Self { config: Arc::new(config), server_name: server_name.unwrap_or_else(any_name) })
     }
 

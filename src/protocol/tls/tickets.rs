@@ -139,7 +139,8 @@ mod tests {
     fn resuming_extends_no_session_beyond_an_hour_or_beyond_a_certificate() {
         let until = |time_s| Validity { from: Duration::ZERO, until: Duration::from_secs(time_s) };
         let time = |time_s| UnixTime::since_unix_epoch(Duration::from_secs(time_s));
-        let ((certificate, key), keys) = (Authority::generate(until(9000)), Ticketer::new().unwrap());
+        let (certificate, key) = Authority::generate(until(9000));
+        let keys = Ticketer::new().unwrap();
         let authority = Authority::from_pem(&certificate, &key).unwrap();
         let roots = trusted(vec![authority.certificate()]).unwrap();
         let verifier: Arc<dyn ClientCertVerifier> =
@@ -148,7 +149,8 @@ mod tests {
             let at =
                 |now_s| Tickets::new(Arc::clone(&keys), Arc::clone(&verifier), time(now_s), Some(node_s));
             let (client, _) = authority.issue(&["app".into()], Holder::Node, until(client_s)).unwrap();
-            let (full, resumed) = (at(100), at(end_s - 1));
+            let full = at(100);
+            let resumed = at(end_s - 1);
             full.verify_client_cert(&certificates_in(client.as_bytes()).unwrap()[0], &[], time(100)).unwrap();
             let first = full.encrypt(b"session").unwrap();
             assert_eq!(resumed.decrypt(&first).unwrap(), b"session");

@@ -60,7 +60,9 @@ impl Metadata {
         let mut topology = self.persistent_state.latest_topology();
         topology.nodes.retain(|number, _| *number == self.number);
         topology.nodes.get_mut(&self.number)?.state = NodeState::Active;
-        (topology.cluster, topology.open, topology.rebalance) = (cluster, true, None);
+        topology.cluster = cluster;
+        topology.open = true;
+        topology.rebalance = None;
         topology.replicas_per_key = topology.settings.replication_factor;
         topology.paused = false;
         // What only the others had is gone, even if this node has its values on disk.
@@ -122,7 +124,9 @@ mod tests {
         let change = Change::Topology(TopologyChange::Set(Setting::DriftMaxMs(321)));
         let entries = vec![LogEntry { index: 10, term: 4, change }];
         let persistent_state = PersistentState { term: 4, vote: None, commit: 9, snapshot, entries };
-        let (name, number, clock_bound) = ("n3".parse().expect("a name"), NodeNumber(3), WallTime(5));
+        let name = "n3".parse().expect("a name");
+        let number = NodeNumber(3);
+        let clock_bound = WallTime(5);
         let before = Metadata { name, number, clock_bound, persistent_state };
         let alone = before.alone_in(ClusterId(99), true).expect("it is a member");
         let PersistentState { snapshot, entries, commit, vote, .. } = &alone.persistent_state;

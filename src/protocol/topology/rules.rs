@@ -374,8 +374,9 @@ impl Topology {
                     self.call_off(NodeState::Unassigned);
                 }
                 node.streamed_until = if keeps { before.streamed_until } else { WallTime(0) };
-                (node.token_owner, node.zone, node.virtual_nodes) =
-                    (before.token_owner, before.zone, before.virtual_nodes);
+                node.token_owner = before.token_owner;
+                node.zone = before.zone;
+                node.virtual_nodes = before.virtual_nodes;
                 node.state = match before.state {
                     NodeState::Cancelled if join_request.previous_number.is_some() => NodeState::Cancelled,
                     NodeState::Unassigned | NodeState::Joining | NodeState::Cancelled => {

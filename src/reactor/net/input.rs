@@ -72,7 +72,8 @@ impl Input {
     /// Whether a long argument has begun to arrive, whose rest should be read in place.
     #[inline]
     pub fn awaits_long(&self) -> bool {
-        let (end, arrived) = (self.used.saturating_add(self.needed), self.bytes.len());
+        let end = self.used.saturating_add(self.needed);
+        let arrived = self.bytes.len();
         end > arrived && (end - arrived >= LONG_ARGUMENT_BYTES_MIN || end == self.long_end)
     }
 
@@ -97,9 +98,11 @@ impl Input {
         if !self.awaits_long() {
             return;
         }
-        let (length, end) = (self.bytes.len(), self.used.saturating_add(self.needed));
+        let length = self.bytes.len();
+        let end = self.used.saturating_add(self.needed);
         if end != self.long_end {
-            (self.follows_long, self.long_end) = (self.long_end != 0, end);
+            self.follows_long = self.long_end != 0;
+            self.long_end = end;
         }
         if length + added <= self.bytes.capacity() {
             return;
@@ -146,12 +149,14 @@ mod tests {
 
     /// Reads arguments of these lengths as one request; returns the bytes that were moved, and the final capacity.
     fn moved_for(arguments: &[usize]) -> (usize, usize) {
-        let (mut input, mut moved) = (Input::default(), 0);
+        let mut input = Input::default();
+        let mut moved = 0;
         input.extend(&[0; 20]);
         for bytes in arguments {
             input.needed += bytes;
             while input.awaits_long() {
-                let (length, capacity) = (input.len(), input.bytes.capacity());
+                let length = input.len();
+                let capacity = input.bytes.capacity();
                 input.read_long(256 << 10, |buffer, room| buffer.resize(length + room.min(50_000), 0));
                 moved += if input.bytes.capacity() > capacity { length } else { 0 };
                 assert!(input.bytes.capacity() <= ROOM_FACTOR * length + ROOM_BYTES_LEAST);
@@ -175,7 +180,8 @@ mod tests {
         let mut input = Input::default();
         let text: Vec<u8> = (0..100_000_u32).map(|byte| byte as u8).collect();
         input.extend(&text);
-        let (mut at, mut moved) = (0, 0);
+        let mut at = 0;
+        let mut moved = 0;
         while at < text.len() {
             assert_eq!(input.bytes(), &text[at..]);
             let count = (text.len() - at).min(7);

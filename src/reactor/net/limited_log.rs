@@ -65,7 +65,8 @@ impl LimitedLog {
     pub fn admit(&mut self, now: Timestamp) -> Option<u64> {
         let second = now.0 / 1_000_000_000;
         if second != self.second {
-            (self.second, self.reported) = (second, 0);
+            self.second = second;
+            self.reported = 0;
         }
         if self.reported >= LOG_LINES_A_SECOND_MAX {
             self.left_out += 1;

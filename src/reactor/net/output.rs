@@ -142,7 +142,8 @@ impl Output {
         let mut rest = Self { bytes: self.bytes.split_off(mark.bytes), ..Self::default() };
         for shared in self.shared.split_off(mark.shared) {
             let bytes = shared.value.len();
-            (self.shared_bytes, rest.shared_bytes) = (self.shared_bytes - bytes, rest.shared_bytes + bytes);
+            self.shared_bytes = self.shared_bytes - bytes;
+            rest.shared_bytes = rest.shared_bytes + bytes;
             self.charged_bytes -= shared.charged_bytes;
             rest.charged_bytes += shared.charged_bytes;
             rest.shared.push_back(Shared { before: shared.before - mark.bytes, ..shared });
@@ -186,7 +187,8 @@ impl Output {
     /// Lets the bytes be written that wait for groups up to `saved`.
     pub fn release(&mut self, saved: u64) {
         while let Some((_, bytes)) = self.unsaved.pop_front_if(|(group, _)| *group <= saved) {
-            (self.free_bytes, self.unsaved_bytes) = (self.free_bytes + bytes, self.unsaved_bytes - bytes);
+            self.free_bytes = self.free_bytes + bytes;
+            self.unsaved_bytes = self.unsaved_bytes - bytes;
         }
     }
 
@@ -246,7 +248,8 @@ impl Output {
     /// Any other I/O error; the connection cannot be used any more.
     #[inline]
     pub fn write_to(&mut self, socket: &mut impl Write, bytes_max: usize) -> io::Result<usize> {
-        let (mut total, mut waiting_bytes) = (0, self.waiting_bytes());
+        let mut total = 0;
+        let mut waiting_bytes = self.waiting_bytes();
         while waiting_bytes > 0 && total < bytes_max {
             let (offered, result) = if self.shared.is_empty() {
                 let rest = &self.bytes[self.bytes_written..];
@@ -294,7 +297,8 @@ impl Output {
         else {
             return;
         };
-        let (before, segments) = (*before, [(); SEGMENTS_PER_WRITE].map(|()| unread.next_segment()));
+        let before = *before;
+        let segments = [(); SEGMENTS_PER_WRITE].map(|()| unread.next_segment());
         if unread.bytes() == 0 {
             self.charged_bytes -= *charged_bytes;
             self.shared.pop_front();
@@ -311,7 +315,9 @@ impl Output {
 
     fn write_slices<'s>(&'s self, socket: &mut impl Write, bytes_max: usize) -> (usize, io::Result<usize>) {
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-        let (mut count, mut offered, mut from) = (0, 0, self.bytes_written);
+        let mut count = 0;
+        let mut offered = 0;
+        let mut from = self.bytes_written;
         let mut skip = self.shared_written;
         let mut add = |slice: &'s [u8]| {
             let slice = &slice[..slice.len().min(bytes_max - offered)];
@@ -328,7 +334,8 @@ impl Output {
                 break;
             }
             add(&shared.value.bytes()[skip..]);
-            (from, skip) = (shared.before, 0);
+            from = shared.before;
+            skip = 0;
         }
         if reaches_tail {
             add(&self.bytes[from..]);
@@ -394,7 +401,8 @@ mod tests {
 
     #[test]
     fn each_pending_reply_leaves_with_its_own_group() {
-        let (mut output, mut sent) = (Output::default(), Vec::new());
+        let mut output = Output::default();
+        let mut sent = Vec::new();
         for (reply, group) in [("a", 1), ("bb", 1), ("", 2), ("ccc", 3), ("d", 4)] {
             output.bytes().extend_from_slice(reply.as_bytes());
             assert_eq!(output.hold(group), 0);
@@ -438,7 +446,8 @@ mod tests {
     }
 
     fn long_value(store: &Store, byte: u8) -> SharedCell {
-        let (key, hash) = ([byte], store.hash(&[byte]));
+        let key = [byte];
+        let hash = store.hash(&[byte]);
         let value = [byte; 2000];
         let mutation = Mutation::string(NewValue::Bytes(&value), None);
         store.update(hash, &key, &mut HybridClock::new(WriterId(0)), |_| (mutation, ())).unwrap();
@@ -449,7 +458,8 @@ mod tests {
     fn an_edited_value_leaves_as_it_was_while_writes_copy_only_their_segments() {
         let store = Store::new(&StoreConfig::default());
         let write = |value: NewValue<'_>| {
-            let (mutation, clock) = (Mutation::string(value, None), &mut HybridClock::new(WriterId(0)));
+            let mutation = Mutation::string(value, None);
+            let clock = &mut HybridClock::new(WriterId(0));
             store.update(store.hash(b"k"), b"k", clock, |_| (mutation, ())).unwrap().copied_bytes
         };
         let unread = || store.get(store.hash(b"k"), b"k", WallTime(0), |view| view.unwrap().unread_value());
@@ -458,7 +468,8 @@ mod tests {
         write(NewValue::Bytes(&value));
         write(NewValue::Unchanged);
         assert!(unread().is_none(), "a value that was written whole is shared whole");
-        let (mut output, mut expected) = (Output::default(), Vec::new());
+        let mut output = Output::default();
+        let mut expected = Vec::new();
         for before in ["", "between", ""] {
             write(NewValue::Appended(b"more"));
             value.extend_from_slice(b"more");

@@ -300,7 +300,8 @@ mod tests {
 
     /// Sends `data` in both directions at once, in slices of several lengths.
     fn exchange(ends: &mut [Stream; 2], data: &[u8]) -> io::Result<()> {
-        let (mut sent, mut received) = ([0; 2], [Vec::new(), Vec::new()]);
+        let mut sent = [0; 2];
+        let mut received = [Vec::new(), Vec::new()];
         while received.iter().any(|received| received.len() < data.len()) {
             for (end, stream) in ends.iter_mut().enumerate() {
                 let rest = &data[sent[end]..];
@@ -341,7 +342,8 @@ mod tests {
         let [mut client, mut server] = pair([identity(&[1]), identity(&[1])]);
         // The handshake, and then one record that is read in two parts.
         client.write_all(&[1; 10_000]).unwrap();
-        let (mut space, mut first) = ([0; 6000], Err(ErrorKind::WouldBlock.into()));
+        let mut space = [0; 6000];
+        let mut first = Err(ErrorKind::WouldBlock.into());
         for _ in 0..1000 {
             let _ = receive(&mut client, &mut Vec::new());
             first = first.or_else(|_| server.read(&mut space));
@@ -368,7 +370,8 @@ mod tests {
         ] {
             let mut ends = pair(identities);
             ends[0].write_all(&[7; 100]).unwrap();
-            let (mut received, mut errors) = ([Vec::new(), Vec::new()], Vec::new());
+            let mut received = [Vec::new(), Vec::new()];
+            let mut errors = Vec::new();
             for turn in 0..100 {
                 errors.extend(receive(&mut ends[turn % 2], &mut received[turn % 2]).err());
             }

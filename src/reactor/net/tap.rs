@@ -58,8 +58,10 @@ impl Tap {
     pub fn record_read(&mut self, read: &io::Result<Read>) {
         let since = self.unseen_since.take();
         let Ok(Read { bytes: count @ 1.., is_full }) = *read else { return };
-        let (at, bytes) = (self.clock.now(), self.read_bytes..self.read_bytes + count as u64);
-        (self.read_bytes, self.unseen_since) = (bytes.end, since.filter(|_| is_full));
+        let at = self.clock.now();
+        let bytes = self.read_bytes..self.read_bytes + count as u64;
+        self.read_bytes = bytes.end;
+        self.unseen_since = since.filter(|_| is_full);
         self.add(ConnectionStep::Read { bytes, at, unseen_ns: at.nanos_since(since.unwrap_or(at)) });
     }
 

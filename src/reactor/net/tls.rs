@@ -209,7 +209,8 @@ impl Tls {
             if read.bytes == 0 && unread.is_empty() {
                 return Ok(read);
             }
-            (self.buffers.unread, more) = (unread, read.is_full);
+            self.buffers.unread = unread;
+            more = read.is_full;
         }
         let bytes = self.buffers.take_unread(space);
         Ok(Read { bytes, is_full: more || !self.buffers.unread.is_empty() })
@@ -282,7 +283,8 @@ impl Buffers {
         space[..bytes].copy_from_slice(&rest[..bytes]);
         self.read += bytes;
         if self.read == self.unread.len() {
-            (self.unread, self.read) = (Vec::new(), 0);
+            self.unread = Vec::new();
+            self.read = 0;
         }
         bytes
     }
@@ -294,7 +296,8 @@ impl Buffers {
         received: &mut Vec<u8>,
         data: &[IoSlice<'_>],
     ) -> Result<(), rustls::Error> {
-        let (mut used, mut waiting) = (0, data);
+        let mut used = 0;
+        let mut waiting = data;
         let result = loop {
             let UnbufferedStatus { mut discard, state, .. } = session.process(&mut self.incoming[used..]);
             let goes_on = match state {

@@ -92,7 +92,8 @@ impl CommandBatch {
         let wanted = if spans_keys { *group_max } else { alike.take(*group_max).count() };
         // A program is judged by one revision of the user's rules, at one level, and is in the samples of monitors
         // as a whole.
-        let (judged, mut scripts) = ((&first.user, first.setting.level, first.setting.lot), 0);
+        let judged = (&first.user, first.setting.level, first.setting.lot);
+        let mut scripts = 0;
         let fits = |other: &&BatchedCommand| {
             let fits = (&other.program.user, other.program.setting.level, other.program.setting.lot)
                 == judged
@@ -159,10 +160,12 @@ impl CommandBatch {
             Ok(Outcome { reply, mut effects, mut refusals, mut flushes, .. }) => {
                 seeded_bug!(SharedProgramRepeated => return self.divide(running, &[]));
                 let mut messages = effects.extract_if(.., |(_, it)| !matches!(it, Effect::Command)).collect();
-                let (mut start, mut ends) = (0, effects.iter().map(|(at, _)| *at).chain([reply.len()]));
+                let mut start = 0;
+                let mut ends = effects.iter().map(|(at, _)| *at).chain([reply.len()]);
                 for _ in 0..running {
                     // The messages, refusals and flushes of all scripts go with the first reply.
-                    let (effects, refusals) = (std::mem::take(&mut messages), std::mem::take(&mut refusals));
+                    let effects = std::mem::take(&mut messages);
+                    let refusals = std::mem::take(&mut refusals);
                     let flushes = std::mem::take(&mut flushes);
                     let own = ends.next().and_then(|end| reply.get(std::mem::replace(&mut start, end)..end));
                     let outcome = own.map(|it| Outcome {
@@ -231,7 +234,8 @@ impl CommandBatches {
             }
         }
         operations.outbox.compared = compared;
-        let (mut programs, now) = (Vec::new(), WallTime(operations.outbox.turn.wall_ms));
+        let mut programs = Vec::new();
+        let now = WallTime(operations.outbox.turn.wall_ms);
         // A transaction saves round trips, but takes three times the work. On a busy worker it must save more.
         let runs_min =
             self.command_batch.len().clamp(COMMAND_BATCH_ACROSS_KEYS_LEAST, COMMAND_BATCH_ACROSS_KEYS_MIN);

@@ -53,8 +53,8 @@ impl CommandBatch {
         store.prefetch_cells(keys.map(|(_, hash)| hash));
         self.local_reads = LocalReads { missing: 0, confirmed: 0 };
         for place in 0..count {
-            let (command, before) =
-                (&self.commands[place], place.checked_sub(1).map(|it| &self.commands[it]));
+            let command = &self.commands[place];
+            let before = place.checked_sub(1).map(|it| &self.commands[it]);
             let (Some((key, hash)), durable) = (command.read_key(), command.program.setting.durable) else {
                 break;
             };
@@ -97,7 +97,8 @@ impl CommandBatch {
         store: &Store,
         is_late: impl Fn() -> bool,
     ) {
-        let (running, mut bytes) = (std::mem::take(&mut self.running), 0);
+        let running = std::mem::take(&mut self.running);
+        let mut bytes = 0;
         for place in 0..running {
             if place > 0 && (bytes > COMMAND_BATCH_REPLY_BYTES_MAX || is_late()) {
                 return;
@@ -108,7 +109,8 @@ impl CommandBatch {
                 return;
             };
             bytes += reply.len();
-            let (outbox, command) = (&mut operations.outbox, self.commands.pop_front().expect("it has run"));
+            let outbox = &mut operations.outbox;
+            let command = self.commands.pop_front().expect("it has run");
             outbox.replies.finish(command.reply_to, KeptReply::Resp(reply), &outbox.turn);
         }
     }
@@ -116,12 +118,14 @@ impl CommandBatch {
 
 /// The reply to a read, unless the local cell has changed or the read is large.
 fn evaluate(command: &mut BatchedCommand, operations: &mut Operations, store: &Store) -> Option<Vec<u8>> {
-    let (setting, wall) = (&mut command.program.setting, WallTime(operations.outbox.turn.wall_ms));
+    let setting = &mut command.program.setting;
+    let wall = WallTime(operations.outbox.turn.wall_ms);
     // It may have waited long, behind a write with a later time.
     setting.now = setting.now.max(wall);
     let (key, hash) = command.read_key()?;
     if operations.cache.is_on() && store.cache().shows_read_of_majority(hash, key) {
-        let (context, read) = (RequestContext::at(Level::Quorum), KeyOperation::Read(Read::Exists));
+        let context = RequestContext::at(Level::Quorum);
+        let read = KeyOperation::Read(Read::Exists);
         operations.begin_or_postpone(store, Waiting::Nobody, key, hash, context, &read);
     }
     let (evaluator, mut node) = operations.outbox.evaluation.parts();
@@ -131,7 +135,8 @@ fn evaluate(command: &mut BatchedCommand, operations: &mut Operations, store: &S
         if rank != command.rank || cell.is_some_and(|cell| !cell.content.kind().needs_no_round(wall)) {
             return None;
         }
-        let (mut source, mut outcome) = (OneKey::new(key, cell, None), Outcome::default());
+        let mut source = OneKey::new(key, cell, None);
+        let mut outcome = Outcome::default();
         let result = evaluator.evaluate(&command.program, &mut source, &mut node, &mut outcome);
         let has_only_read = source.lacks.is_none() && evaluator.writes.as_slice().is_empty();
         evaluator.writes.clear();

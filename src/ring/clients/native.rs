@@ -30,7 +30,8 @@ pub fn begin(
 ) -> Dispatch {
     let Ok(Split::Frame(frame)) = split_frame(input, limits) else { return Dispatch::Local };
     let Ok(envelope) = &decode_request(frame, limits) else { return dispatcher.begin_other() };
-    let (operation, dialect) = (operation_of(&envelope.request), Dialect::Native(envelope.id));
+    let operation = operation_of(&envelope.request);
+    let dialect = Dialect::Native(envelope.id);
     let context = dispatcher.client.session.context.with(envelope.level, envelope.durable);
     let given = Given { operation, dialect, hash, context, explicit: true };
     if let Err(error) = dispatcher.check(context) {

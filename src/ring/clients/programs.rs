@@ -168,7 +168,8 @@ impl Dispatcher<'_, '_> {
             return Dispatch::AFTER_ALL;
         }
         let transaction = self.client.session.transaction.get_or_insert_default();
-        let (program, has_own) = (transaction.take_program(), !transaction.own_commands.is_empty());
+        let program = transaction.take_program();
+        let has_own = !transaction.own_commands.is_empty();
         // Monitors see the commands only if they have run.
         let waits = has_own || self.client.session.monitoring.transaction.is_some();
         let started = self.start(program, given, form, self.client.silent || waits);
@@ -198,8 +199,10 @@ impl Dispatcher<'_, '_> {
         let mut reply_to = self.add_exclusive(given, first, program.commands.bytes(), silent);
         reply_to.level = Some(Level::Linearizable);
         let pending = self.client.pending_replies.get_or_insert_default();
-        (pending.is_command_batch, pending.expected) = (is_command_batch, pending.expected.saturating_sub(1));
-        let (shared, spec) = (&self.worker.shared, entry(CommandId(given.operation)));
+        pending.is_command_batch = is_command_batch;
+        pending.expected = pending.expected.saturating_sub(1);
+        let shared = &self.worker.shared;
+        let spec = entry(CommandId(given.operation));
         let runs_script =
             |command: Arguments<'_>| command.get(0).and_then(find).is_some_and(|id| entry(id).runs_script());
         let is_script = spec.runs_script() || is_block && program.commands.iter().any(runs_script);
@@ -210,7 +213,8 @@ impl Dispatcher<'_, '_> {
             let key = only_key(&program).map(|key| (shared.store.hash(&key), key));
             key.iter().for_each(|(hash, _)| shared.store.prefetch_slot(*hash));
             let reads = spec.flags.has(Flags::READONLY) && !is_script;
-            let (rank, group_max) = (None, BATCHED_COMMANDS_MAX);
+            let rank = None;
+            let group_max = BATCHED_COMMANDS_MAX;
             let command = BatchedCommand { program, reply_to, key, reads, is_script, rank, group_max };
             self.programs.command_batch.add(command);
         } else {
@@ -229,7 +233,8 @@ impl Dispatcher<'_, '_> {
 
 /// The stored key of a program, if that names exactly one.
 fn only_key(program: &Program) -> Option<Vec<u8>> {
-    let (mut first, mut is_only) = (None::<Vec<u8>>, true);
+    let mut first = None::<Vec<u8>>;
+    let mut is_only = true;
     program.for_each_declared(&mut Vec::new(), |key| {
         is_only &= first.get_or_insert_with(|| key.to_vec()) == key;
     });
@@ -271,7 +276,9 @@ impl Offered {
             if let Some(script) = new.filter(|script| self.admits(script.source().len(), now, &shared.store))
             {
                 let expiry = ExpiryChange::At(program.setting.now.after(EVALUATED_SCRIPT_LIFETIME));
-                let (value, condition, reply) = (script.source(), Condition::Absent, SetReply::Flag);
+                let value = script.source();
+                let condition = Condition::Absent;
+                let reply = SetReply::Flag;
                 let change = encode(&Update::Set { value, condition, equal_to: None, expiry, reply }, false);
                 propose(
                     operations,
@@ -297,7 +304,8 @@ fn propose(
     durable: bool,
     adds: bool,
 ) {
-    let (hash, context) = (store.hash(key), RequestContext { level: Level::Linearizable, durable });
+    let hash = store.hash(key);
+    let context = RequestContext { level: Level::Linearizable, durable };
     let change = KeyOperation::Change { change, reads: false, is_combinable: false };
     if adds {
         operations.begin_or_postpone(store, waiting, key, hash, context, &change);
@@ -334,9 +342,12 @@ impl Programs {
         shared: &Shared,
         act: impl FnOnce(&mut Transactions, &mut Surroundings<'_>),
     ) {
-        let (now, wall, store) = (operations.turn_at, operations.coordinator.latest(), &shared.store);
+        let now = operations.turn_at;
+        let wall = operations.coordinator.latest();
+        let store = &shared.store;
         let timeout = operations.coordinator.timeout_of_waiting();
-        let (flushed, local) = (operations.view.flushed, &OwnCells(store));
+        let flushed = operations.view.flushed;
+        let local = &OwnCells(store);
         // Without a writer it only resolves the attempts of others.
         let mut unused = Version::default();
         let last_number = self.last_number.as_mut().unwrap_or(&mut unused);
@@ -432,13 +443,15 @@ impl Programs {
 
     /// Does what the transactions have asked for.
     fn carry_out(&mut self, operations: &mut Operations, scans: &mut ClusterScans, shared: &Shared) {
-        let (store, begun) = (&shared.store, operations.turn_at);
+        let store = &shared.store;
+        let begun = operations.turn_at;
         self.transactions.trace(shared.traces.is_on().then(|| store.seed()));
         for output in self.transactions.take_outputs() {
             match output {
                 transaction::Output::Contended { tag, key, until } => {
                     let ReplyTo { client, begun: since, .. } = self.clients[tag.0];
-                    let (time, key) = (since..until.min(begun), String::from_utf8_lossy(&cut(&key)).into());
+                    let time = since..until.min(begun);
+                    let key = String::from_utf8_lossy(&cut(&key)).into();
                     self.contended.push((client, ConnectionStep::Contended { time, key }));
                 }
                 transaction::Output::Change { ticket, key, change, durable, adds } => {
@@ -447,8 +460,8 @@ impl Programs {
                 }
                 transaction::Output::Check { ticket, key, version, durable } => {
                     let client = operations.outbox.expect(Waiting::Step(ticket));
-                    let (hash, context) =
-                        (store.hash(&key), RequestContext { level: Level::Linearizable, durable });
+                    let hash = store.hash(&key);
+                    let context = RequestContext { level: Level::Linearizable, durable };
                     let ask = Ask { client, key: &key, hash, context, action: Action::Get };
                     operations.coordinator.check(begun, &ask, version, &mut operations.outbox);
                 }
@@ -457,14 +470,15 @@ impl Programs {
                 }
                 transaction::Output::MakeRoom { bytes } => operations.want_room(bytes),
                 transaction::Output::Repair { key } => {
-                    let (client, context) =
-                        (operations.outbox.expect(Waiting::Nobody), RequestContext::at(Level::All));
+                    let client = operations.outbox.expect(Waiting::Nobody);
+                    let context = RequestContext::at(Level::All);
                     let ask =
                         Ask { client, key: &key, hash: store.hash(&key), context, action: Action::Repair };
                     operations.coordinator.begin(begun, &ask, &mut operations.outbox);
                 }
                 transaction::Output::Scan { task, tag, scan } => {
-                    let (sequence, recipient) = (task as u64, Recipient::Listing);
+                    let sequence = task as u64;
+                    let recipient = Recipient::Listing;
                     let reply_to = ReplyTo { sequence, recipient, begun, ..self.clients[tag.0] };
                     self.listings += 1;
                     scans.begin(operations, shared, reply_to, *scan);

@@ -75,7 +75,8 @@ impl Dispatcher<'_, '_> {
     /// Starts a RESP command.
     pub fn begin(&mut self, id: CommandId, arguments: &Arguments<'_>, hash: KeyHash) -> Dispatch {
         let Session { context, resp, .. } = *self.client.session;
-        let (operation, dialect) = (id.0, Dialect::Resp(resp));
+        let operation = id.0;
+        let dialect = Dialect::Resp(resp);
         let spec = entry(id);
         let Subject::AtLevel = spec.subject else {
             let given = Given { operation, dialect, hash, context, explicit: false };
@@ -88,7 +89,8 @@ impl Dispatcher<'_, '_> {
         let Ok(leveled) = Leveled::of(arguments) else { return self.begin_other() };
         let Leveled { level, durable, id, spec, ref arguments } = leveled;
         let hash = self.worker.first_hash(self.client.session.database(), spec, arguments);
-        let (operation, context) = (id.0, context.with(Some(level), durable));
+        let operation = id.0;
+        let context = context.with(Some(level), durable);
         let given = Given { operation, dialect, hash, context, explicit: true };
         match self.check(context) {
             Ok(()) => self.begin_command(spec, arguments, given),
@@ -106,7 +108,8 @@ impl Dispatcher<'_, '_> {
     }
 
     fn begin_command(&mut self, spec: &Spec, arguments: &Arguments<'_>, given: Given) -> Dispatch {
-        let (space, mut words) = (self.client.session.database(), Words::default());
+        let space = self.client.session.database();
+        let mut words = Words::default();
         let parsed = match spec.subject {
             Subject::Program(_)
                 if let Err(error) = spec.check_protocol(self.worker.shared.programs.protocol.get()) =>
@@ -192,7 +195,9 @@ impl Dispatcher<'_, '_> {
     /// Starts an operation on one key, unless it must wait.
     #[inline]
     fn begin_key(&mut self, combine: Combine, part: Part<'_>) -> Dispatch {
-        let (owner, key, hash) = (self.owner(), part.key, part.hash);
+        let owner = self.owner();
+        let key = part.key;
+        let hash = part.hash;
         let Self { worker, operations, client, .. } = self;
         let pending_replies = client.pending_replies.get_or_insert_default();
         if pending_replies.concerns(hash) {
@@ -231,7 +236,8 @@ impl Dispatcher<'_, '_> {
     fn read_here(&mut self, given: Given, key: &[u8], read: Read) -> bool {
         let Self { worker, client, .. } = self;
         let Given { operation, dialect, hash, .. } = given;
-        let (mark, unlocked) = (client.out.mark(), worker.shared.store.replica().unlocked(hash, key));
+        let mark = client.out.mark();
+        let unlocked = worker.shared.store.replica().unlocked(hash, key);
         let Some(unlocked) = unlocked else { return false };
         let was_read = read_one(worker, operation, hash, key, read, dialect, client.out).is_ok();
         if !was_read || !worker.shared.store.replica().is_still(unlocked) {
@@ -248,7 +254,8 @@ impl Dispatcher<'_, '_> {
             .coordinator
             .draw_repair_for_next_read(|random| store.cache().shows_read(hash, key, random))
         {
-            let (context, read) = (given.context, KeyOperation::Read(read));
+            let context = given.context;
+            let read = KeyOperation::Read(read);
             self.operations.begin(Waiting::Nobody, key, hash, context, &read);
         }
         true

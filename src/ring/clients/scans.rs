@@ -217,11 +217,14 @@ impl ClusterScans {
         let Some(task) = self.tasks.get_mut(slot) else { return };
         let again = task.next.is_none() && task.page_in_progress.cursor() == cursor;
         task.since = if again { task.since } else { now };
-        (task.page_in_progress, task.round, task.asked, task.next) =
-            (PageInProgress::begin(&operations.view, cursor), round, now, None);
+        task.page_in_progress = PageInProgress::begin(&operations.view, cursor);
+        task.round = round;
+        task.asked = now;
+        task.next = None;
         let space = task.space;
         let operation = OperationId::Keys { slot: slot as u32, round };
-        let (epoch, count) = (operations.view.epoch, task.purpose.page_keys().max(task.cells_min) as u32);
+        let epoch = operations.view.epoch;
+        let count = task.purpose.page_keys().max(task.cells_min) as u32;
         let asks = List { operation, epoch, space, cursor, count };
         let own = operations.view.own;
         for &node in task.page_in_progress.expected().iter().filter(|node| **node != own) {

@@ -90,7 +90,8 @@ impl Placement for RingPlacement<'_> {
     }
 
     fn replicas(&self, hash: KeyHash) -> Vec<NodeNumber> {
-        let (view, owners) = (self.0.view(), self.0.view().ring.preference_list(hash.token()));
+        let view = self.0.view();
+        let owners = self.0.view().ring.preference_list(hash.token());
         owners.iter().copied().filter(|node| view.is_reachable(*node) && view.in_quorum(*node)).collect()
     }
 

@@ -251,7 +251,8 @@ impl Cache {
         }
         let is_eviction =
             |(operation, _): &mut (OwnOperation, _)| matches!(operation, OwnOperation::Eviction { .. });
-        let (writers, mut evicted_bytes) = (workers * replicas, 0);
+        let writers = workers * replicas;
+        let mut evicted_bytes = 0;
         for (operation, removed) in outbox.ended.extract_if(.., is_eviction) {
             let OwnOperation::Eviction { hash } = operation else { continue };
             let bytes = self.evictions.remove(&hash.0).unwrap_or(0);
@@ -279,7 +280,8 @@ impl Cache {
             self.wanted.0 + self.postponed.front().map_or(0, |first| self.room_for(first.bytes()));
         self.pressure = (evicts && outbox.turn.now >= self.exhausted_until)
             .then(|| store.cache().pressure(wanted_bytes, nodes <= replicas));
-        (self.writers, self.sampled_shards) = (writers, 0);
+        self.writers = writers;
+        self.sampled_shards = 0;
         if let Some(Pressure { waits_above_bytes: [wanted, most], .. }) = self.pressure {
             let followed = evicted_bytes * workers / 4 * 3;
             self.ceiling_bytes = self.ceiling_bytes.saturating_sub(followed).max(wanted).min(most);
@@ -304,7 +306,8 @@ impl Cache {
                     return Some(self.evict(now, victim, store.listeners().announcements().are_on()));
                 }
                 None if self.evictions.is_empty() => {
-                    (self.pressure, self.exhausted_until) = (None, now.after(PAUSE));
+                    self.pressure = None;
+                    self.exhausted_until = now.after(PAUSE);
                 }
                 // The last keys are being evicted, and writes wait for that.
                 None => self.sampled_shards = SHARDS_PER_TURN_MAX,

@@ -58,7 +58,8 @@ impl Evaluation {
 
     /// Adopts a view of the cluster, and its operation timeout.
     pub(crate) fn adopt(&mut self, view: &RoutingView, timeout: Duration) {
-        (self.epochs, self.time_max) = ((view.epoch, view.flushed), timeout * TIME_MAX_TENTHS / 10);
+        self.epochs = (view.epoch, view.flushed);
+        self.time_max = timeout * TIME_MAX_TENTHS / 10;
     }
 
     /// The store of the node.
@@ -96,8 +97,9 @@ impl Evaluation {
 
     /// Has a helper evaluate the first change of a round. `value` has the bytes of its cell.
     pub(crate) fn offload_change(&mut self, operation: OperationId, input: &ChangeInput<'_>, value: Bytes) {
-        let (key, change, cell) =
-            (input.key.to_vec(), input.change.to_vec(), input.current.map(|it| it.summary()));
+        let key = input.key.to_vec();
+        let change = input.change.to_vec();
+        let cell = input.current.map(|it| it.summary());
         let ChangeInput { version, wall, known, .. } = *input;
         self.offload(move |evaluator, node, _| {
             let current = cell.map(|cell| cell.with(&value));
@@ -138,7 +140,8 @@ impl LocalCells for OwnCells<'_> {
             let (cell, Current { version, expires_at, value, value_type }) = (cell?, cell?.current());
             let lock = Lock::of(value, expires_at);
             let (value, expires_at) = lock.map_or(Some((value, expires_at)), |lock| lock.under)?;
-            let (bytes, locked_by) = (cell.share_whole().slice(..value.len()), lock.map(|lock| lock.attempt));
+            let bytes = cell.share_whole().slice(..value.len());
+            let locked_by = lock.map(|lock| lock.attempt);
             Some(LocalValue { version, locked_by, bytes, expires_at, value_type })
         })
     }

@@ -34,7 +34,8 @@ impl LocalReplica<'_> {
         if !operations.outbox.messages.asks_here() {
             return proposals;
         }
-        let (before, begun) = (operations.outbox.replies.finished.len(), time.now());
+        let before = operations.outbox.replies.finished.len();
+        let begun = time.now();
         while self.answer_inquiries(operations, budget)
             && self.answer_long(operations, &mut proposals, budget)
         {}
@@ -93,7 +94,8 @@ impl LocalReplica<'_> {
         proposals: &mut Vec<OwnedProposal>,
         budget: &mut Budget,
     ) -> bool {
-        let (own, limits) = (self.cluster.own.node, operations.limits);
+        let own = self.cluster.own.node;
+        let limits = operations.limits;
         let staged = &mut operations.outbox.messages.staged[usize::from(own.0)];
         if staged.long.is_empty() {
             return false;
@@ -140,7 +142,8 @@ impl LocalReplica<'_> {
             outbox.turn.forget_shareable();
         }
         outbox.served.extend(coordinator.client_of(request.operation));
-        let (mut long, mut reported) = (Bytes::new(), None);
+        let mut long = Bytes::new();
+        let mut reported = None;
         // The value is copied, because the shard is locked and nothing may be sent meanwhile.
         let keep = |answer: &ReplicaResponse<'_>, found: Shareable<'_>| {
             short.clear();
@@ -167,7 +170,8 @@ impl LocalReplica<'_> {
         if let Some(group) = awaited {
             let value = if long.is_empty() { Bytes::copy_from_slice(short) } else { long };
             let answer = ReplicaResponse { operation: request.operation, result };
-            let (client, since) = (coordinator.client_of(request.operation), outbox.turn.now);
+            let client = coordinator.client_of(request.operation);
+            let since = outbox.turn.now;
             if let Some(client) = client {
                 outbox.for_each_part(client, |reply_to| reply_to.begin_disk_wait(since));
             }

@@ -107,7 +107,8 @@ impl Messages {
         may_wait: bool,
         turn: &Turn,
     ) {
-        let (node, value) = (usize::from(to.0), request.task.value());
+        let node = usize::from(to.0);
+        let value = request.task.value();
         if !self.has_room(to, value.len()) {
             return self.unsendable.push((to, request.operation));
         }
@@ -122,21 +123,24 @@ impl Messages {
             let out = if may_wait { staged.patient(turn.now) } else { staged.urgent() };
             return encode_replica_request(request, out);
         }
-        let (value, mut frame) = (turn.share(value), Vec::new());
+        let value = turn.share(value);
+        let mut frame = Vec::new();
         let short = ReplicaRequest { task: request.task.with_value(&[]), ..*request };
         encode_replica_request(&short, &mut frame);
         self.stage_long(to, Long { operation: request.operation, frame, value });
     }
 
     pub(super) fn stage_proposal(&mut self, to: NodeNumber, proposal: &Proposal<'_>, turn: &Turn) {
-        let (node, value) = (usize::from(to.0), proposal.proposed.value());
+        let node = usize::from(to.0);
+        let value = proposal.proposed.value();
         if !self.has_room(to, value.len()) {
             return self.unsendable.push((to, proposal.operation));
         }
         if value.len() < LONG_VALUE_BYTES_MIN {
             return encode_proposal(proposal, self.staged[node].urgent());
         }
-        let (value, mut frame) = (turn.share(value), Vec::new());
+        let value = turn.share(value);
+        let mut frame = Vec::new();
         encode_proposal(&Proposal { proposed: proposal.proposed.with_value(&[]), ..*proposal }, &mut frame);
         self.stage_long(to, Long { operation: proposal.operation, frame, value });
     }
@@ -162,7 +166,8 @@ impl Messages {
     pub(crate) fn forget_node(&mut self, node: NodeNumber) {
         let number = usize::from(node.0);
         self.staged[number].clear();
-        (self.waiting_bytes[number], self.coming[number]) = (0, None);
+        self.waiting_bytes[number] = 0;
+        self.coming[number] = None;
         self.unsent.retain(|(to, _)| *to != node);
     }
 }
@@ -177,8 +182,10 @@ mod tests {
 
     #[test]
     fn one_value_beyond_the_bound_may_wait_beside_short_messages() {
-        let (to, value) = (NodeNumber(1), Bytes::from(vec![0; OUTPUT_BYTES_MAX + (1 << 20)]));
-        let (mut messages, mut turn) = (Messages::new(NodeNumber(0), 1), Turn::default());
+        let to = NodeNumber(1);
+        let value = Bytes::from(vec![0; OUTPUT_BYTES_MAX + (1 << 20)]);
+        let mut messages = Messages::new(NodeNumber(0), 1);
+        let mut turn = Turn::default();
         messages.make_room(2);
         turn.announce_shareable(&value);
         let operation = |slot: u32| OperationId::Proposal { slot, round: 1 };
@@ -193,8 +200,10 @@ mod tests {
     #[test]
     fn a_link_takes_so_many_long_messages_and_knows_which_it_has_not_sent() {
         const BYTES: usize = 1 << 20;
-        let (to, value) = (NodeNumber(1), Bytes::from(vec![b'v'; BYTES]));
-        let (mut messages, mut turn) = (Messages::new(NodeNumber(0), 1), Turn::default());
+        let to = NodeNumber(1);
+        let value = Bytes::from(vec![b'v'; BYTES]);
+        let mut messages = Messages::new(NodeNumber(0), 1);
+        let mut turn = Turn::default();
         messages.make_room(2);
         turn.announce_shareable(&value);
         let operation = |slot: u32| OperationId::Operation { slot, round: 1 };

@@ -111,7 +111,8 @@ impl Operations {
         let timeout = Duration::from_millis(self.coordinator.timeout_ms().into());
         self.outbox.evaluation.adopt(&self.view, timeout);
         // The first view of a new node has no epoch before it.
-        let (before, store) = (self.coordinator.view(), self.outbox.evaluation.store());
+        let before = self.coordinator.view();
+        let store = self.outbox.evaluation.store();
         let has_past = before.ring.replicas() > 0 || store.is_some_and(|store| !store.is_empty());
         if before.epoch != self.view.epoch && has_past {
             self.coordinator.expect_handover(self.turn_at);
@@ -266,7 +267,8 @@ impl Operations {
     /// `role` is that of the local replica.
     #[inline]
     pub(crate) fn make_room(&mut self, store: &Store, role: ReplicaRole, grace: Duration) {
-        let (workers, ring) = (self.coordinator.share().workers as usize, &self.view.ring);
+        let workers = self.coordinator.share().workers as usize;
+        let ring = &self.view.ring;
         let size = ClusterSize { workers, replicas: ring.replicas(), nodes: ring.owners() };
         let under_way = self.coordinator.under_way() + self.forwarding.under_way();
         self.cache.observe(store, role, size, grace, under_way, &mut self.outbox);
@@ -275,7 +277,9 @@ impl Operations {
             if let Some(value) = next.shared().filter(|value| is_long(value)) {
                 self.outbox.turn.announce_shareable(value);
             }
-            let (waiting, hash, context) = (next.waiting.begun_at(self.turn_at), next.hash, next.context);
+            let waiting = next.waiting.begun_at(self.turn_at);
+            let hash = next.hash;
+            let context = next.context;
             let (key, key_operation) = next.operation();
             self.begin(waiting, key, hash, context, &key_operation);
         }
@@ -300,7 +304,9 @@ impl Operations {
             KeyOperation::Change { change, .. } if self.proposes(hash, key_operation) => {
                 let operation = OperationId::Operation { slot: 0, round: 0 };
                 let remaining_ms = self.coordinator.timeout_ms();
-                let (epoch, proposed, durable) = (self.view.epoch, Proposed::Change(change), context.durable);
+                let epoch = self.view.epoch;
+                let proposed = Proposed::Change(change);
+                let durable = context.durable;
                 let proposal =
                     Proposal { operation, epoch, remaining_ms, key, report: None, proposed, durable };
                 return self.propose_here(waiting, hash, &proposal);
@@ -346,7 +352,8 @@ impl Operations {
         } else if pending_replies.may_repeat() && part.is_combinable() {
             return self.combined.add(reply_to, part);
         }
-        let (waiting, Part { key, hash, context, key_operation, .. }) = (Waiting::Client(reply_to), part);
+        let waiting = Waiting::Client(reply_to);
+        let Part { key, hash, context, key_operation, .. } = part;
         self.begin_or_postpone(&shared.store, waiting, key, hash, context, &key_operation);
     }
 
@@ -608,7 +615,8 @@ mod tests {
 
     #[test]
     fn who_asks_for_much_leaves_room_for_who_asks_for_little() {
-        let (max, own_max) = (1000, 500);
+        let max = 1000;
+        let own_max = 500;
         for hogs in 1..100_usize {
             let mut own = vec![0_usize; hogs];
             loop {
@@ -624,7 +632,8 @@ mod tests {
             let free = max - own.iter().sum::<usize>();
             assert!(free >= max / (hogs + 2), "{free} are free beside {hogs}");
             assert!(share(0, free, own_max) >= free.min(own_max), "a newcomer has room");
-            let (least, most) = (own.iter().min().unwrap(), own.iter().max().unwrap());
+            let least = own.iter().min().unwrap();
+            let most = own.iter().max().unwrap();
             assert!(most - least <= 1, "{least} to {most}: all that want much have the same");
         }
     }

@@ -165,7 +165,8 @@ impl Outbox {
         if let Destination::Worker { .. } = requester.destination {
             acceptance.round = with_worker(acceptance.round, self.evaluation.worker);
         }
-        let (operation, mut frame) = (requester.operation, Vec::with_capacity(FRAME_BYTES));
+        let operation = requester.operation;
+        let mut frame = Vec::with_capacity(FRAME_BYTES);
         encode_last_acceptance(operation, &acceptance, &mut frame);
         self.answers.push((requester.destination, Long { operation, frame, value: Bytes::new() }));
     }
@@ -431,7 +432,8 @@ fn has_removed(reply: &[u8]) -> bool {
 
 /// Encodes an answer to `requester`.
 fn answer_to(requester: &ProposalRequester, result: ReplicaResult<'_>, turn: &Turn) -> Long {
-    let (operation, mut frame) = (requester.operation, Vec::with_capacity(FRAME_BYTES));
+    let operation = requester.operation;
+    let mut frame = Vec::with_capacity(FRAME_BYTES);
     let (result, value) = match result.value() {
         long if long.len() >= LONG_VALUE_BYTES_MIN => (result.with_value(&[]), turn.share(long)),
         _ => (result, Bytes::new()),

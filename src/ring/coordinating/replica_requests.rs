@@ -67,7 +67,8 @@ impl ReplicaRequests {
         earlier.bytes.drain(..gone);
         earlier.list.drain(..served);
         for Kept { key, end, .. } in &mut earlier.list {
-            (*key, *end) = (key.start - gone..key.end - gone, *end - gone);
+            *key = key.start - gone..key.end - gone;
+            *end = *end - gone;
         }
         (0..self.len()).filter_map(|place| self.get(place)).for_each(|request| earlier.push(&request));
         *self = earlier;
@@ -94,7 +95,8 @@ mod tests {
             request(1, b"", ReplicaTask::Read),
             request(2, b"ccc", write(b"")),
         ];
-        let (mut replica_requests, mut later) = (ReplicaRequests::default(), ReplicaRequests::default());
+        let mut replica_requests = ReplicaRequests::default();
+        let mut later = ReplicaRequests::default();
         asked.iter().for_each(|request| replica_requests.push(request));
         let all = |replica_requests: &ReplicaRequests| {
             let slot = |request: ReplicaRequest<'_>| match request.operation {

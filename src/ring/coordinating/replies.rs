@@ -139,7 +139,8 @@ impl Replies {
         turn: &Turn,
     ) {
         reply_to.awaited = reply_to.awaited.or(turn.heard);
-        let (reply, decided) = (Some(reply), turn.now);
+        let reply = Some(reply);
+        let decided = turn.now;
         self.finished.push(Finished { reply_to, reply, short, found, decided, answers: None });
     }
 }

@@ -63,7 +63,8 @@ impl Follower {
 impl RingWorker {
     /// Queues the reports of these changes; returns whether any link follows changes.
     pub fn report_changes(&mut self, changes: &Changes) -> bool {
-        let (links, mut frames) = (&mut self.inbound_links, Vec::new());
+        let links = &mut self.inbound_links;
+        let mut frames = Vec::new();
         self.relay.followers.0.retain(|&Carrier { slot, serial, .. }, follower| {
             let Some(unsent_bytes) = links.unsent_bytes(slot, serial) else { return false };
             if !changes.is_empty() || follower.is_full {
@@ -93,16 +94,19 @@ mod tests {
 
     #[test]
     fn a_full_link_is_told_that_everything_has_changed_and_again_when_it_has_room() {
-        let (mut follower, mut changes) = (Follower::default(), Changes::default());
+        let mut follower = Follower::default();
+        let mut changes = Changes::default();
         follower.prefixes.set(&Bytes::from("a"), 0, true);
         [b"ab", b"ba"]
             .into_iter()
             .for_each(|name| changes.push(KeyChange { name, version: None, author: None }));
-        let (key, full) = (Relayed::Changed { name: b"ab", version: None }, CHANGES_BYTES_MAX + 1);
+        let key = Relayed::Changed { name: b"ab", version: None };
+        let full = CHANGES_BYTES_MAX + 1;
         let all = Some(Relayed::AllChanged);
         for (unsent_bytes, expected) in [(0, Some(key)), (full, all), (full, None), (0, all), (0, Some(key))]
         {
-            let (mut frames, mut wanted) = (Vec::new(), Vec::new());
+            let mut frames = Vec::new();
+            let mut wanted = Vec::new();
             follower.report(&changes, unsent_bytes, &mut frames);
             expected.iter().for_each(|relayed| encode_relayed(relayed, &mut wanted));
             assert_eq!(frames, wanted);

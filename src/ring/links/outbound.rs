@@ -84,10 +84,12 @@ impl Listeners<'_> {
     /// the time of a round trip.
     #[inline]
     fn prefetch_reads(&self, messages: &[Option<ReceivedMessage<'_>>]) {
-        let (mut hashes, mut count) = ([KeyHash(0); TOGETHER_MAX], 0);
+        let mut hashes = [KeyHash(0); TOGETHER_MAX];
+        let mut count = 0;
         let operations = messages.iter().flatten().filter_map(|it| summarized_operation(it.frame));
         for hash in operations.filter_map(|it| self.operations.coordinator.reads_at_answer(it)) {
-            (hashes[count], count) = (hash, count + 1);
+            hashes[count] = hash;
+            count = count + 1;
         }
         hashes[..count].iter().for_each(|hash| self.store.prefetch_slot(*hash));
         self.store.prefetch_cells(hashes[..count].iter().copied());
@@ -219,7 +221,8 @@ impl Links {
         changes: &mut LinkEvents,
     ) {
         for (number, link) in self.0.iter_mut().enumerate() {
-            let (node, cluster) = (NodeNumber(number as u16), listeners.cluster);
+            let node = NodeNumber(number as u16);
+            let cluster = listeners.cluster;
             let Some(link) = link else { continue };
             let expects = |theirs: &Handshake, principal: &Principal| match theirs.node == node {
                 true => cluster.accept(theirs, principal),
@@ -271,7 +274,8 @@ impl Links {
         operations: &mut Operations,
         changes: &mut LinkEvents,
     ) {
-        let (outbox, nothing) = (&mut operations.outbox, &mut Staged::default());
+        let outbox = &mut operations.outbox;
+        let nothing = &mut Staged::default();
         for (number, link) in self.0.iter_mut().enumerate() {
             let (node, Some(link)) = (NodeNumber(number as u16), link) else { continue };
             let staged = &mut outbox.messages.staged[number];
@@ -333,7 +337,8 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let connected = || TcpStream::from_std(std::net::TcpStream::connect(address).unwrap());
         let mut links = Links((0..2).map(|_| Some(Link::over(connected()))).collect());
-        let (before, value) = (links.allocated_bytes(), Bytes::from(vec![0; BYTES]));
+        let before = links.allocated_bytes();
+        let value = Bytes::from(vec![0; BYTES]);
         let operation = OperationId::Operation { slot: 1, round: 1 };
         for link in links.iter_mut() {
             let long = Long { operation, frame: vec![0; 20], value: value.clone() };

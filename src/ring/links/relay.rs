@@ -63,7 +63,8 @@ impl RingWorker {
             }
             if is_up {
                 self.relay.begun += 1;
-                let (process, worker_index) = (self.cluster.own.process_id.0.get(), self.index as u16);
+                let process = self.cluster.own.process_id.0.get();
+                let worker_index = self.index as u16;
                 let mut stream =
                     StreamSender::new(StreamId { process, worker: worker_index, number: self.relay.begun });
                 introduce(&mut stream);
@@ -95,7 +96,8 @@ impl RingWorker {
 
     /// Sends what the streams may send, and answers those of other nodes; returns whether one of these is paused.
     pub fn send_relayed(&mut self, worker: &mut WorkerContext) -> bool {
-        let (mut changes, mut staged) = (Vec::new(), Staged::default());
+        let mut changes = Vec::new();
+        let mut staged = Staged::default();
         for (&node, stream) in &mut worker.publishing.streams {
             let Some(link) = self.links.get_mut(node).filter(|link| link.is_up()) else { continue };
             stream.write(staged.urgent());
@@ -131,7 +133,8 @@ fn receive(
     limits: &FrameLimits,
 ) -> Option<()> {
     // The window bounds this work.
-    let (channels, budget) = (&worker.shared.channels, &mut Budget::unlimited());
+    let channels = &worker.shared.channels;
+    let budget = &mut Budget::unlimited();
     let mut notices = Vec::new();
     while let Some((PeerMessage::Relayed(relayed), frame_bytes)) = next_message(frames, limits) {
         frames = &frames[frame_bytes..];

@@ -79,7 +79,8 @@ impl Part<'_> {
             KeyOperation::Write(Action::Remove) => Update::REMOVE,
             _ => return,
         };
-        let (change, is_combinable) = (encode(&update, self.returns_version()), self.is_combinable());
+        let change = encode(&update, self.returns_version());
+        let is_combinable = self.is_combinable();
         self.key_operation = KeyOperation::Change { change, reads: false, is_combinable };
     }
 
@@ -98,7 +99,8 @@ impl CombinedWrites {
 
     /// Adds a combinable write, to those of the same key and connection if there are any.
     pub(crate) fn add(&mut self, reply_to: ReplyTo, part: Part<'_>) {
-        let (place, context) = (self.place_of(reply_to.client.session, &part), part.own_context());
+        let place = self.place_of(reply_to.client.session, &part);
+        let context = part.own_context();
         let write = match part.key_operation {
             KeyOperation::Change { change, .. } => Write::Change(change),
             KeyOperation::Write(Action::Put { value, expires_at }) => {
@@ -133,7 +135,8 @@ impl CombinedWrites {
             let mut change = as_update(&[], None).repeat(clients.1.len());
             change.extend(as_update(&self.bytes[value.clone()], *expires_at));
             seeded_bug!(CombinedWriteDropped => change = as_update(&[], None).repeat(clients.1.len() + 1));
-            (*write, context.level) = (Write::Change(change), Level::Linearizable);
+            *write = Write::Change(change);
+            context.level = Level::Linearizable;
         }
     }
 

@@ -146,7 +146,8 @@ impl BatchParts {
         let rest = RequestBatch { count: self.all - self.number, frames: &frames[self.at..] };
         let mut requests = rest.requests(self.limits);
         loop {
-            let (number, envelope) = (self.number, requests.next()?);
+            let number = self.number;
+            let envelope = requests.next()?;
             self.number += 1;
             self.at = frames.len() - requests.rest().frames.len();
             if self.known.remove(&number) {
@@ -154,7 +155,8 @@ impl BatchParts {
             }
             let envelope = envelope.ok()?;
             let context = self.context.with(envelope.level, false);
-            let (operation, dialect) = (operation_of(&envelope.request), Dialect::Native(envelope.id));
+            let operation = operation_of(&envelope.request);
+            let dialect = Dialect::Native(envelope.id);
             let hash = store.hash(envelope.request.key()?);
             let given = Given { operation, dialect, hash, context, explicit: true };
             return Part::of(&Command::of(&envelope.request, self.received)?, &given, number);

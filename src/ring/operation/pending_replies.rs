@@ -181,10 +181,12 @@ impl PendingReplies {
     pub fn add_reply(&mut self, reply: Vec<u8>) {
         let is_command_batch = self.is_command_batch;
         self.add(&[], Combine::One, 0, false);
-        let (last, reply) = (self.awaited.back_mut().expect("it was added"), KeptReply::Resp(reply));
+        let last = self.awaited.back_mut().expect("it was added");
+        let reply = KeptReply::Resp(reply);
         last.reply_bytes = size_of::<PendingReply>() + reply.allocated_bytes();
         last.parts.push(Some((Dialect::Resp(RespVersion::Two), reply)));
-        (self.is_command_batch, self.reply_bytes) = (is_command_batch, self.reply_bytes + last.reply_bytes);
+        self.is_command_batch = is_command_batch;
+        self.reply_bytes = self.reply_bytes + last.reply_bytes;
     }
 
     /// The sequence number of the next request.
@@ -287,7 +289,8 @@ impl PendingReplies {
             let before = awaited.reply_bytes;
             awaited.merge(part as usize, reply);
             if awaited.combine == Combine::Each(PerKey::Get) && awaited.reply_bytes > reply_bytes_max {
-                (awaited.parts, awaited.reply_bytes) = (Vec::new(), 0);
+                awaited.parts = Vec::new();
+                awaited.reply_bytes = 0;
                 awaited.error = Some(CommandError::AnswerTooLarge(reply_bytes_max));
                 // Parts that were not started need not be read.
                 awaited.missing -= self.kept.take().map_or(0, |kept| kept.len() as u32);
@@ -375,7 +378,8 @@ impl PendingReply {
 
     fn write(mut self, out: &mut Output) {
         let error = self.take_error();
-        let (count, parts) = (self.parts.len(), self.parts.into_iter().flatten());
+        let count = self.parts.len();
+        let parts = self.parts.into_iter().flatten();
         match (self.combine, error) {
             (_, Some(error)) => reply::error(out.bytes(), error.text("")),
             (Combine::Batch { id, bytes_max }, _) => write_batch(id, bytes_max, parts.collect(), out),
@@ -397,9 +401,12 @@ fn write_batch(id: RequestId, bytes_max: u32, parts: Vec<(Dialect, KeptReply)>, 
     let mut writer = BatchWriter::begin(id, u32::try_from(parts.len()).unwrap_or(u32::MAX), out.bytes());
     let reserved = parts.len() * OUTCOME_BYTES_MAX;
     for (dialect, reply) in parts {
-        let (mark, before, long) = (out.mark(), out.waiting_bytes(), out.shared_bytes());
+        let mark = out.mark();
+        let before = out.waiting_bytes();
+        let long = out.shared_bytes();
         reply.write(dialect, &[], out);
-        let (part_bytes, long_bytes) = (out.waiting_bytes() - before, out.shared_bytes() - long);
+        let part_bytes = out.waiting_bytes() - before;
+        let long_bytes = out.shared_bytes() - long;
         let fits = writer.frame_bytes(out.bytes()) + long_bytes + reserved <= bytes_max as usize;
         if fits || part_bytes <= OUTCOME_BYTES_MAX {
             writer.add_elsewhere(long_bytes);
@@ -464,7 +471,8 @@ mod tests {
 
     #[test]
     fn what_a_request_is_about_is_known_until_it_is_answered() {
-        let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
+        let mut pending_replies = PendingReplies::default();
+        let mut out = Output::default();
         let long = "k".repeat(300);
         let sequences = ["one", long.as_str(), "", "four"].map(|about| {
             let sequence = pending_replies.add(&[], Combine::One, 1, false);
@@ -488,7 +496,8 @@ mod tests {
     #[test]
     fn parts_become_one_reply() {
         let whole = |each, parts: &[Reply<'static>]| {
-            let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
+            let mut pending_replies = PendingReplies::default();
+            let mut out = Output::default();
             let sequence = pending_replies.add(&[], Combine::Each(each), parts.len() as u32, false);
             for (part, reply) in (0..).zip(parts.to_vec()) {
                 pending_replies.accept(sequence, part, plain(reply), MAX, &mut out);
@@ -503,7 +512,8 @@ mod tests {
 
     #[test]
     fn long_values_are_not_copied_into_an_array() {
-        let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
+        let mut pending_replies = PendingReplies::default();
+        let mut out = Output::default();
         let sequence = pending_replies.add(&[], Combine::Each(PerKey::Get), 3, false);
         let long = Bytes::from(vec![b'x'; 1 << 20]);
         for part in [2, 0] {
@@ -520,8 +530,10 @@ mod tests {
 
     #[test]
     fn a_batch_holds_no_more_long_values_than_its_answer_has_room_for() {
-        let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
-        let (long, count) = (Bytes::from(vec![b'x'; 1 << 20]), 20);
+        let mut pending_replies = PendingReplies::default();
+        let mut out = Output::default();
+        let long = Bytes::from(vec![b'x'; 1 << 20]);
+        let count = 20;
         let combine = Combine::Batch { id: RequestId(7), bytes_max: 4 << 20 };
         let sequence = pending_replies.add(&[], combine, count, false);
         let dialect = Dialect::Native(RequestId(1));
@@ -538,7 +550,8 @@ mod tests {
         const UNKNOWN: OperationResult = Err(ErrorKind::Unknown);
         const DONE: OperationResult = Ok(());
         let whole = |combine, parts: &[Result<Reply<'static>, Failure>]| {
-            let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
+            let mut pending_replies = PendingReplies::default();
+            let mut out = Output::default();
             let sequence = pending_replies.add(&[], combine, parts.len() as u32, false);
             let mut result = None;
             for (part, reported) in (0..).zip(parts.to_vec()) {
@@ -549,17 +562,21 @@ mod tests {
             }
             (String::from_utf8(out.bytes().clone()).unwrap(), result.unwrap())
         };
-        let (ok, removed) = (|| Ok(Reply::Done), || Ok(Reply::Removed(true)));
-        let (refused, unknown) =
-            (Failure::Refused(Cause::TooManyOperations), Failure::Unknown(Doubt::Untold));
-        let (overloaded, timeout) = (|| Err(refused), || Err(unknown));
-        let (refused, unknown) = (format!("OVERLOADED {refused}"), format!("TIMEOUT {unknown}"));
+        let ok = || Ok(Reply::Done);
+        let removed = || Ok(Reply::Removed(true));
+        let refused = Failure::Refused(Cause::TooManyOperations);
+        let unknown = Failure::Unknown(Doubt::Untold);
+        let overloaded = || Err(refused);
+        let timeout = || Err(unknown);
+        let refused = format!("OVERLOADED {refused}");
+        let unknown = format!("TIMEOUT {unknown}");
         let text = |done, refused, unknown, why: &str| {
             let all = done + refused + unknown;
             let counts = format!("{done} of {all} keys done, {refused} refused, {unknown} unknown");
             format!("-TIMEOUT {counts}: {why}\r\n")
         };
-        let (put, remove) = (Combine::Each(PerKey::Put), Combine::Each(PerKey::Remove));
+        let put = Combine::Each(PerKey::Put);
+        let remove = Combine::Each(PerKey::Remove);
         for combine in [put, remove] {
             for done in [ok, removed] {
                 let reported = whole(combine, &[done(), overloaded(), done()]);
@@ -580,7 +597,8 @@ mod tests {
 
     #[test]
     fn what_is_kept_is_counted_and_a_reply_that_is_too_long_is_given_up() {
-        let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
+        let mut pending_replies = PendingReplies::default();
+        let mut out = Output::default();
         let sequence = pending_replies.add(&[], Combine::Each(PerKey::Get), 3, false);
         (0..3).for_each(|_| pending_replies.record_begun(sequence, 10));
         let until = Until::Empty;
@@ -597,7 +615,8 @@ mod tests {
 
     #[test]
     fn a_request_that_waits_goes_on_when_what_it_waits_for_has_come_and_not_before() {
-        let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
+        let mut pending_replies = PendingReplies::default();
+        let mut out = Output::default();
         let begin = |pending_replies: &mut PendingReplies, key: u64| {
             let sequence = pending_replies.add(&[KeyHash(key)], Combine::One, 1, false);
             pending_replies.record_begun(sequence, 10);

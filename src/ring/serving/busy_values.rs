@@ -36,7 +36,8 @@ impl Noted {
         view: &RoutingView,
         (now, wall): (Timestamp, WallTime),
     ) -> Option<Self> {
-        let (bytes, version) = (cell.value().len(), cell.version);
+        let bytes = cell.value().len();
+        let version = cell.version;
         seeded_bug!(BusyValuesFromAllSources => return None);
         if bytes < BUSY_VALUE_BYTES_MIN
             || version.stamp.wall().after(BUSY_FOR) < wall

@@ -243,13 +243,16 @@ impl InboundLink {
             }
             self.node = Some(theirs.node);
         }
-        let (writer, unsaved, journal) = (AnswerWriter::default(), &mut self.unsaved, store.journal());
+        let writer = AnswerWriter::default();
+        let unsaved = &mut self.unsaved;
+        let journal = store.journal();
         let mut answers =
             Answers { writer, replica_requests, unsaved, postponed: &mut self.postponed, journal };
         // What other parts of this turn depend on is no reason to wait.
         journal.take_awaited();
         self.wire.messages_together(limits, |messages, output| {
-            let (mut ahead, mut served) = (Lookahead::default(), 0);
+            let mut ahead = Lookahead::default();
+            let mut served = 0;
             if output.is_full() {
                 return Ok(served);
             }

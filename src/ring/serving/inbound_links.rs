@@ -179,7 +179,9 @@ impl InboundLinks {
                 continue;
             }
             inbound_link.queued = false;
-            let (before, serial, mut said) = (inbound_link.node(), inbound_link.serial, Said::default());
+            let before = inbound_link.node();
+            let serial = inbound_link.serial;
+            let mut said = Said::default();
             let polled = inbound_link.poll(host, &mut said, &mut self.replica_requests);
             received.newcomers.extend(inbound_link.node().filter(|_| before.is_none()));
             if inbound_link.has_unsaved() && !self.unsaved.contains(&slot) {

@@ -120,7 +120,8 @@ fn page_for(
     let wants = |token| view.sends(view.own, requester, token);
     let quiet = cluster.background.read(Background::is_quiet);
     let bytes_max = if quiet { QUIET_PAGE_BYTES } else { PAGE_BYTES };
-    let (first, mut last) = (*noted, None);
+    let first = *noted;
+    let mut last = None;
     let next = store.bulk().stream_missing(fetch.from, held, wants, |key, cell| {
         let token = (cell.value().len() >= BUSY_VALUE_BYTES_MIN).then(|| store.hash(key).token());
         let first = first.filter(|first| Some(first.token) == token);
@@ -139,7 +140,8 @@ fn page_for(
 
 /// The locked keys of a space, as many as fill a page.
 fn locks_of(space: Space, holds: impl Fn(Token) -> bool, store: &Store) -> Vec<(Vec<u8>, Summary)> {
-    let (mut locks, mut bytes) = (Vec::new(), 0);
+    let mut locks = Vec::new();
+    let mut bytes = 0;
     seeded_bug!(CountPassesLocks => return locks);
     store.replica().for_each_unresolved(|key, cell| {
         if Space::of(key).0 == space && bytes < PAGE_BYTES && holds(store.hash(key).token()) {

@@ -38,7 +38,8 @@ pub(crate) fn write_answer(
         writer.write(answer, short);
         return None;
     }
-    let (operation, mut frame) = (answer.operation, Vec::new());
+    let operation = answer.operation;
+    let mut frame = Vec::new();
     encode_answer(&ReplicaResponse { operation, result: answer.result.with_value(&[]) }, &mut frame);
     Some(Long { operation, frame, value: shareable.share(value) })
 }

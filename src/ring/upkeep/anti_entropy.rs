@@ -154,8 +154,8 @@ impl Rounds {
         // The interval may have become shorter.
         machine.begin_by(operations.turn_at.after(interval));
         // A comparison leaves out the last seconds, so the one that begins at a return misses the last writes.
-        let (turn_at, lag) =
-            (operations.turn_at, context.grace.at(operations.turn_at) + context.replica.drift_max);
+        let turn_at = operations.turn_at;
+        let lag = context.grace.at(operations.turn_at) + context.replica.drift_max;
         if self
             .returned_at
             .take_if(|at| turn_at >= at.after(lag + SOON) && machine.share().is_none())
@@ -189,7 +189,8 @@ impl Rounds {
                 None => machine.handle(own, &message, store),
             }
         }
-        let (ended, job) = (clock.now(), Job::AntiEntropy);
+        let ended = clock.now();
+        let job = Job::AntiEntropy;
         let worked_ns = ended.nanos_since(now);
         self.rests_until = shared.background.spent(job, ended, worked_ns);
         if is_crowded {
@@ -208,7 +209,9 @@ fn carry_out(
     &RoundContext { replica, shared, .. }: &RoundContext<'_>,
     operations: &mut Operations,
 ) -> Vec<u8> {
-    let (store, own, mut own_answer) = (&shared.store, operations.view.own, Vec::new());
+    let store = &shared.store;
+    let own = operations.view.own;
+    let mut own_answer = Vec::new();
     match order {
         RoundOrder::Ask(node, request) if node == own => {
             answer(&request, replica, old, store, &mut own_answer);

@@ -80,8 +80,8 @@ impl ProposedRemovals {
             };
             let change = KeyOperation::Change { change, reads: false, is_combinable: false };
             operations.begin(Waiting::Nobody, key, *hash, RequestContext::at(Level::Linearizable), &change);
-            let (begun, fields) =
-                (operations.turn_at, if expiring == Expiring::Fields { *fields } else { 0 });
+            let begun = operations.turn_at;
+            let fields = if expiring == Expiring::Fields { *fields } else { 0 };
             self.0.insert(hash.0, Proposed { key: key.clone(), version: *version, begun, fields });
         }
         Some(due)

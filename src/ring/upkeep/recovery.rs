@@ -325,9 +325,11 @@ impl Recoveries {
     fn report_if_complete(&mut self, operations: &Operations, cluster: &ClusterHandle, store: &Store) {
         let recovering = self.present.as_mut().filter(|recovering| recovering.leftovers.is_none());
         let Some(Recovering { machine, receiving, cells, doubted, .. }) = recovering else { return };
-        let (view, wall) = (&operations.view, WallTime(operations.outbox.turn.wall_ms));
+        let view = &operations.view;
+        let wall = WallTime(operations.outbox.turn.wall_ms);
         machine.report(machine.is_recovered(view), |machine| {
-            let (mut latest, mut complete) = (machine.latest(), machine.is_complete(view));
+            let mut latest = machine.latest();
+            let mut complete = machine.is_complete(view);
             if let Some(doubted) = doubted.as_mut().filter(|doubted| doubted.doubt.is_ahead_since.is_some()) {
                 let Ok(lowered) = doubted.lower(store, wall) else { return false };
                 if lowered > 0 {
@@ -359,12 +361,14 @@ mod tests {
 
     #[test]
     fn a_page_is_rejected_if_a_version_or_what_is_told_is_beyond_the_bound() {
-        let (wall, bound) = (WallTime(1_000_000), WallTime(1_000_000).after(CLOCK_AHEAD_MAX));
+        let wall = WallTime(1_000_000);
+        let bound = WallTime(1_000_000).after(CLOCK_AHEAD_MAX);
         let operation = OperationId::Operation { slot: 1, round: 1 };
         for (version, reported, rejected) in
             [(bound.0, 0, false), (0, bound.0, false), (bound.0 + 1, 0, true), (0, bound.0 + 1, true)]
         {
-            let (mut bytes, content) = (Vec::new(), Content::Tombstone);
+            let mut bytes = Vec::new();
+            let content = Content::Tombstone;
             let mut page = PageWriter::begin(operation, &mut bytes);
             let version = Version { stamp: Stamp::at(WallTime(version)), writer: WriterId(1) };
             page.push(b"key", &Cell { version, content });

@@ -27,7 +27,8 @@ pub(crate) fn resolve_overdue(
         return;
     }
     let mut overdue: BTreeMap<AttemptId, Vec<Vec<u8>>> = BTreeMap::new();
-    let (mut locks, mut records) = (0, 0);
+    let mut locks = 0;
+    let mut records = 0;
     shared.store.replica().for_each_unresolved(|key, cell| {
         let Content::Value { value, expires_at, .. } = cell.content else { return };
         let lock = Lock::of(value, expires_at);

@@ -206,8 +206,8 @@ fn state(
     match (survey, &shared.cluster) {
         (Some(survey), Some(handle)) => add_cluster(&mut state, survey, handle),
         _ => {
-            (state["report"], state["culprits"]) =
-                (json!(own_report(shared, now)), json!(own_culprits(shared)));
+            state["report"] = json!(own_report(shared, now));
+            state["culprits"] = json!(own_culprits(shared));
         }
     }
     state["stalls"] = shared.stalls.worst().iter().map(|it| stall(shared, it)).collect();
@@ -223,7 +223,8 @@ fn state(
     state["requests_per_second"] = merged.totals.requests_per_second.into();
     state["waits"] = history.add_waits(&merged.wait_times);
     let added = history.add(&merged);
-    let (mut levels, mut operations) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut levels = BTreeMap::<_, Vec<_>>::new();
+    let mut operations = BTreeMap::<_, Vec<_>>::new();
     for ((number, level), counts) in &added {
         levels.entry(*level).or_default().push(counts);
         operations.entry(operation_name(*number)).or_default().push(counts);
@@ -270,7 +271,8 @@ pub(super) async fn locate(shared: &Shared, now: Timestamp, wall: WallTime, key:
     if let (Some(cluster), Some(handle)) = (shared.described(now), &shared.cluster)
         && let Some(list) = holders(&cluster, key)
     {
-        let (own, list) = (handle.own.node, &list[..]);
+        let own = handle.own.node;
+        let list = &list[..];
         let others = list.iter().copied().filter(|node| *node != own).collect();
         let copy = |(node, answer)| match answer {
             ControlMessage::KeyFound { copy, .. } => Some((node, copy.map(|copy| (copy, None)))),

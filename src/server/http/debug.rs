@@ -86,7 +86,8 @@ fn text(bytes: &[u8]) -> String {
 fn largest(store: &Store, wall: WallTime) -> Value {
     let noted = store.largest_keys(KEYS_SHOWN).into_iter();
     let noted = noted.map(|(key, value_type, bytes)| ((key, value_type.name()), bytes));
-    let (mut sampled, mut largest) = (0_usize, noted.collect::<HashMap<_, _>>());
+    let mut sampled = 0_usize;
+    let mut largest = noted.collect::<HashMap<_, _>>();
     for _ in 0..PLACES_SAMPLED {
         let mut around = Around::from(fastrand::u64(..));
         let mut found = None::<(usize, (Vec<u8>, &str))>;

@@ -401,7 +401,8 @@ mod tests {
 
     #[test]
     fn the_counters_of_the_cluster_are_metrics() {
-        let (events, counts) = (ClusterEvents::default().named(), Counts::default().named());
+        let events = ClusterEvents::default().named();
+        let counts = Counts::default().named();
         for (name, _) in events.into_iter().chain(counts).filter(|(name, _)| *name != "recovery_permille") {
             assert!(FAMILIES.iter().any(|family| family.name == name), "{name}: add it to the table");
         }

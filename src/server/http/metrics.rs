@@ -222,7 +222,8 @@ fn add_mirror(samples: &mut Samples, mirror: &MirrorDescription) {
 
 /// The metrics that dashboards of Redis use, with the names, kinds and meanings of `redis_exporter` 1.45.
 fn encode_as_redis(shared: &Shared, now: Timestamp, merged: &Recorder) -> String {
-    let (store, totals) = (&shared.store, &merged.totals);
+    let store = &shared.store;
+    let totals = &merged.totals;
     let mut samples = Samples::default();
     let memory_max_bytes = store.memory().bytes_max().unwrap_or(0);
     let connections_max = shared.settings.connections_max() as u64;

@@ -82,8 +82,8 @@ impl HttpPort {
     ) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (source, stop) =
-            (Arc::new(Source { status, endpoint: OnceLock::new() }), Arc::new(Notify::new()));
+        let source = Arc::new(Source { status, endpoint: OnceLock::new() });
+        let stop = Arc::new(Notify::new());
         runtime.spawn(serve(listener, Arc::clone(&source)));
         let token = config.token.clone().map(|token| Arc::new(RwLock::new(token)));
         let port =
@@ -98,8 +98,9 @@ impl HttpPort {
     pub(crate) fn serve_node(&self, shared: Arc<Shared>, clock: Clock) {
         let endpoint = Endpoint { shared, clock, token: self.token.clone(), updates: Updates::new() };
         let endpoint = self.source.endpoint.get_or_init(|| Arc::new(endpoint));
-        let (publisher, shared, stop) =
-            (Arc::clone(endpoint), Arc::clone(&endpoint.shared), Arc::clone(&self.stop));
+        let publisher = Arc::clone(endpoint);
+        let shared = Arc::clone(&endpoint.shared);
+        let stop = Arc::clone(&self.stop);
         self.runtime.spawn(async move { publisher.updates.publish(&publisher).await });
         self.runtime.spawn(async move {
             shared.run.http_stop.notified().await;
@@ -175,7 +176,8 @@ async fn serve(listener: std::net::TcpListener, source: Arc<Source>) {
         let busy = Arc::clone(&is_busy);
         let connection = tokio::spawn(async move {
             let service = service_fn(|request| {
-                let (source, busy) = (Arc::clone(&source), Arc::clone(&busy));
+                let source = Arc::clone(&source);
+                let busy = Arc::clone(&busy);
                 async move {
                     busy.store(true, Ordering::Relaxed);
                     let response = source.answer(&request).await;
@@ -254,7 +256,8 @@ impl Endpoint {
                 None => text(StatusCode::BAD_REQUEST, KEY_USAGE.into()),
             },
             _ => {
-                let (slow_log, key_samples) = (true, true);
+                let slow_log = true;
+                let key_samples = true;
                 let wanted = Wanted {
                     counters: Some(Histograms::OF_REQUESTS),
                     slow_log,

@@ -341,7 +341,9 @@ fn info(facts: &Facts<'_>, arguments: &Arguments<'_>) -> String {
     );
     let clients = format!("# Clients\r\nconnected_clients:{}\r\n", facts.connections);
     let master = facts.service.map(|Service { master, replicas, .. }| {
-        let (name, address, replicas) = (facts.name, &master.address, replicas.len());
+        let name = facts.name;
+        let address = &master.address;
+        let replicas = replicas.len();
         let sentinels = facts.sentinels.len() + 1;
         format!("master0:name={name},status=ok,address={address},slaves={replicas},sentinels={sentinels}\r\n")
     });

@@ -166,7 +166,8 @@ impl SentinelConnection {
     }
 
     fn execute(&mut self, facts: &Facts<'_>) {
-        let (mut list, mut scratch) = (Vec::new(), Vec::new());
+        let mut list = Vec::new();
+        let mut scratch = Vec::new();
         while self.output.len() < REPLY_BYTES && self.held_until.is_none() && !self.session.has_quit {
             list.clear();
             scratch.clear();

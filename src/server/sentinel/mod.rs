@@ -183,7 +183,8 @@ struct Sentinel {
 
 impl Sentinel {
     fn run(&mut self) -> io::Result<()> {
-        let (clock, mut events) = (Clock::start(), Events::with_capacity(EVENTS_PER_TURN));
+        let clock = Clock::start();
+        let mut events = Events::with_capacity(EVENTS_PER_TURN);
         let mut sweep_at = Timestamp::default();
         loop {
             match self.poll.poll(&mut events, Some(self.pause())) {
@@ -191,7 +192,8 @@ impl Sentinel {
                 polled => polled?,
             }
             // The flag is read before the snapshot, so the subscribers of a stopping primary learn of its successor.
-            let (is_stopping, now) = (self.inputs.is_stopping.load(Ordering::Relaxed), clock.now());
+            let is_stopping = self.inputs.is_stopping.load(Ordering::Relaxed);
+            let now = clock.now();
             self.due.extend(events.iter().map(|event| event.token().0));
             self.may_accept |= self.due.remove(&PORT.0);
             if now >= sweep_at {

@@ -150,7 +150,8 @@ impl UserFile {
         let missing = own.users.keys().filter(|name| !of_cluster.users.contains_key(*name));
         let missing: Vec<&str> = missing.map(String::as_str).collect();
         if !missing.is_empty() {
-            let (missing, old) = (missing.join(", "), old.display());
+            let missing = missing.join(", ");
+            let old = old.display();
             tracing::warn!(
                 "the cluster lacks users that this node had without --id: {missing}; they are in {old}"
             );

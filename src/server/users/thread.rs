@@ -121,9 +121,11 @@ impl UserThread {
             UserCommand::Set { name, .. } => ("setuser", name.clone()),
             UserCommand::Delete { names } => ("deluser", names.join(" ")),
         };
-        let (are_up_to_date, current) = (self.shared.users.are_up_to_date(), self.shared.users.current());
+        let are_up_to_date = self.shared.users.are_up_to_date();
+        let current = self.shared.users.current();
         seeded_bug!(MissedUserNotDeleted => let are_up_to_date = true);
-        let (since, changes) = (current.table.revision, Self::changes(&current, &command));
+        let since = current.table.revision;
+        let changes = Self::changes(&current, &command);
         if changes.is_ok() {
             AuditedChange { category, user: actor.user.clone(), client: actor.peer, what }.requested();
         } else {

@@ -94,7 +94,8 @@ impl Monitors {
     /// Gives a line to each monitor whose sample has the random number `lot`, and calls `wake` with the workers that
     /// must learn of it. `write` is called only if a monitor may have room. Returns the length of the line.
     pub fn show(&self, lot: u32, write: impl Fn(&mut Vec<u8>), mut wake: impl FnMut(u16)) -> usize {
-        let (all, mut line) = (self.all(), Vec::new());
+        let all = self.all();
+        let mut line = Vec::new();
         let bytes_max = BACKLOG_BYTES_MAX.min(ALL_BACKLOGS_BYTES_MAX / all.len().max(1));
         for monitor in all.iter().filter(|monitor| lot % monitor.sample == 0) {
             let has_gap = monitor.backlog().dropped > 0;

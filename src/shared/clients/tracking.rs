@@ -122,7 +122,8 @@ impl SharedTracking {
 
     /// Moves the latest changes into the inboxes. Returns those of this worker, and the workers that must be woken.
     pub fn collect(&self, store: &Store, worker: usize) -> (Changes, Vec<u16>) {
-        let (mut inboxes, mut idle) = (lock(&self.inboxes), Vec::new());
+        let mut inboxes = lock(&self.inboxes);
+        let mut idle = Vec::new();
         store.listeners().take_changes(|changes| {
             for (follower, inbox) in (0..).zip(inboxes.iter_mut()) {
                 let Some(inbox) = inbox else { continue };

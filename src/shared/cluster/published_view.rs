@@ -70,9 +70,11 @@ impl PublishedView {
         view.set_recovering(self.recovering.iter().copied());
         view.set_revoked(self.revoked.iter().copied());
         view.set_streamed(self.streamed.iter().copied());
-        (view.flushed, view.protocol) = (self.flushed, self.protocol);
+        view.flushed = self.flushed;
+        view.protocol = self.protocol;
         view.flushed_spaces.clone_from(&self.flushed_spaces);
-        (view.next_ring, view.receiving) = (self.next_ring.clone(), self.receiving);
+        view.next_ring = self.next_ring.clone();
+        view.receiving = self.receiving;
         view
     }
 }

@@ -27,7 +27,8 @@ pub(super) fn describe_mirror(shared: &Shared, topology: &Topology) -> Option<Mi
 
 /// This node's part in its mirror; `None` if it belongs to none.
 pub fn describe_member(shared: &Shared) -> Option<MemberDescription> {
-    let (mirror, snapshot) = (shared.mirror.as_ref()?, shared.cluster.as_ref()?.snapshot());
+    let mirror = shared.mirror.as_ref()?;
+    let snapshot = shared.cluster.as_ref()?.snapshot();
     let follower = |follower: &FollowerStatus| {
         Some(FollowerDescription {
             name: snapshot.topology.nodes.get(&follower.node)?.name.to_string(),
@@ -55,7 +56,8 @@ pub fn describe_member(shared: &Shared) -> Option<MemberDescription> {
 
 /// The name of this node's state. A member is `active` only while it is ready.
 pub(super) fn own_state(cluster: &ClusterHandle, mirror: &MirrorHandle) -> &'static str {
-    let (snapshot, status) = (cluster.snapshot(), mirror.status());
+    let snapshot = cluster.snapshot();
+    let status = mirror.status();
     match snapshot.topology.nodes.get(&cluster.own.node) {
         None => "removed",
         Some(_) if !snapshot.admitted => "starting",

@@ -57,7 +57,8 @@ impl State {
     }
 
     fn stop_taking(&mut self, journal: &Journal) {
-        (self.is_taking, self.queued_bytes) = (false, 0);
+        self.is_taking = false;
+        self.queued_bytes = 0;
         self.queue.clear();
         self.switch_journal(journal);
     }
@@ -161,14 +162,19 @@ impl Handover {
         let mut state = self.lock();
         journal.take(&mut std::array::from_fn(|_| Records::default()));
         journal.begin(group);
-        (state.is_taking, state.left_files, state.has_left_files) = (true, LeftFiles::Replace, false);
-        (state.last, state.saved, state.loaded) = (group, group, Some(backlog));
+        state.is_taking = true;
+        state.left_files = LeftFiles::Replace;
+        state.has_left_files = false;
+        state.last = group;
+        state.saved = group;
+        state.loaded = Some(backlog);
     }
 
     /// Records that the files could not be loaded, so the store continues no group.
     pub fn record_nothing_loaded(&self) {
         let mut state = self.lock();
-        (state.left_files, state.loaded) = (LeftFiles::Keep, Some(GroupBacklog::default()));
+        state.left_files = LeftFiles::Keep;
+        state.loaded = Some(GroupBacklog::default());
     }
 
     /// The last groups of the files that were loaded since the last call.
@@ -183,7 +189,9 @@ impl Handover {
         if matches!(state.left_files, LeftFiles::Keep | LeftFiles::Load) {
             return None;
         }
-        (state.is_taking, state.saved, state.left_files) = (true, state.last, LeftFiles::Replace);
+        state.is_taking = true;
+        state.saved = state.last;
+        state.left_files = LeftFiles::Replace;
         state.switch_journal(journal);
         Some(state.last)
     }
@@ -203,6 +211,7 @@ impl Handover {
 
     pub fn set_saved(&self, group: u64) {
         let mut state = self.lock();
-        (state.saved, state.taken_bytes) = (group, 0);
+        state.saved = group;
+        state.taken_bytes = 0;
     }
 }

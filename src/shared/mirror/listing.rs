@@ -26,7 +26,8 @@ pub struct AwaitedListing {
 impl Listing {
     pub fn new(filter: Vec<u8>, asker: usize, until: Timestamp) -> (Arc<Self>, AwaitedListing) {
         let listing = Arc::new(Self { filter, asker, lines: Arc::default() });
-        let (question, lines) = (Arc::downgrade(&listing), Arc::clone(&listing.lines));
+        let question = Arc::downgrade(&listing);
+        let lines = Arc::clone(&listing.lines);
         (listing, AwaitedListing { question, lines, until })
     }
 
@@ -43,8 +44,8 @@ impl AwaitedListing {
     /// The lines of the followers among this node's `own`, by their ids. A client that was proxied meanwhile has
     /// only its own line.
     pub fn merged_with(&self, own: &[u8]) -> String {
-        let (others, own) =
-            (self.lines.lock().unwrap_or_else(PoisonError::into_inner), String::from_utf8_lossy(own));
+        let others = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let own = String::from_utf8_lossy(own);
         let id = |line: &str| line.strip_prefix("id=")?.split(' ').next()?.parse::<u64>().ok();
         let lines = others.split_inclusive('\n').chain(own.split_inclusive('\n'));
         let mut by_id = BTreeMap::new();

@@ -21,7 +21,8 @@ impl MuxLinkPlaces {
             let all = places.iter().filter(|(its, ..)| its == worker);
             (all.clone().filter(|(_, node, _)| *node == follower).count(), all.count())
         };
-        let (worker, place) = ((0..workers).min_by_key(load).unwrap_or(0), MuxLinkPlace::default());
+        let worker = (0..workers).min_by_key(load).unwrap_or(0);
+        let place = MuxLinkPlace::default();
         places.push((worker, follower, Arc::downgrade(&place)));
         (worker, place)
     }

@@ -64,7 +64,8 @@ impl<T> UntilSaved<T> {
 
 #[test]
 fn nothing_leaves_before_its_group_is_saved_or_before_what_came_earlier() {
-    let (journal, mut queue) = (Journal::default(), UntilSaved::<String>::default());
+    let journal = Journal::default();
+    let mut queue = UntilSaved::<String>::default();
     for (group, name) in [(1, 'a'), (1, 'b'), (3, 'c'), (2, 'd')] {
         queue.entry(group).push(name);
     }

@@ -178,12 +178,14 @@ impl ClientFilter {
     ) -> Result<Self, CommandError> {
         check_names((arguments.len() - 2) / 2)?;
         let mut filter = Self { conditions: Vec::new(), except: (used == FilterUse::Kill).then_some(own) };
-        let (mut words, mut ids) = (arguments.iter_from(2, 1).peekable(), [Vec::new(), Vec::new()]);
+        let mut words = arguments.iter_from(2, 1).peekable();
+        let mut ids = [Vec::new(), Vec::new()];
         while let Some(given) = words.next().map(capitals) {
             let value = words.next().ok_or(CommandError::Syntax)?;
             let negatable = |option: &&[u8]| !matches!(*option, b"SKIPME" | b"MAXAGE" | b"IDLE");
             let negated = given.strip_prefix(b"NOT-").filter(negatable);
-            let (wanted, option) = (negated.is_none(), negated.unwrap_or(&given));
+            let wanted = negated.is_none();
+            let option = negated.unwrap_or(&given);
             match option {
                 b"SKIPME" if value.eq_ignore_ascii_case(b"yes") => filter.except = Some(own),
                 b"SKIPME" if value.eq_ignore_ascii_case(b"no") => filter.except = None,

@@ -69,7 +69,8 @@ impl Session {
 
     /// Makes the client this user, whose password was right.
     pub fn log_in(&mut self, account: Arc<Account>) {
-        (self.login.authenticated, self.login.has_logged_in) = (true, true);
+        self.login.authenticated = true;
+        self.login.has_logged_in = true;
         self.set_user(account);
     }
 

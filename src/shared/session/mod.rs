@@ -220,7 +220,8 @@ impl Session {
     }
 
     pub fn set_level(&mut self, level: Level) {
-        (self.context.level, self.has_own_level) = (level, true);
+        self.context.level = level;
+        self.has_own_level = true;
         self.update_plain();
     }
 
@@ -354,8 +355,12 @@ impl Session {
     /// Resets the session to its initial state, except for the id.
     pub fn reset(&mut self) {
         self.login.reset();
-        (self.refuses_transaction, self.transaction, self.stage) = (false, None, Stage::None);
-        (self.tracking, self.trace, self.database) = (None, None, Space::DEFAULT);
+        self.refuses_transaction = false;
+        self.transaction = None;
+        self.stage = Stage::None;
+        self.tracking = None;
+        self.trace = None;
+        self.database = Space::DEFAULT;
         self.capture = SessionCapture::default();
         // The reply to RESET itself may have to be skipped.
         self.set_replies(if self.replies == Replies::SkipThis { self.replies } else { Replies::All });

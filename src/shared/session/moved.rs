@@ -138,7 +138,8 @@ impl Session {
     /// A session without any state, for the same connection.
     pub fn emptied(&self, binding: Binding) -> Self {
         let mut session = Self::new(self.id, self.details.connected_at, false, self.replicated);
-        (session.protocol, session.details.descriptor) = (self.protocol, self.details.descriptor);
+        session.protocol = self.protocol;
+        session.details.descriptor = self.details.descriptor;
         session.login.has_logged_in = true;
         session.set_binding(binding);
         session
@@ -191,11 +192,13 @@ impl Session {
         }
         if let Some(queued) = moved.transaction.take() {
             let it = self.transaction.get_or_insert_default();
-            (it.program.commands, it.own_commands) =
-                (commands_of(&queued.commands), commands_of(&queued.own_commands));
-            (it.selected, it.level, it.program.setting.durable) =
-                (queued.selected, queued.level, queued.durable);
-            (it.changes_subscriptions, it.is_broken) = (queued.changes_subscriptions, queued.is_broken);
+            it.program.commands = commands_of(&queued.commands);
+            it.own_commands = commands_of(&queued.own_commands);
+            it.selected = queued.selected;
+            it.level = queued.level;
+            it.program.setting.durable = queued.durable;
+            it.changes_subscriptions = queued.changes_subscriptions;
+            it.is_broken = queued.is_broken;
             self.stage = Stage::Queuing;
         }
         self.set_tracking(moved.tracking.take().map(|it| {

@@ -65,7 +65,8 @@ impl Session {
         // The nodes of a ring give the same ids.
         self.id = proxied.id.filter(|_| self.binding() != Binding::Relayed).unwrap_or(self.id);
         self.resp = proxied.resp.unwrap_or(self.resp);
-        (self.context.level, self.database) = (proxied.level, proxied.database);
+        self.context.level = proxied.level;
+        self.database = proxied.database;
         self.replies = match proxied.replies {
             WantedReplies::All => Replies::All,
             WantedReplies::AllButNext => Replies::SkipNext,
@@ -74,9 +75,10 @@ impl Session {
         if proxied.misses_watch {
             self.transaction.get_or_insert_default().misses_watch = true;
         }
-        (self.details.name, self.details.switches) = (proxied.name.into(), proxied.switches);
-        (self.details.library_name, self.details.library_version) =
-            (proxied.library_name.into(), proxied.library_version.into());
+        self.details.name = proxied.name.into();
+        self.details.switches = proxied.switches;
+        self.details.library_name = proxied.library_name.into();
+        self.details.library_version = proxied.library_version.into();
         self.log_in(account);
     }
 }

@@ -145,7 +145,8 @@ impl Transaction {
 
     pub fn unwatch(&mut self) {
         self.watched.clear();
-        (self.watched_bytes, self.misses_watch) = (0, false);
+        self.watched_bytes = 0;
+        self.misses_watch = false;
     }
 
     /// Takes the program for a cluster, with its watches.
@@ -162,7 +163,8 @@ impl Transaction {
     fn forget_commands(&mut self) {
         self.program.clear();
         self.own_commands.clear();
-        (self.changes_subscriptions, self.level) = (false, None);
+        self.changes_subscriptions = false;
+        self.level = None;
     }
 
     /// Adds the level of a command. In a mirror, `all` includes `linearizable`.
@@ -177,7 +179,9 @@ impl Transaction {
     pub(crate) fn clear(&mut self) {
         self.forget_commands();
         self.unwatch();
-        (self.is_broken, self.selected, self.unsent) = (false, None, Unsent::default());
+        self.is_broken = false;
+        self.selected = None;
+        self.unsent = Unsent::default();
     }
 
     /// Bytes of memory that it takes.

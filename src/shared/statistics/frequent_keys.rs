@@ -62,7 +62,9 @@ impl FrequentKeys {
 
 #[test]
 fn a_frequent_key_stands_out_among_many_and_is_forgotten_in_time() {
-    let (table, hot, mut random) = (FrequentKeys::default(), KeyHash(u64::MAX), fastrand::Rng::with_seed(1));
+    let table = FrequentKeys::default();
+    let hot = KeyHash(u64::MAX);
+    let mut random = fastrand::Rng::with_seed(1);
     for sample in 0..100_000 {
         table.count(if sample % 100 == 0 { hot } else { KeyHash(random.u64(..)) }, WallTime(0));
     }

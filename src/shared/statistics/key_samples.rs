@@ -55,7 +55,8 @@ mod tests {
     #[test]
     fn every_so_many_requests_one_is_sampled_however_they_arrive() {
         for batch in [1, 7, REQUESTS_PER_SAMPLE, 512] {
-            let (mut samples, mut seen) = (KeySamples::default(), 0);
+            let mut samples = KeySamples::default();
+            let mut seen = 0;
             while seen < 100 * REQUESTS_PER_SAMPLE {
                 samples.count(batch, |index| Some(KeyHash((seen + index) as u64)));
                 seen += batch;

@@ -127,7 +127,8 @@ mod tests {
 
     fn entry(id: u64, arguments: usize, bytes: usize) -> SlowEntry {
         let arguments = vec![vec![b'a'; bytes]; arguments];
-        let (at, client_name) = (WallTime(0), Box::from(&b"name"[..]));
+        let at = WallTime(0);
+        let client_name = Box::from(&b"name"[..]);
         SlowEntry { id, at, duration_us: 1, arguments, peer: None, client_name }
     }
 

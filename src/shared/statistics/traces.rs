@@ -37,7 +37,8 @@ impl Traces {
 
     /// Adds a reader, unless there are too many.
     pub fn add_reader(&self) -> Option<Arc<Unread>> {
-        let (mut readers, unread) = (self.readers(), Arc::default());
+        let mut readers = self.readers();
+        let unread = Arc::default();
         (readers.len() < READERS_MAX).then(|| {
             readers.push(Arc::downgrade(&unread));
             self.had_readers.store(true, Ordering::Relaxed);

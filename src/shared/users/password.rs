@@ -85,7 +85,8 @@ impl Account {
     /// Whether both are the same user, possibly with other rules. A user that was deleted and created again is another
     /// one; the default user always exists.
     pub(crate) fn is_same_user(&self, other: &Self) -> bool {
-        let (name, others_name) = (self.user.name(), other.user.name());
+        let name = self.user.name();
+        let others_name = other.user.name();
         name == others_name && (name == DEFAULT_USER || self.created_at == other.created_at)
     }
 
@@ -205,7 +206,8 @@ mod tests {
     #[test]
     fn wrong_guesses_of_an_address_are_answered_one_after_another_and_others_are_not_held_up() {
         let wrong = WrongPasswords::default();
-        let (attacker, now) = (address("10.0.0.1:1000"), Timestamp(1_000_000_000));
+        let attacker = address("10.0.0.1:1000");
+        let now = Timestamp(1_000_000_000);
         for guess in 1..=20_u32 {
             assert!(!wrong.bars(attacker, now), "{guess}");
             let other_port = address(&format!("10.0.0.1:{guess}"));
@@ -228,7 +230,8 @@ mod tests {
     #[test]
     fn guesses_of_one_moment_count_for_each_other() {
         let wrong = WrongPasswords::default();
-        let (attacker, now) = (address("10.0.0.1:1000"), Timestamp(1_000_000_000));
+        let attacker = address("10.0.0.1:1000");
+        let now = Timestamp(1_000_000_000);
         let looked_at = (0..300).filter(|_| {
             let mut looked = false;
             let reported = wrong.look_at(attacker, now, || {
@@ -269,8 +272,8 @@ mod tests {
     #[test]
     fn a_password_is_known_once_it_was_right() {
         let rules = "on #2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b -@all";
-        let (key, account) =
-            (PasswordKey::new(), Account::new(User::parse("a", rules).expect("they are valid"), 1));
+        let key = PasswordKey::new();
+        let account = Account::new(User::parse("a", rules).expect("they are valid"), 1);
         assert!(!account.knows(&key, b"secret"));
         assert!(!account.accepts(&key, b"Secret") && !account.knows(&key, b"Secret"));
         assert!(account.accepts(&key, b"secret") && account.knows(&key, b"secret"));

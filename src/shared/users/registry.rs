@@ -412,7 +412,9 @@ impl UserRegistry {
             None => (records.next_id, count, updated),
         };
         records.next_id += u64::from(same.is_none());
-        let (object, user, client) = (object.into(), user.into(), client.trim_end().into());
+        let object = object.into();
+        let user = user.into();
+        let client = client.trim_end().into();
         let entry =
             RefusalEntry { id, count, origin, reason, object, user, client, at: now, created, updated };
         records.refusals.push_front(entry);
@@ -456,8 +458,9 @@ impl UserRegistry {
     pub fn logged_refusals(&self, now: Timestamp, count: usize) -> Vec<LoggedRefusal> {
         let logged =
             |RefusalEntry { id, count, origin, reason, object, user, client, at, created, updated }| {
-                let (reason, context, age_ns) =
-                    (String::from(reason), origin.name().into(), now.nanos_since(at));
+                let reason = String::from(reason);
+                let context = origin.name().into();
+                let age_ns = now.nanos_since(at);
                 LoggedRefusal { id, count, reason, context, object, user, client, age_ns, created, updated }
             };
         self.refusals().into_iter().take(count).map(logged).collect()
@@ -591,9 +594,13 @@ mod tests {
         let requester =
             |session| Requester { worker: 0, task: TaskId(session), count: None, is_provisional: false };
         let login = |user: &str, address: &str, session| {
-            let (user, peer) = (user.into(), Some(address.parse().expect("an address")));
-            let (password, asked_at, reply) = (Vec::new(), Timestamp(0), LoginReply::Ok);
-            let (client, error) = (Weak::new(), CommandError::WrongPassword);
+            let user = user.into();
+            let peer = Some(address.parse().expect("an address"));
+            let password = Vec::new();
+            let asked_at = Timestamp(0);
+            let reply = LoginReply::Ok;
+            let client = Weak::new();
+            let error = CommandError::WrongPassword;
             UserTask::Login(
                 Box::new(Login { user, password, peer, asked_at, reply, error, client }),
                 requester(session),
@@ -614,7 +621,8 @@ mod tests {
         assert_eq!([next(), next(), next(), next(), next()], [4, 1, 3, 1, 1].map(Some));
         while next().is_some() {}
         // Only one of these clients is still connected.
-        let (client, mut awaited) = (Arc::new(()), login("a", "10.0.0.1:1", 5));
+        let client = Arc::new(());
+        let mut awaited = login("a", "10.0.0.1:1", 5);
         if let UserTask::Login(login, _) = &mut awaited {
             login.client = Arc::downgrade(&client);
         }
@@ -642,7 +650,8 @@ mod tests {
 
     #[test]
     fn refusals_leave_out_no_logins() {
-        let (mut log, now) = (AuditLog::default(), Timestamp(1_000_000_000));
+        let mut log = AuditLog::default();
+        let now = Timestamp(1_000_000_000);
         let line = |category, outcome| Audit { category, user: "a", peer: None, what: "", outcome };
         for (category, outcome) in [("login", "refused"), ("key", "refused"), ("login", "granted")] {
             let line = line(category, outcome);

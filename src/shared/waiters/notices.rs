@@ -92,8 +92,10 @@ mod tests {
             worker: 2,
             session: 4,
         };
-        let (key, version, to, mut notices) =
-            (Blob(b"k"), Version::default(), (NodeNumber(1), 2), Notices::default());
+        let key = Blob(b"k");
+        let version = Version::default();
+        let to = (NodeNumber(1), 2);
+        let mut notices = Notices::default();
         notices.add(to, &Notice::Wake { key, waiter, version });
         notices.add(to, &Notice::Leave { key, waiter });
         notices.add(to, &Notice::Renew { key, waiters: vec![(waiter, version)] });

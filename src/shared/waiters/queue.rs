@@ -183,7 +183,8 @@ mod tests {
 
     #[test]
     fn one_waiter_of_a_list_is_woken_at_a_time_and_passes_on_what_it_does_not_use() {
-        let (mut queue, list) = (Queue::default(), Some(ValueType::List));
+        let mut queue = Queue::default();
+        let list = Some(ValueType::List);
         for (wait_queue, since) in
             [(WaitQueue::List, 3), (WaitQueue::SortedSet, 1), (WaitQueue::List, 2), (WaitQueue::List, 4)]
         {
@@ -202,7 +203,8 @@ mod tests {
 
     #[test]
     fn a_new_entry_wakes_all_readers_and_one_consumer_of_each_group() {
-        let (mut queue, stream) = (Queue::default(), Some(ValueType::Stream));
+        let mut queue = Queue::default();
+        let stream = Some(ValueType::Stream);
         let wait_queues = [
             WaitQueue::Stream,
             WaitQueue::Stream,

@@ -20,7 +20,8 @@ impl Store {
         let noted = (0..self.table.shards()).map(|shard| (self.table.notes.largest(shard), shard));
         let mut shards: Vec<_> = noted.filter(|(bytes, _)| *bytes >= LARGE_BYTES_MIN).collect();
         shards.sort_unstable_by_key(|(bytes, _)| Reverse(*bytes));
-        let (mut found, mut walked) = (Vec::<LargeCell>::new(), 0);
+        let mut found = Vec::<LargeCell>::new();
+        let mut walked = 0;
         for (noted, shard) in shards {
             // A note counts the spare room of a cell too, so keys of nearly the same size may be left out.
             let is_complete = found.get(count - 1).is_some_and(|(.., least)| *least >= noted / 4 * 3);

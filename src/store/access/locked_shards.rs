@@ -26,7 +26,7 @@ pub struct LockedShards<'s> {
 pub struct Entitlement {
     /// Their share of the reserve.
     pub share: Portion,
-    /// Whether [`Cache::make_room`](crate::cache::pressure::Cache::make_room) has evicted keys for them. They are then stored even if
+    /// Whether `Cache::make_room` has evicted keys for them. They are then stored even if
     /// others have taken that room.
     pub has_made_room: bool,
 }
@@ -176,8 +176,8 @@ impl LockedShards<'_> {
                 entry.record_change();
                 continue;
             }
-            let (bytes, grows) =
-                (cell_bytes(key.len(), edits.value_bytes(), expires_at.is_some()), entry.growth_bytes());
+            let bytes = cell_bytes(key.len(), edits.value_bytes(), expires_at.is_some());
+            let grows = entry.growth_bytes();
             prepaid -= Exchange::new(entry.cell(), bytes, false, grows).values_bytes();
             if let Some(value) = new.shared_value() {
                 let cell = Cell::holding(version, expires_at, key, value.clone());
@@ -212,7 +212,8 @@ impl LockedShards<'_> {
 
     /// By how many bytes these writes change the cells and the tables.
     fn growth<'w>(&mut self, writes: impl Iterator<Item = (KeyHash, &'w [u8], Option<&'w Edited>)>) -> i64 {
-        let (mut growth, mut grown_shards) = (0, Vec::new());
+        let mut growth = 0;
+        let mut grown_shards = Vec::new();
         for (hash, key, new) in writes {
             let size =
                 |new: &Edited| cell_bytes(key.len(), new.edits.value_bytes(), new.expires_at.is_some());
@@ -233,7 +234,7 @@ impl LockedShards<'_> {
     }
 
     /// Charges the growth of writes that store something. A cache makes room in the shards that are free. If that
-    /// fails, its caller must unlock these and [make room](crate::cache::pressure::Cache::try_make_room), which has the last word.
+    /// fails, its caller must unlock these and call `Cache::try_make_room`, which has the last word.
     #[inline]
     pub fn charge(&self, bytes: i64, entitlement: Entitlement) -> Result<(), OutOfMemory> {
         let charged = self.store.journal().check_space().and_then(|()| self.store.memory.charge(bytes));

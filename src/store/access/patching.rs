@@ -33,8 +33,9 @@ impl Store {
             value.apply_to(&mut whole);
             return self.store(entry, key, version, expires_at, ValueType::String, NewValue::Bytes(&whole));
         }
-        let (present, mut edits, mut bytes) =
-            (entry.cell().map_or(&[][..], Cell::value), Edits::default(), Vec::new());
+        let present = entry.cell().map_or(&[][..], Cell::value);
+        let mut edits = Edits::default();
+        let mut bytes = Vec::new();
         let patch = if let NewValue::Patched(patch) = value {
             patch
         } else {
@@ -62,8 +63,8 @@ impl Store {
     ) -> usize {
         entry.uncount();
         let cell = entry.cell().expect("a patch has a base");
-        let (base, is_long_string) =
-            (cell.version(), cell.value().len() > INLINE_VALUE_BYTES_MAX && !cell.is_sealed());
+        let base = cell.version();
+        let is_long_string = cell.value().len() > INLINE_VALUE_BYTES_MAX && !cell.is_sealed();
         let stays_whole = is_long_string
             && !changes_value(patch, cell.value().len())
             && !cell.external_value().is_some_and(ExternalValue::has_readers);

@@ -261,7 +261,8 @@ impl<'s> CaptureAccess<'s> {
         page.seal();
         let mut index = capture.next_shard.load(Ordering::Relaxed);
         // Saved cells must not keep the pass from advancing.
-        let (bytes_max, mut walked) = (page.bytes() + bytes_max, 0);
+        let bytes_max = page.bytes() + bytes_max;
+        let mut walked = 0;
         while index < capture.shards.len() && page.bytes() + walked < bytes_max {
             if !matches!(&lock(&capture.shards[index]).owed, Owed::Only(owed) if owed.is_empty()) {
                 let cells = self.store.table.try_with_shard(index, |shard| {

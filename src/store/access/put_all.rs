@@ -54,7 +54,8 @@ impl<R: Rules> Accessor<'_, R> {
                 entry.record_change();
                 continue;
             }
-            let (bytes, grows) = (cell_bytes(key.len(), value.len(), false), entry.growth_bytes());
+            let bytes = cell_bytes(key.len(), value.len(), false);
+            let grows = entry.growth_bytes();
             prepaid -= Exchange::new(entry.cell(), bytes, false, grows).values_bytes();
             let cell = match is_long(value) {
                 true => Cell::holding(version, None, key, shareable.share(value)),

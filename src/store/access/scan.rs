@@ -212,7 +212,8 @@ impl<'s> Scanner<'s> {
         });
         around.cursor = if page.next == 0 && !page.is_hindered { CURSOR_END } else { page.next };
         if around.cursor >= end && !around.turned {
-            (around.turned, around.cursor) = (true, 0);
+            around.turned = true;
+            around.cursor = 0;
             return ScannedPage { next: around.start, ..page };
         }
         ScannedPage { next: if around.cursor >= end { 0 } else { around.cursor }, ..page }
@@ -250,9 +251,11 @@ impl<'s> Scanner<'s> {
         visit: &mut impl FnMut(&Cell) -> bool,
     ) -> (ScannedPage, bool) {
         let shard = self.shard_at(cursor);
-        let (mut visited, mut more) = (0, true);
+        let mut visited = 0;
+        let mut more = true;
         let mut next = self.shard_end(shard);
-        let (table, own) = (&self.store.table, [Token(cursor << CURSOR_SHIFT).hash()].into_iter());
+        let table = &self.store.table;
+        let own = [Token(cursor << CURSOR_SHIFT).hash()].into_iter();
         let Ok(own) =
             self.held.is_none().then(|| table.lock_all(own, Access::Shared, self.lock_mode)).transpose()
         else {
@@ -279,7 +282,8 @@ impl<'s> Scanner<'s> {
                 }
                 visited += 1;
                 if !visit(&cell) {
-                    (last, more) = (place, false);
+                    last = place;
+                    more = false;
                 }
             }
         });

@@ -182,7 +182,8 @@ impl Mappings {
 
     /// Allocates `bytes` of zeros in a new mapping, which takes no memory until it is written.
     pub(crate) fn allocate_zeroed(bytes: usize) -> Option<NonNull<u8>> {
-        let (rights, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
+        let rights = libc::PROT_READ | libc::PROT_WRITE;
+        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         // SAFETY: the kernel chooses an unused range.
         mapped(unsafe { libc::mmap(null_mut(), bytes.next_multiple_of(GRAIN_BYTES), rights, flags, -1, 0) })
     }
@@ -228,7 +229,8 @@ impl Mappings {
         bytes: usize,
         new_bytes: usize,
     ) -> Option<NonNull<u8>> {
-        let (pages, wanted) = (Pages::of(start, bytes), new_bytes.next_multiple_of(GRAIN_BYTES));
+        let pages = Pages::of(start, bytes);
+        let wanted = new_bytes.next_multiple_of(GRAIN_BYTES);
         // SAFETY: the caller owns the pages, the list has given up what extends them, and what is retired lies behind
         // the bytes that the caller keeps.
         unsafe {
@@ -292,8 +294,8 @@ mod tests {
 
         fn resize(&mut self, bytes: usize) {
             // SAFETY: the block is ours and has so many bytes.
-            (self.1, self.2) =
-                (unsafe { self.0.resize(self.1, self.2, bytes) }.expect("memory").as_ptr(), bytes);
+            self.1 = unsafe { self.0.resize(self.1, self.2, bytes) }.expect("memory").as_ptr();
+            self.2 = bytes;
         }
     }
 
@@ -306,7 +308,8 @@ mod tests {
 
     /// Mappings that retire, and the number of times that they woke their thread.
     fn retiring() -> (Mappings, Arc<AtomicUsize>) {
-        let (mappings, wakes) = (Mappings::new(), Arc::new(AtomicUsize::new(0)));
+        let mappings = Mappings::new();
+        let wakes = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&wakes);
         mappings.begin_retiring(move || _ = counted.fetch_add(1, Ordering::Relaxed));
         (mappings, wakes)
@@ -352,7 +355,8 @@ mod tests {
 
     #[test]
     fn a_little_is_kept_for_a_while_and_much_is_released_at_the_next_call() {
-        let ((mappings, wakes), now) = (retiring(), Timestamp::default());
+        let (mappings, wakes) = retiring();
+        let now = Timestamp::default();
         let mut long = Block::new(&mappings, 2 * RETIRED_BYTES_KEPT);
         drop(Block::new(&mappings, 4 * MIB));
         assert_eq!(wakes.load(Ordering::Relaxed), 0);
@@ -380,13 +384,15 @@ mod tests {
 
     #[test]
     fn no_allocation_overlaps_another_or_loses_its_bytes() {
-        let ((mappings, _), mut random) = (retiring(), fastrand::Rng::with_seed(1));
+        let (mappings, _) = retiring();
+        let mut random = fastrand::Rng::with_seed(1);
         let marks = |bytes: usize| (0..bytes).step_by(MIB);
         let mut blocks: Vec<(Block<'_>, u8)> = Vec::new();
         for step in 0..2000 {
             let bytes = random.usize(GRAIN_BYTES..20 * MIB);
             if blocks.len() < 8 {
-                let (mut block, mark) = (Block::new(&mappings, bytes), random.u8(1..));
+                let mut block = Block::new(&mappings, bytes);
+                let mark = random.u8(1..);
                 marks(bytes).for_each(|at| block.bytes()[at] = mark);
                 blocks.push((block, mark));
                 continue;

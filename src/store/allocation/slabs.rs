@@ -96,7 +96,8 @@ impl Slab {
     #[inline]
     fn of(block: NonNull<u8>, slab_bytes: usize) -> &'static Self {
         let address = block.addr().get();
-        let (span, slab) = (address & !(SPAN_BYTES - 1), address % SPAN_BYTES / slab_bytes);
+        let span = address & !(SPAN_BYTES - 1);
+        let slab = address % SPAN_BYTES / slab_bytes;
         let record = block.as_ptr().with_addr(span + slab * size_of::<Self>()).cast::<Self>();
         // SAFETY: callers pass addresses in slabs of this size, with the provenance of their whole region. The record
         // was written before the first block of the slab was taken. Regions are never freed.
@@ -146,7 +147,8 @@ impl Open {
 
     #[inline]
     fn unlink(&mut self, slab: &'static Slab) {
-        let (previous, next) = (slab.previous.get(), slab.next.get());
+        let previous = slab.previous.get();
+        let next = slab.next.get();
         match previous {
             Some(previous) => previous.next.set(next),
             None => self.0 = next,
@@ -301,7 +303,8 @@ impl Pool {
 
     fn take_idle(&mut self) -> Option<&'static Slab> {
         let slab = self.idle?;
-        (self.idle, self.idle_count) = (slab.next.get(), self.idle_count - 1);
+        self.idle = slab.next.get();
+        self.idle_count = self.idle_count - 1;
         Some(slab)
     }
 
@@ -368,7 +371,8 @@ fn close(slab: &'static Slab, bytes: usize) {
     let mut pool = lock(pool_of(bytes));
     if pool.idle_count * pool.slab_bytes < IDLE_SLAB_BYTES_MAX {
         slab.next.set(pool.idle);
-        (pool.idle, pool.idle_count) = (Some(slab), pool.idle_count + 1);
+        pool.idle = Some(slab);
+        pool.idle_count = pool.idle_count + 1;
         return;
     }
     drop(pool);
@@ -398,7 +402,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Allocates a block of `bytes`, which must be the size of a size class, aligned to 8 bytes.
 #[inline]
 pub(crate) fn allocate(bytes: usize) -> NonNull<u8> {
-    let (own, class) = (own_domain(), size_class(bytes));
+    let own = own_domain();
+    let class = size_class(bytes);
     if let Some(mut open) = CLASSES[own][class].try_lock(bytes) {
         return open.allocate(own, bytes);
     }
@@ -453,7 +458,8 @@ pub(crate) unsafe fn destination(block: NonNull<u8>, bytes: usize) -> Result<Opt
     if slab.hole_bytes() * SPARSE_SHARE < slab.fresh.get() {
         return Ok(None);
     }
-    let (own, class) = (usize::from(slab.domain.load(Ordering::Relaxed)), size_class(bytes));
+    let own = usize::from(slab.domain.load(Ordering::Relaxed));
+    let class = size_class(bytes);
     let open = (0..LOCK_TRIES).find_map(|_| {
         CLASSES[own][class].try_lock(bytes).or_else(|| {
             std::hint::spin_loop();
@@ -489,7 +495,8 @@ impl SlabUsage {
         let mut usage = Self::default();
         for pool in [&SMALL_POOL, &LARGE_POOL] {
             let pool = lock(pool);
-            let (regions, slab_bytes) = (pool.regions.clone(), pool.slab_bytes);
+            let regions = pool.regions.clone();
+            let slab_bytes = pool.slab_bytes;
             let carved_bytes = regions.len() * REGION_BYTES - pool.region_bytes;
             drop(pool);
             for offset in (0..carved_bytes).step_by(slab_bytes) {
@@ -509,8 +516,8 @@ impl SlabUsage {
 /// for about a millisecond, unless it is such a page already.
 pub fn collapse_next_span(from: usize) -> Option<usize> {
     let pool = lock(&SMALL_POOL);
-    let (regions, carved_bytes) =
-        (pool.regions.clone(), pool.regions.len() * REGION_BYTES - pool.region_bytes);
+    let regions = pool.regions.clone();
+    let carved_bytes = pool.regions.len() * REGION_BYTES - pool.region_bytes;
     drop(pool);
     // SAFETY: callers pass offsets of slabs that were carved before the lock was released.
     let block_at =

@@ -32,7 +32,8 @@ impl BulkReader<'_> {
     /// The tokens and the digest of a shard, whose number is taken modulo the number of shards. `while_locked` runs
     /// before any of its cells can change. `None` if the shard is being written, which may take long.
     pub fn digest_shard(self, shard: usize, while_locked: impl FnOnce()) -> Option<(TokenSpan, u64)> {
-        let (shard, mut digest) = (shard % self.store.table.shards(), 0);
+        let shard = shard % self.store.table.shards();
+        let mut digest = 0;
         let is_read = self.store.table.try_for_each(shard, |cells| {
             while_locked();
             digest = cells.fold(0, |digest, (token, cell)| and_cell(digest, token, &cell));

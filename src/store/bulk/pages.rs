@@ -101,8 +101,9 @@ impl BulkReader<'_> {
     /// A page of about `bytes_max` bytes with the cells of `span` as [`Self::stream`] visits them. Also returns the
     /// token to continue from, and the number of cells.
     pub fn record_page(self, span: TokenSpan, bytes_max: usize) -> (CellPage, Option<Token>, u64) {
-        let (wants, mut page, mut cells) =
-            (|token| token <= span.last, self.store.captures().empty_page(), 0);
+        let wants = |token| token <= span.last;
+        let mut page = self.store.captures().empty_page();
+        let mut cells = 0;
         let last = self.in_order((span.first, LAST), PAGE_CELLS_MAX, wants, |_, cell| {
             page.push_cell(cell);
             cells += 1;
@@ -120,14 +121,18 @@ impl BulkReader<'_> {
         mut visit: impl FnMut(&[u8], PeerCell<'_>) -> bool,
     ) -> Option<Token> {
         let place_of = |token| held.partition_point(|span| span.last < token);
-        let (mut digests, mut last) = (vec![0; held.len()], held.last().map_or(LAST, |span| span.last));
+        let mut digests = vec![0; held.len()];
+        let mut last = held.last().map_or(LAST, |span| span.last);
         if let Some(filled) = held.iter().rfind(|span| span.digest != 0) {
             // Bytes that differ before the present span, and those of that span. More than a page is not compared.
-            let (mut place, mut differing_bytes, mut span_bytes) = (0, 0, 0);
+            let mut place = 0;
+            let mut differing_bytes = 0;
+            let mut span_bytes = 0;
             let compared = self.in_order((from, filled.last), PAGE_CELLS_MAX, &wants, |token, cell| {
                 if token > held[place].last {
                     differing_bytes += if digests[place] == held[place].digest { 0 } else { span_bytes };
-                    (place, span_bytes) = (place_of(token), 0);
+                    place = place_of(token);
+                    span_bytes = 0;
                 }
                 let has_room = differing_bytes + span_bytes < PAGE_BYTES;
                 digests[place] = and_cell(digests[place], token, cell);
@@ -163,7 +168,8 @@ impl BulkReader<'_> {
 
     /// Digests of the next cells from `from` on whose tokens are wanted, for [`Self::stream_missing`] on another node.
     pub fn span_digests(self, from: Token, wants: impl Fn(Token) -> bool) -> Vec<SpanDigest> {
-        let (mut spans, mut bytes) = (Vec::<SpanDigest>::new(), 0);
+        let mut spans = Vec::<SpanDigest>::new();
+        let mut bytes = 0;
         let last = self.in_order((from, LAST), DIGESTED_CELLS_MAX, wants, |token, cell| {
             let open = spans.pop_if(|span| bytes < DIGESTED_SPAN_BYTES || span.last == token);
             bytes = open.map_or(0, |_| bytes) + cell.key().len() + describe(cell).value().len();
@@ -188,7 +194,8 @@ impl BulkReader<'_> {
         wants: impl Fn(Token) -> bool,
         mut visit: impl FnMut(Token, &Cell) -> bool,
     ) -> Token {
-        let (mut seen, mut reached) = (0, last);
+        let mut seen = 0;
+        let mut reached = last;
         for shard in (self.store.table.shard_of(from)..=self.store.table.shard_of(last)).take(SHARDS_PER_PAGE)
         {
             let mut enough_at = None;
@@ -229,7 +236,8 @@ mod tests {
     fn pages_have_all_that_the_receiver_lacks_and_little_else() {
         const KEYS: u32 = 30_000;
         let put = |store: &Store, key: u32, stamp| {
-            let (key, version) = (key.to_le_bytes(), Version { stamp: Stamp(stamp), writer: WriterId(1) });
+            let key = key.to_le_bytes();
+            let version = Version { stamp: Stamp(stamp), writer: WriterId(1) };
             let cell = PeerCell { version, content: Content::string(&[0; 252], None) };
             store
                 .replica()
@@ -238,12 +246,14 @@ mod tests {
         };
         // Of so many keys, the receiver lacks one and has an older version of another.
         for period in [1, 3, 1000, KEYS] {
-            let (source, receiver) = (store(64, None), store(1024, None));
+            let source = store(64, None);
+            let receiver = store(1024, None);
             (0..KEYS).for_each(|key| put(&source, key, 2));
             (0..KEYS)
                 .filter(|key| key % period > 0)
                 .for_each(|key| put(&receiver, key, (key % period).min(2).into()));
-            let (mut sent, mut next) = (BTreeSet::new(), Some(Token(0)));
+            let mut sent = BTreeSet::new();
+            let mut next = Some(Token(0));
             while let Some(from) = next {
                 let held = receiver.bulk().span_digests(from, |_| true);
                 assert!(held.len() <= SPAN_DIGESTS_MAX);

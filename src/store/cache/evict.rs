@@ -78,7 +78,7 @@ impl From<OutOfMemory> for Unstored {
 }
 
 impl Unstored {
-    /// The limit that was met, for a caller that then unlocks its shards and [makes room](crate::cache::pressure::Cache::make_room).
+    /// The limit that was met, for a caller that then unlocks its shards and calls `Cache::make_room`.
     pub(crate) const fn limit(self) -> OutOfMemory {
         match self {
             Self::Full(full) => full,

@@ -61,7 +61,8 @@ impl<'s> Cache<'s> {
             close.unwrap_or(max).min(max / HEADROOM_SHARE)
         };
         let (max, dead_max) = self.store.memory.limits();
-        let (used, dead) = (self.store.memory().used_bytes() as i64, self.store.memory().dead_bytes() as i64);
+        let used = self.store.memory().used_bytes() as i64;
+        let dead = self.store.memory().dead_bytes() as i64;
         let set_max = self.store.memory.bytes_max().map_or(i64::MAX, u64::cast_signed);
         let reserved = self.store.memory.reserved_bytes();
         let excess = used + wanted_bytes as i64 - (max - headroom(max));

@@ -33,7 +33,8 @@ impl Cache<'_> {
         if !self.store.evictor.evicts() || self.store.memory.limits().0 == i64::MAX {
             return None;
         }
-        let (table, mut shown) = (&self.store.table, None::<ShownUses>);
+        let table = &self.store.table;
+        let mut shown = None::<ShownUses>;
         for index in *next_shard % table.shards()..table.shards() {
             *next_shard = index + 1;
             let Some(shard) = table.try_reading(index) else { break };
@@ -44,7 +45,8 @@ impl Cache<'_> {
                     .words
                     .extend((name_of(self.store.hash(cell.key())) | u32::from(cell.uses())).to_le_bytes());
             }
-            (shown.span.last, shown.steps) = (span.last, shown.steps + 1 + shard.len());
+            shown.span.last = span.last;
+            shown.steps = shown.steps + 1 + shard.len();
             if shown.steps >= steps {
                 break;
             }

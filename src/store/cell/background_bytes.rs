@@ -50,7 +50,8 @@ impl Account {
 
     /// By how much the total was higher lately. Each call forgets a part of that.
     pub(crate) fn measure_freed_bytes(&self) -> usize {
-        let (total, peak) = (self.total_bytes(), &self.total.peak_bytes);
+        let total = self.total_bytes();
+        let peak = &self.total.peak_bytes;
         let lower = |peak: usize| Some(peak - peak.saturating_sub(total).div_ceil(FREED_DECAY_SHARE));
         peak.fetch_update(Ordering::Relaxed, Ordering::Relaxed, lower).unwrap_or(0).saturating_sub(total)
     }

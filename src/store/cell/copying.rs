@@ -49,7 +49,8 @@ impl Details {
     /// The shape of a narrow cell. Of a wide one it tells the offsets up to the key.
     #[inline(always)]
     pub(super) const fn shape(self) -> Shape {
-        let (key_bytes, value_bytes) = (self.key_bytes as usize, self.value_bytes as usize);
+        let key_bytes = self.key_bytes as usize;
+        let value_bytes = self.value_bytes as usize;
         Shape {
             wide: self.flags & WIDE != 0,
             expires: self.flags & EXPIRES != 0,
@@ -116,7 +117,8 @@ pub(crate) unsafe fn has_key(word: u64, key: &[u8]) -> bool {
         |index| unsafe { cell.word_at(shape.key_offset() / WORD_BYTES + index) }.load(Ordering::Relaxed);
     let (whole, tail) = key.as_chunks::<WORD_BYTES>();
     let has_tail = || {
-        let (own, unused_bits) = (u64::from_le(own(whole.len())), 8 * (WORD_BYTES - tail.len()));
+        let own = u64::from_le(own(whole.len()));
+        let unused_bits = 8 * (WORD_BYTES - tail.len());
         match key.last_chunk() {
             Some(last) => (own << unused_bits ^ u64::from_le_bytes(*last)) >> unused_bits == 0,
             None => tail.iter().zip(own.to_le_bytes()).all(|(given, own)| *given == own),

@@ -44,7 +44,8 @@ fn store_bytes(words: &[AtomicU64], offset: usize, bytes: &[u8]) {
     if !head.is_empty() {
         merge(&words[offset / WORD_BYTES], offset % WORD_BYTES, head);
     }
-    let ((whole, tail), first) = (rest.as_chunks(), offset.div_ceil(WORD_BYTES));
+    let (whole, tail) = rest.as_chunks();
+    let first = offset.div_ceil(WORD_BYTES);
     for (word, bytes) in words[first..][..whole.len()].iter().zip(whole) {
         word.store(u64::from_ne_bytes(*bytes), Ordering::Relaxed);
     }
@@ -176,7 +177,8 @@ impl Cell {
         difference: Difference<'_>,
         save: impl FnOnce(&[AtomicU64]),
     ) -> Option<usize> {
-        let (before, length) = (self.shape(), difference.new_bytes());
+        let before = self.shape();
+        let length = difference.new_bytes();
         let after = Shape { held: before.held, ..Shape::new(before.key_bytes, length, expires_at.is_some()) };
         let fits = (after.wide, after.expires, after.allocated_bytes())
             == (before.wide, before.expires, before.allocated_bytes());
@@ -184,7 +186,8 @@ impl Cell {
             return None;
         }
         if !before.wide {
-            let (words, value) = (self.renew_narrow((before, after), renewal, save), after.value_offset());
+            let words = self.renew_narrow((before, after), renewal, save);
+            let value = after.value_offset();
             // A value grows by less than the step between two size classes.
             store_bytes(
                 words,
@@ -200,7 +203,8 @@ impl Cell {
         if before.value_bytes.min(length) <= INLINE_VALUE_BYTES_MAX || !self.seal() {
             return None;
         }
-        let (base, mut saved_bytes) = (self.base(), 0);
+        let base = self.base();
+        let mut saved_bytes = 0;
         if before.held {
             saved_bytes = self.external_value_mut()?.patch(difference)?;
         } else {
@@ -226,7 +230,8 @@ impl Cell {
 #[test]
 fn bytes_are_stored_at_any_offset_and_leave_their_neighbours() {
     for (offset, length) in (0..17).flat_map(|offset| (0..23).map(move |length| (offset, length))) {
-        let (words, mut model) = ([u64::MAX; 5].map(AtomicU64::new), [u8::MAX; 40]);
+        let words = [u64::MAX; 5].map(AtomicU64::new);
+        let mut model = [u8::MAX; 40];
         let bytes: Vec<u8> = (1..=length).collect();
         store_bytes(&words, offset, &bytes);
         model[offset..][..bytes.len()].copy_from_slice(&bytes);

@@ -24,7 +24,8 @@ pub(crate) enum Relocation {
 impl Cell {
     /// Copies the cell if that helps to empty a sparse slab.
     pub(crate) fn relocate(&self) -> Result<Relocation, InUse> {
-        let (shape, old) = (self.shape(), self.base());
+        let shape = self.shape();
+        let old = self.base();
         let bytes = shape.allocated_bytes();
         if !is_in_slab(bytes) {
             return Ok(Relocation::Stays);
@@ -35,7 +36,8 @@ impl Cell {
         if references & !SEALED != 1 || self.external_value().is_some_and(ExternalValue::has_readers) {
             return Ok(Relocation::Shared);
         }
-        let (new, rest) = (in_domain(domain, || slabs::allocate(bytes)), shape.expiry_offset());
+        let new = in_domain(domain, || slabs::allocate(bytes));
+        let rest = shape.expiry_offset();
         // SAFETY: both blocks have so many bytes and this shape. The references, which readers may change just now, and
         // the handle of a value are made anew.
         unsafe {

@@ -106,7 +106,9 @@ impl ExternalValue {
         let mut source = lock(shared);
         source.bytes = self.bytes.clone();
         source.begun_readers += 1;
-        let (number, unread, charge) = (source.begun_readers, 0..self.bytes.len(), Charge::new(account, 0));
+        let number = source.begun_readers;
+        let unread = 0..self.bytes.len();
+        let charge = Charge::new(account, 0);
         source.readers.push(Progress { number, segment_bytes, unread, saved: BTreeMap::new(), charge });
         ValueReader { source: Arc::clone(shared), number }
     }
@@ -220,7 +222,8 @@ impl Progress {
     }
 
     fn save(&mut self, value: &[u8], changed: Range<usize>) -> usize {
-        let (from, until) = (changed.start.max(self.unread.start), changed.end.min(self.unread.end));
+        let from = changed.start.max(self.unread.start);
+        let until = changed.end.min(self.unread.end);
         if from >= until {
             return 0;
         }
@@ -334,7 +337,8 @@ mod tests {
 
     /// Overwrites, grows or cuts a value as the store does, and its model alike.
     fn change(value: &mut ExternalValue, model: &mut Vec<u8>, random: &mut fastrand::Rng) {
-        let (mut edits, mut buffer) = (Edits::default(), Vec::new());
+        let mut edits = Edits::default();
+        let mut buffer = Vec::new();
         let base = model.clone();
         edits.reset(base.len());
         let mut draft = Draft::new(&base, &mut edits);
@@ -372,10 +376,12 @@ mod tests {
     fn each_reader_gets_the_value_of_its_moment() {
         for seed in 0..if cfg!(miri) { 2 } else { 300 } {
             println!("seed {seed}");
-            let (random, account) = (&mut fastrand::Rng::with_seed(seed), Arc::new(Account::default()));
+            let random = &mut fastrand::Rng::with_seed(seed);
+            let account = Arc::new(Account::default());
             let mut model: Vec<u8> = (0..200).collect();
             let mut value = ExternalValue::from(Bytes::from(model.clone()));
-            let (mut readings, mut shared) = (Vec::<Reading>::new(), None);
+            let mut readings = Vec::<Reading>::new();
+            let mut shared = None;
             for _ in 0..300 {
                 let chosen = random.usize(..readings.len().max(1));
                 match random.u8(..100) {
@@ -400,7 +406,8 @@ mod tests {
 
     #[test]
     fn an_abandoned_value_is_charged_once_while_any_reader_needs_it() {
-        let (value, node) = (ExternalValue::from(Bytes::from(vec![7; 100])), Account::default());
+        let value = ExternalValue::from(Bytes::from(vec![7; 100]));
+        let node = Account::default();
         let accounts = [node.sibling(), node.sibling()];
         let [first, second] = accounts.each_ref().map(|account| value.reader(account, 10));
         let charged = || accounts.each_ref().map(|account| account.bytes());

@@ -18,7 +18,8 @@ impl Shareable<'_> {
     #[must_use]
     pub fn slice(self, value: &[u8]) -> Option<Bytes> {
         let bytes = self.0?;
-        let (all, part) = (bytes.as_ptr_range(), value.as_ptr_range());
+        let all = bytes.as_ptr_range();
+        let part = value.as_ptr_range();
         let within = all.start <= part.start && part.end <= all.end;
         (within && value.len() >= bytes.len() / 4 * 3).then(|| bytes.slice_ref(value))
     }

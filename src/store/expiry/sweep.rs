@@ -52,7 +52,8 @@ impl Garbage {
     /// Frees some shards, until `cells_max` cells or `bytes_max` bytes are exceeded; returns `false` if nothing is
     /// left.
     pub fn free_some(&mut self, cells_max: usize, bytes_max: usize) -> bool {
-        let (mut cells, mut freed_bytes) = (0, 0);
+        let mut cells = 0;
+        let mut freed_bytes = 0;
         while cells < cells_max && freed_bytes < bytes_max {
             let Some(taken) = self.taken.pop() else {
                 self.uncharge();
@@ -122,7 +123,8 @@ impl Store {
     }
 
     pub(crate) fn garbage(&self, taken: Vec<FlushedCells>, advance: i64) -> Garbage {
-        let (memory, reserves) = (Some(Arc::clone(&self.memory)), self.memory.reserved_bytes() > 0);
+        let memory = Some(Arc::clone(&self.memory));
+        let reserves = self.memory.reserved_bytes() > 0;
         Garbage { taken, memory, reserves, advance }
     }
 

@@ -92,9 +92,11 @@ impl<'s> Loading<'s> {
     pub fn divide_group(self, group: &[u8], arcs: usize) -> Option<Vec<Vec<usize>>> {
         let capacity = (group.len() / RECORD_BYTES_USUAL / arcs).min(1 << 12);
         let mut parts = Vec::from_iter((0..arcs).map(|_| Vec::with_capacity(capacity)));
-        let (mut rest, mut removals) = (group, None);
+        let mut rest = group;
+        let mut removals = None;
         while !rest.is_empty() {
-            let (offset, (record, others)) = (group.len() - rest.len(), Record::decode(rest)?);
+            let offset = group.len() - rest.len();
+            let (record, others) = Record::decode(rest)?;
             match record {
                 Record::Stored { key, .. } | Record::Patched { key, .. } | Record::Dropped { key, .. } => {
                     let part = &mut parts

@@ -61,10 +61,12 @@ impl Loading<'_> {
         key: &[u8],
         new: impl FnOnce(&Cell) -> Cell,
     ) -> Result<(), OutOfMemory> {
-        let (hash, journal) = (self.store.hash(key), self.store.journal());
+        let hash = self.store.hash(key);
+        let journal = self.store.journal();
         let entry = self.store.table.entry(hash, key);
         let Some(present) = entry.cell().filter(|cell| cell.version().stamp > limit) else { return Ok(()) };
-        let (until, new) = (present.version().stamp, new(present));
+        let until = present.version().stamp;
+        let new = new(present);
         let (exchange, growth) = exchange_for(&entry, &new, true);
         self.store.memory.exchange(&exchange, Source::Repair)?;
         journal.begin_together();

@@ -16,7 +16,8 @@ impl Loading<'_> {
         let Some(present) = entry.cell().map(Cell::version) else { return };
         let version = Version { stamp: Stamp(present.stamp.0 + 1), ..present };
         let Some(content) = content else { return self.store.remove(entry, version.stamp) };
-        let (new, growth) = (cell_of(key, &PeerCell { version, content }), entry.growth_bytes());
+        let new = cell_of(key, &PeerCell { version, content });
+        let growth = entry.growth_bytes();
         self.store.memory.charge_anyway(charged(&new) - entry.cell().map_or(0, charged) + growth);
         self.store.table.record_issued(version.stamp);
         entry.record_written();

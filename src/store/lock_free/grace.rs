@@ -86,7 +86,8 @@ impl Grace {
             return Self(0);
         }
         // What was unlinked before an earlier period began is thereby unlinked before this one too.
-        let (number, guard) = (BEGUN.fetch_add(1, Ordering::AcqRel) + 1, guard());
+        let number = BEGUN.fetch_add(1, Ordering::AcqRel) + 1;
+        let guard = guard();
         guard.defer(move || PASSED.fetch_max(number, Ordering::Release));
         guard.flush();
         Self(number)

@@ -189,7 +189,8 @@ impl<W: Word> View<W> {
         if let Some((slot, _)) = self.settled.get(hash, |(slot, _)| slot.0.load(Relaxed) == REMOVED) {
             return Some(&slot.0);
         }
-        let (used, count) = (self.recent_used.load(Relaxed) as usize, self.recent.len());
+        let used = self.recent_used.load(Relaxed) as usize;
+        let count = self.recent.len();
         let has_room = count <= RECENT_FILLED_MAX || used < count / 4 * 3;
         let slot = self.probed(hash).find(|slot| slot.load(Relaxed) <= REMOVED)?;
         (has_room || slot.load(Relaxed) == REMOVED).then_some(slot)
@@ -263,7 +264,9 @@ impl<W: Word> View<W> {
     /// number. It has no branch that depends on a slot.
     #[inline]
     pub(crate) fn window<'v>(&'v self, first: usize, slots: &mut [&'v W; WINDOW_SLOTS]) -> usize {
-        let (table, mut full, mut count) = (&*self.settled, [0; WINDOW_PLACES], 0);
+        let table = &*self.settled;
+        let mut full = [0; WINDOW_PLACES];
+        let mut count = 0;
         for place in first..table.buckets().min(first + WINDOW_PLACES) {
             full[count % WINDOW_PLACES] = place;
             // SAFETY: the bucket exists.
@@ -337,7 +340,8 @@ impl<W: Word> OwnedView<W> {
     /// A view of a table without removed keys.
     #[must_use]
     pub fn of(table: Settled<W>) -> Self {
-        let (recent, len) = (zeros(recent_slots(table.buckets())), AtomicU32::new(table.len() as u32));
+        let recent = zeros(recent_slots(table.buckets()));
+        let len = AtomicU32::new(table.len() as u32);
         let view = View { settled: ManuallyDrop::new(table), recent, len, recent_used: AtomicU32::new(0) };
         Self(NonNull::from(Box::leak(Box::new(view))))
     }

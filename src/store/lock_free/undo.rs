@@ -159,7 +159,8 @@ impl<W: Word> SeqLock<W> {
         is_key: &dyn Fn(u64) -> bool,
         steps: &mut usize,
     ) -> Result<Option<Before<'w, W>>, Miss> {
-        let (mut record, mut oldest) = (sequence.pending, None);
+        let mut record = sequence.pending;
+        let mut oldest = None;
         while record != 0 {
             *steps = steps.checked_sub(1).ok_or(Miss::Barred)?;
             // SAFETY: the sequence has led to it.
@@ -229,7 +230,8 @@ impl<W: Word> Undo<W> {
             Before::Cell(word, words) => (words.len() as u64, word, words),
             Before::View(view) => (WAS_VIEW, view, &[][..]),
         };
-        let (first, length_of_record) = (self.first, HEAD_WORDS + words.len());
+        let first = self.first;
+        let length_of_record = HEAD_WORDS + words.len();
         let record = match first.get(self.used..self.used + length_of_record) {
             Some(record) => {
                 self.used += length_of_record;

@@ -96,7 +96,8 @@ impl Retired {
     pub(crate) fn add(&self, retirees: &mut Vec<Retiree>) {
         let own = own_domain();
         let mut queue = self.queues[own].try_lock().unwrap_or_else(|_| self.other_queue(own));
-        let (mut grace, mut batches) = (None, 0);
+        let mut grace = None;
+        let mut batches = 0;
         for mut retiree in retirees.drain(..) {
             queue.open = Amount { items: queue.open.items + 1, bytes: queue.open.bytes + retiree.shrink() };
             queue.items.push_back(retiree);

@@ -127,7 +127,8 @@ impl SpaceCounts {
             self.change(shard, cell, 1);
             present.into_iter().for_each(|present| self.change(shard, present, -1));
         }
-        let (before, after) = (present.map_or([0; 3], totals_of), totals_of(cell));
+        let before = present.map_or([0; 3], totals_of);
+        let after = totals_of(cell);
         if before != after {
             self.change_totals(shard, cell.space(), before, after);
         }

@@ -82,7 +82,8 @@ impl CellPage {
             self.spaces = Spaces::from_bits(self.spaces.bits() | Spaces::from(Space::of(key).0).bits());
         }
         self.generation = self.generation.max(Records::generation_of(record));
-        let (start, capacity) = (self.open.len(), self.open.capacity());
+        let start = self.open.len();
+        let capacity = self.open.capacity();
         // A page that is filled up to a power of two then has no memory to spare.
         let needed = start + RECORD_HEAD_BYTES_MAX + key.map_or(0, <[u8]>::len) + value_bytes;
         if needed > capacity {
@@ -101,7 +102,8 @@ impl CellPage {
 
     /// Has further records go into a new buffer, so that the present ones are not moved for them.
     pub(crate) fn seal(&mut self) {
-        let (mut short, mut taken) = (Bytes::from(mem::take(&mut self.open)), 0);
+        let mut short = Bytes::from(mem::take(&mut self.open));
+        let mut taken = 0;
         for (at, reader) in self.long.drain(..) {
             let before = short.split_to(at - mem::replace(&mut taken, at));
             self.sealed.extend([Part::Ready(before), Part::Unread(reader)]);
@@ -135,7 +137,8 @@ impl CellPage {
     /// Takes the next `bytes_max` bytes, or the rest. No part is empty. A long value that fits may be shared whole.
     pub fn take_piece(&mut self, bytes_max: usize) -> Vec<Bytes> {
         self.seal();
-        let (mut piece, mut room) = (Vec::new(), bytes_max);
+        let mut piece = Vec::new();
+        let mut room = bytes_max;
         while room > 0 {
             let mut part = match self.sealed.pop_front() {
                 None => break,
@@ -151,7 +154,8 @@ impl CellPage {
             if part.len() > room {
                 self.sealed.push_front(Part::Ready(part.split_off(room)));
             }
-            (room, self.bytes) = (room - part.len(), self.bytes - part.len());
+            room = room - part.len();
+            self.bytes = self.bytes - part.len();
             piece.push(part);
         }
         piece

@@ -143,7 +143,8 @@ mod tests {
 
     #[test]
     fn a_list_that_grows_too_long_says_that_everything_has_changed() {
-        let (mut changes, name) = (Changes::default(), &vec![b'k'; CHANGES_BYTES_MAX / 2][..]);
+        let mut changes = Changes::default();
+        let name = &vec![b'k'; CHANGES_BYTES_MAX / 2][..];
         let added = [&b""[..], name, name].map(|name| KeyChange { name, version: None, author: Some(1) });
         added.into_iter().for_each(|change| changes.push(change));
         assert!(changes.iter().eq(added) && !changes.is_everything());

@@ -157,7 +157,9 @@ impl Records {
 
     /// The parts that they consist of.
     pub fn into_parts(self) -> impl Iterator<Item = Bytes> {
-        let (mut short, mut taken, mut parts) = (Bytes::from(self.short), 0, Vec::new());
+        let mut short = Bytes::from(self.short);
+        let mut taken = 0;
+        let mut parts = Vec::new();
         for (at, value) in self.long {
             parts.extend([short.split_to(at - mem::replace(&mut taken, at)), value]);
         }
@@ -192,7 +194,9 @@ impl Records {
         self.short.clear();
         self.short.shrink_to(KEPT_BYTES_MAX);
         self.long.clear();
-        (self.long_bytes, self.removals, self.generation) = (0, None, Generation::default());
+        self.long_bytes = 0;
+        self.removals = None;
+        self.generation = Generation::default();
     }
 
     /// Adds a record that changes nothing.
@@ -713,7 +717,8 @@ mod tests {
         let mut parts = Vec::new();
         records.iter().for_each(|records| records.add_parts(&mut parts));
         let bytes = parts.concat();
-        let (mut rest, mut keys) = (&bytes[..], Vec::new());
+        let mut rest = &bytes[..];
+        let mut keys = Vec::new();
         while let Some((record, others)) = Record::decode(rest) {
             if let Record::Dropped { key, .. } = record {
                 keys.push(key.to_vec());
@@ -726,7 +731,8 @@ mod tests {
     #[test]
     fn an_answer_waits_for_what_it_depends_on_and_for_nothing_else() {
         let journal = Journal::default();
-        let (one, other) = (KeyHash(1), KeyHash(2));
+        let one = KeyHash(1);
+        let other = KeyHash(2);
         assert_eq!(journal.take_awaited(), None, "nothing is recorded");
         journal.begin(7);
         journal.record_dropped(one, b"one", Stamp(1));

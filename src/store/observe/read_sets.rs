@@ -122,7 +122,8 @@ impl ReadSet {
 
     /// Whether a scan has asked for a key. One that takes long to compare counts as asked for.
     pub fn has_scanned(&self, key: &[u8]) -> bool {
-        let (scanned, (space, name)) = (read(&self.scanned), Space::of(key));
+        let scanned = read(&self.scanned);
+        let (space, name) = Space::of(key);
         let matches = |pattern: &Pattern| {
             pattern.search(name, &mut Search::default(), &mut Budget::new(READ_SET_PATTERN_STEPS_MAX))
         };

@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn a_key_counts_for_its_neighbours_only_when_it_is_displaced() {
-        let (keys, [one, other, _]) = (UnsavedKeys::new(), neighbours());
+        let keys = UnsavedKeys::new();
+        let [one, other, _] = neighbours();
         let groups = || neighbours().map(|hash| keys.last_group(hash));
         keys.record(one, 7);
         assert_eq!(groups(), [7, 0, 0]);

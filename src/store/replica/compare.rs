@@ -68,13 +68,15 @@ impl ComparedCells for Store {
         let shift = u64::BITS - u32::from(bits);
         let first_slice = span.first.0 >> shift;
         let mut digests = Vec::new();
-        let (mut shard, mut seen) = (self.table.shard_of(span.first), 0);
+        let mut shard = self.table.shard_of(span.first);
+        let mut seen = 0;
         loop {
             let end = self.table.last_token(shard).min(span.last);
             let slices = (end.0 >> shift) - first_slice + 1;
             digests.resize(slices as usize, SliceDigest::default());
             seen += self.table.for_each_above(shard, above, |hash, cell| {
-                let (token, stamp) = (hash.token(), cell.version().stamp);
+                let token = hash.token();
+                let stamp = cell.version().stamp;
                 let is_meant = (span.first..=span.last).contains(&token) && stamp <= until;
                 if is_meant && !(cell.is_dead() && is_collected(cell, self.floors.of(token))) {
                     let slice = &mut digests[((token.0 >> shift) - first_slice) as usize];
@@ -108,7 +110,8 @@ impl ComparedCells for Store {
     ) -> Option<Token> {
         let mut seen = 0;
         for shard in self.table.shard_of(span.first)..=self.table.shard_of(span.last) {
-            let (mut cells, mut next) = (Vec::new(), None);
+            let mut cells = Vec::new();
+            let mut next = None;
             seen += self.table.for_each_above(shard, above, |hash, cell| {
                 let token = hash.token();
                 let is_meant = (span.first..=span.last).contains(&token);
@@ -191,7 +194,8 @@ mod tests {
 
     #[test]
     fn digests_come_in_short_steps_wherever_the_arcs_of_shards_end() {
-        let (store, version) = (store(4096, None), Version { stamp: Stamp(5), writer: WriterId(1) });
+        let store = store(4096, None);
+        let version = Version { stamp: Stamp(5), writer: WriterId(1) };
         for key in (0..if cfg!(miri) { 100 } else { 20_000_u32 }).map(u32::to_le_bytes) {
             let entry = store.table.entry(store.hash(&key), &key);
             entry.record_written();
@@ -201,7 +205,8 @@ mod tests {
             let span = TokenSpan { first: Token((slice as u64) << 54), last: Token(u64::MAX) };
             store.digest(span, Stamp(0), Stamp(9), 10, cells_max)
         };
-        let (whole, mut joined) = (digests(0, usize::MAX), Vec::new());
+        let whole = digests(0, usize::MAX);
+        let mut joined = Vec::new();
         while joined.len() < whole.len() {
             let step = digests(joined.len(), 50);
             assert!(

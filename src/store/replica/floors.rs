@@ -136,12 +136,15 @@ mod tests {
 
     #[test]
     fn each_token_has_the_highest_floor_that_was_raised_for_it() {
-        let (floors, mut random) = (Floors::default(), fastrand::Rng::with_seed(3));
+        let floors = Floors::default();
+        let mut random = fastrand::Rng::with_seed(3);
         let mut expected = [0; 64];
         let place = |index: u64| index << 58;
         for stamp in 1..500 {
-            let (one, other) = (random.u64(..64), random.u64(..64));
-            let (first, last) = (one.min(other), one.max(other));
+            let one = random.u64(..64);
+            let other = random.u64(..64);
+            let first = one.min(other);
+            let last = one.max(other);
             let stamp = if random.bool() { stamp } else { stamp / 2 };
             floors.raise(span(place(first), place(last) + (place(1) - 1)), floor(stamp));
             expected[first as usize..=last as usize].iter_mut().for_each(|known| *known = stamp.max(*known));

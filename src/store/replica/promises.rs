@@ -104,7 +104,8 @@ impl Promises {
                 bucket.lower_bound = bucket.lower_bound.max(bucket.ballots[slot]);
                 slot
             });
-            (bucket.hashes[slot], bucket.ballots[slot]) = (hash.0, ballot);
+            bucket.hashes[slot] = hash.0;
+            bucket.ballots[slot] = ballot;
         });
     }
 

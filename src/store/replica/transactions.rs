@@ -57,7 +57,8 @@ impl Replica<'_> {
     pub fn for_each_unresolved(self, mut visit: impl FnMut(&[u8], Cell<'_>)) {
         let _visiting = self.store.unresolved.visiting.lock();
         let listed = self.store.unresolved.take();
-        let (mut rest, mut found) = (&listed[..], BTreeSet::new());
+        let mut rest = &listed[..];
+        let mut found = BTreeSet::new();
         while let Some((length, after)) = rest.split_first_chunk() {
             let key;
             (key, rest) = after.split_at(u32::from_le_bytes(*length) as usize);

@@ -30,7 +30,8 @@ pub(crate) struct Arcs {
 impl Arcs {
     /// So many arcs, a power of two up to 65,536.
     pub(crate) fn new(shards: usize) -> Self {
-        let (step, shift) = (1 << (POSITION_BITS - shards.ilog2() - STEP_BITS), SHARE_BITS - shards.ilog2());
+        let step = 1 << (POSITION_BITS - shards.ilog2() - STEP_BITS);
+        let shift = SHARE_BITS - shards.ilog2();
         let mut arcs = Self { mask: (1 << POSITION_BITS) - step, shift, firsts: Box::default() };
         let mut firsts = Vec::with_capacity(shards);
         for position in (0..1 << POSITION_BITS).step_by(step as usize) {

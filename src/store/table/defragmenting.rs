@@ -42,7 +42,9 @@ pub enum Defragmented {
 
 impl Defragmenter {
     fn leave_shard(&mut self) {
-        (self.shard, self.slot, self.tries) = (self.shard + 1, 0, 0);
+        self.shard = self.shard + 1;
+        self.slot = 0;
+        self.tries = 0;
     }
 }
 
@@ -86,7 +88,9 @@ fn relocate_some(mut writer: Writer<'_>, pass: &mut Defragmenter) -> Result<(), 
         pass.leave_shard();
         return Ok(());
     }
-    let (first, places, mut moved_bytes) = (pass.slot, STEP_SLOTS.min(shard.places() - pass.slot), 0);
+    let first = pass.slot;
+    let places = STEP_SLOTS.min(shard.places() - pass.slot);
+    let mut moved_bytes = 0;
     shard.slots_from(first, places).for_each(|(_, found)| prefetch(found.cell.address()));
     for (number, found) in shard.slots_from(first, places) {
         if moved_bytes >= STEP_BYTES {
@@ -103,9 +107,11 @@ fn relocate_some(mut writer: Writer<'_>, pass: &mut Defragmenter) -> Result<(), 
             }
         }
         if number / 2 > pass.slot {
-            (pass.slot, pass.tries) = (number / 2, 0);
+            pass.slot = number / 2;
+            pass.tries = 0;
         }
     }
-    (pass.slot, pass.tries) = (first + places, 0);
+    pass.slot = first + places;
+    pass.tries = 0;
     Ok(())
 }

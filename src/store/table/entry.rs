@@ -60,7 +60,8 @@ impl<'t, G: Exclusive> Entry<'t, G> {
     pub(crate) fn find(table: &'t Table, mut lock: G, hash: KeyHash, key: &[u8]) -> Self {
         let writer = lock.writer();
         // SAFETY: the shard belongs to the table, and the entry keeps its lock.
-        let (shard, index) = (unsafe { &*std::ptr::from_ref(writer.shard()) }, writer.index);
+        let shard = unsafe { &*std::ptr::from_ref(writer.shard()) };
+        let index = writer.index;
         if table.has(Observers::OF_LOOKUPS) {
             table.notify_of_entry(shard, hash, key);
         }
@@ -81,7 +82,8 @@ impl<'t, G: Exclusive> Entry<'t, G> {
     /// Passes the cell to `change`, with what saves its words for readers.
     #[inline(always)]
     fn in_place<R>(&mut self, change: impl FnOnce(&mut Cell, LogThread<'_>) -> R) -> Option<R> {
-        let (mut cell, hash) = (self.found?.cell, self.hash);
+        let mut cell = self.found?.cell;
+        let hash = self.hash;
         let log_writer = LogThread { writer: self.lock.writer(), hash, cell };
         // SAFETY: the lock is exclusive, and `&mut self` excludes references into the cell.
         Some(change(unsafe { cell.as_mut() }, log_writer))
@@ -250,7 +252,9 @@ impl<'t, G: Exclusive> Entry<'t, G> {
             && patch.bytes().len() <= cell.value().len() / 2
             && journal.takes_patch(self.hash)
         {
-            let (key, version, expires_at) = (cell.key(), cell.version(), cell.expires_at());
+            let key = cell.key();
+            let version = cell.version();
+            let expires_at = cell.expires_at();
             journal.record_patched(self.hash, &Record::Patched { key, base, version, expires_at, patch });
         } else {
             journal.record_stored(self.hash, cell.key(), describe(cell), cell.shareable());
@@ -286,7 +290,8 @@ impl<'t, G: Exclusive> Entry<'t, G> {
             }
         }
         writer.remove(self.hash, found);
-        let (bytes, table_bytes) = (signed(cell.charged_bytes()), -writer.shrink_if_sparse());
+        let bytes = signed(cell.charged_bytes());
+        let table_bytes = -writer.shrink_if_sparse();
         match cell.is_dead() {
             true => Freed { values: table_bytes, dead: bytes },
             false => Freed { values: table_bytes + bytes, dead: 0 },

@@ -78,8 +78,8 @@ const SHARD_SHIFT: u32 = 40;
 /// The number of the sample with this index. Its parts are multiples of the golden ratio and of the roots of 2 and 3,
 /// which cover the table evenly. Random samples would often meet the same keys several times, and evict new ones.
 pub(crate) const fn sample_number(index: u64) -> u64 {
-    let (shard, place) =
-        (index.wrapping_mul(0x9e37_79b9_7f4a_7c15), index.wrapping_mul(0x6a09_e667_f3bc_c909));
+    let shard = index.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let place = index.wrapping_mul(0x6a09_e667_f3bc_c909);
     // A small table looks only at the low bits of a window's number.
     let place = place.reverse_bits() << (PLACE_SHIFT + WINDOW_PLACES.ilog2()) & ((1 << SHARD_SHIFT) - 1);
     shard >> SHARD_SHIFT << SHARD_SHIFT
@@ -159,7 +159,8 @@ impl Table {
 
     /// Ages the cells that a sample with this number passes in so many steps.
     fn age(&self, evictable: Evictable, random: u64, steps: u32) {
-        let (mut steps, mut shards) = (i64::from(steps), self.shards_with(evictable, random));
+        let mut steps = i64::from(steps);
+        let mut shards = self.shards_with(evictable, random);
         while steps > 1
             && let Some(index) = shards.next()
         {
@@ -190,7 +191,8 @@ impl Table {
     /// Removes a cell; returns the bytes that this frees, in the table too.
     pub(crate) fn evict(&self, search: &mut Search, chosen: Chosen) -> Option<i64> {
         self.with_chosen(search, chosen, |mut writer, found| {
-            let (cell, hash) = (&*found.cell, chosen.hash);
+            let cell = &*found.cell;
+            let hash = chosen.hash;
             self.notes.record_removed(writer.index, cell.version().stamp);
             self.notify_observers(writer.commit, cell, Fate::Lost);
             if self.journal.is_on() {

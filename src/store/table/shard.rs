@@ -59,7 +59,8 @@ impl Head {
     #[inline(always)]
     pub(crate) fn prefetch(&self, hash: KeyHash) {
         let hint = self.hint.load(Ordering::Relaxed);
-        let (control, buckets) = ((hint >> HINT_LOG_BITS) as usize, buckets_of(hint));
+        let control = (hint >> HINT_LOG_BITS) as usize;
+        let buckets = buckets_of(hint);
         let bucket = hash.0 as usize & (buckets - 1);
         prefetch(self.published.address() as usize);
         prefetch(control.wrapping_add(bucket));
@@ -73,7 +74,8 @@ impl Head {
     pub(crate) fn prefetch_windows(&self, place: usize) {
         let first = place & !(WINDOW_PLACES - 1);
         let hint = self.hint.load(Ordering::Relaxed);
-        let (control, mask) = ((hint >> HINT_LOG_BITS) as usize, buckets_of(hint) - 1);
+        let control = (hint >> HINT_LOG_BITS) as usize;
+        let mask = buckets_of(hint) - 1;
         prefetch(self.published.address() as usize);
         prefetch(control.wrapping_add(first & mask));
         for bucket in (first..first + (3 * WINDOW_PLACES).min(mask + 1)).step_by(8) {
@@ -212,7 +214,8 @@ impl Shard {
     /// The slots of so many places from any one on. Each comes with a number, which is twice its place, or one more.
     #[inline]
     pub(crate) fn slots_from(&self, first: usize, places: usize) -> impl Iterator<Item = (usize, Found<'_>)> {
-        let (view, mask) = (self.view(), (2 * self.places()).wrapping_sub(1));
+        let view = self.view();
+        let mask = (2 * self.places()).wrapping_sub(1);
         let numbers = (0..2 * places.min(self.places())).map(move |step| (2 * first + step) & mask);
         numbers.filter_map(move |number| Some((number, self.found(view?.at(number / 2, number % 2 == 1)?))))
     }
@@ -222,7 +225,8 @@ impl Shard {
     pub(crate) fn visit_windows<'s>(&'s self, place: usize, mut visit: impl FnMut(&[Found<'s>]) -> bool) {
         static NONE: AtomicU64 = AtomicU64::new(1);
         let Some(view) = self.view() else { return };
-        let (mut slots, mut all) = ([&NONE; WINDOW_SLOTS], [self.found((&NONE, 1)); WINDOW_SLOTS]);
+        let mut slots = [&NONE; WINDOW_SLOTS];
+        let mut all = [self.found((&NONE, 1)); WINDOW_SLOTS];
         for step in (0..view.places()).step_by(WINDOW_PLACES) {
             let first = (place + step) & (view.places() - 1) & !(WINDOW_PLACES - 1);
             let count = view.window(first, &mut slots);

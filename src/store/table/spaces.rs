@@ -26,7 +26,8 @@ impl Table {
         if !spaces.contains(Space::DEFAULT) {
             return self.notes.spaces.of(index, spaces);
         }
-        let (expiring, dead) = (self.notes.expiring(index) as usize, self.notes.dead(index) as usize);
+        let expiring = self.notes.expiring(index) as usize;
+        let dead = self.notes.dead(index) as usize;
         CellCounts { cells: shard.len(), expiring, dead } - self.notes.spaces.of(index, spaces.others())
     }
 
@@ -76,7 +77,8 @@ impl Table {
     /// Returns the test whether a cell of a locked shard belongs to these spaces.
     fn selector(&self, index: usize, spaces: Spaces) -> impl Fn(&Cell) -> bool + use<> {
         let has = |spaces| self.notes.spaces.of(index, spaces).cells > 0;
-        let (has_inside, has_outside) = (has(spaces), has(spaces.others()));
+        let has_inside = has(spaces);
+        let has_outside = has(spaces.others());
         move |cell| match cell.is_prefixed() {
             true if !(has_inside && has_outside) => has_inside,
             _ => spaces.contains(cell.space()),
@@ -127,7 +129,8 @@ impl Table {
         let mut taken = Vec::new();
         for index in 0..self.shards() {
             let mut writer = locked.writer(index);
-            let (shard, bytes) = (writer.shard(), signed(writer.shard().bytes()));
+            let shard = writer.shard();
+            let bytes = signed(writer.shard().bytes());
             let gone = self.counts_in(index, shard, spaces);
             match gone.cells > 0 || is_all {
                 true => self.notes.record_removed(index, until),
@@ -150,7 +153,8 @@ impl Table {
             ));
         }
         drop(locked);
-        let (grace, retired) = (Grace::begin(), &self.outlets.retired);
+        let grace = Grace::begin();
+        let retired = &self.outlets.retired;
         let with_grace = |(cells, table_bytes)| {
             let cells = Some(ManuallyDrop::into_inner(cells));
             FlushedCells { cells, table_bytes, grace, retired: Arc::clone(retired) }

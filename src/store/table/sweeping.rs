@@ -69,7 +69,8 @@ impl Table {
         // A reader that stands still must not hold up the thread of an engine, which also syncs the log.
         self.admit_writer(LockMode::Skips)?;
         let mut lock = self.exclusive(index, lock_mode)?;
-        let (mut writer, mut soonest) = (lock.writer(), WallTime(u64::MAX));
+        let mut writer = lock.writer();
+        let mut soonest = WallTime(u64::MAX);
         let mut swept = Swept { slots: writer.shard().places(), ..Swept::default() };
         for found in writer.shard().slots() {
             let (cell, Some(at)) = (&*found.cell, found.cell.expires_at()) else { continue };
@@ -98,7 +99,8 @@ impl Table {
         lock_mode: LockMode,
         replace: impl Fn(&Cell, WallTime) -> Cell,
     ) -> Result<(Replaced, bool), ShardWouldBlock> {
-        let (mut swept, mut soonest) = (Replaced::default(), WallTime(u64::MAX));
+        let mut swept = Replaced::default();
+        let mut soonest = WallTime(u64::MAX);
         if !self.notes.may_have_expired(index, by) {
             return Ok((swept, false));
         }

@@ -47,7 +47,8 @@ impl Table {
             (0..LINES).for_each(|line| prefetch(address + line * CACHE_LINE_BYTES));
         };
         // The slots of recent keys are not in the cache yet, so these come last.
-        let (mut recent, mut count) = ([None; RECENT_KEYS_MAX], 0);
+        let mut recent = [None; RECENT_KEYS_MAX];
+        let mut count = 0;
         for hash in hashes {
             // SAFETY: the thread is pinned.
             let Some(view) = (unsafe { self.parts_of(hash).2.published.view() }) else { continue };
@@ -55,7 +56,8 @@ impl Table {
                 Ok(word) => fetch(word),
                 Err(slot) => {
                     prefetch(std::ptr::from_ref(slot).addr());
-                    (recent[count % RECENT_KEYS_MAX], count) = (Some((view, hash)), count + 1);
+                    recent[count % RECENT_KEYS_MAX] = Some((view, hash));
+                    count = count + 1;
                 }
             }
         }
@@ -73,7 +75,8 @@ impl Table {
         (copy, need): (&'c mut CellCopy<'_>, Need),
         accept: impl Fn() -> bool,
     ) -> Option<(Seen<'c>, Sequence)> {
-        let (_pinned, (index, seq_lock, head, _)) = (pin(), self.parts_of(hash));
+        let _pinned = pin();
+        let (index, seq_lock, head, _) = self.parts_of(hash);
         // SAFETY: the thread is pinned, and the reader passes only words of this shard, with the words that were saved.
         // The result is the copy of a cell that no writer has changed meanwhile.
         let (seen, sequence) = unsafe {

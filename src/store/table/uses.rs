@@ -119,13 +119,15 @@ impl Sample {
         may_count: impl Fn(&Cell) -> bool,
         choose: impl Fn(&Cell) -> Option<KeyHash>,
     ) {
-        let (mut counted, mut unused) = (0_u64, 0_u64);
+        let mut counted = 0_u64;
+        let mut unused = 0_u64;
         for (place, Found { cell, .. }) in slots.iter().enumerate() {
             counted |= u64::from(may_count(cell)) << place;
             unused |= u64::from(cell.uses() == 0) << place;
         }
         let (unused, used) = (counted & unused, counted & !unused);
-        (self.cells, self.unused) = (self.cells + counted.count_ones(), self.unused + unused.count_ones());
+        self.cells = self.cells + counted.count_ones();
+        self.unused = self.unused + unused.count_ones();
         places_in(unused).for_each(|place| prefetch(slots[place].cell.address()));
         places_in(unused).for_each(|place| self.offer(&slots[place].cell, &choose));
         if self.best[0].is_none_or(|best| best.uses > 0) {
@@ -139,7 +141,8 @@ impl Sample {
 
     #[inline(always)]
     fn offer(&mut self, cell: &Cell, choose: impl Fn(&Cell) -> Option<KeyHash>) {
-        let (uses, version) = (cell.uses(), cell.version());
+        let uses = cell.uses();
+        let version = cell.version();
         let is_worse =
             |other: &Option<Chosen>| other.is_none_or(|it| (uses, version) < (it.uses, it.version));
         if is_worse(&self.best[CHOSEN_MAX - 1])
@@ -147,7 +150,8 @@ impl Sample {
         {
             let mut place = CHOSEN_MAX - 1;
             while place > 0 && is_worse(&self.best[place - 1]) {
-                (self.best[place], place) = (self.best[place - 1], place - 1);
+                self.best[place] = self.best[place - 1];
+                place = place - 1;
             }
             self.best[place] = Some(Chosen { hash, address: cell.address(), uses, version });
         }

@@ -100,7 +100,8 @@ impl<'w> Writer<'w> {
     fn count(&mut self, before: Option<&Cell>, after: Option<&Cell>) {
         let change =
             |is: fn(&Cell) -> bool| i32::from(after.is_some_and(is)) - i32::from(before.is_some_and(is));
-        let (notes, dead) = (self.parts.notes, change(Cell::is_dead));
+        let notes = self.parts.notes;
+        let dead = change(Cell::is_dead);
         if before.is_some() != after.is_some() || dead != 0 {
             self.commit.begin_counting(&notes.spaces);
         }
@@ -124,7 +125,8 @@ impl<'w> Writer<'w> {
     /// Adds the cell of a new key; returns the growth of the slots in bytes.
     #[inline]
     pub(crate) fn insert(&mut self, hash: KeyHash, cell: Cell) -> i64 {
-        let (shard, mut growth) = (self.shard(), 0);
+        let shard = self.shard();
+        let mut growth = 0;
         let (view, slot) = loop {
             match shard.view().and_then(|view| Some((view, view.vacancy(hash.0)?))) {
                 Some(vacancy) => break vacancy,
@@ -150,7 +152,8 @@ impl<'w> Writer<'w> {
     /// Returns the change of the slots in bytes, after cells were removed.
     #[inline]
     pub(crate) fn shrink_if_sparse(&mut self) -> i64 {
-        let (shard, bytes) = (self.shard(), signed(self.shard().bytes()));
+        let shard = self.shard();
+        let bytes = signed(self.shard().bytes());
         match shard.shrunk_buckets(shard.len()) {
             None => 0,
             Some(_) if shard.len() == 0 => {
@@ -186,8 +189,10 @@ impl<'w> Writer<'w> {
         count: usize,
         is_gone: impl Fn(&Cell) -> bool,
     ) -> Option<Detached> {
-        let (shard, head) = (self.shard(), self.parts.head);
-        let (buckets, kept) = (shard.view()?.buckets(), shard.len() - count);
+        let shard = self.shard();
+        let head = self.parts.head;
+        let buckets = shard.view()?.buckets();
+        let kept = shard.len() - count;
         let (new, some) = (kept > 0)
             .then(|| {
                 let buckets = shard.shrunk_buckets(kept).unwrap_or(buckets).max(buckets_for(kept));

@@ -162,7 +162,8 @@ fn a_store_with_other_shards_adopts_the_counts_that_another_shows() {
             (0..if is_primary { reads } else { 3 }).for_each(|_| assert!(get(store, &key, NOW).is_some()));
         }
     }
-    let (mut next_shard, mut bytes) = (0, 0);
+    let mut next_shard = 0;
+    let mut bytes = 0;
     while next_shard < 16 {
         let shown = primary.cache().shown_uses(&mut next_shard, 20).unwrap();
         assert!(shown.steps < 60, "{shown:?}");

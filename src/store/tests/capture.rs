@@ -27,7 +27,8 @@ fn write(store: &Store, key: &[u8], value: Option<&[u8]>) {
 /// Changes the store and its model alike.
 fn change(store: &Store, model: &mut Keys, random: &mut fastrand::Rng) {
     let database = Space::database(random.i64(0..3)).unwrap();
-    let (key, value) = (database.key(&[random.u8(..60)]), vec![random.u8(..); random.usize(1..40)]);
+    let key = database.key(&[random.u8(..60)]);
+    let value = vec![random.u8(..); random.usize(1..40)];
     match random.u8(..100) {
         0 => {
             drop(store.flush(database.into()));
@@ -65,14 +66,16 @@ fn read_page(store: &Store, capture: &Capture, copy: &mut Keys, given: &mut Vec<
 #[test]
 fn each_pass_gives_the_keys_of_its_moment() {
     for seed in 0..if cfg!(miri) { 1 } else { 50 } {
-        let (store, random) = (store(16, None), &mut fastrand::Rng::with_seed(seed));
-        let (mut model, mut copy) = (Keys::new(), Keys::new());
+        let store = store(16, None);
+        let random = &mut fastrand::Rng::with_seed(seed);
+        let mut model = Keys::new();
+        let mut copy = Keys::new();
         write(&store, &Space::SCRIPTS.key(b"no key of a database"), Some(b""));
         (0..200).for_each(|_| change(&store, &mut model, random));
         let capture = store.captures().add(CaptureKind::Following).unwrap();
         for pass in 0..if cfg!(miri) { 2 } else { 8 } {
-            let (expected, mut given) =
-                (store.captures().begin_pass(&capture, pass == 0, || model.clone()), Vec::new());
+            let expected = store.captures().begin_pass(&capture, pass == 0, || model.clone());
+            let mut given = Vec::new();
             loop {
                 (0..random.u8(..20)).for_each(|_| change(&store, &mut model, random));
                 if read_page(&store, &capture, &mut copy, &mut given) {
@@ -87,7 +90,8 @@ fn each_pass_gives_the_keys_of_its_moment() {
 #[test]
 #[cfg_attr(miri, ignore = "it writes 20 MB")]
 fn a_capture_that_is_not_read_is_given_up_and_makes_room_for_another() {
-    let (store, value) = (store(16, Some(2 * ALLOCATED_BYTES_LEAST as u64)), [7; 1000]);
+    let store = store(16, Some(2 * ALLOCATED_BYTES_LEAST as u64));
+    let value = [7; 1000];
     let write_all = || (0..20_000_u32).for_each(|key| write(&store, &key.to_le_bytes(), Some(&value)));
     write_all();
     let mut all: Vec<_> = std::iter::from_fn(|| store.captures().add(CaptureKind::Once)).collect();

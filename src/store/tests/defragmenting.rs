@@ -31,7 +31,8 @@ fn address(store: &Store, key: &[u8]) -> usize {
 
 /// Runs a pass; returns it, and the number of its steps that were blocked.
 fn pass(store: &Store) -> (Defragmenter, u32) {
-    let (mut pass, mut blocked) = (Defragmenter::default(), 0);
+    let mut pass = Defragmenter::default();
+    let mut blocked = 0;
     loop {
         free_retired(store);
         let before = pass.moved;
@@ -82,7 +83,8 @@ fn a_shared_cell_stays_until_its_reply_is_sent() {
 #[test]
 #[cfg_attr(miri, ignore = "it writes too much")]
 fn a_long_value_stays_where_it_is_when_its_cell_moves() {
-    let (store, value) = (store(2, None), vec![7; 70_000]);
+    let store = store(2, None);
+    let value = vec![7; 70_000];
     let mut writer = Writer::new(&store, 1);
     // Long keys, so that the cells fill several slabs.
     let keys: Vec<Vec<u8>> = (0..100).map(|key| vec![key; 5900]).collect();

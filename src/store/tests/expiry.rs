@@ -117,7 +117,8 @@ fn steps_up_to_the_end_of_the_share_take_the_few_that_expired_among_many() {
         writer.put_expiring(&key(number), b"value", expiry).unwrap();
     }
     let mut sweeper = Sweeper::new(1, 2);
-    let (mut swept, mut steps) = (0, 0);
+    let mut swept = 0;
+    let mut steps = 0;
     while !sweeper.has_come_round() {
         swept += store.expiry().sweep(&mut sweeper, WallTime(20), 1);
         steps += 1;
@@ -137,7 +138,8 @@ fn a_sweep_walks_no_shard_before_its_soonest_expiry_however_that_was_set() {
         |store, sweeper, now, slots| store.expiry().free_expired(sweeper, now, slots),
     ];
     for (sweep, bytes) in sweeps.into_iter().flat_map(|sweep| [5, 5_000, 100_000].map(|it| (sweep, it))) {
-        let (store, value) = (store(16, None), vec![b'v'; bytes]);
+        let store = store(16, None);
+        let value = vec![b'v'; bytes];
         let mut writer = Writer::new(&store, 0);
         let at = |time| ExpiryChange::At(WallTime(time));
         (0..40).for_each(|number| _ = writer.put_expiring(&key(number), &value, at(100)).unwrap());

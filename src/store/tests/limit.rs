@@ -35,7 +35,9 @@ fn a_refused_write_changes_nothing() {
         let store = store(4, Some(LIMIT_BYTES));
         let mut writer = Writer::new(&store, 0);
         writer.clock.observe(NOW);
-        let (mut refused, mut done, mut removed) = (0, 0, 0);
+        let mut refused = 0;
+        let mut done = 0;
+        let mut removed = 0;
         for _ in 0..rounds {
             let key = key(random.u64(..300));
             let before = (get(&store, &key, NOW), store.memory().used_bytes(), store.len());
@@ -105,7 +107,8 @@ fn at_the_limit_reads_and_removals_go_on_and_make_room() {
 
 #[test]
 fn memory_comes_back_when_all_is_removed() {
-    let (shards, keys) = (4, if cfg!(miri) { 60 } else { 20_000 });
+    let shards = 4;
+    let keys = if cfg!(miri) { 60 } else { 20_000 };
     let store = store(shards, None);
     let mut writer = Writer::new(&store, 0);
     for number in 0..keys {
@@ -124,7 +127,8 @@ fn memory_comes_back_when_all_is_removed() {
 
 /// Several writers fill `store` and free memory again, for `rounds` rounds; returns how many writes were refused.
 fn contend(store: &Store, writers: u32, rounds: u32, watch: impl Fn() + Sync) -> u64 {
-    let (refused, ended) = (AtomicU64::new(0), AtomicBool::new(false));
+    let refused = AtomicU64::new(0);
+    let ended = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let watcher = scope.spawn(|| {
             while !ended.load(Ordering::Relaxed) {
@@ -133,7 +137,8 @@ fn contend(store: &Store, writers: u32, rounds: u32, watch: impl Fn() + Sync) ->
             }
         });
         let work = |number: u32| {
-            let (refused, watch) = (&refused, &watch);
+            let refused = &refused;
+            let watch = &watch;
             move || {
                 let mut random = fastrand::Rng::with_seed(u64::from(number));
                 let mut writer = Writer::new(store, number);
@@ -217,7 +222,8 @@ fn in_cache_mode_writes_go_on_at_the_limit_and_the_keys_written_last_stay() {
         assert!(writer.put(&key(number), &[b'v'; 100]).is_ok(), "{number}");
         assert!(store.memory().used_bytes() <= LIMIT_BYTES);
     }
-    let (kept, evicted) = (store.len() as u64, store.cache().evictor().evicted());
+    let kept = store.len() as u64;
+    let evicted = store.cache().evictor().evicted();
     assert_eq!(kept + evicted, rounds);
     if !cfg!(miri) {
         let recent = (rounds - kept / 4..rounds).filter(|&number| get(&store, &key(number), NOW).is_some());

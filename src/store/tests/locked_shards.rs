@@ -42,7 +42,8 @@ fn nobody_sees_half_of_a_change_and_nobody_waits_for_ever() {
                     let left = random.usize(..ACCOUNTS.len());
                     let right = (left + random.usize(1..ACCOUNTS.len())) % ACCOUNTS.len();
                     let amount = random.i64(-50..50);
-                    let (left, right) = (ACCOUNTS[left], ACCOUNTS[right]);
+                    let left = ACCOUNTS[left];
+                    let right = ACCOUNTS[right];
                     let mut pair = store.lock_shards([left, right].into_iter().map(|key| store.hash(key)));
                     for (key, change) in [(left, -amount), (right, amount)] {
                         let hash = store.hash(key);
@@ -61,7 +62,8 @@ fn nobody_sees_half_of_a_change_and_nobody_waits_for_ever() {
 
 #[test]
 fn a_thread_that_may_not_sleep_does_nothing_in_a_shard_that_is_taken() {
-    let (store, spins) = (store(4096, None), LockMode::Spins);
+    let store = store(4096, None);
+    let spins = LockMode::Spins;
     let [taken, free] = [b"a", b"b"].map(|key| (store.hash(key), &key[..]));
     let mut writer = Writer::new(&store, 0);
     writer.put(taken.1, b"1").unwrap();
@@ -98,16 +100,18 @@ fn a_thread_that_may_not_sleep_does_nothing_in_a_shard_that_is_taken() {
 
 #[test]
 fn a_count_without_locks_is_that_of_one_moment() {
-    let (store, is_done) = (store(64, None), AtomicBool::new(false));
+    let store = store(64, None);
+    let is_done = AtomicBool::new(false);
     let name = |number: u32| (number % 100).to_string().into_bytes();
     Writer::new(&store, 0).put(&name(0), b"v").unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let clock = &mut Writer::new(&store, 1).clock;
             for number in 0..if cfg!(miri) { 20 } else { 20_000 } {
-                let (old, new) = (name(number), name(number + 1));
-                let (stored, hashes) =
-                    (Mutation::string(NewValue::Integer(1), None), [&old, &new].map(|it| store.hash(it)));
+                let old = name(number);
+                let new = name(number + 1);
+                let stored = Mutation::string(NewValue::Integer(1), None);
+                let hashes = [&old, &new].map(|it| store.hash(it));
                 // A commit removes the old key first, and single commands store the new one first.
                 if number % 2 == 0 {
                     let mut shards = store.lock_shards(hashes.into_iter());

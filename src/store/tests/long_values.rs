@@ -19,7 +19,9 @@ fn write(store: &Store, key: &[u8], value: NewValue<'_>, expires_at: Option<Wall
 
 /// A store with one long value, and the record of that.
 fn store_with_long_value() -> (Store, Records) {
-    let (store, mut value, mut records) = (store(4, None), vec![0; LONG_BYTES], Records::default());
+    let store = store(4, None);
+    let mut value = vec![0; LONG_BYTES];
+    let mut records = Records::default();
     fastrand::Rng::with_seed(1).fill(&mut value);
     write(&store, KEY, NewValue::Bytes(&value), None);
     store.replica().inspect(store.hash(KEY), KEY, |cell| {
@@ -103,8 +105,8 @@ fn write_all(store: &Store, bytes: usize, value_bytes: usize) {
 #[cfg_attr(miri, ignore = "it writes 100 MB")]
 fn a_capture_is_given_up_at_the_bound_whatever_the_length_of_values() {
     for value_bytes in [4000, 100_000, 2_000_000] {
-        let (store, data_bytes) =
-            (store(16, Some(2 * ALLOCATED_BYTES_LEAST as u64)), ALLOCATED_BYTES_LEAST * 3 / 2);
+        let store = store(16, Some(2 * ALLOCATED_BYTES_LEAST as u64));
+        let data_bytes = ALLOCATED_BYTES_LEAST * 3 / 2;
         write_all(&store, data_bytes, value_bytes);
         let capture = store.captures().add(CaptureKind::Once).unwrap();
         store.captures().begin_pass(&capture, true, || ());
@@ -120,8 +122,8 @@ fn a_capture_is_given_up_at_the_bound_whatever_the_length_of_values() {
 #[test]
 #[cfg_attr(miri, ignore = "it writes 40 MB")]
 fn captures_share_one_bound_and_only_the_largest_is_given_up() {
-    let (store, data_bytes) =
-        (store(16, Some(2 * ALLOCATED_BYTES_LEAST as u64)), ALLOCATED_BYTES_LEAST * 2 / 3);
+    let store = store(16, Some(2 * ALLOCATED_BYTES_LEAST as u64));
+    let data_bytes = ALLOCATED_BYTES_LEAST * 2 / 3;
     write_all(&store, data_bytes, 4000);
     let [older, newer] = [(); 2].map(|()| {
         let capture = store.captures().add(CaptureKind::Once).unwrap();

@@ -303,11 +303,13 @@ proptest! {
         let store = store(2, None);
         let mut writers = [Writer::new(&store, 0), Writer::new(&store, 1)];
         let mut sweeper = Sweeper::new(0, 1);
-        let (cells, last) = (BTreeMap::new(), BTreeMap::new());
+let cells = BTreeMap::new();
+let last = BTreeMap::new();
         let mut model = Model { cells, last, issued: Default::default(), table_bytes: 0 };
         for (number, key, step) in &history {
             let writer = &mut writers[*number];
-            let (now, cells) = (writer.now(), model.cells.len());
+let now = writer.now();
+let cells = model.cells.len();
             match step {
                 Step::Time(wall) => writer.clock.observe(WallTime(*wall)),
                 Step::Sweep => {

@@ -29,7 +29,8 @@ fn string(value: &[u8]) -> Mutation<'_> {
 
 #[test]
 fn a_commit_is_invisible_until_it_ends_whatever_it_does_to_its_keys() {
-    let (store, long) = (store(2, None), [7; 5000]);
+    let store = store(2, None);
+    let long = [7; 5000];
     let mut writer = Writer::new(&store, 1);
     let before: [(&[u8], Option<&[u8]>); 5] = [
         (b"same", Some(b"1")),
@@ -78,7 +79,8 @@ fn a_read_needs_the_lock_for_an_expired_key_for_an_edited_long_value_and_while_i
 #[test]
 fn a_key_that_has_come_and_gone_does_not_count_as_unchanged() {
     let store = store(2, None);
-    let (mut writer, key) = (Writer::new(&store, 1), (store.hash(b"key"), &b"key"[..]));
+    let mut writer = Writer::new(&store, 1);
+    let key = (store.hash(b"key"), &b"key"[..]);
     let read_stamped = || store.read_stamped(key, (NOW, Need::Value), || true, |_| ()).unwrap().1;
     let absent = read_stamped();
     (0..20_u8).for_each(|other| _ = writer.put(&[other], b"v").unwrap());
@@ -94,7 +96,8 @@ fn a_key_that_has_come_and_gone_does_not_count_as_unchanged() {
 #[test]
 fn writers_wait_at_the_bound_while_a_reader_stands_still() {
     let store = store(2, Some(16 << 20));
-    let (mut writer, values) = (Writer::new(&store, 1), [[1; 3000], [2; 3000]]);
+    let mut writer = Writer::new(&store, 1);
+    let values = [[1; 3000], [2; 3000]];
     let mut put = |value| {
         let decide = |_: Option<LiveCell<'_>>| (string(value), ());
         store
@@ -117,7 +120,8 @@ fn writers_wait_at_the_bound_while_a_reader_stands_still() {
 /// `.ci/deep memory-checker` runs it under Valgrind.
 #[test]
 fn readers_find_whole_values_while_cells_and_tables_are_replaced_and_freed() {
-    let (store, ends) = (store(2, None), AtomicBool::new(false));
+    let store = store(2, None);
+    let ends = AtomicBool::new(false);
     let steps =
         std::env::var("READERS_STEPS").map_or(if cfg!(miri) { 50 } else { 5000 }, |it| it.parse().unwrap());
     let read = || {
@@ -133,7 +137,8 @@ fn readers_find_whole_values_while_cells_and_tables_are_replaced_and_freed() {
     let write = |number| {
         let mut writer = Writer::new(&store, number);
         for _ in 0..steps {
-            let (byte, length) = (fastrand::u8(..), [8, 8, 100, 2000, 100_000][fastrand::usize(..5)]);
+            let byte = fastrand::u8(..);
+            let length = [8, 8, 100, 2000, 100_000][fastrand::usize(..5)];
             match fastrand::u8(..100) {
                 0 => drop(store.clear()),
                 1..10 => _ = store.memory().free_retired(),
@@ -143,8 +148,8 @@ fn readers_find_whole_values_while_cells_and_tables_are_replaced_and_freed() {
         }
     };
     thread::scope(|scope| {
-        let (_readers, writers) =
-            ([(); 2].map(|()| scope.spawn(read)), [1, 2].map(|it| scope.spawn(move || write(it))));
+        let _readers = [(); 2].map(|()| scope.spawn(read));
+        let writers = [1, 2].map(|it| scope.spawn(move || write(it)));
         let ended = writers.map(thread::ScopedJoinHandle::join);
         ends.store(true, Ordering::Relaxed);
         assert!(ended.iter().all(Result::is_ok));
@@ -153,8 +158,10 @@ fn readers_find_whole_values_while_cells_and_tables_are_replaced_and_freed() {
 
 #[test]
 fn keys_with_the_same_hash_are_told_apart() {
-    let (store, hash) = (store(2, None), annulus_core::types::KeyHash(7));
-    let (mut writer, keys) = (Writer::new(&store, 0), [b"first", b"other", b"never"]);
+    let store = store(2, None);
+    let hash = annulus_core::types::KeyHash(7);
+    let mut writer = Writer::new(&store, 0);
+    let keys = [b"first", b"other", b"never"];
     for key in &keys[..2] {
         let mutation = Mutation::string(NewValue::Bytes(*key), None);
         store.update(hash, *key, &mut writer.clock, |_| (mutation, ())).unwrap();

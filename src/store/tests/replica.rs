@@ -122,11 +122,14 @@ fn values_are_freed_in_bounded_steps() {
             .merge(store.hash(&key), &key, expiring(5, b"value", NOW), Source::Client, NOW)
             .unwrap();
     }
-    let (mut sweeper, mut freed, mut steps) = (Sweeper::new(0, 1), 0, 0);
+    let mut sweeper = Sweeper::new(0, 1);
+    let mut freed = 0;
+    let mut steps = 0;
     while freed < keys {
         let now_freed = store.expiry().free_expired(&mut sweeper, NOW, 1);
         assert!(now_freed <= 1024, "{now_freed} under one lock");
-        (freed, steps) = (freed + now_freed, steps + 1);
+        freed = freed + now_freed;
+        steps = steps + 1;
         assert!(steps < 20, "a step that stopped within a shard goes on there");
     }
     assert_eq!((store.len() as u64, store.live_len()), (keys, 0));

@@ -16,7 +16,9 @@ fn key(kind: &str, number: u64) -> Vec<u8> {
 
 /// Scans the whole ring in pages of `count`; returns the keys of each page and the number of pages.
 fn walk(store: &Store, mut count: impl FnMut() -> usize, pages_max: usize) -> (Vec<Vec<u8>>, usize) {
-    let (mut found, mut cursor, mut pages) = (Vec::new(), 0, 0);
+    let mut found = Vec::new();
+    let mut cursor = 0;
+    let mut pages = 0;
     loop {
         let page = store.scan(cursor, count(), NOW, |view| {
             found.push(view.key().to_vec());
@@ -58,7 +60,8 @@ fn pages_are_in_ring_order_and_about_as_long_as_asked() {
     for number in 0..if cfg!(miri) { 50 } else { 3_000 } {
         writer.put(&key("key", number), b"").unwrap();
     }
-    let (mut cursor, mut reached) = (0, 0);
+    let mut cursor = 0;
+    let mut reached = 0;
     loop {
         let mut tokens = Vec::new();
         let page = store.scan(cursor, 10, NOW, |view| {
@@ -129,10 +132,13 @@ fn what_is_there_throughout_is_returned_while_the_store_changes() {
     for key in &expected {
         writer.put(key, b"").unwrap();
     }
-    let (ended, rounds) = (AtomicBool::new(false), AtomicU64::new(0));
+    let ended = AtomicBool::new(false);
+    let rounds = AtomicU64::new(0);
     std::thread::scope(|scope| {
         for number in [1, 2] {
-            let (store, ended, rounds) = (&store, &ended, &rounds);
+            let store = &store;
+            let ended = &ended;
+            let rounds = &rounds;
             scope.spawn(move || churn(store, number, ended, rounds));
         }
         let check = || {
@@ -163,7 +169,8 @@ fn a_page_ends_when_its_reader_has_enough_and_the_next_goes_on_there() {
     for number in 0..500 {
         writer.put(&key("key", number), b"").unwrap();
     }
-    let (mut found, mut cursor) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut cursor = 0;
     loop {
         let mut of_page = 0;
         let page = store.scan(cursor, 100, NOW, |view| {

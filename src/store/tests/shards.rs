@@ -59,13 +59,15 @@ fn what_was_cleared_is_freed_in_steps() {
     let mut writer = Writer::new(&store, 0);
     (0..CELLS).for_each(|number| _ = writer.put(format!("key {number}").as_bytes(), &[b'v'; 100]).unwrap());
     let mut garbage = store.clear();
-    let (mut steps, mut left) = (1, garbage.cells());
+    let mut steps = 1;
+    let mut left = garbage.cells();
     assert_eq!(left, CELLS);
     let greatest = CELLS / 1024 * 8;
     while garbage.free_some(1000, usize::MAX) {
         let freed = left - garbage.cells();
         assert!((1000..1000 + greatest).contains(&freed), "{freed} cells in one step");
-        (steps, left) = (steps + 1, garbage.cells());
+        steps = steps + 1;
+        left = garbage.cells();
     }
     assert!(steps >= 9 && store.memory().used_bytes() == 0, "{steps} steps");
 }

@@ -22,7 +22,8 @@ fn spaces() -> [Space; 4] {
 
 /// The stored keys that a scan finds, and its number of pages.
 fn scanned(store: &Store, space: Space) -> (BTreeSet<Vec<u8>>, usize) {
-    let (mut keys, mut cursor) = (BTreeSet::new(), 0);
+    let mut keys = BTreeSet::new();
+    let mut cursor = 0;
     for pages in 1.. {
         cursor = store
             .scan_in(space.into(), cursor, 10, WallTime(0), |cell| keys.insert(cell.key().to_vec()))
@@ -36,7 +37,8 @@ fn scanned(store: &Store, space: Space) -> (BTreeSet<Vec<u8>>, usize) {
 
 /// Replays what the journal of one store has recorded into another.
 fn replay(from: &Store, into: &Store) {
-    let (mut records, mut parts) = (array::from_fn(|_| Records::default()), Vec::new());
+    let mut records = array::from_fn(|_| Records::default());
+    let mut parts = Vec::new();
     from.journal().take(&mut records);
     records.iter().for_each(|records| records.add_parts(&mut parts));
     let mut loader = Loader::new(into, false);
@@ -49,11 +51,13 @@ fn counts_scans_and_the_log_follow_writes_and_flushes_of_any_spaces() {
     for seed in 0..20 {
         let (store, loaded, mut random) = (store(4, None), store(8, None), fastrand::Rng::with_seed(seed));
         store.journal().begin(0);
-        let (mut writer, mut model) = (Writer::new(&store, 1), BTreeMap::new());
+        let mut writer = Writer::new(&store, 1);
+        let mut model = BTreeMap::new();
         for _ in 0..12 {
             for space in spaces() {
                 for _ in 0..[0, 3, 400][random.usize(..3)] {
-                    let (key, expires) = (space.key(&random.u16(..500).to_le_bytes()), random.bool());
+                    let key = space.key(&random.u16(..500).to_le_bytes());
+                    let expires = random.bool();
                     let expiry = if expires { ExpiryChange::AfterMs(1000) } else { ExpiryChange::Clear };
                     if random.u8(..4) == 0 {
                         assert_eq!(writer.remove(&key), model.remove(&key).is_some(), "seed {seed}");
@@ -94,7 +98,8 @@ fn a_replica_keeps_the_dead_cells_and_the_reservations_of_other_spaces() {
     let fill = |space: Space| {
         let expiring = |at| Content::string(b"v", Some(WallTime(at)));
         for (name, content) in [(b"a", expiring(5)), (b"b", expiring(50)), (b"c", Content::Tombstone)] {
-            let (key, version) = (space.key(name), Version { stamp: Stamp(1), writer: WriterId(1) });
+            let key = space.key(name);
+            let version = Version { stamp: Stamp(1), writer: WriterId(1) };
             store
                 .replica()
                 .merge(store.hash(&key), &key, Cell { version, content }, Source::Repair, WallTime(0))
@@ -152,7 +157,8 @@ fn a_flush_frees_empty_tables_although_a_script_stays() {
 fn internal_spaces_are_neither_keys_nor_evicted() {
     let store = store(4, Some(64 << 10));
     store.cache().set_eviction(Eviction::All);
-    let (mut writer, internal) = (Writer::new(&store, 1), [Space::SCRIPTS, Space::RECORDS]);
+    let mut writer = Writer::new(&store, 1);
+    let internal = [Space::SCRIPTS, Space::RECORDS];
     internal.iter().for_each(|space| _ = writer.put(&space.key(b"oldest"), b"v").unwrap());
     assert_eq!((store.live_len(), store.scan(0, 10, WallTime(0), |_| true).visited), (0, 0));
     (0..2000_u32).for_each(|name| _ = writer.put(&database(3).key(&name.to_le_bytes()), &[0; 200]).unwrap());

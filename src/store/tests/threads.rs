@@ -15,7 +15,8 @@ fn at_once(store: &Store, work: impl Fn(&mut Writer<'_>, u32) + Sync) {
     let barrier = Barrier::new(THREADS as usize);
     std::thread::scope(|scope| {
         for number in 0..THREADS {
-            let (barrier, work) = (&barrier, &work);
+            let barrier = &barrier;
+            let work = &work;
             scope.spawn(move || {
                 let mut writer = Writer::new(store, number);
                 writer.clock.observe(WallTime(u64::from(number) * 1_000));

@@ -10,7 +10,8 @@ const LATER: WallTime = WallTime(2_000);
 
 /// Two writers at the same time; the counter of the first is far ahead.
 fn writers(store: &crate::Store) -> (Writer<'_>, Writer<'_>) {
-    let (mut ahead, mut behind) = (Writer::new(store, 0), Writer::new(store, 1));
+    let mut ahead = Writer::new(store, 0);
+    let mut behind = Writer::new(store, 1);
     ahead.clock.observe(NOW);
     behind.clock.observe(NOW);
     for _ in 0..100 {

@@ -108,10 +108,12 @@ pub(super) fn set_u32(bytes: &mut [u8], offset: usize, number: usize) {
 /// Encodes a number below 2^32 with seven bits a byte. Returns the bytes, and how many of them count.
 #[inline]
 pub(super) const fn variable(mut number: usize) -> ([u8; VARIABLE_BYTES_MAX], usize) {
-    let (mut bytes, mut last) = ([0; VARIABLE_BYTES_MAX], 0);
+    let mut bytes = [0; VARIABLE_BYTES_MAX];
+    let mut last = 0;
     while number >= 0x80 {
         bytes[last] = number as u8 | 0x80;
-        (number, last) = (number >> 7, last + 1);
+        number = number >> 7;
+        last = last + 1;
     }
     bytes[last] = number as u8;
     (bytes, last + 1)

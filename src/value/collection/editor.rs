@@ -258,7 +258,8 @@ impl<'a> Editor<'a> {
         key: &[u8],
         value: &[u8],
     ) -> CollectionResult<bool> {
-        let (read, entries) = (self.read(), self.head.root(sequence)?.entries as usize);
+        let read = self.read();
+        let entries = self.head.root(sequence)?.entries as usize;
         let old_bytes =
             if positions.is_empty() { 0 } else { read.packed(sequence)?.entry_bytes(positions.start)? };
         let bytes = read.view.len().max(PACKED_HEAD_BYTES) + packed::entry_bytes(sequence.order, key, value);
@@ -318,7 +319,8 @@ fn to_large(source: Collection<'_>) -> CollectionResult<Vec<u8>> {
 
 #[cold]
 fn to_packed(source: Collection<'_>) -> CollectionResult<Vec<u8>> {
-    let (mut bytes, mut head) = (Vec::new(), Head::default());
+    let mut bytes = Vec::new();
+    let mut head = Head::default();
     for sequence in source.head.sequences() {
         for (position, entry) in source.all(sequence).enumerate() {
             let entry = entry?;

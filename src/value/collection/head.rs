@@ -61,7 +61,8 @@ impl Head {
 
     /// Reads the head of a value that is shorter than a large head, or has an edit that ends in one.
     fn read_in_pieces(view: View<'_>) -> Result<Self, Damaged> {
-        let (mut bytes, length) = ([0; LARGE_HEAD_BYTES], view.len().min(LARGE_HEAD_BYTES));
+        let mut bytes = [0; LARGE_HEAD_BYTES];
+        let length = view.len().min(LARGE_HEAD_BYTES);
         bytes[..length].copy_from_slice(&view.get(0..length).ok_or(Damaged)?);
         require(bytes[0] != LARGE || length == LARGE_HEAD_BYTES)?;
         if length == 0 { Ok(Self::default()) } else { Self::decode(&bytes, view.len()) }
@@ -85,7 +86,8 @@ impl Head {
                     place: 0,
                 });
             }
-            let (entries, place) = (u32_at(bytes, 4 + 4 * number)?, u32_at(bytes, 12 + 4 * number)?);
+            let entries = u32_at(bytes, 4 + 4 * number)?;
+            let place = u32_at(bytes, 12 + 4 * number)?;
             require(usize::from(bytes[2 + number]) <= HEIGHT_MAX)?;
             Ok(Root { order, height: bytes[2 + number], entries: entries as u32, place: place as u32 })
         };
@@ -97,7 +99,8 @@ impl Head {
     /// Writes it to the start of `bytes`, which have room for the head of its form.
     #[inline]
     pub(super) fn write(&self, bytes: &mut [u8]) {
-        (bytes[0], bytes[1]) = (if self.is_large { LARGE } else { PACKED }, 0);
+        bytes[0] = if self.is_large { LARGE } else { PACKED };
+        bytes[1] = 0;
         for (number, root) in self.roots.iter().enumerate() {
             let order = match root.order {
                 Order::Key => 0,

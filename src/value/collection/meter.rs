@@ -128,7 +128,8 @@ pub(super) fn charge(meter: Option<&Meter>, steps: usize, bytes: usize) -> Colle
 
 #[test]
 fn the_clock_is_read_seldom_and_ends_the_work_for_good() {
-    let (meter, readings) = (Meter::new(None), std::rc::Rc::new(Cell::new(0)));
+    let meter = Meter::new(None);
+    let readings = std::rc::Rc::new(Cell::new(0));
     let counted = readings.clone();
     meter.charge(7).unwrap();
     // The third reading alone is late.

@@ -93,7 +93,8 @@ impl<'a> Packed<'a> {
     /// The ranges of the key and of the value of an entry that starts at `start`, and has this `end`.
     #[inline]
     fn split(&self, start: usize, end: usize) -> Result<(Range<usize>, Range<usize>), Damaged> {
-        let (is_pair, end) = (end & PAIR != 0, end & !PAIR);
+        let is_pair = end & PAIR != 0;
+        let end = end & !PAIR;
         let key = match self.order {
             Order::Position => start..start,
             _ if is_pair => variable_at(&self.bytes, start).map(|(bytes, start)| start..start + bytes)?,
@@ -216,7 +217,8 @@ pub(super) fn splice(
 
 /// Moves the bytes behind `range`, so that it gets a new length.
 fn resize_range(bytes: &mut Vec<u8>, range: Range<usize>, new_bytes: usize) {
-    let (before, after) = (bytes.len(), bytes.len() + new_bytes - range.len());
+    let before = bytes.len();
+    let after = bytes.len() + new_bytes - range.len();
     match after.cmp(&before) {
         Ordering::Equal => return,
         Ordering::Greater => bytes.resize(after, 0),

@@ -168,7 +168,8 @@ pub fn check(hash: Collection<'_>) -> CollectionResult<()> {
     require(hash.len(TIMES).is_multiple_of(2))?;
     let has_value_of =
         |entry: CollectionResult<Entry<'_>>, bytes| entry.is_ok_and(|entry| entry.value.len() == bytes);
-    let (mut entries, count) = (hash.all(TIMES), hash.len(TIMES) / 2);
+    let mut entries = hash.all(TIMES);
+    let count = hash.len(TIMES) / 2;
     require(entries.by_ref().take(count).all(|entry| has_value_of(entry, 0)))?;
     require(entries.all(|entry| has_value_of(entry, size_of::<u64>())))?;
     // Entries by time that all differ then have as many different entries by field, so there are no others.

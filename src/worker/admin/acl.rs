@@ -179,7 +179,8 @@ fn is_open(worker: &WorkerContext, user: &User) -> bool {
 
 /// A line of ACL LIST.
 fn line(worker: &WorkerContext, account: &Account) -> String {
-    let (user, rules) = (&account.user, account.user.describe());
+    let user = &account.user;
+    let rules = account.user.describe();
     match rules.split_once(' ') {
         Some((enabled, rest)) if is_open(worker, user) => {
             format!("user {} {enabled} nopass {rest}", user.name())
@@ -221,12 +222,13 @@ fn categories(category: Option<&[u8]>) -> Result<Reply<'static>, CommandError> {
 }
 
 fn dry_run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let (name, mut command) = (&arguments[2], arguments.behind(3));
+    let name = &arguments[2];
+    let mut command = arguments.behind(3);
     let users = context.worker.shared.users.current();
     let account = users.get(name).ok_or_else(|| CommandError::word(WrongWord::NoUser, name))?;
     let unknown = |name: &[u8]| CommandError::word(WrongWord::NoCommand, name);
-    let (mut id, mut level) =
-        (find(&command[0]).ok_or_else(|| unknown(&command[0]))?, context.session.context.level);
+    let mut id = find(&command[0]).ok_or_else(|| unknown(&command[0]))?;
+    let mut level = context.session.context.level;
     let arity = |spec: &Spec| CommandError::User(UserError::Arity(spec.name));
     if let Subject::AtLevel = entry(id).subject {
         if !entry(id).fits(command.len()) {

@@ -49,7 +49,7 @@ pub(super) fn config(
 }
 
 fn log(context: &Context<'_>, category: &'static str, words: &[Vec<u8>], outcome: &Result<(), CommandError>) {
-    let (user, what) =
-        (context.session.user_name().to_owned(), String::from_utf8_lossy(&words.join(&b' ')).into());
+    let user = context.session.user_name().to_owned();
+    let what = String::from_utf8_lossy(&words.join(&b' ')).into();
     AuditedChange { category, user, client: context.worker.peer, what }.ended(outcome.as_ref().copied());
 }

@@ -42,7 +42,9 @@ pub(crate) fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
         (None, ChannelUse::Subscribe(kind)) => ChannelQuery::Subscribe(kind, names(kind, arguments)?),
         (None, ChannelUse::Unsubscribe(kind)) => ChannelQuery::Unsubscribe(kind, names(kind, arguments)?),
         (None, ChannelUse::Publish { sharded }) => {
-            let (worker, channel, message) = (&mut *context.worker, &arguments[1], &arguments[2]);
+            let worker = &mut *context.worker;
+            let channel = &arguments[1];
+            let message = &arguments[2];
             worker.check_message(channel, message)?;
             let route = worker.shared.channels.route(channel, sharded, &mut worker.budget);
             // Each waiting publisher has added one message, so many of them with long ones can fill a backlog.
@@ -155,7 +157,8 @@ pub(crate) fn describe_to(
     bytes_max: usize,
     out: &mut Vec<u8>,
 ) -> Result<usize, CommandError> {
-    let (channels, counted) = (&shared.channels, counted(shared));
+    let channels = &shared.channels;
+    let counted = counted(shared);
     Ok(match PUBSUB.choose(arguments)? {
         Subcommand::Help => {
             reply::lines(out, HELP);

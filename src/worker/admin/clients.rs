@@ -144,7 +144,8 @@ impl<'a> HelloOptions<'a> {
                 None => return Err(CommandError::NoProtocolVersion),
             };
         }
-        let (mut name, mut credentials) = (None, None);
+        let mut name = None;
+        let mut credentials = None;
         let mut index = 2;
         while let Some(option) = arguments.get(index) {
             match capitals(option).as_slice() {

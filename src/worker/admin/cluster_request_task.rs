@@ -134,7 +134,8 @@ impl ClusterRequestTask {
         let cluster = shared.cluster.as_ref().expect("only a mirror has errands");
         let is_asked = members.extract_if(.., |node| *node == cluster.own.node).count() > 0;
         let own_answer = is_asked.then(|| answer_member(shared, *now, &question));
-        let (sought, worker) = (Sought::Member(question.clone()), context.connections.index);
+        let sought = Sought::Member(question.clone());
+        let worker = context.connections.index;
         // A step may have been taken, so a question that cannot be sent is like one that gets no answer.
         let search = ClusterSearch::begin_or_give_up(cluster, sought, members, worker);
         self.await_answers(context, Asking { question, own_answer, search, until })

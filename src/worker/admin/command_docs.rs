@@ -136,7 +136,8 @@ fn get_keys(
     if count == usize::from(command.keys.first.is_some()) && is_counted && command.is_about_keys() {
         return Err(CommandError::KeyArguments);
     }
-    let (version, out) = (context.session.resp, context.out.bytes());
+    let version = context.session.resp;
+    let out = context.out.bytes();
     reply::array_head(out, count);
     for (key, flags) in flagged_keys(command, arguments) {
         if !with_flags {

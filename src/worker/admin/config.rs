@@ -274,7 +274,8 @@ fn request_of(
 ) -> Result<ClusterRequest, CommandError> {
     let (of_mirror, own): (Vec<_>, Vec<_>) =
         given.iter().copied().partition(|(name, _)| shared_setting(&small_letters(name)).is_some());
-    let (mut settings, mut steps) = (SharedSettings::new(), VecDeque::new());
+    let mut settings = SharedSettings::new();
+    let mut steps = VecDeque::new();
     for ((name, _), change) in of_mirror.iter().zip(parse(shared, &of_mirror)?) {
         let number = match change {
             Change::Eviction(_, name) => {
@@ -401,7 +402,8 @@ fn number(value: &[u8], unit: Unit, bounds: &RangeInclusive<i64>) -> Result<i64,
         Unit::EventClasses => Some(event_classes(value)?.bits().into()),
     };
     let number = number.ok_or(SettingError::NotAnInteger)?;
-    let (least, greatest) = (*bounds.start(), *bounds.end());
+    let least = *bounds.start();
+    let greatest = *bounds.end();
     if bounds.contains(&number) { Ok(number) } else { Err(SettingError::OutOfRange { least, greatest }) }
 }
 
@@ -587,7 +589,8 @@ pub(super) fn settings(shared: &Shared, wanted: &dyn Fn(&str) -> bool) -> Vec<(&
         } else {
             settings.extend(of_node(Nodes::InMirror));
         }
-        let (agreed, first) = (settings_in_effect(&cluster.snapshot().topology), settings.len());
+        let agreed = settings_in_effect(&cluster.snapshot().topology);
+        let first = settings.len();
         let rows = CLUSTER_ROWS.iter().filter(|it| shared.mirror.is_some() || !it.is_for_mirrors_only());
         settings.extend(rows.map(|it| (it.redis_name, it.row.unit.text((it.get)(&agreed)))));
         settings[first..].sort();

@@ -94,7 +94,8 @@ pub(crate) fn latency(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
         Some(word) if !word.eq_ignore_ascii_case(name.as_bytes()) => Err(CommandError::Syntax),
         word => Ok(word.is_some()),
     };
-    let (shared, session) = (&context.worker.shared, &*context.session);
+    let shared = &context.worker.shared;
+    let session = &*context.session;
     let series_named = |name: &[u8]| shared.stalls.series().get(str::from_utf8(name).ok()?).cloned();
     let cause = |stall: &Stall| Reply::text(describe(shared, session, &stall.cause));
     match LATENCY.choose(arguments)? {
@@ -173,8 +174,10 @@ fn forget(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Co
 
 fn graph(Series { latest, worst, longest, .. }: &Series) -> String {
     let lengths = || latest.iter().map(|stall| stall.took.as_millis());
-    let (low, high) = (lengths().min().unwrap_or(0), lengths().max().unwrap_or(0));
-    let (event, most) = (worst.cause.event(), longest.as_millis());
+    let low = lengths().min().unwrap_or(0);
+    let high = lengths().max().unwrap_or(0);
+    let event = worst.cause.event();
+    let most = longest.as_millis();
     let bar = |ms: u128| {
         format!("{ms:>7} ms {}\n", "#".repeat((BAR_MAX * ms as f64 / high as f64).ceil() as usize))
     };
@@ -183,8 +186,8 @@ fn graph(Series { latest, worst, longest, .. }: &Series) -> String {
 }
 
 fn advice(Context { worker, session, .. }: &Context<'_>) -> String {
-    let (worst, threshold_ms) =
-        (worker.shared.stalls.worst(), worker.shared.settings.stall_threshold().as_millis());
+    let worst = worker.shared.stalls.worst();
+    let threshold_ms = worker.shared.settings.stall_threshold().as_millis();
     let mut text = match (worst.is_empty(), threshold_ms) {
         (true, 0) => {
             "This node keeps no stalls. CONFIG SET latency-monitor-threshold 10 has it begin.\n".into()

@@ -55,7 +55,8 @@ fn known_ring(context: &Context<'_>, what: &str) -> Result<(Topology, BTreeSet<N
 
 /// CLUSTER SWITCH-OVER. Its reply tells that the primary will hand over, not that it has.
 pub(super) fn switch_over(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let ((topology, dead), to) = (known(context)?, arguments.get(2).map(String::from_utf8_lossy));
+    let (topology, dead) = known(context)?;
+    let to = arguments.get(2).map(String::from_utf8_lossy);
     let command = topology.switch_over(to.as_deref(), &dead).map_err(CommandError::Denied)?;
     context.change_topology(command);
     Ok(())
@@ -65,7 +66,8 @@ pub(super) fn switch_over(context: &mut Context<'_>, arguments: &Arguments<'_>) 
 pub(super) fn change(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let (topology, dead) = known(context)?;
     // The last word is the option only if it is not the name of a node or of a zone.
-    let (whole, last) = (parse(arguments, 1, arguments.len()), &arguments[arguments.len() - 1]);
+    let whole = parse(arguments, 1, arguments.len());
+    let last = &arguments[arguments.len() - 1];
     let is_name = matches!(whole, Ok(RingChange::Zone(..)))
         || whole.is_ok() && topology.nodes.values().any(|node| node.name.text().as_bytes() == last);
     let force = last.eq_ignore_ascii_case(b"force") && !is_name;

@@ -128,7 +128,8 @@ pub(super) fn shutdown(context: &mut Context<'_>, arguments: &Arguments<'_>) -> 
         () => None,
     };
     refusal.map_or(Ok(()), Err)?;
-    let (user, peer) = (context.session.user_name(), context.worker.peer);
+    let user = context.session.user_name();
+    let peer = context.worker.peer;
     tracing::info!(user, ?peer, "a client has sent SHUTDOWN: answering what was read, then stopping");
     if has(b"NOW") {
         shared.stop();

@@ -21,8 +21,9 @@ pub(super) fn id(cluster: &Cluster, node: &ClusterNode) -> String {
 pub(super) fn info(cluster: &Cluster, is_loading: bool) -> String {
     let shares = shares(cluster);
     let with = |liveness: &str| cluster.nodes.iter().filter(|node| node.liveness == liveness).count();
-    let (assigned, dead, suspected) =
-        (if shares.is_empty() { 0 } else { SLOTS }, with("dead"), with("suspected"));
+    let assigned = if shares.is_empty() { 0 } else { SLOTS };
+    let dead = with("dead");
+    let suspected = with("suspected");
     let state = if !is_loading && assigned > 0 { "ok" } else { "fail" };
     format!(
         "cluster_state:{state}\r\ncluster_slots_assigned:{assigned}\r\ncluster_slots_ok:{assigned}\r\n\
@@ -48,7 +49,10 @@ pub(super) fn nodes(cluster: &Cluster) -> String {
         };
         let link =
             if node.name == cluster.reported_by || node.links > 0 { "connected" } else { "disconnected" };
-        let (id, ip, port, bus) = (id(cluster, node), ip(node), node.clients.port(), node.peers.port());
+        let id = id(cluster, node);
+        let ip = ip(node);
+        let port = node.clients.port();
+        let bus = node.peers.port();
         let name = hostname(node).map_or(String::new(), |name| format!(",{name}"));
         // Writing to a string cannot fail. IPv6 addresses have no brackets here.
         let _ =
@@ -73,7 +77,8 @@ fn hostname(node: &ClusterNode) -> Option<&str> {
 
 pub(super) fn slots(cluster: &Cluster) -> Reply<'static> {
     Reply::array(shares(cluster).into_iter().map(|(node, slots)| {
-        let (host, port) = (Reply::text(node.clients.host()), Reply::Integer(node.clients.port().into()));
+        let host = Reply::text(node.clients.host());
+        let port = Reply::Integer(node.clients.port().into());
         let node = Reply::array([host, port, Reply::text(id(cluster, node)), Reply::array([])]);
         Reply::array(ends(slots).into_iter().chain([node]))
     }))

@@ -32,7 +32,8 @@ struct Options<'a> {
 
 impl<'a> Options<'a> {
     fn parse(arguments: &Arguments<'a>) -> Result<Self, CommandError> {
-        let (mut options, mut words) = (Self::default(), arguments.iter_from(3, 1));
+        let mut options = Self::default();
+        let mut words = arguments.iter_from(3, 1);
         while let Some(option) = words.next() {
             match capitals(option).as_slice() {
                 b"BCAST" => options.broadcasts = true,
@@ -86,7 +87,8 @@ impl<'a> Options<'a> {
             let provided = self.prefixes[place + 1..].iter().map(|other| ("another provided", *other));
             let overlaps = |(_, other): &(_, &[u8])| other.starts_with(prefix) || prefix.starts_with(other);
             if let Some((which, other)) = existing.chain(provided).find(overlaps) {
-                let (prefix, other) = (prefix.escape_ascii(), other.escape_ascii());
+                let prefix = prefix.escape_ascii();
+                let other = other.escape_ascii();
                 return Err(TrackingError::Overlap(format!(
                     "'{prefix}' overlaps with {which} prefix '{other}'"
                 )));
@@ -120,7 +122,8 @@ pub(crate) fn track(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Res
         Some(..=0) => return Err(TrackingError::NoRecipient.into()),
         id => id.unwrap_or(0).cast_unsigned(),
     };
-    let (exception, skips_own) = (Exception::None, options.skips_own);
+    let exception = Exception::None;
+    let skips_own = options.skips_own;
     let tracking = Tracking { mode, exception, skips_own, redirection, is_broken: false, prefixes };
     context.spawn(ChannelTask::new(ChannelQuery::Track(Box::new(tracking), None)));
     Ok(())

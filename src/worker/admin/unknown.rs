@@ -39,7 +39,8 @@ pub(crate) fn is_http(arguments: &Arguments<'_>) -> bool {
 /// The error of a forbidden command whose subcommand no rule can name. Clients try those of other servers when they
 /// connect, which is no violation of their rules.
 pub(crate) fn subcommand(id: CommandId, arguments: &Arguments<'_>) -> Option<CommandError> {
-    let (name, given) = (entry(id).name, arguments.get(1)?);
+    let name = entry(id).name;
+    let given = arguments.get(1)?;
     let is_unknown = entry(id).has_subcommands && Action::subcommand(id, given).is_none();
     is_unknown.then(|| CommandError::name(WrongWord::Subcommand(name), given))
 }

@@ -96,7 +96,8 @@ fn receive_notice(
     layout: &Layout,
     notice: &Notice<'_>,
 ) {
-    let (own, shared) = (worker.own_destination(), &worker.shared);
+    let own = worker.own_destination();
+    let shared = &worker.shared;
     let store = (&shared.store, worker.now, worker.clock.wall());
     match *notice {
         // Any worker of a node may get the wake-ups for all of them.
@@ -124,7 +125,8 @@ fn receive_notice(
 /// Renews the waiters of this worker when that is due. The first worker also removes those of the node's keys that
 /// were not renewed.
 pub(crate) fn renew_waiters(connections: &mut Connections, worker: &mut WorkerContext, layout: &Layout) {
-    let (blocked, (own, worker_index)) = (&mut connections.service.blocked, worker.own_destination());
+    let blocked = &mut connections.service.blocked;
+    let (own, worker_index) = worker.own_destination();
     if worker_index == 0 && worker.now >= blocked.expiry_at {
         blocked.expiry_at = worker.now.after(EXPIRY_INTERVAL);
         worker.shared.waiters.expire(worker.now, &mut worker.notices);

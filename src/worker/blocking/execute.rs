@@ -68,7 +68,8 @@ pub(super) fn new_wait(
     shape: Shape,
     since: u64,
 ) -> Wait {
-    let (mut words, store) = (Words::default(), &worker.shared.store);
+    let mut words = Words::default();
+    let store = &worker.shared.store;
     let stored = words.in_space(session.database(), entry(id), arguments);
     let keys =
         shape.keys.clone().map(|place| WaitedKey::new(&stored[place], store.hash(&stored[place]))).collect();
@@ -98,7 +99,8 @@ pub(crate) fn try_here(
     wait: &mut Wait,
 ) -> Result<Tried, CommandError> {
     wait.follow_wake_ups(|waiter, waited| worker.shared.waiters.rank((waited.hash, &waited.key), waiter));
-    let (mut program, mut outcome) = (next_try(worker, session, wait), Outcome::default());
+    let mut program = next_try(worker, session, wait);
+    let mut outcome = Outcome::default();
     match carry_out(worker, &mut program, None, ExecutionMode::Metered, &mut outcome) {
         Ok(()) => Ok(Tried::Ended(outcome)),
         Err(Stop::Failed(error)) => Err(error),

@@ -46,15 +46,18 @@ pub(crate) fn resume_wait(
     slot: usize,
     moved: &MovedWait,
 ) -> Option<()> {
-    let (connection, waiters) = (&mut connections.slab[slot], &worker.shared.waiters);
+    let connection = &mut connections.slab[slot];
+    let waiters = &worker.shared.waiters;
     let mut program = Program { commands: commands_of([&moved.words]), ..Program::default() };
     program.setting.space = connection.session.database();
     let arguments = program.commands.get(0)?;
     let id = find(arguments.get(0)?).filter(|id| entry(*id).fits(arguments.len()))?;
-    let (shape, since) = (Shape::of(entry(id), &arguments)?, moved.since);
+    let shape = Shape::of(entry(id), &arguments)?;
+    let since = moved.since;
     seeded_bug!(MovedWaiterLosesRank => let since = waiters.next_since(worker.clock.wall()));
     let mut wait = new_wait(worker, &connection.session, (id, &arguments), shape, since);
-    (wait.level, wait.durable) = (moved.level, moved.durable);
+    wait.level = moved.level;
+    wait.durable = moved.durable;
     wait.resume(moved.left);
     waiters.add_resumed(&program, wait.waiter, &worker.shared.store, worker.now);
     // The last primary may have stopped between a push and the try that it had woken.

@@ -178,7 +178,8 @@ impl BlockedCommand {
     fn end(&mut self, context: &mut TaskContext<'_>, reply: Option<Reply>) -> Poll {
         self.unregister(context.worker);
         context.connections.service.blocked.remove(&self.wait);
-        let (wait, operation) = (&self.wait, self.wait.id.0);
+        let wait = &self.wait;
+        let operation = self.wait.id.0;
         let level = (!context.worker.has_all_keys).then_some(Level::Linearizable);
         let timing = Timing { queue_ns: 0, local_ns: 0, replicas_ns: self.tried_ns, disk_ns: 0, flush_ns: 0 };
         context.worker.recorder.record_many(operation, level, &timing, 1);
@@ -276,7 +277,8 @@ fn lacks_lease(worker: &WorkerContext, transport: &Transport) -> bool {
 
 /// What the user of a session may no longer do of its blocking command.
 fn forbidden(session: &Session, wait: &Wait) -> Option<Forbidden> {
-    let (level, budget) = (level_of(session, wait), &mut Budget::new(work::STEPS_OF_PERMISSION));
+    let level = level_of(session, wait);
+    let budget = &mut Budget::new(work::STEPS_OF_PERMISSION);
     forbidden_of_command(
         session.restricted_user()?,
         wait.id,

@@ -81,7 +81,8 @@ pub(crate) fn serve(
 ) {
     let index = connections.index;
     let entry = connections.slab.vacant_entry();
-    let (slot, tuned) = (entry.key(), if port == PortKind::Unix { Ok(()) } else { socket.set_nodelay(true) });
+    let slot = entry.key();
+    let tuned = if port == PortKind::Unix { Ok(()) } else { socket.set_nodelay(true) };
     let local = local_address(worker, &socket, port);
     let opened = tuned.and_then(|()| {
         let stream = match worker.shared.clients.identity.get().filter(|_| port == PortKind::Tls) {
@@ -166,7 +167,8 @@ mod tests {
         for other in ["10.0.0.1", "::ffff:10.0.0.1", "2001:db8::1"] {
             assert_eq!(most_for(10_000, other), 10_000 - LOOPBACK_CONNECTIONS, "{other}");
             assert_eq!(most_for(16, other), 14, "an eighth at most");
-            let (local, other) = ("127.0.0.1".parse().unwrap(), other.parse().unwrap());
+            let local = "127.0.0.1".parse().unwrap();
+            let other = other.parse().unwrap();
             assert!(!may_take_place(other, local) && may_take_place(other, other));
             assert!(may_take_place(local, local) && may_take_place(local, other));
         }

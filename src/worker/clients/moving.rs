@@ -49,7 +49,8 @@ pub(crate) fn depart(
     let Some(connection) = connections.slab.client(client).filter(|it| it.half_closed_since.is_none()) else {
         return true;
     };
-    let (session, is_held) = (&connection.session, connection.unsaved > 0);
+    let session = &connection.session;
+    let is_held = connection.unsaved > 0;
     let is_answered = !is_held && connection.waiting_bytes() == 0;
     seeded_bug!(ConnectionMovesWithPendingReplies => let is_answered = true);
     let is_ready = matches!(session.readiness, Readiness::Ready) && session.stage() != Stage::Replying;
@@ -116,7 +117,8 @@ pub(crate) fn catch_up_on_roles(
     slot: usize,
     (change, kill): (u64, u64),
 ) {
-    let (proxy, is_killed) = (&connections.service.proxy, has_escaped_kill(connections, worker, slot, kill));
+    let proxy = &connections.service.proxy;
+    let is_killed = has_escaped_kill(connections, worker, slot, kill);
     let session = &mut connections.slab[slot].session;
     session.closing |= is_killed || proxy.closed_in > change && session.is_bound_to_primary();
     match session.binding() {

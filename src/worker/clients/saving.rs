@@ -77,7 +77,8 @@ pub(crate) fn record_late(
     operation: u16,
     arrived: Timestamp,
 ) {
-    let (now, UnsavedReplies { queue, counted, .. }) = (worker.time.now(), &mut connections.service.unsaved);
+    let now = worker.time.now();
+    let UnsavedReplies { queue, counted, .. } = &mut connections.service.unsaved;
     let unsaved = connections.slab.client(client).map_or(0, |it| it.unsaved);
     if unsaved == 0 {
         let replicas_ns = now.nanos_since(arrived);
@@ -112,7 +113,8 @@ fn release(
     connections.service.confirming.record_commit(client, group, worker.now);
     release_output(connections, worker, client);
     let Some(Waiting { read_at, held_at, counted, .. }) = requests else { return };
-    let (ran_ns, waited_ns) = (held_at.nanos_since(read_at), worker.now.nanos_since(held_at));
+    let ran_ns = held_at.nanos_since(read_at);
+    let waited_ns = worker.now.nanos_since(held_at);
     let disk_ns = if worker.shared.commits_by_majority() { 0 } else { waited_ns };
     let flush_ns = worker.time.now().nanos_since(worker.now);
     let timing = Timing {
@@ -175,7 +177,8 @@ fn log_wait(
         return;
     };
     let words = || {
-        let (name, key) = (operation_name(operation.into()), shown(&key.collect::<Vec<u8>>(), key_bytes));
+        let name = operation_name(operation.into());
+        let key = shown(&key.collect::<Vec<u8>>(), key_bytes);
         [name.into(), key, note(disk_us)].into_iter().filter(|word| !word.is_empty()).collect()
     };
     worker.peer = client.peer;

@@ -43,7 +43,8 @@ pub(crate) fn trace_step(connections: &mut Connections, client: ConnectionId, st
 #[cold]
 pub(crate) fn trace_replies(connections: &mut Connections, finished: &[Finished]) {
     let waited = |Finished { reply_to, decided, .. }: &Finished| {
-        let (time, disk_ns) = (reply_to.begun..*decided, reply_to.disk_ns(*decided));
+        let time = reply_to.begun..*decided;
+        let disk_ns = reply_to.disk_ns(*decided);
         (reply_to.client, ConnectionStep::Waited { time, disk_ns, replica: reply_to.awaited })
     };
     // The requests of a pipeline mostly have the same times.

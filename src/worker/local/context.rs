@@ -29,7 +29,8 @@ impl Context<'_> {
     #[inline(always)]
     pub(crate) fn local(&mut self) -> LocalContext<'_> {
         let Self { worker, session, out, id, hash, task } = self;
-        let (dialect, operation) = (Dialect::Resp(session.resp), id.0);
+        let dialect = Dialect::Resp(session.resp);
+        let operation = id.0;
         LocalContext { worker, out, dialect, operation, hash: *hash, task }
     }
 

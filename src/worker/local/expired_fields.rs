@@ -61,7 +61,8 @@ impl LocalRemovals {
     pub(crate) fn step(&mut self, worker: &mut WorkerContext, sweeper: &mut Sweeper) -> DueHashes {
         self.under_way.retain(|(_, lasts)| lasts.strong_count() > 0);
         let is_wanted = |hash| self.under_way.iter().all(|(other, _)| *other != hash);
-        let (store, now) = (&worker.shared.store, worker.clock.wall());
+        let store = &worker.shared.store;
+        let now = worker.clock.wall();
         let mut due = store.expiry().find_expired(Expiring::Fields, sweeper, now, SWEEP_SLOTS, is_wanted);
         self.remove_found(worker, &mut due.found);
         due
@@ -76,8 +77,8 @@ impl LocalRemovals {
     }
 
     fn remove(&mut self, worker: &mut WorkerContext, due: &DueHash) -> bool {
-        let (mut program, mut outcome) =
-            (Program::removing_expired_fields(&due.key, worker.clock.wall()), Outcome::default());
+        let mut program = Program::removing_expired_fields(&due.key, worker.clock.wall());
+        let mut outcome = Outcome::default();
         match carry_out(worker, &mut program, None, ExecutionMode::Metered, &mut outcome) {
             Ok(()) => return !outcome.reply.starts_with(b"-"),
             Err(Stop::Retry(obstacle)) if self.under_way.len() < TASKS_MAX => {

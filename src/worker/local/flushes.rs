@@ -24,7 +24,8 @@ pub(crate) fn run(
     spaces: Spaces,
 ) -> Result<(), CommandError> {
     if let Some(cluster) = context.worker.shared.ring() {
-        let (node, requested_at) = (cluster.own.node, context.worker.time.now());
+        let node = cluster.own.node;
+        let requested_at = context.worker.time.now();
         let topology = &cluster.snapshot().topology;
         let incarnation = topology.nodes.get(&node).map(|own| own.incarnation);
         let incarnation = incarnation.ok_or(Failure::Refused(Cause::NotOpen))?;

@@ -29,8 +29,10 @@ pub(crate) fn answer(shared: &Shared, task: MemoryTask, dialect: Dialect, out: &
 
 fn figures(shared: &Shared) -> Reply<'static> {
     let store = &shared.store;
-    let (used, keys) = (store.memory().used_bytes(), store.counts(Spaces::DATABASES).keys() as u64);
-    let (peak, values) = (shared.run.record_used(used), used.saturating_sub(store.memory().table_bytes()));
+    let used = store.memory().used_bytes();
+    let keys = store.counts(Spaces::DATABASES).keys() as u64;
+    let peak = shared.run.record_used(used);
+    let values = used.saturating_sub(store.memory().table_bytes());
     let resident = memory::resident_bytes().unwrap_or(0);
     let links = shared.cluster.as_ref().map_or(0, |cluster| cluster.link_buffers.total());
     let (_, scripts) = shared.programs.library.size(store.flushes(Space::SCRIPTS));

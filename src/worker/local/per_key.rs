@@ -81,8 +81,9 @@ impl Act {
         numbers: Range<usize>,
         out: &mut Output,
     ) -> Result<(), Stop> {
-        let (each, store, mut hashes) =
-            (self.each, &worker.shared.store, mem::take(&mut worker.workbench.hashes));
+        let each = self.each;
+        let store = &worker.shared.store;
+        let mut hashes = mem::take(&mut worker.workbench.hashes);
         let keys = || words.iter_from(each.place(numbers.start), each.step()).take(numbers.len());
         hashes.clear();
         let mut bytes = 0;
@@ -96,7 +97,8 @@ impl Act {
             }
             store.prefetch_cells(group.iter().copied());
         }
-        let (names, before) = (keys(), out.waiting_bytes());
+        let names = keys();
+        let before = out.waiting_bytes();
         let keys = hashes.iter().copied().zip(keys());
         let values = words.iter_from(each.place(numbers.start) + 1, 2);
         let result = match each {

@@ -198,7 +198,8 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
     }
     let mut transaction = session.transaction.take().unwrap_or_default();
     let mut buffers = worker.workbench.take_buffers();
-    let (program, outcome) = (&mut transaction.program, &mut buffers.outcome);
+    let program = &mut transaction.program;
+    let outcome = &mut buffers.outcome;
     prepare(program, worker, session, true);
     let durable = program.setting.durable;
     let result = if durable { worker.check_durable() } else { Ok(()) };
@@ -212,7 +213,8 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
         Ok(()) => Ok(()),
         Err(Stop::Failed(error)) => Err(error),
         Err(Stop::Retry(obstacle)) => {
-            let (program, watches) = (mem::take(program), mem::take(&mut transaction.watched));
+            let program = mem::take(program);
+            let watches = mem::take(&mut transaction.watched);
             session.transaction = Some(transaction);
             // The reply is written when EXEC runs again.
             session.set_stage(Stage::Replying);

@@ -86,14 +86,17 @@ pub(crate) fn run(
 /// Has a helper evict the many keys that a long value displaces, before the shard of its own key is locked.
 #[cold]
 fn make_room(local: &LocalContext<'_>, key: &[u8], update: &Update<'_>) -> Result<(), Stop> {
-    let (worker, store) = (&*local.worker, &local.worker.shared.store);
+    let worker = &*local.worker;
+    let store = &local.worker.shared.store;
     if !store.cache().evicts_much_for(worker.long_input.as_ref().map_or(0, Bytes::len)) {
         return Ok(());
     }
     worker.leave_if(true)?;
-    let (now, value_bytes_max) = (worker.clock.wall(), worker.shared.settings.value_bytes_max());
+    let now = worker.clock.wall();
+    let value_bytes_max = worker.shared.settings.value_bytes_max();
     let growth_bytes = store.peek(local.hash, key, now, |cell| {
-        let (before, computed) = (cell.map_or(0, |cell| cell.value().len()), &mut Computed::default());
+        let before = cell.map_or(0, |cell| cell.value().len());
+        let computed = &mut Computed::default();
         match update.evaluate(cell.map(LiveCell::current), now, value_bytes_max, computed) {
             Ok((Mutation::Store { value: NewValue::Bytes(value), .. }, _)) => {
                 value.len().saturating_sub(before)
@@ -131,8 +134,10 @@ fn change<const ANNOUNCES: bool>(
     parsed_at: Option<WallTime>,
 ) -> Result<Change, Stop> {
     let LocalContext { worker, out, dialect, hash, .. } = local;
-    let (now, value_bytes_max) = (worker.clock.wall(), worker.shared.settings.value_bytes_max());
-    let (dialect, mut computed) = (*dialect, Computed::default());
+    let now = worker.clock.wall();
+    let value_bytes_max = worker.shared.settings.value_bytes_max();
+    let dialect = *dialect;
+    let mut computed = Computed::default();
     let may_leave = update.may_work_much() && !worker.is_helper;
     let Keys { accessor, store, clock, shareable, .. } = worker.keys();
     let mut held = None;

@@ -54,10 +54,11 @@ impl Continuation for FromStore {
                 Needs::Keys(cursor) if !worker.budget.is_spent() => cursor,
                 Needs::Keys(_) | Needs::Turn => return Ok(Progress::Unfinished),
             };
-            let (count, mut bytes) = (listing.missing().unwrap_or(work::KEYS_ON_WORKER_MAX), 0);
+            let count = listing.missing().unwrap_or(work::KEYS_ON_WORKER_MAX);
+            let mut bytes = 0;
             let now = worker.catch_up();
-            let (keys, scanner) =
-                (worker.keys_without_rules(), worker.shared.store.scanner().with_lock_mode(worker.lock_mode));
+            let keys = worker.keys_without_rules();
+            let scanner = worker.shared.store.scanner().with_lock_mode(worker.lock_mode);
             keys.check_keyspace()?;
             let scan = if listing.needs_only_held() { Scanner::scan_held } else { Scanner::scan_in };
             let page = scan(&scanner, self.space.into(), cursor, count, now, |view: LiveCell<'_>| {
@@ -85,8 +86,9 @@ impl Continuation for FromStore {
 /// Adds the keys that a database has at one moment to a listing. They are matched later.
 fn copy_at_once(worker: &mut WorkerContext, space: Space, listing: &mut Listing) -> Result<(), WouldBlock> {
     let store = &worker.shared.store;
-    let (shards, mut cursor, mut bytes) =
-        (store.accessor(worker.lock_mode, worker.precedence).read_keyspace()?, 0, 0);
+    let shards = store.accessor(worker.lock_mode, worker.precedence).read_keyspace()?;
+    let mut cursor = 0;
+    let mut bytes = 0;
     loop {
         let page = shards.scanner().scan_in(space.into(), cursor, usize::MAX, shards.now(), |view| {
             bytes += view.key().len();
@@ -156,7 +158,8 @@ impl Drawing {
 
 impl Continuation for Drawing {
     fn resume(&mut self, worker: &mut WorkerContext) -> Result<Progress, Stop> {
-        let (now, store) = (worker.catch_up(), &worker.shared.store);
+        let now = worker.catch_up();
+        let store = &worker.shared.store;
         // A scan shard by shard could miss all of a few keys while they are renamed.
         let are_few = store.counts(self.space).cells < DRAWN_FROM;
         let keys = store.accessor(worker.lock_mode, worker.precedence);

@@ -53,8 +53,10 @@ pub(crate) fn log_in(
         _ if wrong_passwords.bars(peer, now) => wrong_passwords.look_at(peer, now, || false),
         // Also if there is no such user, so that the time of the reply does not tell it.
         _ => {
-            let (user, password) = (user.into(), guess.into());
-            let (asked_at, client) = (now, Weak::new());
+            let user = user.into();
+            let password = guess.into();
+            let asked_at = now;
+            let client = Weak::new();
             let login = Login { user, password, peer, asked_at, reply, error, client };
             return Err(Spawn::new(LoginTask::Unchecked(Box::new(login))));
         }

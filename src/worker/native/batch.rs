@@ -103,7 +103,8 @@ impl Answer {
         }
         let Unfinished { mut work, dialect, operation, only_reads, result, .. } =
             *self.unfinished.take().expect("it has a result");
-        let (mark, before) = (out.mark(), out.shared_bytes());
+        let mark = out.mark();
+        let before = out.shared_bytes();
         match result {
             Some(Err(error)) => fail(worker, out, dialect, operation, &error),
             _ => work.answer(out),
@@ -129,8 +130,10 @@ impl Answer {
             fail(worker, out, Dialect::Native(envelope.id), operation, &error);
             return;
         }
-        let (mark, before) = (out.mark(), out.shared_bytes());
-        let (dialect, only_reads) = (Dialect::Native(envelope.id), only_reads(&envelope.request));
+        let mark = out.mark();
+        let before = out.shared_bytes();
+        let dialect = Dialect::Native(envelope.id);
+        let only_reads = only_reads(&envelope.request);
         let spawn =
             run(worker, out, &self.limits, envelope, None, self.asked_at).unwrap_or_else(|obstacle| {
                 retry(worker, out, frames, &self.limits, obstacle, Some(self.asked_at))
@@ -155,7 +158,8 @@ impl Answer {
         mark: OutputOffset,
         before: usize,
     ) {
-        let (bytes_max, shared_bytes) = (self.limits.frame_bytes_max as usize, out.shared_bytes() - before);
+        let bytes_max = self.limits.frame_bytes_max as usize;
+        let shared_bytes = out.shared_bytes() - before;
         if self.writer.frame_bytes(out.bytes()) + shared_bytes > bytes_max {
             out.rewind(mark);
             fail(worker, out, dialect, operation, &CommandError::AnswerTooLarge(bytes_max));

@@ -200,16 +200,21 @@ fn retry(
     const VALID: &str = "the request has run once";
     let Ok(Split::Frame(frame)) = split_frame(input, limits) else { unreachable!("{VALID}") };
     let kept = worker.shareable().share(&input[..frame.bytes_total()]);
-    let (limits, asked_at) = (*limits, asked_at.unwrap_or(worker.clock.wall()));
+    let limits = *limits;
+    let asked_at = asked_at.unwrap_or(worker.clock.wall());
     let Envelope { id, request, .. } = decode_request(frame, &limits).expect(VALID);
-    let (operation, key, allocated_bytes) = (operation_of(&request), request.key().expect(VALID), kept.len());
+    let operation = operation_of(&request);
+    let key = request.key().expect(VALID);
+    let allocated_bytes = kept.len();
     let run = move |local: &mut LocalContext<'_>| {
         let Ok(Split::Frame(frame)) = split_frame(&kept, &limits) else { unreachable!("{VALID}") };
         let request = decode_request(frame, &limits).expect(VALID).request;
         local.run(Command::of(&request, asked_at).expect(VALID))
     };
     let excerpt = vec![operation_name(usize::from(operation)).into(), cut(key)];
-    let (dialect, hash, mut task) = (Dialect::Native(id), worker.shared.store.hash(key), None);
+    let dialect = Dialect::Native(id);
+    let hash = worker.shared.store.hash(key);
+    let mut task = None;
     let mut local = LocalContext { worker, out, dialect, operation, hash, task: &mut task };
     local.retry(obstacle, excerpt, allocated_bytes, run);
     task
@@ -239,7 +244,9 @@ fn run(
     let Some(command) = Command::of(&request, asked_at) else {
         return Ok(run_other(worker, out, limits, envelope));
     };
-    let (dialect, mark, mut task) = (Dialect::Native(id), out.mark(), None);
+    let dialect = Dialect::Native(id);
+    let mark = out.mark();
+    let mut task = None;
     let result = LocalContext { worker, out, dialect, operation, hash, task: &mut task }.run(command);
     if let Err(stop) = result {
         out.rewind(mark);

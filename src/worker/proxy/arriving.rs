@@ -131,8 +131,8 @@ pub(super) fn serve_mux_stream(
     (key, id): (usize, MuxStreamId),
     has_moved: bool,
 ) -> Result<(), Breach> {
-    let (MuxLink { end, peer, side, .. }, slot) =
-        (&connections.service.proxy.mux_links[key], connections.slab.vacant_key());
+    let MuxLink { end, peer, side, .. } = &connections.service.proxy.mux_links[key];
+    let slot = connections.slab.vacant_key();
     let mux_stream = end.accept(id, slot)?;
     if matches!(side, Side::Primary(inbound) if inbound.is_present) {
         worker.shared.clients.proxied.fetch_add(1, Ordering::Relaxed);
@@ -249,7 +249,8 @@ fn receive_moved(
 
 /// Holds a client that is now known to the kills on its way, and to the limit of connections if it takes a socket.
 fn admit_proxied(connections: &mut Connections, worker: &mut WorkerContext, slot: usize) {
-    let (peer, protocol) = (connections.slab[slot].peer, connections.slab[slot].session.protocol);
+    let peer = connections.slab[slot].peer;
+    let protocol = connections.slab[slot].session.protocol;
     if let Some(Proxying::Arrived { last_kill, .. }) = connections.slab[slot].attachment.proxying.as_deref()
         && has_escaped_kill(connections, worker, slot, *last_kill)
     {

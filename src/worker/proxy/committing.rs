@@ -65,8 +65,8 @@ fn time_commit(connections: &mut Connections, first: Option<u64>, mirror: &Mirro
 
 #[cold]
 fn release_for_lease(connections: &mut Connections, worker: &mut WorkerContext, mirror: &MirrorHandle) {
-    let (has_lease, confirmed_at) =
-        (mirror.has_lease(worker.time, worker.shared.store.time()), mirror.confirmed_at());
+    let has_lease = mirror.has_lease(worker.time, worker.shared.store.time());
+    let confirmed_at = mirror.confirmed_at();
     seeded_bug!(EarlierHeartbeatProves => let has_lease = confirmed_at.0 > 0);
     let proved = connections
         .service

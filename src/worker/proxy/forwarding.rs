@@ -28,7 +28,8 @@ use annulus_shared::session::readiness::Readiness;
 
 impl Upstream {
     pub(super) fn new(stream: Transport, primary: PrimaryAddress, session: Vec<u8>) -> Self {
-        let (sending, hand_back) = (Sending::Open, HandBack::None);
+        let sending = Sending::Open;
+        let hand_back = HandBack::None;
         Self {
             stream,
             primary,
@@ -86,7 +87,8 @@ impl Upstream {
         space: &mut [u8],
     ) -> bool {
         if self.stream.unsent_bytes() > 0 && self.stream.flush().is_err() {
-            (self.sending, self.readable) = (Sending::Closed, true);
+            self.sending = Sending::Closed;
+            self.readable = true;
         }
         if !client.input.is_empty() || !self.session.is_empty() {
             seeded_bug!(ProxiedRequestRepeated =>
@@ -202,7 +204,8 @@ pub(super) fn forward(
             client.session.readiness = Readiness::Ready;
             return connections.queue(slot);
         });
-        (client.session.readiness, client.session.closing) = (Readiness::Ready, true);
+        client.session.readiness = Readiness::Ready;
+        client.session.closing = true;
         client.input = Input::default();
         return connections.service.proxy.poll_by(worker.now);
     }

@@ -107,7 +107,8 @@ fn try_to_leave(
 }
 
 fn is_between_commands(connections: &Connections, slot: usize) -> bool {
-    let (session, is_committed) = (&connections.slab[slot].session, connections.slab[slot].unsaved == 0);
+    let session = &connections.slab[slot].session;
+    let is_committed = connections.slab[slot].unsaved == 0;
     let is_at_rest = match session.readiness {
         Readiness::Ready | Readiness::InTask(_, WaitReason::Primary) => {
             session.stage() != Stage::Replying || session.closing
@@ -180,17 +181,20 @@ pub(super) fn detach(
 ) {
     let wait = take_wait(connections, worker, slot);
     connections.leave_task(worker.now, slot);
-    let (connection, now) = (&connections.slab[slot], worker.time.now());
+    let connection = &connections.slab[slot];
+    let now = worker.time.now();
     let mut moved = Box::new(connection.session.to_moved(encode_proxied(connection, worker), now));
-    (moved.term, moved.wait, moved.is_recipient) =
-        (term, wait, connections.service.tracking.is_recipient(slot));
+    moved.term = term;
+    moved.wait = wait;
+    moved.is_recipient = connections.service.tracking.is_recipient(slot);
     moved.subscriptions = connections.service.channels.subscribers.names(slot);
     moved.monitor_sample = connections.service.monitors.sample(slot);
     worker.tracker.remove(slot);
     leave_features(connections, worker, slot);
     let connection = &mut connections.slab[slot];
     connection.session = connection.session.emptied(Binding::Unbound);
-    (connection.session.readiness, connection.working_bytes) = (Readiness::PassedOn, 0);
+    connection.session.readiness = Readiness::PassedOn;
+    connection.working_bytes = 0;
     if let Transport::MuxStream(mux_stream) = &connection.stream {
         mux_stream.signal(MuxFrame::HandBack);
         connection.attachment.proxying = Some(Box::new(Proxying::HandedBack(moved, now)));
@@ -226,7 +230,8 @@ pub(super) fn return_session(
     mux_stream.signal(MuxFrame::Return);
     moved.pass_time(Duration::from_nanos(worker.now.nanos_since(since)));
     let message = moved.encode(connection.take_input().bytes());
-    (connection.session.readiness, connection.session.closing) = (Readiness::Ready, true);
+    connection.session.readiness = Readiness::Ready;
+    connection.session.closing = true;
     let mut output = connections.take_output(slot);
     output.give(message);
     connections.send_unless_pending(worker, slot, output);
@@ -271,7 +276,8 @@ pub(super) fn hold_returned(
     let Some((moved, unexecuted)) = complete.and_then(MovedSession::decode) else { return false };
     let connection = &mut connections.slab[slot];
     let input = [unexecuted, connection.input.bytes()].concat();
-    (connection.input, connection.working_bytes) = (Input::over(input), 0);
+    connection.input = Input::over(input);
+    connection.working_bytes = 0;
     hold_session(connections, worker, slot, Box::new(moved));
     true
 }

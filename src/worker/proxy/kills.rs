@@ -23,7 +23,8 @@ use annulus_shared::session::client_filter::ClientFilter;
 
 /// Makes a kill known to all workers. It has an age if another node has sent it.
 fn publish(worker: &WorkerContext, id: u64, filter: ClientFilter, age_ns: Option<u64>) -> Arc<Kill> {
-    let (shared, now) = (&worker.shared, worker.time.now());
+    let shared = &worker.shared;
+    let now = worker.time.now();
     let before = shared.kills.last();
     let kill = shared.kills.add(Kill::new(id, filter, now, age_ns, shared.mailboxes.len()), now);
     if shared.kills.last() != before {
@@ -62,7 +63,8 @@ impl MuxLink {
 
 /// Applies the kills that this worker has not seen, and sends them on.
 pub(super) fn catch_up_on_kills(connections: &mut Connections, worker: &WorkerContext) {
-    let (kills, last) = (&worker.shared.kills, worker.shared.kills.last());
+    let kills = &worker.shared.kills;
+    let last = worker.shared.kills.last();
     for (number, kill) in kills.between(mem::replace(&mut connections.service.proxy.last_kill, last), last) {
         if !kill.is_own {
             let closed = kill_clients(connections, worker, &kill.filter, |session| {

@@ -66,7 +66,8 @@ pub(super) fn handle_list(
     key: usize,
     filter: &[u8],
 ) -> Result<(), LinkError> {
-    let (filter, end) = (postcard::from_bytes(filter), &connections.service.proxy.mux_links[key].end);
+    let filter = postcard::from_bytes(filter);
+    let end = &connections.service.proxy.mux_links[key].end;
     for (_, line) in list_clients(connections, worker, &filter.map_err(|_| LinkError::Misplaced)?) {
         end.send(&MuxFrame::Listed(line.as_bytes()));
     }

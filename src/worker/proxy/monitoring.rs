@@ -53,7 +53,8 @@ fn relay_lines(connections: &mut Connections, lines: &[Vec<u8>]) {
 /// On the primary, passes a follower's line on, and tells every monitor of those that were dropped before it.
 pub(super) fn show_relayed(worker: &mut WorkerContext, dropped: u64, line: &[u8]) {
     if dropped > 0 {
-        let (at_us, client) = (worker.time.wall_us(), Some(worker.shared.clients.address.into()));
+        let at_us = worker.time.wall_us();
+        let client = Some(worker.shared.clients.address.into());
         show_line(worker, 0, |out| {
             write_gap(out, Origin { at_us, database: Space::DEFAULT, client }, dropped);
         });

@@ -44,7 +44,9 @@ fn receive_mux_link(
     key: usize,
 ) -> Result<(), LinkError> {
     let end = &mut connections.service.proxy.mux_links[key].end;
-    let (ended, mut input, mut used) = (end.receive(worker.now), mem::take(&mut end.input), 0);
+    let ended = end.receive(worker.now);
+    let mut input = mem::take(&mut end.input);
+    let mut used = 0;
     while let Some((frame, length)) = decode_mux_frame(&input[used..])? {
         handle_frame(connections, worker, key, frame)?;
         used += length;
@@ -120,7 +122,8 @@ fn stir_mux_stream(connections: &mut Connections, MuxStreamEvent { owner, is_rea
     let connection = &mut connections.slab[owner];
     match connection.attachment.proxying.as_deref_mut() {
         Some(Proxying::Open(upstream)) => {
-            (upstream.readable, upstream.read_closed) = (true, is_read_closed);
+            upstream.readable = true;
+            upstream.read_closed = is_read_closed;
         }
         _ => (connection.readable, connection.read_closed) = (true, is_read_closed),
     }
@@ -140,7 +143,8 @@ fn lose_mux_link(connections: &mut Connections, now: Timestamp, key: usize, erro
         // Nobody would get the replies to further requests.
         if let Side::Primary(_) = side {
             let connection = &mut connections.slab[event.owner];
-            (connection.broken, connection.session.closing) = (true, true);
+            connection.broken = true;
+            connection.session.closing = true;
         }
         stir_mux_stream(connections, event);
     }

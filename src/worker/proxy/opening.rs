@@ -135,7 +135,8 @@ fn open_mux_link(
         connections.service.proxy.opening = Some(opening);
         return Ok(());
     }
-    let (mut stream, now) = (opening.wire.into_stream().ok_or(LinkError::Hasty)?, worker.now);
+    let mut stream = opening.wire.into_stream().ok_or(LinkError::Hasty)?;
+    let now = worker.now;
     registry.deregister(stream.socket())?;
     registry.register(stream.socket(), next_mux_link_token(connections), BOTH_WAYS)?;
     let outbound = Outbound {
@@ -164,7 +165,8 @@ pub(super) fn pass_on_mux_link(
 ) -> bool {
     let is_admitted = is_admitted(connections, worker, since, is_overdue);
     if let Some((end, outbound)) = connections.service.proxy.outbound().filter(|_| is_admitted) {
-        let (mux_stream, primary) = (end.open(slot), outbound.primary);
+        let mux_stream = end.open(slot);
+        let primary = outbound.primary;
         pass_on(connections, worker, slot, Transport::MuxStream(mux_stream), primary);
     }
     is_admitted
@@ -221,7 +223,8 @@ pub(super) fn open_proxying(
 
 /// Goes on with the handshake for a client, and proxies the client when that is complete.
 pub(super) fn greet_primary(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
-    let (connection, shared) = (&mut connections.slab[slot], &worker.shared);
+    let connection = &mut connections.slab[slot];
+    let shared = &worker.shared;
     let (Some(Proxying::Opening(opening)), Some(cluster)) =
         (connection.attachment.proxying.as_deref_mut(), &shared.cluster)
     else {

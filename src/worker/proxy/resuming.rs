@@ -37,10 +37,11 @@ pub(super) fn poll_held(connections: &mut Connections, worker: &mut WorkerContex
     // The last primary may wait for other sessions before it asks for the seal.
     let held_max = DRAIN_MAX + wait_max(&worker.shared);
     for client in mem::take(&mut connections.service.proxy.held) {
-        let (slot, proxying) =
-            (client.slot, connections.slab.client_mut(client).and_then(|it| it.attachment.proxying.take()));
+        let slot = client.slot;
+        let proxying = connections.slab.client_mut(client).and_then(|it| it.attachment.proxying.take());
         let Some(Proxying::Held(mut moved, since)) = proxying.map(|proxying| *proxying) else { continue };
-        let (deadline, held) = (since.after(held_max), worker.now.nanos_since(since));
+        let deadline = since.after(held_max);
+        let held = worker.now.nanos_since(since);
         let is_primary =
             matches!(connections.service.proxy.role, WorkerRole::Gathers(_) | WorkerRole::Serves);
         if is_stopping || worker.now >= deadline {
@@ -102,7 +103,8 @@ fn try_resume(
     if connection.session.relies_on_scripts(moved.term) && continued != Some(term) {
         return Err("this primary lacks the scripts of the last one".into());
     }
-    let (session, subscribers) = (&mut connection.session, &mut connections.service.channels.subscribers);
+    let session = &mut connection.session;
+    let subscribers = &mut connections.service.channels.subscribers;
     session.set_binding(Binding::Draining);
     subscribers.resume(worker, slot, moved.subscriptions).map_err(|error| error.to_string())?;
     session.set_subscriptions(subscribers.counts(slot));
@@ -138,7 +140,8 @@ fn try_resume(
 fn give_up(connections: &mut Connections, worker: &mut WorkerContext, slot: usize, why: Option<&str>) {
     why.into_iter().for_each(|why| connections.record_cut(worker, slot, why));
     let session = &mut connections.slab[slot].session;
-    (session.readiness, session.closing) = (Readiness::Ready, true);
+    session.readiness = Readiness::Ready;
+    session.closing = true;
     connections.queue(slot);
 }
 
@@ -160,7 +163,8 @@ fn awaits_returns(connections: &Connections, now: Timestamp) -> bool {
 /// Tells a primary that gathers which workers have no further session for it.
 pub(super) fn report_gathered(connections: &mut Connections, worker: &WorkerContext) {
     let (Some(mirror), Some(cluster)) = (&worker.shared.mirror, &worker.shared.cluster) else { return };
-    let (worker_index, workers) = (connections.index as u16, worker.shared.mailboxes.len() as u16);
+    let worker_index = connections.index as u16;
+    let workers = worker.shared.mailboxes.len() as u16;
     let has_passed_on = connections.service.proxy.held.is_empty() && !awaits_returns(connections, worker.now);
     if let Some((end, outbound)) = connections.service.proxy.outbound()
         && let Some(term) = outbound.gathers.take_if(|_| has_passed_on)

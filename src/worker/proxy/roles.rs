@@ -91,7 +91,9 @@ fn adopt_role(connections: &mut Connections, worker: &mut WorkerContext, role: W
     // A connection that is on its way from another worker must not miss the hand-over.
     take_arrivals(connections, worker);
     let proxy = &mut connections.service.proxy;
-    (proxy.role, proxy.change, proxy.is_adopting) = (role, change, true);
+    proxy.role = role;
+    proxy.change = change;
+    proxy.is_adopting = true;
     proxy.role_since = worker.now;
     proxy.bulky_bytes = 0;
     if matches!(role, WorkerRole::Waits | WorkerRole::Passes(_)) {

@@ -54,7 +54,8 @@ pub(super) fn continue_proxied(
     begin_session(connection, &worker.shared);
     connection.session.continue_proxied(&proxied, account);
     connection.session.readiness = Readiness::Ready;
-    (connection.active_at, connection.received_at) = (worker.now, worker.now);
+    connection.active_at = worker.now;
+    connection.received_at = worker.now;
     if let Some(ProxiedConnection { local, descriptor, age, idle }) = proxied.connection {
         let details = &mut connection.session.details;
         details.local = Some(local.into());

@@ -63,7 +63,8 @@ fn send_backlog(connections: &mut Connections, worker: &mut WorkerContext, slot:
     let mut output = connections.take_output(slot);
     output.give(backlog.lines);
     if backlog.dropped > 0 {
-        let (at_us, client) = (worker.time.wall_us(), Some(worker.shared.clients.address.into()));
+        let at_us = worker.time.wall_us();
+        let client = Some(worker.shared.clients.address.into());
         write_gap(output.bytes(), Origin { at_us, database: Space::DEFAULT, client }, backlog.dropped);
     }
     connections.send_unless_pending(worker, slot, output);
@@ -72,7 +73,8 @@ fn send_backlog(connections: &mut Connections, worker: &mut WorkerContext, slot:
 /// Whether the user of a monitor still has the permission: its rules may have changed, or it has logged in again.
 fn may_monitor(session: &Session) -> bool {
     let Some(user) = session.restricted_user() else { return true };
-    let (mut words, budget) = (Words::default(), &mut Budget::new(STEPS_OF_PERMISSION));
+    let mut words = Words::default();
+    let budget = &mut Budget::new(STEPS_OF_PERMISSION);
     words.push(b"monitor");
     forbidden_of_command(user, MONITOR, &words.arguments(), session.database(), session.context.level, budget)
         .is_none()

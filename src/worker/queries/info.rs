@@ -84,7 +84,8 @@ const SECTIONS: [(&str, Needs, Section); 15] = [
 /// The sections that these arguments of INFO choose.
 fn chosen(sections: &[String]) -> impl Iterator<Item = (&'static str, Needs, Section)> {
     let has = |name: &str| sections.iter().any(|wanted| wanted == name);
-    let (all, defaults) = (has("all") || has("everything"), sections.is_empty() || has("default"));
+    let all = has("all") || has("everything");
+    let defaults = sections.is_empty() || has("default");
     SECTIONS
         .into_iter()
         .filter(move |(name, needs, _)| all || defaults && *needs <= Needs::Counters || has(name))
@@ -102,7 +103,8 @@ pub(crate) fn want_histograms(sections: &[String], histograms: &mut Histograms) 
 
 /// Returns the text of INFO from the merged counters of all workers.
 pub(crate) fn info(worker: &WorkerContext, merged: &Recorder, sections: &[String], session: u64) -> String {
-    let (merged, session) = (Some(merged), Some(session));
+    let merged = Some(merged);
+    let session = Some(session);
     text_of(&Facts { shared: &worker.shared, now: worker.now, time: worker.time, merged, session }, sections)
 }
 
@@ -205,7 +207,8 @@ fn clients(text: &mut String, node: &Facts<'_>) {
 
 fn memory(text: &mut String, node: &Facts<'_>) {
     let store = &node.shared.store;
-    let (used, tables) = (store.memory().used_bytes(), store.memory().table_bytes());
+    let used = store.memory().used_bytes();
+    let tables = store.memory().table_bytes();
     line(text, "used_memory", used);
     let (scripts, script_bytes) =
         node.shared.programs.library.size(node.shared.store.flushes(Space::SCRIPTS));
@@ -231,7 +234,8 @@ fn memory(text: &mut String, node: &Facts<'_>) {
 /// What monitoring programs for Redis ask, then what Annulus has.
 fn persistence(text: &mut String, node: &Facts<'_>) {
     let saving = &node.shared.saving;
-    let (wanted, journal) = (saving.wanted(), node.shared.store.journal());
+    let wanted = saving.wanted();
+    let journal = node.shared.store.journal();
     let begins = wanted != Durability::None && !journal.is_whole();
     let present = durability_in_effect(node.shared);
     line(text, "loading", u8::from(node.shared.is_loading()));
@@ -347,7 +351,8 @@ fn command_stats(text: &mut String, node: &Facts<'_>) {
     for (number, operation) in merged.operations().iter().enumerate() {
         if operation.count > 0 {
             let name = operation_name(number);
-            let (count, rejected) = (operation.count, operation.rejections);
+            let count = operation.count;
+            let rejected = operation.rejections;
             let failed = operation.errors - rejected;
             let us = operation.latencies().total_ns() / 1000;
             let us_per_call = us as f64 / count as f64;
@@ -365,7 +370,9 @@ fn latency_stats(text: &mut String, node: &Facts<'_>) {
     for (number, operation) in merged.operations().iter().enumerate() {
         if operation.count > 0 {
             let us = |quantile| operation.latencies().at_quantile_ns(quantile) as f64 / 1000.0;
-            let (p50, p99, p999) = (us(0.5), us(0.99), us(0.999));
+            let p50 = us(0.5);
+            let p99 = us(0.99);
+            let p999 = us(0.999);
             let name = operation_name(number);
             let _ =
                 write!(text, "latency_percentiles_usec_{name}:p50={p50:.3},p99={p99:.3},p99.9={p999:.3}\r\n");
@@ -417,7 +424,8 @@ fn cpu(text: &mut String, _node: &Facts<'_>) {
 
 /// The budget for background work, and the jobs that use it.
 fn background(text: &mut String, node: &Facts<'_>) {
-    let (budget, now) = (&node.shared.background, node.now);
+    let budget = &node.shared.background;
+    let now = node.now;
     line(text, "background_p99_ms", node.shared.settings.background_p99().as_millis());
     budget.read(|background| {
         let ClientTurns { turns, late, .. } = background.last_turns();
@@ -431,7 +439,8 @@ fn background(text: &mut String, node: &Facts<'_>) {
             };
             let JobProgress { worked_ns, rested_ns, .. } = progress;
             let state = progress.state(now).name();
-            let (worked_ms, rested_ms) = (worked_ns / 1_000_000, rested_ns / 1_000_000);
+            let worked_ms = worked_ns / 1_000_000;
+            let rested_ms = rested_ns / 1_000_000;
             let _ = write!(text, "job_{name}:state={state},worked_ms={worked_ms},rested_ms={rested_ms}\r\n");
         }
     });
@@ -544,7 +553,8 @@ fn rounds(text: &mut String, rounds: &RoundsDescription) {
     rounds.behind.iter().for_each(|(node, cells)| line(text, &format!("behind_{node}"), cells));
     for (number, set) in rounds.sets.iter().enumerate() {
         let ReplicaSetDescription { repaired, compared_bytes, dead_cells, .. } = set;
-        let (nodes, waits_for) = (set.nodes.join("+"), set.waits_for.as_deref().unwrap_or_default());
+        let nodes = set.nodes.join("+");
+        let waits_for = set.waits_for.as_deref().unwrap_or_default();
         let ago = set.agreed_seconds_ago.map_or(-1, u64::cast_signed);
         let described = format!(
             "nodes={nodes},agreed_seconds_ago={ago},repaired={repaired},compared_bytes={compared_bytes},\
@@ -558,7 +568,9 @@ fn keyspace(text: &mut String, node: &Facts<'_>) {
     let store = &node.shared.store;
     for space in Spaces::DATABASES.iter() {
         let counts = store.counts(space);
-        let (number, keys, expires) = (space.number(), counts.keys(), counts.expiring.min(counts.keys()));
+        let number = space.number();
+        let keys = counts.keys();
+        let expires = counts.expiring.min(counts.keys());
         if keys > 0 {
             // Redis too returns 0 if it has no average.
             let _ = write!(text, "db{number}:keys={keys},expires={expires},avg_ttl=0");

@@ -30,7 +30,8 @@ impl Role {
         else {
             return Self::Master { offset: 0, replicas: Vec::new() };
         };
-        let (snapshot, status) = (cluster.snapshot(), mirror.status());
+        let snapshot = cluster.snapshot();
+        let status = mirror.status();
         let proxy = session.and_then(|id| proxying_member(shared, id));
         let master = Service::of_cluster(&snapshot).ok().map(|service| service.master);
         if master.as_ref().is_some_and(|it| it.node == Some(proxy.unwrap_or(cluster.own.node))) {
@@ -109,7 +110,9 @@ impl Role {
         for (number, (address, FollowerStatus { standing, held, lag_ms, .. })) in replicas.iter().enumerate()
         {
             let state = if *standing == Standing::InSync { "online" } else { "send_bulk" };
-            let (host, port, lag) = (address.host(), address.port(), lag_ms / 1000);
+            let host = address.host();
+            let port = address.port();
+            let lag = lag_ms / 1000;
             let described = format!("ip={host},port={port},state={state},offset={held},lag={lag}");
             fields.push((format!("slave{number}"), described));
         }

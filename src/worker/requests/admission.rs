@@ -211,7 +211,8 @@ impl Pipeline<'_> {
         let mut budget = Budget::new(STEPS_OF_PERMISSION);
         let forbidden = match request.kind {
             Kind::Command(id) => {
-                let (space, level) = (session.next_database(), session.context.level);
+                let space = session.next_database();
+                let level = session.context.level;
                 forbidden_of_command(user, id, &self.arguments(request), space, level, &mut budget)
             }
             Kind::Frame => {
@@ -248,7 +249,8 @@ impl Pipeline<'_> {
         request: &Request,
         reason: Reason,
     ) {
-        let (arguments, session) = (&self.arguments(request), &mut connection.session);
+        let arguments = &self.arguments(request);
+        let session = &mut connection.session;
         let command = if let Kind::Command(id) = request.kind { Some(id) } else { None };
         command.into_iter().for_each(|id| record_subcommand(session, id, arguments));
         let (mut error, failed) = match reason {

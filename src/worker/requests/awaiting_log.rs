@@ -21,7 +21,8 @@ use annulus_shared::session::transaction::Stage;
 
 /// The operation and the first key of a request.
 fn described<'b>(pipeline: &Pipeline<'b>, request: &Request) -> Option<(u16, &'b [u8])> {
-    let (input, batch) = (&pipeline.input[request.start..], pipeline.batch);
+    let input = &pipeline.input[request.start..];
+    let batch = pipeline.batch;
     let Kind::Command(id) = request.kind else {
         let frame = Some(input).filter(|_| matches!(request.kind, Kind::Frame))?;
         return native::described(frame, &batch.frame_limits).map(|(it, key)| (it, key.unwrap_or_default()));

@@ -220,7 +220,9 @@ impl Batch {
             Ok(at) => self.take_in(session, input, at, bytes_max, seed),
             Err(behind) => (0, behind),
         };
-        let (source, length, end) = (Source::Arena(0), input.len(), self.requests.len());
+        let source = Source::Arena(0);
+        let length = input.len();
+        let end = self.requests.len();
         self.spans.push(Span { connection, source, length, consumed, behind, first, end });
         self.spans.last_mut().expect("just pushed")
     }
@@ -290,7 +292,8 @@ impl Batch {
         let first_argument = self.arguments.len();
         let short = request::parse_short(input, bytes_max, &mut self.arguments);
         if let Some(Short { key, consumed, sets }) = short {
-            let (id, key_at) = (if sets { SET } else { GET }, self.keys.len());
+            let id = if sets { SET } else { GET };
+            let key_at = self.keys.len();
             let hash = Some(hash_in(self.space, key, &mut self.keys, seed));
             let request = self.request(Kind::Command(id), at, hash);
             self.requests.push(Request { first_argument, key_at, is_short: true, ..request });
@@ -348,9 +351,11 @@ impl Batch {
     /// A request without arguments.
     #[inline(always)]
     fn request(&self, kind: Kind, start: usize, hash: Option<KeyHash>) -> Request {
-        let (end_argument, space, key_at) = (self.arguments.len(), self.space, self.keys.len());
-        let (first_argument, [is_short, may_join_command_batch, begins_command_batch]) =
-            (end_argument, [false; 3]);
+        let end_argument = self.arguments.len();
+        let space = self.space;
+        let key_at = self.keys.len();
+        let first_argument = end_argument;
+        let [is_short, may_join_command_batch, begins_command_batch] = [false; 3];
         Request {
             kind,
             start,
@@ -369,7 +374,8 @@ impl Batch {
 /// The hash of the stored key of a name. Outside database 0, that key is appended to `keys`.
 #[inline(always)]
 fn hash_in(space: Space, name: &[u8], keys: &mut Vec<u8>, seed: u64) -> KeyHash {
-    let (start, mut key) = (keys.len(), name);
+    let start = keys.len();
+    let mut key = name;
     if space != Space::DEFAULT {
         space.put_key(name, keys);
         key = &keys[start..];
@@ -445,7 +451,8 @@ mod tests {
         let mut batch = Batch::new(&limits);
         let mut session = Session::new(0, Timestamp::default(), true, false);
         let whole = [&b"*1000\r\n"[..], &b"$1\r\nk\r\n".repeat(1000)].concat();
-        let (mut progress, mut seen) = (ParseProgress::default(), whole.clone());
+        let mut progress = ParseProgress::default();
+        let mut seen = whole.clone();
         for length in (10..=whole.len()).step_by(10) {
             let span = batch.add(0, &mut session, &seen[..length], progress, 0);
             let Behind::Incomplete { needed, progress: further } = span.behind else {
@@ -467,7 +474,8 @@ mod tests {
             let head = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${bytes}\r\n").into_bytes();
             [head, vec![b'v'; bytes], b"\r\n".to_vec()].concat()
         };
-        let (long, short) = (set(1 << 20), set(100));
+        let long = set(1 << 20);
+        let short = set(100);
         for (input, buffer_bytes, held) in [
             (&long, long.len(), true),
             // Sharing the buffer would waste more than half of it.

@@ -16,7 +16,8 @@ impl Pipeline<'_> {
     pub(super) fn first_key(&self, request: &Request) -> Option<&[u8]> {
         match request.kind {
             Kind::Command(id) => {
-                let (spec, arguments) = (entry(id), self.arguments(request));
+                let spec = entry(id);
+                let arguments = self.arguments(request);
                 arguments.get(spec.fits(arguments.len()).then(|| spec.key_places(&arguments).next())??)
             }
             Kind::Frame => native::key(&self.input[request.start..], &self.batch.frame_limits),

@@ -80,8 +80,11 @@ impl Pipeline<'_> {
         if index < self.alone_until.get() || worker.times_all {
             return None;
         }
-        let (requests, shared) = (&self.batch.requests[index..self.requests.end], &*worker.shared);
-        let (mut bytes, mut keys, mut last) = (0, 0, None);
+        let requests = &self.batch.requests[index..self.requests.end];
+        let shared = &*worker.shared;
+        let mut bytes = 0;
+        let mut keys = 0;
+        let mut last = None;
         let is_part = |request: &&Request| {
             let (Some(hash), Some(_)) = (request.hash, command_of(request)) else { return false };
             let arguments = &self.batch.arguments[request.first_argument..request.end_argument];
@@ -116,7 +119,8 @@ impl Pipeline<'_> {
             session.command_batch_tries += 1;
             return Some(BatchOutcome::waits());
         }
-        let (started, first) = (worker.time.now(), &command_batch[0]);
+        let started = worker.time.now();
+        let first = &command_batch[0];
         let operation = |request: &Request| command_of(request).expect("it is a part of a series").0;
         let commands = command_batch.iter().map(|request| self.arguments(request));
         let hashes = command_batch.iter().filter_map(|request| request.hash);

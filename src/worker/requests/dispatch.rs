@@ -39,7 +39,8 @@ const WATCH: CommandId = named("watch");
 /// Runs a command, which writes exactly one reply.
 #[inline(always)]
 pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
-    let (id, spec) = (context.id, entry(context.id));
+    let id = context.id;
+    let spec = entry(context.id);
     context.worker.recorder.count(id.0);
     let mark = context.out.mark();
     let result = if !spec.fits(arguments.len()) {
@@ -105,7 +106,8 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
         },
         Subject::AtLevel => run_at_level(context, arguments),
         Subject::Keys(parser) => {
-            let (space, mut stored) = (context.session.database(), arguments);
+            let space = context.session.database();
+            let mut stored = arguments;
             let (mut words, prefixed);
             words =
                 (space != Space::DEFAULT).then(|| context.worker.workbench.words.take().unwrap_or_default());
@@ -180,7 +182,8 @@ fn retry(
     arguments: &Arguments<'_>,
     stop: Stop,
 ) -> Result<(), CommandError> {
-    let (space, owned) = (context.session.database(), context.worker.own(arguments));
+    let space = context.session.database();
+    let owned = context.worker.own(arguments);
     context.retry(arguments, stop, owned.allocated_bytes(), move |local| {
         let mut words = Words::default();
         let stored = words.in_space(space, spec, &owned.arguments());
@@ -214,7 +217,8 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
         context.session.transaction.iter_mut().for_each(|transaction| transaction.raise_level(level));
     }
     if let Some(BlockedCommand { wait, .. }) = context.task.as_mut().and_then(|task| task.task_mut()) {
-        (wait.level, wait.durable) = (Some(level), durable);
+        wait.level = Some(level);
+        wait.durable = durable;
         // In a cluster, the replicas sync.
         context.session.awaits_sync &= context.worker.has_all_keys;
     }

@@ -52,7 +52,8 @@ impl Batch {
     /// not been done. A command batch prefetches its own, and so do replicas.
     #[inline(never)]
     fn prefetch(&self, worker: &WorkerContext, session: &Session, index: usize) {
-        let (store, is_first) = (&worker.shared.store, self.prefetched.get() <= index);
+        let store = &worker.shared.store;
+        let is_first = self.prefetched.get() <= index;
         let some = |from: usize, to: usize| {
             let requests = self.requests.get(from..to.min(self.requests.len())).unwrap_or_default();
             requests
@@ -60,7 +61,8 @@ impl Batch {
                 .filter(|it| !it.begins_command_batch)
                 .filter_map(|it| Some((it.hash?, it.is_get())))
         };
-        let (first, end) = (self.prefetched.get().max(index), index + SLOTS_AHEAD);
+        let first = self.prefetched.get().max(index);
+        let end = index + SLOTS_AHEAD;
         self.prefetched.set(end);
         if looks_here(worker, session) {
             for (hash, is_get) in some(if is_first { first } else { first + CELLS_AHEAD }, end + CELLS_AHEAD)
@@ -120,7 +122,8 @@ impl Pipeline<'_> {
             _ => native::key(&self.input[request.start..], &self.batch.frame_limits),
         };
         let is_long = |view: Option<LiveCell<'_>>| view.is_some_and(|view| is_long(view.value()));
-        let (store, now) = (&worker.shared.store, worker.clock.wall());
+        let store = &worker.shared.store;
+        let now = worker.clock.wall();
         let read_stamped = |key| {
             worker.has_all_keys.then(|| store.read_stamped((hash, key), (now, Need::Value), || true, is_long))
         };
@@ -169,7 +172,8 @@ impl Pipeline<'_> {
         let requests = &self.batch.requests;
         // No short request changes this, and what another worker does after the requests have arrived is concurrent.
         let mut runs_short = allows_short(worker);
-        let (mut indexes, mut pinned) = (first..self.requests.end, None);
+        let mut indexes = first..self.requests.end;
+        let mut pinned = None;
         while let Some(index) = indexes.next() {
             let request = &requests[index];
             if !is_runnable(&connection.session, request) {
@@ -206,7 +210,8 @@ impl Pipeline<'_> {
                             BatchOutcome::Ran(count, task) => (count, task),
                             BatchOutcome::Waits(task) => return (Some(request.start), Ok(Some(task))),
                         };
-                        (indexes.start, runs_short) = (index + count, allows_short(worker));
+                        indexes.start = index + count;
+                        runs_short = allows_short(worker);
                         task
                     } else {
                         pinned = None;
@@ -247,7 +252,8 @@ impl Pipeline<'_> {
         if let Admission::Wait(later) = admission {
             return Err(later);
         }
-        let (session, is_refused) = (&connection.session, matches!(admission, Admission::Refuse(_)));
+        let session = &connection.session;
+        let is_refused = matches!(admission, Admission::Refuse(_));
         let observed = session.is_observed().then(|| self.begin_observed(worker, session, request));
         let tracked =
             session.tracking().is_some().then(|| self.begin_tracked(worker, connection, output, request));
@@ -323,7 +329,8 @@ impl Pipeline<'_> {
             connection.session.end_command();
             return Ok(None);
         }
-        let (mark, mut task) = (output.mark(), None);
+        let mark = output.mark();
+        let mut task = None;
         match admission {
             Admission::Run
                 if request.is_short
@@ -367,7 +374,8 @@ impl Pipeline<'_> {
         out: &mut Output,
         request: &Request,
     ) -> bool {
-        let (arguments, hash) = (self.arguments(request), request.hash.expect("it has a key"));
+        let arguments = self.arguments(request);
+        let hash = request.hash.expect("it has a key");
         let key = (request.space, self.stored_key(request, &arguments[1]));
         dispatch::execute_short(worker, session, out, hash, key, arguments.get(2))
     }

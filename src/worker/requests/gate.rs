@@ -152,7 +152,9 @@ fn only_commands_about_the_connection_or_the_node_need_no_primary() {
     use annulus_command::spec::find;
     use annulus_protocol::codec::resp::request;
     let need = |line: &str, level| {
-        let (line, mut list, mut scratch) = (format!("{line}\r\n"), Vec::new(), Vec::new());
+        let line = format!("{line}\r\n");
+        let mut list = Vec::new();
+        let mut scratch = Vec::new();
         request::parse(line.as_bytes(), line.len(), &mut list, &mut scratch).expect("it is a request");
         let arguments = Arguments::new(line.as_bytes(), &scratch, &list);
         need_of_command(find(&arguments[0]).expect("it is a command"), &arguments, level)

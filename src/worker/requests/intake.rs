@@ -124,10 +124,12 @@ impl Intake {
                 if connection.session.protocol == Protocol::Unknown && connection.stream.is_certified() {
                     begin_session(connection, &worker.shared);
                 }
-                (connection.active_at, connection.received_at) = (worker.now, worker.now);
+                connection.active_at = worker.now;
+                connection.received_at = worker.now;
                 worker.recorder.totals.bytes_read += count as u64;
                 if connection.input.is_empty() {
-                    let (input, progress) = (&space[..count], ParseProgress::default());
+                    let input = &space[..count];
+                    let progress = ParseProgress::default();
                     let span = self.batch.add(slot, &mut connection.session, input, progress, seed);
                     span.source = Source::Arena(self.used);
                     self.used += count;
@@ -180,7 +182,8 @@ impl Intake {
     }
 
     fn pipeline<'b>(&'b self, span: &Span, input: &'b [u8]) -> Pipeline<'b> {
-        let (requests, slot) = (span.first..span.end, span.connection);
+        let requests = span.first..span.end;
+        let slot = span.connection;
         Pipeline { batch: &self.batch, input, requests, slot, alone_until: 0.into() }
     }
 
@@ -249,7 +252,8 @@ impl Intake {
             layout.share_input(worker, Some(bytes));
         }
         let (stopped_at, task) = pipeline.run(worker, layout, connections, &mut output, high);
-        let (stopped_at, connection) = (stopped_at.or(waits), &mut connections.slab[slot]);
+        let stopped_at = stopped_at.or(waits);
+        let connection = &mut connections.slab[slot];
         if let Some(Own::Held(_)) = own {
             layout.share_input(worker, None);
         }
@@ -283,7 +287,8 @@ impl Intake {
             let (needed, progress) = behind.parsed();
             connection.input =
                 rest_of(&self.input, &mut self.spare_inputs, own, start + rest..start + length, needed);
-            (connection.input.needed, connection.input.progress) = (needed, progress);
+            connection.input.needed = needed;
+            connection.input.progress = progress;
         } else if let Some(Own::Buffer(input)) = own
             && self.spare_inputs.len() < SPARES_MAX
         {

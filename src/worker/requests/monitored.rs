@@ -51,7 +51,8 @@ impl Pipeline<'_> {
         };
         let has_calls = |lot: &u32| self.runs_scripts(session, request) && worker.shared.monitors.want(*lot);
         let script = lot.filter(has_calls).and_then(NonZeroU32::new);
-        (worker.publishing.monitored.lot, worker.publishing.monitored.holds_calls) = (script, true);
+        worker.publishing.monitored.lot = script;
+        worker.publishing.monitored.holds_calls = true;
         BeforeMonitored { stage: session.stage(), lot, may_run: obstacle(session).is_ok() }
     }
 
@@ -142,7 +143,8 @@ fn show_command(
     if !is_shown(id, &own) {
         return;
     }
-    let (at, is_queuing) = (arguments.len() - own.len(), session.stage() == Stage::Queuing);
+    let at = arguments.len() - own.len();
+    let is_queuing = session.stage() == Stage::Queuing;
     let mut space = session.monitoring.transaction.as_ref().map_or(session.database(), |it| it.database);
     if id == SELECT {
         space = database(&own[1]).unwrap_or(space);

@@ -24,7 +24,8 @@ enum Way {
 const COMPARED_MAX: usize = 16;
 
 pub(crate) fn outlook(requests: &[Request]) -> Outlook {
-    let (mut outlook, mut is_queuing) = (Outlook::default(), false);
+    let mut outlook = Outlook::default();
+    let mut is_queuing = false;
     // The requests that would be in progress together.
     let mut together: Vec<(Way, Option<KeyHash>)> = Vec::new();
     for &Request { kind, hash, .. } in requests.iter().take(OUTLOOK_REQUESTS_MAX) {

@@ -51,7 +51,8 @@ pub(crate) fn serve_traced(
             continue;
         }
         tracer.sample_keys(intake, &connections.slab[slot]);
-        let (client, begun) = (connections.slab[slot].id(slot), worker.lap(Work::Other));
+        let client = connections.slab[slot].id(slot);
+        let begun = worker.lap(Work::Other);
         intake.execute(worker, layout, connections);
         let time = begun..worker.worked_until;
         if let Some((earlier, since)) = tracer.unfinished.remove(&slot) {
@@ -62,5 +63,6 @@ pub(crate) fn serve_traced(
         }
         trace_step(connections, client, ConnectionStep::Ran(time));
     }
-    (connections.active, connections.service.tracer) = (active, Some(tracer));
+    connections.active = active;
+    connections.service.tracer = Some(tracer);
 }

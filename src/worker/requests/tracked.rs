@@ -36,7 +36,8 @@ impl Pipeline<'_> {
         output: &mut Output,
         request: &Request,
     ) -> (Stage, u64) {
-        let (stage, sequence) = (connection.session.stage(), next_sequence(connection));
+        let stage = connection.session.stage();
+        let sequence = next_sequence(connection);
         self.catch_up(worker, connection, output);
         // A cluster takes the commands of a transaction when it begins.
         if stage == Stage::Queuing && self.command(request).is_some_and(|(id, _)| id == EXEC) {
@@ -126,7 +127,8 @@ fn record_command(
     command: Option<(CommandId, Arguments<'_>)>,
     sequence: Option<u64>,
 ) {
-    let (id, client) = (command.map(|(id, _)| id), session.id);
+    let id = command.map(|(id, _)| id);
+    let client = session.id;
     let Some(tracking) = session.tracking_mut() else { return };
     let is_exception = tracking.exception == Exception::Next;
     tracking.exception = match id {
@@ -173,7 +175,8 @@ impl Keys {
         arguments: &Arguments<'_>,
         sequence: Option<u64>,
     ) {
-        let (spec, WorkerContext { tracker, limits, budget, has_all_keys, .. }) = (entry(id), worker);
+        let spec = entry(id);
+        let WorkerContext { tracker, limits, budget, has_all_keys, .. } = worker;
         let matters = if reads(spec) { self.records } else { spec.writes() && !*has_all_keys };
         if !matters || !spec.fits(arguments.len()) {
             return;

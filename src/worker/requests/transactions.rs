@@ -62,7 +62,9 @@ pub(crate) fn queue(
     arguments: &Arguments<'_>,
 ) {
     record_subcommand(session, id, arguments);
-    let (transaction, mut id, mut is_apart) = (session.transaction.get_or_insert_default(), id, false);
+    let transaction = session.transaction.get_or_insert_default();
+    let mut id = id;
+    let mut is_apart = false;
     if matches!(entry(id).subject, Subject::AtLevel) && entry(id).fits(arguments.len()) {
         Leveled::of(arguments).into_iter().for_each(|leveled| transaction.raise_level(leveled.level));
     }
@@ -153,7 +155,8 @@ pub(super) fn reply_to_exec(
     session: &mut Session,
     out: &mut Output,
 ) -> Option<Box<Spawn>> {
-    let (mark, is_sent) = (out.mark(), session.replies() == Replies::All);
+    let mark = out.mark();
+    let is_sent = session.replies() == Replies::All;
     let mut transaction = session.transaction.take().unwrap_or_default();
     if transaction.unsent.effects == 0 {
         session.monitoring.record_exec(Some(&transaction.unsent.outcome));
@@ -182,7 +185,8 @@ fn run_effects(
     let Outcome { reply, effects, databases, .. } = &unsent.outcome;
     while let Some(entire @ (at, effect)) = effects.get(unsent.effects) {
         out.bytes().extend_from_slice(reply.get(unsent.bytes..*at).unwrap_or_default());
-        (unsent.bytes, unsent.effects) = (*at, unsent.effects + 1);
+        unsent.bytes = *at;
+        unsent.effects = unsent.effects + 1;
         let Effect::Command = effect else {
             publish(worker, std::slice::from_ref(entire));
             continue;
@@ -193,7 +197,8 @@ fn run_effects(
         unsent.commands += 1;
         // The rules may have changed since the command was queued.
         if let Some(forbidden) = session.forbidden(id, &arguments) {
-            let (user, error) = (session.user_name().to_owned(), UserError::Forbidden(forbidden.clone()));
+            let user = session.user_name().to_owned();
+            let error = UserError::Forbidden(forbidden.clone());
             let refused = Refused { user, origin: Origin::Transaction, forbidden, count: 1 };
             log_refusals(worker, Some((session, worker.peer)), &[refused]);
             fail(worker, out, Dialect::Resp(session.resp), id.0, &error.into());

@@ -47,13 +47,15 @@ impl Confirming {
         let Some(mirror) = worker.shared.mirror.as_ref().filter(|_| session.is_bound_to_primary()) else {
             return;
         };
-        let (store, levels) = (&worker.shared.store, [named, Some(session.context.level)]);
+        let store = &worker.shared.store;
+        let levels = [named, Some(session.context.level)];
         let has_lease = || mirror.has_lease(worker.time, store.time());
         seeded_bug!(ReadWithoutLease => return);
         // The gate names the level of a session at `all` for those of its requests that need the primary.
         if named == Some(Level::All) {
             store.journal().begin_group();
-            let (client, until) = (ConnectionId { slot, session: session.id }, worker.now.after(WAIT_MIN));
+            let client = ConnectionId { slot, session: session.id };
+            let until = worker.now.after(WAIT_MIN);
             self.for_all.push(ForAll { client, group: store.journal().last(), until, committed_at: None });
         } else if levels.contains(&Some(Level::Linearizable)) {
             store.journal().begin_group();

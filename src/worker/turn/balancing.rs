@@ -58,7 +58,8 @@ impl Balancing {
     }
 
     fn begin(&mut self, step: Step, until: Timestamp) {
-        (self.step, self.until) = (Some(step), until);
+        self.step = Some(step);
+        self.until = until;
     }
 
     /// Tells the others its load now and then, and begins to time the connections if that is much higher than theirs.
@@ -70,8 +71,10 @@ impl Balancing {
         if *now < self.measured_at.after(LOAD_INTERVAL / 2) || !has_all_keys {
             return;
         }
-        let (moves, elapsed_ns) = (&shared.clients.moves, now.nanos_since(self.measured_at));
-        (self.load, self.measured_at) = ((mem::take(&mut self.busy_ns) * 1000 / elapsed_ns).min(1000), *now);
+        let moves = &shared.clients.moves;
+        let elapsed_ns = now.nanos_since(self.measured_at);
+        self.load = (mem::take(&mut self.busy_ns) * 1000 / elapsed_ns).min(1000);
+        self.measured_at = *now;
         moves.report_load(worker, self.load, *now);
         let has_gap =
             moves.least_loaded(worker, *now).is_some_and(|(least, _)| least + LOAD_GAP_MIN <= self.load);
@@ -93,7 +96,8 @@ impl Balancing {
         connections: &mut Connections,
         intake: &mut Intake,
     ) {
-        let (now, is_over) = (worker.now, worker.now >= self.until);
+        let now = worker.now;
+        let is_over = worker.now >= self.until;
         match &mut self.step {
             // The trace serves them in its own way.
             Some(Step::Times(times)) if !is_over && connections.service.tracer.is_none() => {
@@ -107,7 +111,8 @@ impl Balancing {
                 }
             }
             Some(Step::Times(times)) => {
-                let (times, moves) = (mem::take(times).into_values().collect(), &worker.shared.clients.moves);
+                let times = mem::take(times).into_values().collect();
+                let moves = &worker.shared.clients.moves;
                 let may_move =
                     |client| connections.slab.client(client).is_some() && may_move(connections, client.slot);
                 match choose(moves, (connections.index, self.load), times, may_move, now) {
@@ -120,7 +125,8 @@ impl Balancing {
                     .retain(|(client, to)| !depart(connections, worker, registry, (*client, *to), is_over));
                 if departures.is_empty() {
                     // The present measurement still has the load of those that have left.
-                    (self.step, self.until) = (None, now.after(2 * LOAD_INTERVAL));
+                    self.step = None;
+                    self.until = now.after(2 * LOAD_INTERVAL);
                 }
             }
             None => {}
@@ -142,10 +148,12 @@ fn choose(
     may_move: impl Fn(ConnectionId) -> bool,
     now: Timestamp,
 ) -> Vec<Departure> {
-    let (whole, all_ns) = (load, times.iter().map(|(_, ns)| ns).sum::<u64>().max(1));
+    let whole = load;
+    let all_ns = times.iter().map(|(_, ns)| ns).sum::<u64>().max(1);
     times.sort_by_key(|(_, ns)| Reverse(*ns));
     let departure = |(client, ns): (ConnectionId, u64)| {
-        let ((least, to), own) = (moves.least_loaded(worker, now)?, (whole * ns).div_ceil(all_ns));
+        let (least, to) = moves.least_loaded(worker, now)?;
+        let own = (whole * ns).div_ceil(all_ns);
         // Times are not exact, so the loads must not just change places.
         (own > 0 && 4 * own <= 3 * load.saturating_sub(least) && may_move(client)).then(|| {
             load -= own;
@@ -160,11 +168,12 @@ fn choose(
 #[inline(always)]
 fn feigned_departure(worker: &WorkerContext, connections: &Connections) -> Option<Departure> {
     simulate!(kernel => {
-        let (number, workers) = (kernel.draw_move()?, worker.shared.mailboxes.len());
-        let (slot, connection) = connections.slab.iter().nth(number % connections.slab.len().max(1))?;
-        let to = number / connections.slab.len() % workers;
-        (worker.has_all_keys && to != connections.index).then(|| (connection.id(slot), to))
-    });
+    let number = kernel.draw_move()?;
+    let workers = worker.shared.mailboxes.len();
+            let (slot, connection) = connections.slab.iter().nth(number % connections.slab.len().max(1))?;
+            let to = number / connections.slab.len() % workers;
+            (worker.has_all_keys && to != connections.index).then(|| (connection.id(slot), to))
+        });
     let _ = (worker, connections);
     None
 }
@@ -172,7 +181,8 @@ fn feigned_departure(worker: &WorkerContext, connections: &Connections) -> Optio
 #[test]
 fn a_connection_is_chosen_only_if_its_move_lowers_the_highest_load() {
     let chosen = |loads: &[u64], times: &[u64]| {
-        let (moves, now) = (Moves::new(loads.len() + 1), Timestamp(u64::from(u32::MAX)));
+        let moves = Moves::new(loads.len() + 1);
+        let now = Timestamp(u64::from(u32::MAX));
         loads.iter().enumerate().for_each(|(worker, load)| moves.report_load(worker, *load, now));
         let times = times.iter().enumerate().map(|(slot, ns)| (ConnectionId { slot, session: 0 }, *ns));
         let departures = choose(&moves, (0, loads[0]), times.collect(), |client| client.slot != 9, now);

@@ -56,8 +56,8 @@ impl FieldSweep {
 
     /// Sweeps for a while, as a part of this job; returns `true` if it should continue soon.
     pub(crate) fn run(&mut self, worker: &mut WorkerContext, layout: &mut Layout, job: Job) -> bool {
-        let (store, classes) =
-            (&worker.shared.store, worker.shared.store.listeners().announcements().classes());
+        let store = &worker.shared.store;
+        let classes = worker.shared.store.listeners().announcements().classes();
         let (is_needed, is_announced) = match self.expiring {
             Expiring::Fields => (store.expiry().had_expiring_fields(), classes.include(KeyEvent::Hexpired)),
             Expiring::Keys => (!worker.has_all_keys && classes.include(KeyEvent::Expired), true),
@@ -65,7 +65,10 @@ impl FieldSweep {
         if !is_needed || worker.now < self.next_at {
             return false;
         }
-        let (begun, mut fields, mut cells, mut is_unfinished) = (worker.time.now(), 0, 0, false);
+        let begun = worker.time.now();
+        let mut fields = 0;
+        let mut cells = 0;
+        let mut is_unfinished = false;
         self.sweeper.set_lock_mode(worker.lock_mode);
         let awaits_removals = self.proposed.settle(&worker.shared.store, worker.now);
         loop {

@@ -48,7 +48,8 @@ pub(crate) fn run_turn(
     connections: &mut Connections,
     registry: &Registry,
 ) {
-    let (time, wall) = (worker.time, worker.clock.wall());
+    let time = worker.time;
+    let wall = worker.clock.wall();
     if ring.scans_in_progress() > 0 {
         ring.look_at_scanners(worker.now, |client| connections.presence(client));
     }
@@ -95,8 +96,9 @@ pub(crate) fn run_turn(
     touched.dedup();
     for slot in touched {
         let Some(connection) = connections.slab.get_mut(slot) else { continue };
-        let (client, received, presence) =
-            (connection.id(slot), connection.received_at, connection.presence());
+        let client = connection.id(slot);
+        let received = connection.received_at;
+        let presence = connection.presence();
         if let Some(pending_replies) = &mut connection.attachment.pending_replies {
             if pending_replies.is_given_up(presence, worker.now) {
                 connection.broken = true;
@@ -259,7 +261,8 @@ fn conclude(worker: &mut WorkerContext, connections: &mut Connections, finished:
     else {
         return;
     };
-    let (reply_to, mut result) = (finished.reply_to, *result);
+    let reply_to = finished.reply_to;
+    let mut result = *result;
     let connection = connections.slab.client_mut(reply_to.client);
     let client = connection.as_ref().map(|connection| (&connection.session, connection.peer));
     result.iter().for_each(|outcome| log_refusals(worker, client, &outcome.refusals));

@@ -41,7 +41,9 @@ pub(crate) fn run(scenario: Cutting, setup: Setup, count: Option<u64>) -> Fallib
     let options: &[&str] =
         if setup.layout == ClusterLayout::Ring { &["--anti-entropy-interval", "1"] } else { &[] };
     let setup = Setup { durability: Some(durability), ..setup }.with(options);
-    let (mut lost, mut of_all, mut done) = (Vec::new(), 0, 0);
+    let mut lost = Vec::new();
+    let mut of_all = 0;
+    let mut done = 0;
     while let left @ 1.. = count.unwrap_or(50).saturating_sub(lost.len() as u64) {
         let mut servers = setup.clone().prepare()?;
         let mut disks = ALL
@@ -53,11 +55,13 @@ pub(crate) fn run(scenario: Cutting, setup: Setup, count: Option<u64>) -> Fallib
         });
         ALL.into_iter().try_for_each(|node| servers.kill(node))?;
         let (more, operations) = outcome?;
-        (of_all, done) = (of_all + more.len().div_ceil(2), done + operations);
+        of_all = of_all + more.len().div_ceil(2);
+        done = done + operations;
         lost.extend(more);
     }
-    let (cuts, losing, sectors) =
-        (lost.len(), lost.iter().filter(|&&lost| lost > 0).count(), lost.iter().sum::<u64>());
+    let cuts = lost.len();
+    let losing = lost.iter().filter(|&&lost| lost > 0).count();
+    let sectors = lost.iter().sum::<u64>();
     println!("{cuts} cuts, {of_all} of them of all nodes; {losing} lost unsynced sectors, {sectors} in all");
     println!("{done} operations done: every guarantee held");
     Ok(())
@@ -71,10 +75,13 @@ fn one_run(
     view: &View,
     disks: &mut [Disk],
 ) -> Fallible<(Vec<u64>, u64)> {
-    let (seconds, durable) = (cuts * SECONDS_A_CUT, scenario == Cutting::Durable);
+    let seconds = cuts * SECONDS_A_CUT;
+    let durable = scenario == Cutting::Durable;
     let options = LoadOptions { seconds, clients: 8, rate: 4000, keys: 4, value_max: 20_000, durable };
     let load = Load::on(servers, "check:", options);
-    let (stop, started, mut lost) = (AtomicBool::new(false), Instant::now(), Vec::new());
+    let stop = AtomicBool::new(false);
+    let started = Instant::now();
+    let mut lost = Vec::new();
     let (outcome, mut told, pushed) = thread::scope(|scope| {
         let clients = scope.spawn(|| load.run(&stop));
         let pusher = scope.spawn(|| pushes::push(view, durable, &stop));

@@ -72,7 +72,9 @@ fn for_keys(client: &mut Client, count: u64, commands: &[&str]) -> Fallible<()> 
 
 fn churn(view: &View, count: u64) -> Fallible<()> {
     const FIELDS: [&str; 2] = ["used_memory", "used_memory_rss"];
-    let (mut client, kept, value) = (view.client(0)?, count / 2, "v".repeat(40));
+    let mut client = view.client(0)?;
+    let kept = count / 2;
+    let value = "v".repeat(40);
     for_keys(&mut client, kept, &[&format!("SET kept:# {value}")])?;
     let mut come_and_go = |name: &str, count| {
         for_keys(&mut client, count, &[&format!("SET {name}:# {value}"), &format!("DEL {name}:#")])?;
@@ -93,7 +95,8 @@ fn churn(view: &View, count: u64) -> Fallible<()> {
 }
 
 fn stand_still(servers: &Servers, view: &View, count: u64) -> Fallible<()> {
-    let (mut client, mut behind) = (view.client(0)?, 0);
+    let mut client = view.client(0)?;
+    let mut behind = 0;
     for_keys(&mut client, count, &["SET key:# old"])?;
     servers.signal(2, Signal::STOP)?;
     let begun = Instant::now();
@@ -119,7 +122,8 @@ fn stand_still(servers: &Servers, view: &View, count: u64) -> Fallible<()> {
 fn absence(setup: Setup, count: u64) -> Fallible<()> {
     let limit = (count * 20).max(1 << 20);
     with_cluster(setup.with(&["--dead-max", &limit.to_string()]), |servers, view| {
-        let (mut client, mut most) = (view.client(0)?, 0.0);
+        let mut client = view.client(0)?;
+        let mut most = 0.0;
         for_keys(&mut client, count, &["SET key:# value"])?;
         servers.signal(2, Signal::STOP)?;
         wait(30, "it is dead", || view.is_dead(2, 0))?;
@@ -141,7 +145,8 @@ fn absence(setup: Setup, count: u64) -> Fallible<()> {
 
 /// Pauses or kills one node at a time for a minute; returns how often.
 fn inject_faults(servers: &mut Servers, view: &View, mut random: fastrand::Rng) -> Fallible<u64> {
-    let (begun, mut faults) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut faults = 0;
     while begun.elapsed().as_secs() < 60 {
         let node = random.usize(..ALL.len());
         if random.bool() {
@@ -163,8 +168,10 @@ fn inject_faults(servers: &mut Servers, view: &View, mut random: fastrand::Rng) 
 /// Lets keys come and go until `is_over`. Returns the numbers of collected cells, and of reads that found nothing.
 fn come_and_go(view: &View, seed: u64, is_over: impl Fn() -> bool) -> Fallible<(usize, usize)> {
     const KEYS: usize = 200;
-    let (mut random, mut gone, mut collected, mut reads) =
-        (fastrand::Rng::with_seed(seed), HashSet::new(), 0, 0);
+    let mut random = fastrand::Rng::with_seed(seed);
+    let mut gone = HashSet::new();
+    let mut collected = 0;
+    let mut reads = 0;
     let mut places = random.fork();
     let mut send = |command: &mut dyn FnMut(usize) -> String| {
         let replies =
@@ -210,7 +217,10 @@ fn revival(setup: &Setup, count: u64) -> Fallible<()> {
             },
         )
     };
-    let (mut least, mut most, mut faults, mut reads) = (usize::MAX, 0, 0, 0);
+    let mut least = usize::MAX;
+    let mut most = 0;
+    let mut faults = 0;
+    let mut reads = 0;
     for first in (0..count).step_by(AT_ONCE as usize) {
         let outcomes: Vec<_> = thread::scope(|scope| {
             let runs: Vec<_> =
@@ -219,8 +229,10 @@ fn revival(setup: &Setup, count: u64) -> Fallible<()> {
         });
         for outcome in outcomes {
             let (collected, more_faults, more_reads) = outcome?;
-            (least, most) = (least.min(collected), most.max(collected));
-            (faults, reads) = (faults + more_faults, reads + more_reads);
+            least = least.min(collected);
+            most = most.max(collected);
+            faults = faults + more_faults;
+            reads = reads + more_reads;
         }
     }
     println!("{count} runs of 60 s, {faults} faults: {least} to {most} dead keys collected in each");
@@ -234,7 +246,8 @@ fn digests(servers: &Servers, view: &View, count: u64) -> Fallible<()> {
     require(view.have_cells(count, &ALL)?, || format!("not every node has {count} cells"))?;
     // The newest cells are not compared.
     pause(5.0)?;
-    let (before, rounds) = (servers.moment()?, view.sum("anti_entropy_rounds", &ALL)?);
+    let before = servers.moment()?;
+    let rounds = view.sum("anti_entropy_rounds", &ALL)?;
     for node in ALL {
         servers.ask(node, &["CONFIG", "SET", "anti-entropy-interval", "1"])?;
     }
@@ -253,11 +266,13 @@ fn saved(servers: &mut Servers, view: &View, count: u64) -> Fallible<()> {
     let work = format!("--keys {keys} --value-bytes 0:1,300:998,4096:1");
     view.fill(&work)?;
     view.client(0)?.done(LENGTHS.map(|length| format!("SET long:{length} {}", "v".repeat(length))))?;
-    let (before, data) = (view.numbers("used_memory_rss", &ALL)?, view.sum("used_memory", &[0])?);
+    let before = view.numbers("used_memory_rss", &ALL)?;
+    let data = view.sum("used_memory", &[0])?;
     let brief = format!("--target {} {work} -P 4 --requests {}", view.addresses[1], count.div_ceil(20));
     let brief = brief.split(' ').chain(["--command=SET brief:{key} {value} PX 500"]).map(str::to_owned);
     let mixed = view.load(0, &format!("{work} --mix get=40,set=57,del=3 -P 64 --requests {count}"));
-    let (loads, mut most) = ([mixed, Background::start(brief.collect())], 0);
+    let loads = [mixed, Background::start(brief.collect())];
+    let mut most = 0;
     while most == 0 || !loads.iter().all(Background::has_ended) {
         let files = fs::read_dir(servers.data_directory(0).join("values"))?;
         // A file may be removed meanwhile.
@@ -265,14 +280,17 @@ fn saved(servers: &mut Servers, view: &View, count: u64) -> Fallible<()> {
         pause(0.2)?;
     }
     let [mixed, brief] = loads.map(|load| measured(load.report()));
-    let (mixed, brief) = (mixed?, brief?);
-    let (done, errors) = (mixed.operations + brief.operations, mixed.errors + brief.errors);
+    let mixed = mixed?;
+    let brief = brief?;
+    let done = mixed.operations + brief.operations;
+    let errors = mixed.errors + brief.errors;
     wait(180, "tombstones are dropped", || Ok(view.most("used_memory_dead", &ALL)? == 0.0))?;
     pause(20.0)?;
     let (now, then) = most_grown(&view.numbers("used_memory_rss", &ALL)?, &before);
     println!("{done} operations, {errors} errors; resident memory {then:.0} to {now:.0} MiB");
-    let (times, mib, snapshots) =
-        (most as f64 / data, data / f64::from(1 << 20), view.sum("snapshots", &[0])?);
+    let times = most as f64 / data;
+    let mib = data / f64::from(1 << 20);
+    let snapshots = view.sum("snapshots", &[0])?;
     println!("files {times:.1} times the {mib:.0} MiB of data at most, {snapshots:.0} snapshots");
 
     let values = || {

@@ -90,7 +90,8 @@ fn wait(seconds: u64, what: &str, holds: impl FnMut() -> Fallible<bool>) -> Fall
 
 /// The same with another pause between two looks.
 fn poll(between: f64, seconds: u64, what: &str, mut holds: impl FnMut() -> Fallible<bool>) -> Fallible<f64> {
-    let (begun, mut reason) = (Instant::now(), String::new());
+    let begun = Instant::now();
+    let mut reason = String::new();
     loop {
         match holds() {
             Ok(true) => return Ok(begun.elapsed().as_secs_f64()),

@@ -62,7 +62,9 @@ fn changes(setup: &Setup, count: u64) -> Fallible<()> {
         let one = |meanwhile| {
             with_cluster(setup.clone(), |servers, view| one_change(servers, view, change, count, meanwhile))
         };
-        let (idle, busy, killed) = (one(Meanwhile::Nothing)?, one(Meanwhile::Writes)?, one(Meanwhile::Kill)?);
+        let idle = one(Meanwhile::Nothing)?;
+        let busy = one(Meanwhile::Writes)?;
+        let killed = one(Meanwhile::Kill)?;
         println!(
             "{change}: {:.2} of the fair bytes, {:.2} under writes, {} of {} requests failed, {} of {} with the leader \
              killed",
@@ -74,8 +76,10 @@ fn changes(setup: &Setup, count: u64) -> Fallible<()> {
 
 /// Writes and reads at quorum, and asks the other node once after a failure. Returns the errors and the requests.
 fn ask_twice(view: &View, nodes: [usize; 2], stop: &AtomicBool) -> Fallible<(Vec<String>, u64)> {
-    let (mut first, mut second) = (view.client(nodes[0])?, view.client(nodes[1])?);
-    let (mut errors, mut count) = (Vec::new(), 0_u64);
+    let mut first = view.client(nodes[0])?;
+    let mut second = view.client(nodes[1])?;
+    let mut errors = Vec::new();
+    let mut count = 0_u64;
     while !stop.load(Ordering::Relaxed) {
         pause(0.002)?;
         count += 1;
@@ -141,7 +145,8 @@ fn one_change(
 ) -> Fallible<Cost> {
     let keys = format!("--keys {count} --value-bytes 100");
     view.fill(&keys)?;
-    let (leader, all) = (view.info(0, "leader")?, running(servers));
+    let leader = view.info(0, "leader")?;
+    let all = running(servers);
     let (leader, others): (Vec<usize>, Vec<usize>) =
         all.iter().partition(|&&node| servers.name(node) == leader);
     let (&[leader], &[asked, other, _, node]) = (&leader[..], &others[..]) else {
@@ -149,7 +154,8 @@ fn one_change(
     };
     // The nodes have joined one after the other, which has moved pages without keys.
     let earlier = view.numbers("recovery_bytes", &all)?;
-    let (stop, writes) = (AtomicBool::new(false), meanwhile != Meanwhile::Nothing);
+    let stop = AtomicBool::new(false);
+    let writes = meanwhile != Meanwhile::Nothing;
     let (share, asking) = thread::scope(|scope| {
         let _load =
             writes.then(|| view.load(asked, &format!("--read-ratio 0 --rate 5000 --duration 10m {keys}")));
@@ -167,7 +173,8 @@ fn one_change(
         stop.store(true, Ordering::Relaxed);
         (share, client.map(|client| client.join().expect("the client does not panic")))
     });
-    let (share, (errors, requests)) = (share?, asking.transpose()?.unwrap_or_default());
+    let share = share?;
+    let (errors, requests) = asking.transpose()?.unwrap_or_default();
     if change == "leave" {
         servers.kill(node)?;
     }
@@ -197,9 +204,11 @@ fn budget(servers: &mut Servers, view: &View, mib: u64) -> Fallible<()> {
         .ceil();
     // Returns the 99th percentile, the seconds of the work, and the errors.
     let beside_clients = |work: &mut dyn FnMut() -> Fallible<()>| -> Fallible<(f64, f64, u64)> {
-        let (load, begun) = (view.load(0, &format!("--rate {rate} --duration 20m {keys}")), Instant::now());
+        let load = view.load(0, &format!("--rate {rate} --duration 20m {keys}"));
+        let begun = Instant::now();
         work()?;
-        let (took, phase) = (begun.elapsed().as_secs_f64(), measured(load.stop())?);
+        let took = begun.elapsed().as_secs_f64();
+        let phase = measured(load.stop())?;
         Ok((phase.latency_us.p99, took, phase.errors))
     };
     let mut recover = || {

@@ -15,7 +15,8 @@ const KEY: &str = "pushed";
 /// Pushes until `stop` is set, through any node that answers. Returns the acknowledged numbers.
 pub(super) fn push(view: &View, durable: bool, stop: &AtomicBool) -> Vec<u64> {
     let prefix = if durable { "AT quorum DURABLE " } else { "" };
-    let (mut acknowledged, mut client) = (Vec::new(), None);
+    let mut acknowledged = Vec::new();
+    let mut client = None;
     for number in (0..).take_while(|_| !stop.load(Ordering::Relaxed) && pause(0.005).is_ok()) {
         client = client.or_else(|| view.client(fastrand::usize(..ALL.len())).ok());
         let reply = client.as_mut().map(|client| client.send([format!("{prefix}RPUSH {KEY} {number:032}")]));

@@ -98,7 +98,8 @@ impl<'l> Client<'l> {
     /// Must not be called between `watch` and `send`, because it may close the connection.
     pub(super) fn return_to_own_node(&mut self) {
         if self.away > 0 && self.away_since.elapsed() > AWAY_MAX {
-            (self.connection, self.away) = (None, 0);
+            self.connection = None;
+            self.away = 0;
         }
     }
 
@@ -189,7 +190,8 @@ impl<'l> Client<'l> {
             }
             Err(error) => {
                 self.last_error = format!("{target}: {error}");
-                (self.away, self.away_since) = ((self.away + 1) % targets.len(), Instant::now());
+                self.away = (self.away + 1) % targets.len();
+                self.away_since = Instant::now();
                 thread::sleep(PAUSE); // A node that is down is not asked all the time.
                 None
             }

@@ -86,7 +86,8 @@ pub(crate) fn run<'l>(load: &'l Load, stop: &AtomicBool) -> Recording<'l> {
 }
 
 fn work<'l>(mut client: Client<'l>, started: Instant, stop: &AtomicBool) -> (Client<'l>, Lists, Transfers) {
-    let (mut lists, mut transfers) = (Lists::default(), Transfers::default());
+    let mut lists = Lists::default();
+    let mut transfers = Transfers::default();
     let LoadOptions { seconds, clients, rate, .. } = client.load.options;
     let period = Duration::from_secs(1) * clients / rate;
     let mut due = started + period * client.number / clients;

@@ -43,7 +43,8 @@ impl Transfers {
     }
 
     pub(super) fn transfer(&mut self, client: &mut Client<'_>) {
-        let (load, count) = (client.load, account_count(client.load));
+        let load = client.load;
+        let count = account_count(client.load);
         let from = client.random.usize(..count);
         let to = (from + client.random.usize(1..count)) % count;
         let fresh = Transfer { from, to, amount: client.random.i64(1..=100), ending: Ending::Refused };
@@ -77,7 +78,8 @@ impl Transfers {
         self.audits += u64::from(matches!(sent.ending, Ending::Done(_)));
         let sum: i128 = sent.replies.iter().map(|reply| i128::from(balance(reply))).sum();
         if sum != 0 && self.violation.is_none() {
-            let (number, began) = (client.number, sent.began);
+            let number = client.number;
+            let began = sent.began;
             self.violation =
                 Some(format!("the accounts add up to {sum}, not 0, for client {number} at {began}"));
         }
@@ -122,7 +124,8 @@ pub(super) fn settle(
     let wrong = (0..all.len()).find_map(|client| all[client].book(client, &journals[client], &mut balances));
     Ok(wrong.or_else(|| {
         let account = (0..found.len()).find(|&account| balance(&found[account]) != balances[account])?;
-        let (found, expected) = (found[account].text(), balances[account]);
+        let found = found[account].text();
+        let expected = balances[account];
         Some(format!(
             "account {account} holds {found:?}, but the transfers that took effect leave {expected}"
         ))

@@ -69,8 +69,8 @@ pub(super) fn hit_rates(run: &mut Run<'_>) -> Fallible<()> {
     run.findings.note(format!("each process may use {} MiB", memory_bytes >> 20));
     for (name, pattern, value_bytes, nodes) in ROWS {
         let (names, setups): (Vec<_>, Vec<_>) = caches(run, nodes, memory_bytes).into_iter().unzip();
-        let (places, reads) =
-            (memory_bytes / value_bytes, run.scaled(MEMORY_BYTES / value_bytes * READS_PER_PLACE));
+        let places = memory_bytes / value_bytes;
+        let reads = run.scaled(MEMORY_BYTES / value_bytes * READS_PER_PLACE);
         let headings = [
             Heading::new(name, "% of reads hit"),
             Heading { goal: Some(1.0), ..Heading::new(name, "% of reads miss") },
@@ -81,7 +81,8 @@ pub(super) fn hit_rates(run: &mut Run<'_>) -> Fallible<()> {
             rounds[subject] += 1;
             let keys = pattern.keys(places, reads.max(2), rounds[subject]);
             let servers = setups[subject].clone().start()?;
-            let (mut connection, (first, second)) = (servers.connect(0)?, keys.split_at(keys.len() / 2));
+            let mut connection = servers.connect(0)?;
+            let (first, second) = keys.split_at(keys.len() / 2);
             read_through(&mut connection, first, value_bytes)?;
             let hits =
                 100.0 * read_through(&mut connection, second, value_bytes)? as f64 / second.len() as f64;
@@ -93,7 +94,8 @@ pub(super) fn hit_rates(run: &mut Run<'_>) -> Fallible<()> {
 
 /// The subjects as caches, with their names. One with the options of Redis is there once for each of its policies.
 fn caches(run: &mut Run<'_>, nodes: usize, memory_bytes: u64) -> Vec<(String, Setup)> {
-    let (mut caches, limit) = (Vec::new(), memory_bytes.to_string());
+    let mut caches = Vec::new();
+    let limit = memory_bytes.to_string();
     for peer in &run.subjects {
         match peer.software {
             Software::Annulus => {
@@ -114,7 +116,8 @@ fn caches(run: &mut Run<'_>, nodes: usize, memory_bytes: u64) -> Vec<(String, Se
 
 /// Reads these keys, and stores those that are missing; returns the number of hits.
 fn read_through(connection: &mut Connection, keys: &[u64], value_bytes: u64) -> Fallible<u64> {
-    let (value, mut hits) = ("v".repeat(value_bytes as usize), 0);
+    let value = "v".repeat(value_bytes as usize);
+    let mut hits = 0;
     let mut call = |commands: Vec<Vec<&str>>| -> Fallible<Vec<Reply>> {
         let replies = connection.call(&commands)?;
         match replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {

@@ -69,7 +69,8 @@ fn count(servers: &Servers, load: &str) -> Fallible<[f64; 1]> {
 }
 
 pub(super) fn standalone(run: &mut Run<'_>) -> Fallible<()> {
-    let (keys, requests) = (run.scaled(200_000), run.options.requests.unwrap_or_else(|| run.scaled(200_000)));
+    let keys = run.scaled(200_000);
+    let requests = run.options.requests.unwrap_or_else(|| run.scaled(200_000));
     let mut started = start(run, 1)?;
     for subject in &started {
         begin(&subject.servers, &format!("--preload-only -P 64 --keys {keys} {PATIENT}")).report()?;
@@ -91,7 +92,8 @@ pub(super) fn cluster(run: &mut Run<'_>) -> Fallible<()> {
     let mut started = start(run, 3)?;
     for pipeline in [1, 16] {
         for (name, operation, requests) in [("SET at quorum", "set", 20_000), ("INCR", "incr", 4_000)] {
-            let (keys, requests) = (run.scaled(5000), run.scaled(requests));
+            let keys = run.scaled(5000);
+            let requests = run.scaled(requests);
             let load =
                 format!("--mix {operation}=1 --keys {keys} -P {pipeline} --requests {requests} {PATIENT}");
             let heading = Heading::new(format!("{name}, pipeline {pipeline}"), "instructions");

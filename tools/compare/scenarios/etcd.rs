@@ -89,7 +89,9 @@ fn put(address: SocketAddr, count: u32) -> Fallible<()> {
     let mut output = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
     frame(&mut output, SETTINGS, 0, 0, &[]);
     frame(&mut output, WINDOW_UPDATE, 0, 0, &(1_u32 << 30).to_be_bytes());
-    let (mut sent, mut answered, mut ended) = (0, 0, 0);
+    let mut sent = 0;
+    let mut answered = 0;
+    let mut ended = 0;
     while ended < count {
         interrupt::check()?;
         while sent < count.min(ended + IN_FLIGHT) {

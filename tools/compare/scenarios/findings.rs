@@ -185,7 +185,8 @@ impl Findings {
         for name in distinct(placed().map(|(place, _)| place.row)) {
             let cell = |column: &&str| {
                 let (_, row) = placed().find(|(place, _)| (place.row, place.column) == (name, *column))?;
-                let (figure, goal) = (&row.servers[subject], row.heading.goal.filter(|_| subject == 1));
+                let figure = &row.servers[subject];
+                let goal = row.heading.goal.filter(|_| subject == 1);
                 let text = shown(if subject == 0 { figure.value } else { figure.share });
                 Some(
                     goal.map_or(text.clone(), |goal| format!("{text}; {}", verdict(goal, row.reached, bold))),

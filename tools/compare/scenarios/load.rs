@@ -48,7 +48,8 @@ pub(super) struct Program {
 
 impl Program {
     pub(super) fn start(mut command: Command) -> Fallible<Self> {
-        let (name, scratch) = (command.get_program().display().to_string(), Scratch::new()?);
+        let name = command.get_program().display().to_string();
+        let scratch = Scratch::new()?;
         let output = File::create(scratch.join("output"))?;
         let child = command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn();
         Ok(Self { child: child.map_err(|error| format!("cannot start {name}: {error}"))?, name, scratch })

@@ -332,7 +332,8 @@ impl<'o> Run<'o> {
         // Goals are shares of a peer's figure, and say nothing about another build.
         let other_build = self.options.beside.as_ref().map(|build| &build.name);
         if !heading.is_absolute && measured.get(1).is_some_and(|(name, _)| Some(name) == other_build) {
-            (heading.goal, heading.wanted) = (None, None);
+            heading.goal = None;
+            heading.wanted = None;
         }
         if self.wants(&heading.name) {
             let finding = Finding::new(heading, measured);

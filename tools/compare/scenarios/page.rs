@@ -13,7 +13,8 @@ use super::machine::cores;
 /// The page of what was measured of this `program`.
 pub(super) fn page(all: &[Findings], program: &Path) -> String {
     let mut page = FigurePage::default();
-    let (version, cores) = (env!("CARGO_PKG_VERSION"), cores());
+    let version = env!("CARGO_PKG_VERSION");
+    let cores = cores();
     let said =
         Command::new(program).arg("--version").output().map(|output| output.stdout).unwrap_or_default();
     let measured = String::from_utf8_lossy(&said);

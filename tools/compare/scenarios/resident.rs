@@ -17,8 +17,10 @@ use crate::memory::settled_resident_bytes;
 const SMALL: u64 = 10;
 
 pub(super) fn of_collections(run: &mut Run<'_>) -> Fallible<()> {
-    let (keys, settling) = (run.scaled(100_000), Duration::from_millis(run.scaled(3000)));
-    let (elements, subjects) = (keys * SMALL, run.subjects.clone());
+    let keys = run.scaled(100_000);
+    let settling = Duration::from_millis(run.scaled(3000));
+    let elements = keys * SMALL;
+    let subjects = run.subjects.clone();
     let names: Vec<String> = subjects.iter().map(|peer| peer.name.clone()).collect();
     for (kind, adding) in COLLECTIONS {
         let to_each_key = |number: u64| {

@@ -125,7 +125,8 @@ pub(super) fn restart(run: &mut Run<'_>) -> Fallible<()> {
         run.in_turns([heading], &mut started, |Started { servers, .. }| {
             let begun = Instant::now();
             servers.start_all()?;
-            let (took, found) = (begun.elapsed(), servers.ask(0, &["DBSIZE"])?);
+            let took = begun.elapsed();
+            let found = servers.ask(0, &["DBSIZE"])?;
             servers.kill(0)?;
             if found != keys.to_string() {
                 return Err(format!("{found} of {keys} keys were loaded").into());
@@ -147,9 +148,11 @@ pub(super) fn snapshot(run: &mut Run<'_>) -> Fallible<()> {
         Heading::new("additional memory", "%"),
     ];
     run.in_turns(headings, &mut started, |subject| {
-        let (servers, pid) = (&subject.servers, subject.servers.pids()[0]);
+        let servers = &subject.servers;
+        let pid = subject.servers.pids()[0];
         let before = shared_resident_bytes(pid);
-        let (mut most, load) = (before, begin(servers, &format!("{mixed} --duration 1h")));
+        let mut most = before;
+        let load = begin(servers, &format!("{mixed} --duration 1h"));
         // The load opens its connections first.
         interrupt::pause(Duration::from_millis(200))?;
         let begun = Instant::now();
@@ -161,7 +164,8 @@ pub(super) fn snapshot(run: &mut Run<'_>) -> Fallible<()> {
         if subject.is_annulus() {
             order(servers, &["CONFIG", "SET", "durability", "none"], "durability:none", || {})?;
         }
-        let (during, after) = (during.latency_us.p99, after.latency_us.p99);
+        let during = during.latency_us.p99;
+        let after = after.latency_us.p99;
         Ok([took.as_secs_f64(), during, during / after, (most as f64 / before as f64 - 1.0) * 100.0])
     })
 }
@@ -175,7 +179,8 @@ fn field(text: &str, name: &str) -> Fallible<f64> {
 pub(super) fn bytes_written(run: &mut Run<'_>) -> Fallible<()> {
     const VALUE_BYTES: u64 = 1000;
     run.findings.note(sync_times()?);
-    let (keys, writes) = (run.scaled(500_000), run.scaled(1_500_000));
+    let keys = run.scaled(500_000);
+    let writes = run.scaled(1_500_000);
     for durability in [Durability::Always, Durability::Interval] {
         let mut started = run.start(1, |setup| Setup { durability: Some(durability), ..setup })?;
         started.iter().try_for_each(|subject| preload(&subject.servers, keys, VALUE_BYTES))?;

@@ -37,7 +37,9 @@ fn compare(run: &mut Run<'_>, others: &[Kind], arguments: &str) -> Fallible<Comp
 /// Records the CPU time at each pipeline, and with the echo server among `others` the excess over it. `more` has
 /// further arguments of the comparison.
 pub(super) fn cpu(run: &mut Run<'_>, others: &[Kind], cell_ms: u64, more: &str) -> Fallible<()> {
-    let (keys, cell_ms, warm_up_ms) = (run.scaled(1_000_000), run.scaled(cell_ms), run.scaled(200));
+    let keys = run.scaled(1_000_000);
+    let cell_ms = run.scaled(cell_ms);
+    let warm_up_ms = run.scaled(200);
     let sizes =
         format!("--rounds {} --keys {keys} --cell-ms {cell_ms} --warm-up-ms {warm_up_ms}", run.rounds);
     let comparison = compare(run, others, &format!("--skip-memory {sizes} {more}"))?;
@@ -96,7 +98,8 @@ pub(super) fn memory_row(
     let entries = entries.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
     let sizes = format!("--key-bytes {key_bytes} --value-bytes {value_bytes} --memory-entries {entries}");
     let settings = Options::try_parse_from(words(&format!("annulus-compare {sizes}")))?.settings;
-    let (comparison, subjects) = (Comparison::new(settings, &[]), run.subjects.clone());
+    let comparison = Comparison::new(settings, &[]);
+    let subjects = run.subjects.clone();
     let names: Vec<String> = subjects.iter().map(|peer| peer.name.clone()).collect();
     run.by_names([heading], &names, |subject| {
         Ok([figure(&comparison.memory_of(Kind::of(subjects[subject].clone()))?)])
@@ -105,7 +108,8 @@ pub(super) fn memory_row(
 
 pub(super) fn watched(run: &mut Run<'_>) -> Fallible<()> {
     run.subjects.truncate(1);
-    let (http, keys) = (free_addresses(1)?[0], run.scaled(800_000));
+    let http = free_addresses(1)?[0];
+    let keys = run.scaled(800_000);
     let mut started = run.start_filled(keys, |setup| setup.with(&["--http-listen", &http.to_string()]))?;
     let servers = &started[0].servers;
     let _idle = (0..run.scaled(1000))
@@ -116,7 +120,8 @@ pub(super) fn watched(run: &mut Run<'_>) -> Fallible<()> {
         [("not asked", ""), ("/metrics", "/metrics"), ("console", "/events"), ("/debug", "/debug")]
     {
         run.in_turns([Heading::new(name, "% of a core")], &mut started, |subject| {
-            let (before, begun) = (subject.servers.moment()?, Instant::now());
+            let before = subject.servers.moment()?;
+            let begun = Instant::now();
             // The console asks once, and is then sent an event every second.
             let mut events = (path == "/events").then(|| get(http, path)).transpose()?;
             for _ in 0..seconds {

@@ -56,7 +56,8 @@ impl Links {
 
     /// Undoes the last [`Links::take_out`] that was not undone, which was of `place`.
     pub(super) fn put_back(&mut self, place: u32) {
-        let (previous, next) = (self.previous[place as usize], self.next[place as usize]);
+        let previous = self.previous[place as usize];
+        let next = self.next[place as usize];
         self.next[previous as usize] = place;
         self.previous[next as usize] = place;
     }

@@ -52,7 +52,8 @@ enum Shown {
 impl Judge<'_> {
     /// Reduces the proof to the shortest prefix, by return time, that is still a proof.
     fn cut(&mut self, proof: &mut Vec<usize>) {
-        let (mut too_short, mut long_enough) = (0, proof.len());
+        let mut too_short = 0;
+        let mut long_enough = proof.len();
         while too_short + 1 < long_enough {
             let middle = usize::midpoint(too_short, long_enough);
             if self.attempt(&proof[..middle]) == Shown::Proof {

@@ -160,7 +160,8 @@ fn check_versions(derived: &Derived) -> Result<(), Finding> {
     let mut changed_by = vec![None; derived.writes.len()];
     for (index, access) in certain() {
         let Some(State::Version(version)) = access.found else { continue };
-        let (TokenWrite { writer, token, .. }, key) = (&derived.writes[version], derived.keys[access.key].0);
+        let TokenWrite { writer, token, .. } = &derived.writes[version];
+        let key = derived.keys[access.key].0;
         if *writer == index {
             let reason = format!("T{index} found token {token} in key {key} before it wrote that token.");
             return Err(Finding::new(AnomalyKind::NotIsolated, &[index], reason));

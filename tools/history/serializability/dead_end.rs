@@ -89,7 +89,8 @@ fn wait_of(search: &Search<'_>, later: usize, first: usize) -> Result<Wait, Find
                 if let Some(earlier) = search.reader(key, later) {
                     return Ok(Wait { later, earlier, cause: Cause::FoundAbsent { key, version } });
                 }
-                let (index, writer) = (candidate.index, derived.writes[version].writer);
+                let index = candidate.index;
+                let writer = derived.writes[version].writer;
                 let reason = format!(
                     "T{index} found key {} absent. It has no place before T{writer}, which wrote that key, and \
                      nothing can have removed the key in between.",
@@ -106,8 +107,10 @@ fn wait_of(search: &Search<'_>, later: usize, first: usize) -> Result<Wait, Find
     });
     wait.ok_or_else(|| {
         let count = candidate.counts.iter().find(|count| !count.fits(&search.states));
-        let (count, index) = (count.expect("a transaction that waits for nothing is ready"), candidate.index);
-        let (existing, found) = (&count.existing, count.among(&search.states));
+        let count = count.expect("a transaction that waits for nothing is ready");
+        let index = candidate.index;
+        let existing = &count.existing;
+        let found = count.among(&search.states);
         let reason = format!(
             "T{index} counted {existing:?} keys. At the latest place that it can have, {found} exist."
         );
@@ -117,7 +120,8 @@ fn wait_of(search: &Search<'_>, later: usize, first: usize) -> Result<Wait, Find
 
 fn describe(search: &Search<'_>, cycle: &[Wait]) -> Finding {
     let derived = search.derived;
-    let (mut transactions, mut reason) = (Vec::new(), String::new());
+    let mut transactions = Vec::new();
+    let mut reason = String::new();
     for wait in cycle.iter().rev() {
         let [earlier, later] = [wait.earlier, wait.later].map(|rank| derived.candidates[rank].index);
         let name = |key: usize| derived.keys[key].0;
@@ -126,7 +130,8 @@ fn describe(search: &Search<'_>, cycle: &[Wait]) -> Finding {
             Cause::SawWrite(key) => format!("T{later} found what T{earlier} wrote to key {}", name(key)),
             Cause::Overwrites(key) => format!("T{earlier} found key {} without T{later}'s change", name(key)),
             Cause::FoundAbsent { key, version } => {
-                let (writer, key) = (derived.writes[version].writer, name(key));
+                let writer = derived.writes[version].writer;
+                let key = name(key);
                 transactions.push(writer);
                 format!(
                     "T{later} found key {key} absent, has no place before its writer T{writer}, and T{earlier} \

@@ -87,7 +87,8 @@ impl<'d> Search<'d> {
     }
 
     pub(super) fn run(mut self, steps_max: u64) -> Found {
-        let (mut choices, mut visited) = (Vec::new(), BTreeSet::new());
+        let mut choices = Vec::new();
+        let mut visited = BTreeSet::new();
         let mut furthest = Finding::new(AnomalyKind::TornRead, &[], String::new());
         let mut waiting_min = usize::MAX;
         let mut steps = 0;
@@ -106,7 +107,8 @@ impl<'d> Search<'d> {
                 if is_unavoidable {
                     return Found::NoOrder(finding);
                 }
-                (waiting_min, furthest) = (self.waiting.len(), finding);
+                waiting_min = self.waiting.len();
+                furthest = finding;
             }
             if visited.insert(self.position) {
                 choices.push(Choice { placed: self.order.len(), tried: 0 });

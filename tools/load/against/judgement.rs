@@ -74,13 +74,16 @@ pub(super) fn judge(pairs: &[[Sample; 2]], fail_above: Option<f64>) -> (Finding,
 
 /// A percentile of both sides, in each run of pairs that is just long enough for it.
 fn percentiles_us(pairs: &[[Sample; 2]], quantile: f64) -> Vec<[f64; 2]> {
-    let (mut values, mut first, mut counts) = (Vec::new(), 0, [0, 0]);
+    let mut values = Vec::new();
+    let mut first = 0;
+    let mut counts = [0, 0];
     for (last, [a, b]) in pairs.iter().enumerate() {
         counts = [counts[0] + a.count, counts[1] + b.count];
         if counts.iter().all(|count| *count >= samples_min(quantile)) {
             let joined = |side: usize| pairs[first..=last].iter().map(move |pair| &pair[side]);
             values.push([0, 1].map(|side| of_all(joined(side), quantile)));
-            (first, counts) = (last + 1, [0, 0]);
+            first = last + 1;
+            counts = [0, 0];
         }
     }
     values
@@ -151,7 +154,9 @@ fn heed(figure: &mut PairedFigure, pooled: Pooled, fail_above: Option<f64>) {
     let verdict = if pooled.change > 0.0 { Finding::Worse } else { Finding::Better };
     let fails = fail_above.is_some_and(|limit| pooled.change > limit);
     if fails && !figure.fails || figure.verdict != verdict && figure.verdict != Finding::Worse {
-        (figure.verdict, figure.fails, figure.pooled) = (verdict, fails, Some(pooled));
+        figure.verdict = verdict;
+        figure.fails = fails;
+        figure.pooled = Some(pooled);
     }
 }
 

@@ -134,7 +134,8 @@ impl<'a> Contender<'a> {
     }
 
     fn run_slice(&mut self, number: u32, slices: u32, watch: &mut Watch<'_>) -> StageResult {
-        let (rate, after) = (self.settings.load.rate_per_second, u64::from(slices - number - 1));
+        let rate = self.settings.load.rate_per_second;
+        let after = u64::from(slices - number - 1);
         let requests = self.requests_left.div_ceil(after + 1);
         let lent = (self.requests_left - requests).saturating_sub(after);
         self.shared.budget.store(requests, Ordering::Relaxed);

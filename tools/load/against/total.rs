@@ -28,13 +28,15 @@ pub(super) struct Total {
 impl Total {
     /// Adds a slice, and returns its figures.
     pub(super) fn add(&mut self, phase: &Phase, counters: Counters) -> Sample {
-        let (all, length) = (counters.all(), Duration::from_secs_f64(phase.duration_ms / 1e3));
+        let all = counters.all();
+        let length = Duration::from_secs_f64(phase.duration_ms / 1e3);
         let start_ms = self.duration.as_secs_f64() * 1e3;
         self.outages
             .extend(phase.outages.iter().map(|&gap| Outage { from_ms: start_ms + gap.from_ms, ..gap }));
         self.duration += length;
         self.longest_gap_ms = self.longest_gap_ms.max(phase.longest_gap_ms);
-        let (operations, cpu_us) = (phase.operations as f64, phase.server_cpu_us_per_operation);
+        let operations = phase.operations as f64;
+        let cpu_us = phase.server_cpu_us_per_operation;
         self.series.push(summary::slice(&all, self.duration, length, cpu_us));
         self.server_cpu_us = cpu_us.map(|cpu_us| self.server_cpu_us.unwrap_or(0.0) + cpu_us * operations);
         self.generator_cpu_us += phase.generator_cpu_us_per_operation * operations;

@@ -73,7 +73,8 @@ impl Dialect for Native {
     }
 
     fn encode(&mut self, request: Request<'_>, output: &mut Vec<u8>) {
-        let (condition, expiry) = (Condition::Always, ExpiryChange::Clear);
+        let condition = Condition::Always;
+        let expiry = ExpiryChange::Clear;
         let request = match request {
             Request::Get { key } => message::Request::Get { key },
             Request::Set { key, value } => message::Request::Put { key, value, condition, expiry },
@@ -143,18 +144,21 @@ mod tests {
 
     #[test]
     fn requests_are_numbered_frames_behind_a_preamble() {
-        let (mut native, mut output) = (Native::default(), Vec::new());
+        let mut native = Native::default();
+        let mut output = Vec::new();
         assert_eq!(native.greet(None, &mut output), 1);
         assert_eq!(output, [0x8A, b'A', b'N', b'L', 1, 0, 0, 0]);
         assert_eq!(native.greet(Some(b"secret"), &mut output), 2);
         output.drain(..2 * PREAMBLE_BYTES);
-        let (key, value) = (b"key:1", b"0123456789");
+        let key = b"key:1";
+        let value = b"0123456789";
         native.encode(Request::Get { key }, &mut output);
         native.encode(Request::Set { key, value }, &mut output);
         native.encode(Request::Delete { key }, &mut output);
         native.encode(Request::Increment { key }, &mut output);
         let mut rest = &output[..];
-        let (condition, expiry) = (Condition::Always, ExpiryChange::Clear);
+        let condition = Condition::Always;
+        let expiry = ExpiryChange::Clear;
         for (id, request) in [
             (PASSWORD_ID.0, message::Request::Authenticate { user: b"", password: b"secret" }),
             (0, message::Request::Get { key }),

@@ -166,7 +166,8 @@ impl Windows {
     pub(crate) fn report(&self, settings: &Settings, from: Instant) -> Vec<Disturbed> {
         let ms = |time: Duration| time.as_secs_f64() * 1e3;
         let result = |(disturbance, window): (&Disturbance, &Window)| {
-            let (began, ended) = (window.began.get(), window.ended.get());
+            let began = window.began.get();
+            let ended = window.ended.get();
             let unfinished = || "the run has ended before it; give a longer --duration, or none".to_owned();
             Disturbed {
                 name: disturbance.name.clone(),

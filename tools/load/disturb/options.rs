@@ -106,7 +106,8 @@ impl DisturbanceOptions {
         if let Action::Load(settings) = &mut action {
             settings.objective.errors = errors;
         }
-        let (at, lasts) = (time(&self.at)?, time(&self.lasts)?.unwrap_or_default());
+        let at = time(&self.at)?;
+        let lasts = time(&self.lasts)?.unwrap_or_default();
         Ok(Disturbance { name: self.name.clone(), at, lasts, action, is_harmful })
     }
 
@@ -127,7 +128,8 @@ impl DisturbanceOptions {
 
     /// The command `count` times, or once with so many times the words of `append`.
     fn pipeline(&self, command: &str) -> Result<(Action, bool), String> {
-        let (count, repeated) = (self.count.unwrap_or(1), self.append.as_deref().unwrap_or(command));
+        let count = self.count.unwrap_or(1);
+        let repeated = self.append.as_deref().unwrap_or(command);
         if !(1..=BYTES_MAX / (repeated.len() + 16)).contains(&count) {
             return Err(format!("count must be at least 1, and give at most {} MiB", BYTES_MAX >> 20));
         }

@@ -14,8 +14,8 @@ use crate::report::HeldBy;
 pub(super) fn held_by(request: &Explained, events: &Events, of_primary: Option<&Events>) -> Option<HeldBy> {
     let Explained { due, latency_ns, stages, absence, .. } = request;
     // In an open loop, a request may also wait in the generator for the earlier ones of its connection.
-    let (time, sent_ns) =
-        (due + stages[Stage::Generator]..due + latency_ns, latency_ns - stages[Stage::Generator]);
+    let time = due + stages[Stage::Generator]..due + latency_ns;
+    let sent_ns = latency_ns - stages[Stage::Generator];
     if let Some((culprit, _)) = absence.as_ref().filter(|(_, ns)| 2 * ns >= *latency_ns) {
         return Some(described(culprit, false));
     }

@@ -99,7 +99,8 @@ impl Events {
                 continue;
             }
             let duration_ms = (!time.is_empty()).then(|| (time.end - time.start) as f64 / 1e6);
-            let (target, kind) = (target.to_owned(), kind.to_owned());
+            let target = target.to_owned();
+            let kind = kind.to_owned();
             explanation.events.push(NodeEvent { at_ms, duration_ms, target, kind, text });
         }
     }

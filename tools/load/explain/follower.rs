@@ -49,10 +49,12 @@ pub(crate) struct Follower {
 impl Follower {
     /// Follows the trace of a target, or that `of_primary` behind it.
     pub(super) fn start(settings: &Settings, target: usize, slowest: usize, of_primary: bool) -> Arc<Self> {
-        let (source, mut joiner) = (Source::of(settings, target, of_primary), Joiner::new(target, slowest));
+        let source = Source::of(settings, target, of_primary);
+        let mut joiner = Joiner::new(target, slowest);
         let opened =
             if settings.protocol == Protocol::Memcached { Err(NoTrace::Memcached) } else { source.open() };
-        let (mut reader, mut is_translated) = (None, false);
+        let mut reader = None;
+        let mut is_translated = false;
         match opened {
             Ok((opened, first)) => {
                 let seen = first.head.peer.map(Client::at);
@@ -70,7 +72,8 @@ impl Follower {
                     "a proxy or NAT hides the addresses of the connections; use --protocol resp, or connect directly"
                 }
             };
-            (reader, joiner) = (None, Joiner::new(target, slowest));
+            reader = None;
+            joiner = Joiner::new(target, slowest);
             joiner.obstacle = Some(why.to_owned());
         }
         let name = if of_primary { "the primary".into() } else { settings.targets[target].name.clone() };
@@ -126,7 +129,8 @@ impl Follower {
 
     fn empty_inbox(&self, joiner: &mut Joiner) {
         let mut inbox = locked(&self.inbox);
-        let (samples, closed) = (std::mem::take(&mut inbox.samples), std::mem::take(&mut inbox.closed));
+        let samples = std::mem::take(&mut inbox.samples);
+        let closed = std::mem::take(&mut inbox.closed);
         drop(inbox);
         joiner.join(samples, &closed);
     }
@@ -135,7 +139,8 @@ impl Follower {
     /// is opened once more.
     pub(crate) fn traced<C, E>(&self, mut open: impl FnMut() -> Result<C, E>) -> Result<C, E> {
         let is_missed = || self.had_trace && !locked(&self.joiner).has_trace();
-        let (was_missed, connection) = (is_missed(), open()?);
+        let was_missed = is_missed();
+        let connection = open()?;
         let deadline = Instant::now() + RESUME_TIMEOUT;
         while was_missed && is_missed() && Instant::now() < deadline {
             // The other thread opens the trace.
@@ -154,12 +159,15 @@ impl Follower {
         const ASK_ID: &[u8] = b"*2\r\n$6\r\nCLIENT\r\n$2\r\nID\r\n";
         // A Unix socket has no address, and no connection has the id 0.
         let client = socket.stream().local_addr().map_or(Client::Id(0), Client::at);
-        let (mut client, mut sent, mut received) = (client, sent, received);
+        let mut client = client;
+        let mut sent = sent;
+        let mut received = received;
         if self.asks_for_ids {
             socket.write_all(ASK_ID)?;
             let reply = line(&mut BufReader::new(socket))?;
             client = reply.strip_prefix(':').and_then(|id| id.parse().ok()).map_or(client, Client::Id);
-            (sent, received) = (sent + ASK_ID.len(), received + reply.len() + 2);
+            sent = sent + ASK_ID.len();
+            received = received + reply.len() + 2;
         }
         let mut joiner = locked(&self.joiner);
         // An earlier connection may have had the same name.
@@ -198,7 +206,8 @@ impl Follower {
 
     /// Why the stage that has ended, in which so many requests were `unexplained`, is not explained in full.
     pub(super) fn obstacle(&self, joiner: &mut Joiner, unexplained: u64) -> Option<String> {
-        let (name, dropped) = (&self.name, std::mem::take(&mut locked(&self.inbox).dropped));
+        let name = &self.name;
+        let dropped = std::mem::take(&mut locked(&self.inbox).dropped);
         match &joiner.obstacle {
             _ if dropped > 0 => {
                 Some(format!("{dropped} requests to {name} are left out: they came too fast to explain"))

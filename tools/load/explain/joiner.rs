@@ -105,12 +105,15 @@ impl Joiner {
     }
 
     pub(super) fn add_trace(&mut self, Fetched { time, head, records }: Fetched) {
-        let (now, drift) = (traced_nanos(head.now), (time.start - self.asked_at) / DRIFT);
-        let (there, back) = (now - time.start, time.end - now);
+        let now = traced_nanos(head.now);
+        let drift = (time.start - self.asked_at) / DRIFT;
+        let there = now - time.start;
+        let back = time.end - now;
         let aged =
             |old: Transit| Transit { there: there.min(old.there + drift), back: back.min(old.back + drift) };
         let transit = *self.transit.insert(self.transit.map_or(Transit { there, back }, aged));
-        (self.asked_at, self.nodes) = (time.start, head.nodes);
+        self.asked_at = time.start;
+        self.nodes = head.nodes;
         let offset = (transit.there - transit.back) / 2;
         let own_time = |time: &Range<i64>| time.start - offset..time.end - offset;
         for record in records {
@@ -167,7 +170,8 @@ impl Joiner {
 
     /// Ends a trace whose connection has failed. The node may come back with other ids and another clock.
     pub(super) fn end_trace(&mut self, why: String) {
-        (self.transit, self.obstacle) = (None, Some(why));
+        self.transit = None;
+        self.obstacle = Some(why);
         (self.tracks, self.unclaimed, self.absences) = Default::default();
         self.own.values_mut().for_each(|own| own.id = None);
     }
@@ -244,12 +248,14 @@ impl Joiner {
 
     /// The stages from the write of a request to its reply. A `request` that may be listed gets its causes.
     fn traced_stages(&mut self, id: u64, sample: &Sample, request: &mut Explained) -> Option<StageTimes> {
-        let (track, transit) = (self.tracks.get_mut(&id)?, self.transit.as_mut()?);
+        let track = self.tracks.get_mut(&id)?;
+        let transit = self.transit.as_mut()?;
         let (read, write) = track.find(sample.request_end, sample.reply_end)?;
         transit.there = transit.there.min(read.at - sample.write.start);
         transit.back = transit.back.min(sample.received - write.start);
         // The node may be preempted in its write, when the client has the reply already.
-        let (arrival, departure) = (sample.write.start + transit.there, sample.received - transit.back);
+        let arrival = sample.write.start + transit.there;
+        let departure = sample.received - transit.back;
         let written = write.end.min(departure).max(arrival);
         let unseen_since = read.unseen_since.clamp(arrival, written);
         track.divide(arrival, &read, &write, self.absences.entry(track.worker).or_default());

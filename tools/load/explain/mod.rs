@@ -102,9 +102,12 @@ impl Explainer {
     /// Explains the stage that has just ended, whose measurement began at `count_from`. `operations` are the names of
     /// its mix.
     pub(crate) fn end_stage(&self, count_from: Instant, operations: &[String]) -> Option<Explanation> {
-        let (ended, mut all) = (Instant::now(), Tally::new(self.targets.first()?.slowest));
-        let (mut explanation, from_ns) = (Explanation::default(), nanos(count_from));
-        let (mut events, mut hot_keys) = (Vec::new(), HotKeys::default());
+        let ended = Instant::now();
+        let mut all = Tally::new(self.targets.first()?.slowest);
+        let mut explanation = Explanation::default();
+        let from_ns = nanos(count_from);
+        let mut events = Vec::new();
+        let mut hot_keys = HotKeys::default();
         // If the primary is a target too, its own trace reports it.
         let reported = self.targets.len() + usize::from(self.targets.iter().all(|it| it.has_primary()));
         for (place, follower) in self.targets.iter().chain(&self.primary).enumerate() {
@@ -118,7 +121,8 @@ impl Explainer {
                 .for_each(|it| hot_keys.merge(it));
             all.merge(tally);
         }
-        (explanation.groups, explanation.hottest_keys) = (all.groups(), hot_keys.hottest());
+        explanation.groups = all.groups();
+        explanation.hottest_keys = hot_keys.hottest();
         for slow in all.into_slowest() {
             let held_by = blame::held_by(&slow, &events[slow.target], events.get(self.targets.len()));
             let stages_us = slow.stages.mean_us(1.0);

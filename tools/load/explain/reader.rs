@@ -66,7 +66,8 @@ impl Source {
         let mut login = Vec::new();
         let mut dialect = Resp::default().of_user(settings.login.user.as_deref());
         let replies = dialect.greet(settings.login.password.as_deref(), &mut login);
-        let (address, tls) = (settings.targets[target].address, settings.login.tls.clone());
+        let address = settings.targets[target].address;
+        let tls = settings.login.tls.clone();
         let request: &[u8] =
             if of_primary { b"LATENCY TRACE PRIMARY\r\n" } else { b"*2\r\n$7\r\nLATENCY\r\n$5\r\nTRACE\r\n" };
         Self { address, tls, greeting: (login, replies), request, reply_timeout: settings.reply_timeout }

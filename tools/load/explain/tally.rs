@@ -87,7 +87,8 @@ impl Tally {
     pub(super) fn groups(&self) -> Vec<RequestGroup> {
         let all: u64 = self.buckets.values().map(|(count, _)| count).sum();
         let group = |(name, requests): (&str, u64)| {
-            let (mut missing, mut total) = (requests, StageTimes::default());
+            let mut missing = requests;
+            let mut total = StageTimes::default();
             for (count, sums) in self.buckets.values().rev() {
                 let taken = missing.min(*count);
                 total += sums.scaled(taken as f64 / *count as f64);
@@ -119,7 +120,8 @@ mod tests {
         for number in 0..1000 {
             let mut stages = StageTimes::default();
             let disk_ns = if number % 200 == 7 || number % 200 == 8 { 900_000 + number } else { 0 };
-            (stages[Stage::Socket], stages[Stage::Disk]) = (100_000, disk_ns);
+            stages[Stage::Socket] = 100_000;
+            stages[Stage::Disk] = disk_ns;
             let request =
                 Explained { latency_ns: 100_000 + disk_ns, stages, due: number, ..Explained::default() };
             tallies[number as usize % 2].add(request);

@@ -106,7 +106,8 @@ impl Tap {
     ) {
         self.replied_bytes += reply.bytes as u64;
         let Some((request_end, write)) = self.outstanding.pop_front() else { return };
-        let (received, has_succeeded) = (nanos(now), reply.outcome != Outcome::Error);
+        let received = nanos(now);
+        let has_succeeded = reply.outcome != Outcome::Error;
         let unseen_since = absences.0.map_or(received, |lookout| lookout.unseen_since().0 as i64);
         self.follower.add(Sample {
             client: self.client,

@@ -102,7 +102,8 @@ impl Ranged for Axis {
 
     fn map(&self, value: &f64, (first, last): (i32, i32)) -> i32 {
         let scaled = |value: f64| if self.is_logarithmic { value.ln() } else { value };
-        let (start, end) = (scaled(self.range.start), scaled(self.range.end));
+        let start = scaled(self.range.start);
+        let end = scaled(self.range.end);
         let share = ((scaled(*value) - start) / (end - start)).clamp(0.0, 1.0);
         first + (f64::from(last - first) * share).round() as i32
     }

@@ -152,7 +152,8 @@ impl Canvas<'_, '_, '_> {
 
     /// A band from the top to the bottom, which is wide enough to be seen.
     pub(super) fn band(&mut self, colour: impl Color, from: f64, to: f64) {
-        let (across, up) = (self.chart.x_range(), self.chart.y_range());
+        let across = self.chart.x_range();
+        let up = self.chart.y_range();
         let to = to.max(from + (across.end - across.start) / 200.0);
         self.area(colour, [(from, up.end), (to, up.start)]);
     }

@@ -28,7 +28,8 @@ pub(crate) fn draw(against: &Against, sheet: &mut Sheet) {
         plot(changes(ends.chain(against.fail_above)), rows, |canvas| {
             canvas.line(GREY, &[(0.0, 0.0), (0.0, place(0) + 1.0)]);
             for (number, (figure, paired)) in figures.iter().enumerate() {
-                let ((colour, name), y) = (finding(figure.verdict), place(number));
+                let (colour, name) = finding(figure.verdict);
+                let y = place(number);
                 canvas.line(colour, &[(paired.change_low, y), (paired.change_high, y)]);
                 canvas.dot(colour, (paired.change, y), true);
                 canvas.name(colour, name);

@@ -41,7 +41,9 @@ pub(crate) fn stages(explanation: &Explanation, sheet: &mut Sheet) {
         groups.first()?;
         plot(shares, rows, |canvas| {
             for (number, group) in groups.iter().enumerate() {
-                let (named, y, mut left) = (group.stages_us.named(), place(number), 0.0);
+                let named = group.stages_us.named();
+                let y = place(number);
+                let mut left = 0.0;
                 let total_us: f64 = named.iter().map(|(_, us)| us).sum();
                 for ((name, us), colour) in named.into_iter().zip(STAGES).filter(|((_, us), _)| *us > 0.0) {
                     canvas.area(colour, [(left, y + 0.35), (left + us / total_us, y - 0.35)]);

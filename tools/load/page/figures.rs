@@ -60,7 +60,8 @@ impl FigurePage {
 
     /// A line for each server. `units` are those of the two axes.
     pub fn curves(&mut self, title: &str, units: [&str; 2], all: &[Series]) {
-        let (colours, points) = (self.colours(all), || all.iter().flat_map(|(_, points)| points));
+        let colours = self.colours(all);
+        let points = || all.iter().flat_map(|(_, points)| points);
         self.sheet.figure(title, &format!("In {}, by {}.", units[1], units[0]), || {
             let x = Axis::linear(0.0..points().map(|it| it.0).reduce(f64::max)? * 1.05, label_of(units[0]));
             plot(x, Axis::logarithmic(points().map(|it| it.1), label_of(units[1]))?, |canvas| {
@@ -75,7 +76,8 @@ impl FigurePage {
 
     /// A dot for each server in each of the `rows`. A point is the index of a row and its figure.
     pub fn dots(&mut self, title: &str, unit: &str, rows: &[&str], all: &[Series]) {
-        let (colours, count) = (self.colours(all), rows.len() as f64);
+        let colours = self.colours(all);
+        let count = rows.len() as f64;
         self.sheet.figure(title, &format!("In {unit}, on a logarithmic scale."), || {
             let x = Axis::logarithmic(all.iter().flat_map(|(_, it)| it).map(|it| it.1), label_of(unit))?;
             let names = (0..).zip(rows).map(|(row, name)| (count - f64::from(row), (*name).to_owned()));

@@ -104,7 +104,9 @@ fn p99_points(phase: &Phase) -> Points {
     if 2 * phase.series.iter().filter_map(P99).count() >= phase.series.len() {
         return points(phase, P99, f64::max);
     }
-    let (mut points, mut start_ms, mut joined) = (Vec::new(), 0.0, Vec::new());
+    let mut points = Vec::new();
+    let mut start_ms = 0.0;
+    let mut joined = Vec::new();
     for (first_ms, end_ms, slices) in spans(phase, POINTS_MAX) {
         start_ms = if joined.is_empty() { first_ms } else { start_ms };
         joined.extend(slices.iter().flat_map(|slice| {

@@ -115,13 +115,15 @@ impl Dealer {
         let mut is_finished = false;
         while !is_finished {
             let mut batches: Vec<VecDeque<Routed>> = self.senders.iter().map(|_| VecDeque::new()).collect();
-            let (mut count, mut bytes) = (0, 0);
+            let mut count = 0;
+            let mut bytes = 0;
             while count < BATCH_MAX && bytes < BATCH_BYTES_MAX {
                 let Some(entry) = self.next() else {
                     is_finished = true;
                     break;
                 };
-                (count, bytes) = (count + 1, bytes + entry.request.bytes.len());
+                count = count + 1;
+                bytes = bytes + entry.request.bytes.len();
                 let (worker, routed) = self.route(entry);
                 batches[worker].push_back(routed);
             }

@@ -244,7 +244,8 @@ impl Replay {
     ) -> Result<Option<Self>, String> {
         let Settings { protocol, targets, load, values, warm_up, .. } = settings;
         let mut recording = Recording::open(&self.path, self.speed, *protocol, u64::MAX)?;
-        let (mut survey, mut first) = (Survey::new(values, load.seed), None);
+        let mut survey = Survey::new(values, load.seed);
+        let mut first = None;
         let span =
             duration.zip(self.speed.factor()).map(|(length, times)| (length + *warm_up).mul_f64(times));
         for _ in 0..requests.unwrap_or(u64::MAX) {

@@ -239,7 +239,8 @@ fn parse(text: &[u8]) -> Option<Line> {
     let (time, rest) = split(text, b" [")?;
     let (origin, mut rest) = split(rest, b"] \"")?;
     let (database, client) = split(origin, b" ")?;
-    let (mut words, mut room) = (Vec::new(), VALUE_BYTES_MAX);
+    let mut words = Vec::new();
+    let mut room = VALUE_BYTES_MAX;
     loop {
         let (word, behind) = unquote(rest)?;
         let word = at_full_length(word, room)?;

@@ -128,7 +128,8 @@ impl Twitter {
 
     fn read_second(&mut self, lines: &mut Lines, notes: &mut Notes) -> Result<(), String> {
         let Some(first) = self.row(lines, notes)? else { return Ok(()) };
-        let (at, mut bytes) = (first.at, 0);
+        let at = first.at;
+        let mut bytes = 0;
         self.second.push_back(first);
         if at.subsec_nanos() > 0 {
             return Ok(());
@@ -244,7 +245,8 @@ impl Row {
     }
 
     fn in_resp(&self) -> Vec<u8> {
-        let (value, mut digits) = (self.value(), itoa::Buffer::new());
+        let value = self.value();
+        let mut digits = itoa::Buffer::new();
         let mut words = vec![self.verb.resp.as_bytes(), &self.key];
         words.extend(value.as_deref());
         words.extend(self.verb.condition.map(str::as_bytes));

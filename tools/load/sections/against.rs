@@ -54,7 +54,8 @@ fn row(figure: &PairedFigure) -> Vec<String> {
 
 fn verdict(against: &Against) -> String {
     let that_are = |finding| against.changes(|figure| figure.verdict == finding);
-    let (better, worse) = (that_are(Finding::Better), that_are(Finding::Worse));
+    let better = that_are(Finding::Better);
+    let worse = that_are(Finding::Worse);
     let found = match against.verdict {
         Finding::NoDifference => "No difference was found between A and B.".to_owned(),
         Finding::Better => format!("B is better than A: {better}."),
@@ -77,7 +78,8 @@ fn verdict(against: &Against) -> String {
     if open.is_empty() {
         format!("{found} B is within the limit of {}.", percent(limit))
     } else {
-        let (limit, open) = (percent(limit), open.join(", "));
+        let limit = percent(limit);
+        let open = open.join(", ");
         format!("{found} A longer run is needed to rule out that B exceeds the limit of {limit} in {open}.")
     }
 }

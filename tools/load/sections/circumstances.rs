@@ -31,7 +31,8 @@ pub(crate) fn write(report: &Report, sheet: &mut Sheet) {
         sheet.line("mix", &load.mix);
     }
     if let Some(preload) = &report.preload {
-        let (sets, errors) = (count(preload.operations), count(preload.errors));
+        let sets = count(preload.operations);
+        let errors = count(preload.errors);
         sheet.line(
             "preload",
             format_args!("{sets} sets, {errors} errors, {}", rate(preload.operations_per_second)),

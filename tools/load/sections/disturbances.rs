@@ -12,7 +12,8 @@ pub(super) fn write(report: &Report, sheet: &mut Sheet) {
     let mut table = Table::new([&["disturbance", "at", "took", "requests"][..], &LATENCIES].concat());
     for (number, it) in (1..).zip(&phase.disturbances) {
         let at = or_dash(it.at_ms.map(|ms| format!("{:.3} s", ms / 1e3)));
-        let (took, requests) = (it.duration_ms.map(|ms| latency(ms * 1e3)), it.latency_us.samples.map(count));
+        let took = it.duration_ms.map(|ms| latency(ms * 1e3));
+        let requests = it.latency_us.samples.map(count);
         let first = [format!("{number}. {}", it.name), at, or_dash(took), or_dash(requests)];
         table.row(first.into_iter().chain(latency_cells(&it.latency_us)));
     }

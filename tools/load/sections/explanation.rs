@@ -120,7 +120,8 @@ pub(super) fn write_verdict(report: &Report, sheet: &mut Sheet) {
     } else {
         format!("The {} of requests", group.name)
     };
-    let (mean, share) = (latency(group.latency_us), percent(us / group.latency_us.max(1e-9)));
+    let mean = latency(group.latency_us);
+    let share = percent(us / group.latency_us.max(1e-9));
     let spent = if stage == "unexplained" {
         "is unexplained".to_owned()
     } else {

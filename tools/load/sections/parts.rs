@@ -20,8 +20,8 @@ pub(super) fn write(report: &Report, sheet: &mut Sheet) {
     for (subject, prefix, parts) in [("operation", "", operations), ("target", "at ", &phase.by_target)] {
         subjects.extend((!parts.is_empty()).then_some(subject));
         for part in parts {
-            let (name, failures) =
-                (format!("{prefix}{}", part.name), [part.misses, part.errors, part.unanswered]);
+            let name = format!("{prefix}{}", part.name);
+            let failures = [part.misses, part.errors, part.unanswered];
             row(name, part.operations, part.operations_per_second, &part.latency_us, failures);
         }
     }

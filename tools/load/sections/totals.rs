@@ -76,7 +76,8 @@ fn open_loop(phase: &Phase, open: &OpenLoop, sheet: &mut Sheet) {
         sheet.warning("SHORT OF ITS RATE", "answered less than 99% of what was due in time");
     }
     if phase.discredited().iter().any(|name| phase.latency_us.at(name).is_some()) || phase.is_late() {
-        let (share, what) = (percent(open.late_share()), discredited(phase));
+        let share = percent(open.late_share());
+        let what = discredited(phase);
         sheet.warning(
             "SENT LATE",
             format_args!("{share} of what was due, by the generator; this discredits {what}"),
@@ -87,7 +88,8 @@ fn open_loop(phase: &Phase, open: &OpenLoop, sheet: &mut Sheet) {
 fn outages(phase: &Phase, sheet: &mut Sheet) {
     sheet.line("longest without success", latency(phase.longest_gap_ms * 1e3));
     for outage in phase.outages.iter().take(OUTAGES_MAX) {
-        let (length, from) = (latency(outage.duration_ms * 1e3), latency(outage.from_ms * 1e3));
+        let length = latency(outage.duration_ms * 1e3);
+        let from = latency(outage.from_ms * 1e3);
         sheet.warning("OUTAGE", format_args!("no successful reply for {length}, from {from} on"));
     }
     if phase.outages.len() > OUTAGES_MAX {

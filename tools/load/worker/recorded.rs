@@ -104,12 +104,14 @@ impl<D: Dialect> Worker<'_, D> {
     /// Ends the replay `at` this time, and counts the requests that were due and have not been sent.
     pub(super) fn end_replay(&mut self, at: Instant) {
         let Some(Replaying { mut feed, begin, .. }) = self.replaying.take() else { return };
-        let (mut unsent, mut first) = (0, None);
+        let mut unsent = 0;
+        let mut first = None;
         while unsent < UNSENT_MAX
             && let Some(due) = feed.peek().and_then(|next| Some(begin + next.after?)).filter(|due| *due < at)
         {
             if self.measurement.counts(due) {
-                (unsent, first) = (unsent + 1, first.or(Some(due)));
+                unsent = unsent + 1;
+                first = first.or(Some(due));
             }
             feed.pop();
         }

@@ -42,7 +42,8 @@ impl<D: Dialect> Worker<'_, D> {
     /// Encodes the redirected requests of a connection's group, and in a closed loop its next ones.
     pub(super) fn fill_group(&mut self, number: usize) {
         let Some(Sharded { shards, moved }) = &mut self.sharded else { return };
-        let (size, first) = (shards.count(), number - number % shards.count());
+        let size = shards.count();
+        let first = number - number % shards.count();
         for (request, owner) in std::mem::take(moved) {
             self.enqueue(number, request, Some(owner));
         }
@@ -53,8 +54,8 @@ impl<D: Dialect> Worker<'_, D> {
         };
         // Clients without a pipeline do not wait for each other.
         let sending = (self.requests.pipeline() == 1).then_some(Sending::Window);
-        let (batch, times) =
-            (self.requests.batch(leader, outstanding, size, sending), Times::both(Instant::now()));
+        let batch = self.requests.batch(leader, outstanding, size, sending);
+        let times = Times::both(Instant::now());
         for _ in 0..batch {
             let Some(leader) = &mut self.connections[first] else { return };
             let request = self.requests.choose(leader, times);

@@ -49,7 +49,8 @@ fn every_runtime_finds_the_name_of_the_image() {
 #[test]
 #[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_archive_installs_the_node_and_the_load_generator() {
-    let (target, programs) = (Scratch::unused(), ["annulus", "annulus-load", "annulus-compare"]);
+    let target = Scratch::unused();
+    let programs = ["annulus", "annulus-load", "annulus-compare"];
     std::fs::create_dir_all(target.join("release")).unwrap();
     for name in programs {
         std::os::unix::fs::symlink(program(name), target.join("release").join(name)).unwrap();

@@ -87,9 +87,11 @@ fn the_requests_that_are_due_during_a_stall_are_sent() {
 
 #[test]
 fn a_slower_side_fails_the_limit_in_the_table_the_json_and_the_page() {
-    let (quick, slow) = (mock('A', Duration::ZERO, None), mock('B', Duration::from_millis(80), None));
+    let quick = mock('A', Duration::ZERO, None);
+    let slow = mock('B', Duration::from_millis(80), None);
     let path = |ending| format!("{}/against-{}.{ending}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
-    let (json, html) = (path("json"), path("html"));
+    let json = path("json");
+    let html = path("html");
     let output = command_of("annulus-load", "")
         .args(["--target", &quick, "--against", &slow, "--against-label", "<new>", "--fail-above", "5%"])
         .args(["--connections", "1", "--requests", "32", "--slices", "16", "--json", &json, "--html", &html])
@@ -117,7 +119,8 @@ fn a_slower_side_fails_the_limit_in_the_table_the_json_and_the_page() {
 
 #[test]
 fn a_quicker_side_passes_the_limit() {
-    let (slow, quick) = (mock('A', Duration::from_millis(80), None), mock('B', Duration::ZERO, None));
+    let slow = mock('A', Duration::from_millis(80), None);
+    let quick = mock('B', Duration::ZERO, None);
     let few = ["--connections", "1", "--requests", "32", "--slices", "16"];
     let output = load(&slow, &[&GETS[..], &few, &["--against", &quick, "--fail-above", "5%"]].concat());
     assert!(output.status.success() && report(&output)["against"]["verdict"] == "better", "{output:?}");
@@ -126,7 +129,8 @@ fn a_quicker_side_passes_the_limit() {
 #[test]
 #[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn each_side_has_its_own_protocol_preload_and_processor_time() {
-    let (a, b) = (Baseline::start(), Baseline::node(&[]));
+    let a = Baseline::start();
+    let b = Baseline::node(&[]);
     let pids = [&a, &b].map(Baseline::pid);
     let sides = ["--server-pid", &pids[0], "--against", &b.address, "--against-pid", &pids[1]];
     let work = ["--against-protocol", "native", "--preload", "--keys", "99", "--connections", "2"];
@@ -185,10 +189,12 @@ fn how_often_a_difference_is_found() {
     let differs = |against: &Value| against["verdict"] != "no_difference";
     let fails =
         |against: &Value| against["figures"].as_array().unwrap().iter().any(|one| one["fails"] == true);
-    let (mocks, nodes) = (count(&a, &like, differs), count(&node.address, &node.address, differs));
+    let mocks = count(&a, &like, differs);
+    let nodes = count(&node.address, &node.address, differs);
     let stalling =
         mock_with('-', |number| Duration::from_millis(if number % 40 == 0 { 30 } else { 2 }), None);
-    let (found, stalls) = (count(&a, &slower, fails), count(&a, &stalling, fails));
+    let found = count(&a, &slower, fails);
+    let stalls = count(&a, &stalling, fails);
     println!(
         "of {runs} runs each: like mocks were called different in {mocks}, a node and itself in {nodes}; a mock that \
          is 10% slower failed the limit of 5% in {found}, and one that stalls periodically in {stalls}"

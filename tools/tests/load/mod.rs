@@ -59,7 +59,8 @@ fn a_counted_run_counts_exactly() {
     assert_eq!(measured["operations"], 10007);
     assert_eq!(measured["errors"], 0);
     assert_eq!(measured["misses"], 0);
-    let (hits, stored) = (measured["hits"].as_u64().unwrap(), measured["stored"].as_u64().unwrap());
+    let hits = measured["hits"].as_u64().unwrap();
+    let stored = measured["stored"].as_u64().unwrap();
     assert_eq!(hits + stored, 10007);
     // 9 of 10 are reads: 9006, with a standard deviation of 30.
     assert!((8850..9160).contains(&hits), "{hits}");
@@ -106,7 +107,8 @@ fn the_native_protocol_finds_what_it_stored() {
 #[test]
 #[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn values_as_long_as_the_server_allows_are_written_and_read() {
-    let (node, baseline) = (Baseline::node(&["--value-max", "80MiB"]), Baseline::start());
+    let node = Baseline::node(&["--value-max", "80MiB"]);
+    let baseline = Baseline::start();
     let work = ["--keys", "1", "--connections", "1", "--requests", "2", "--read-ratio", "1"];
     for (target, protocol) in [(&node, "resp"), (&node, "native"), (&baseline, "resp")] {
         // The second run reads a value that is far longer than those that it would write.

@@ -23,7 +23,8 @@ fn each_percentile_is_a_gate_at_a_fixed_rate() {
     let recorder = Recorder::start();
     for name in ["p50", "p90", "p99", "p99.9", "p99.99"] {
         let option = format!("--{name}");
-        let (met, missed) = (counted(&recorder, &[&option, "1h"]), counted(&recorder, &[&option, "1us"]));
+        let met = counted(&recorder, &[&option, "1h"]);
+        let missed = counted(&recorder, &[&option, "1us"]);
         assert_eq!((met.status.code(), missed.status.code()), (Some(0), Some(3)), "{met:?} {missed:?}");
         assert!(complaint(&missed).contains(&format!("missed the objective: {name} was ")), "{missed:?}");
         let report = report(&missed);

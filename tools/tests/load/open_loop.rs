@@ -71,7 +71,8 @@ fn an_open_loop_keeps_its_rate_or_says_that_it_does_not() {
         &["--rate", "1e8", "--connections", "1", "--duration", "300ms", "--keys", "10"],
     );
     let behind = &report(&output)["measured"]["open_loop"];
-    let (due, late) = (behind["due"].as_u64().unwrap(), behind["sent_late"].as_u64().unwrap());
+    let due = behind["due"].as_u64().unwrap();
+    let late = behind["sent_late"].as_u64().unwrap();
     assert!(late > due / 2, "what could not be sent in time is counted: {late} of {due}");
     assert!(due > 29_000_000, "what could not be sent at all was due too: {due}");
     assert_eq!(output.status.code(), Some(3));

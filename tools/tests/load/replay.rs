@@ -14,7 +14,8 @@ use crate::load::recorder::{Input, Recorder};
 
 /// Replays `recording` to a new recorder, and returns that and the report.
 fn replay(recording: &str, arguments: &[&str]) -> (Recorder, Value) {
-    let (recorder, file) = (Recorder::start(), Input::of(recording));
+    let recorder = Recorder::start();
+    let file = Input::of(recording);
     let output = load(&recorder.address, &[&["--replay", file.path()], arguments].concat());
     assert!(is_done(&output), "{output:?}");
     (recorder, report(&output))
@@ -73,10 +74,12 @@ fn clients_that_share_a_connection_keep_their_databases_and_transactions() {
 /// A random trace of seven clients, which appear in their order, and the commands of each.
 fn trace(rows: usize) -> (String, Vec<Vec<String>>) {
     let mut random = fastrand::Rng::with_seed(42);
-    let (mut trace, mut expected) = (String::new(), vec![Vec::new(); 7]);
+    let mut trace = String::new();
+    let mut expected = vec![Vec::new(); 7];
     for row in 0..rows {
         let client = if row < 7 { row } else { random.usize(..7) };
-        let (key, bytes) = (format!("n:{},x", random.u32(..)), random.usize(..200));
+        let key = format!("n:{},x", random.u32(..));
+        let bytes = random.usize(..200);
         let value = "1".repeat(bytes);
         let (operation, ttl, command) = match random.u8(..11) {
             0 => ("get", 0, format!("GET {key}")),
@@ -228,9 +231,11 @@ fn a_long_recording_is_streamed_up_to_a_wrong_line() {
 
 #[test]
 fn what_a_node_has_recorded_makes_another_node_the_same() {
-    let (source, copy) = (Baseline::node(&[]), Baseline::node(&[]));
+    let source = Baseline::node(&[]);
+    let copy = Baseline::node(&[]);
     let connect = |node: &Baseline| Client::connect(node.address.parse().unwrap());
-    let (mut monitor, mut client) = (connect(&source), connect(&source));
+    let mut monitor = connect(&source);
+    let mut client = connect(&source);
     assert_eq!(monitor.call(&["MONITOR"]), Reply::ok());
     let every_byte: Vec<u8> = (0..=u8::MAX).collect();
     let commands: [&[&[u8]]; 5] =

@@ -48,7 +48,8 @@ fn a_log_has_the_latencies_of_every_interval_by_operation() {
     assert!(output.status.success(), "{output:?}");
     let bytes = std::fs::read(&path).unwrap();
     std::fs::remove_file(&path).unwrap();
-    let (mut counts, mut intervals) = ([0, 0, 0], 0);
+    let mut counts = [0, 0, 0];
+    let mut intervals = 0;
     for entry in IntervalLogIterator::new(&bytes) {
         let LogEntry::Interval(interval) = entry.expect("the log can be read") else { continue };
         let histogram: Histogram<u64> =
@@ -72,9 +73,12 @@ fn a_log_has_the_latencies_of_every_interval_by_operation() {
 fn base64_decoded(text: &str) -> Vec<u8> {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let digits = text.bytes().filter_map(|byte| DIGITS.iter().position(|digit| *digit == byte));
-    let (mut bytes, mut held, mut bits) = (Vec::new(), 0_usize, 0);
+    let mut bytes = Vec::new();
+    let mut held = 0_usize;
+    let mut bits = 0;
     for digit in digits {
-        (held, bits) = (held << 6 | digit, bits + 6);
+        held = held << 6 | digit;
+        bits = bits + 6;
         if bits >= 8 {
             bits -= 8;
             bytes.push((held >> bits) as u8);

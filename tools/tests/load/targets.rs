@@ -133,7 +133,8 @@ fn a_run_goes_to_the_primary_of_a_mirror_and_to_its_successor() {
     let mut nodes = setup.start().unwrap();
     let info = |nodes: &Servers, node: usize, field: &str| Client::connect(nodes.address(node)).info(field);
     let first = (0..3).find(|node| info(&nodes, *node, "mirror_is_primary") == 1).unwrap();
-    let (target, primary) = (nodes.address((first + 1) % 3).to_string(), nodes.address(first).to_string());
+    let target = nodes.address((first + 1) % 3).to_string();
+    let primary = nodes.address(first).to_string();
     let arguments = ["--primary", "--keep-going", "--duration", "5s", "--rate", "200", "--connections", "6"];
     let output = std::thread::scope(|scope| {
         let run = scope.spawn(|| load(&target, &arguments));

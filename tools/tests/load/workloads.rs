@@ -20,7 +20,8 @@ fn weighted_commands_have_their_own_results() {
     let arguments = commands.map(|command| ["--command", command]).concat();
     let output = load(&recorder.address, &[&arguments[..], &["--requests", "4k", "-P", "4"]].concat());
     assert!(output.status.success(), "{output:?}");
-    let (report, received) = (report(&output), recorder.received());
+    let report = report(&output);
+    let received = recorder.received();
     for (name, verb, expected) in [("get", "GET", 2800), ("write", "SET", 800), ("multi", "EXEC", 400)] {
         let sent = received.iter().filter(|command| command.text.starts_with(verb)).count();
         assert_eq!(part(&report, name)["operations"], sent);
@@ -38,7 +39,8 @@ fn an_error_within_a_transaction_is_an_error_of_its_command() {
     let output = load(&node.address, &[&commands[..], &["--requests", "200"]].concat());
     assert!(complaint(&output).contains("not an integer"), "{output:?}");
     let report = report(&output);
-    let (ping, multi) = (part(&report, "ping"), part(&report, "multi"));
+    let ping = part(&report, "ping");
+    let multi = part(&report, "multi");
     assert!(ping["errors"] == 0 && multi["errors"] == multi["operations"], "{ping} {multi}");
 }
 
@@ -49,7 +51,8 @@ fn ramps_and_bursts_send_their_requests_and_none_too_early() {
         (&["--rate", "0 for 500ms, 600 for 500ms", "--threads", "2"], 300, 300),
         (&["--rate", "20", "--burst", "1k for 250ms every 1s", "--duration", "1s"], 265, 255),
     ] {
-        let (recorder, began) = (Recorder::start(), Instant::now());
+        let recorder = Recorder::start();
+        let began = Instant::now();
         let report = report(&load(&recorder.address, &[rate, &["--connections", "2"]].concat()));
         let received = recorder.received();
         assert_eq!((received.len(), &report["measured"]["open_loop"]["due"]), (requests, &requests.into()));
@@ -96,7 +99,8 @@ fn a_file_describes_a_run_and_the_command_line_overrides_it() {
 
 #[test]
 fn paths_in_a_file_start_from_its_folder() {
-    let (recorder, recording) = (Recorder::start(), Input::of("1.0 [0 a] \"PING\"\n"));
+    let recorder = Recorder::start();
+    let recording = Input::of("1.0 [0 a] \"PING\"\n");
     let file = Input::of(format!("replay = '{}'", recording.name()));
     let output = load(&recorder.address, &["--config", file.path()]);
     assert!(is_done(&output), "{output:?}");

@@ -16,7 +16,8 @@ impl Proposers {
         let Self { proposers, places, idle, count, bytes, .. } = self;
         let acted = proposers.get(acted as usize);
         let waiting = acted.map_or((0, 0), |acted| (acted.waiting(), acted.waiting_bytes()));
-        let (proposers_max, changes_max) = (config.proposers_max, config.operations_max);
+        let proposers_max = config.proposers_max;
+        let changes_max = config.operations_max;
         first_violation!([
             (
                 acted.is_none_or(|acted| acted.is_unused() == (waiting.0 == 0)),
@@ -48,7 +49,8 @@ mod tests {
             let mut proposers = Proposers::default();
             let slot = proposers.proposers.insert(proposer()) as u32;
             proposers.places.insert(KeyHash(0), slot);
-            (proposers.count, proposers.bytes) = (1, 5);
+            proposers.count = 1;
+            proposers.bytes = 5;
             assert_eq!(proposers.first_violation(slot, &config), None);
             change(&mut proposers);
             proposers.first_violation(slot, &config).unwrap_or("nothing")

@@ -293,8 +293,10 @@ impl Proposers {
         act: impl FnOnce(&mut Proposer, &mut Env<'_, O>) -> R,
     ) -> Option<R> {
         let proposer = self.proposers.get_mut(slot as usize)?;
-        let (waiting, waiting_bytes) = (proposer.waiting(), proposer.waiting_bytes());
-        let (history_bytes, unused_after) = (proposer.history_bytes(), proposer.unused_after());
+        let waiting = proposer.waiting();
+        let waiting_bytes = proposer.waiting_bytes();
+        let history_bytes = proposer.history_bytes();
+        let unused_after = proposer.unused_after();
         env.slot = slot;
         env.remaining_ms = proposer.remaining_ms(env.now);
         let result = act(proposer, env);

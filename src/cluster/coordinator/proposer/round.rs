@@ -253,13 +253,23 @@ impl Proposer {
     pub(super) fn become_that_of(&mut self, key: &[u8], hash: KeyHash, replicas: Replicas, bytes_max: usize) {
         self.key.clear();
         self.key.extend_from_slice(key);
-        (self.hash, self.replicas) = (hash, replicas);
+        self.hash = hash;
+        self.replicas = replicas;
         self.quorum = replicas.quorum(Level::Linearizable);
-        (self.epoch, self.highest, self.failures) = (Epoch::default(), Stamp::default(), 0);
-        (self.busy, self.offered, self.competes_until) = (0, Stamp::default(), Timestamp::default());
-        (self.round, self.next) = (Round::default(), NextBallot::default());
-        (self.promises, self.acceptances) = (Promises::default(), Acceptances::default());
-        (self.base, self.held, self.chosen, self.follows_write) = (None, None, None, false);
+        self.epoch = Epoch::default();
+        self.highest = Stamp::default();
+        self.failures = 0;
+        self.busy = 0;
+        self.offered = Stamp::default();
+        self.competes_until = Timestamp::default();
+        self.round = Round::default();
+        self.next = NextBallot::default();
+        self.promises = Promises::default();
+        self.acceptances = Acceptances::default();
+        self.base = None;
+        self.held = None;
+        self.chosen = None;
+        self.follows_write = false;
         self.forget_patches();
         self.succession.sent.clear();
         self.value.clear(bytes_max);
@@ -397,7 +407,8 @@ impl Proposer {
     }
 
     fn new_round<O>(&mut self, env: &mut Env<'_, O>) {
-        let (before, ballot) = (self.round.number, self.round.ballot);
+        let before = self.round.number;
+        let ballot = self.round.ballot;
         self.round =
             Round { number: env.next_round(), before, ballot, asked_at: env.now, ..Round::default() };
     }
@@ -409,7 +420,8 @@ impl Proposer {
             self.acceptances.copies.record_sent(place);
         }
         let operation = OperationId::Proposal { slot: env.slot, round: self.round.number };
-        let (remaining_ms, durable) = (env.remaining_ms, self.durable > 0);
+        let remaining_ms = env.remaining_ms;
+        let durable = self.durable > 0;
         seeded_bug!(AcceptedBeforeSynced => let durable = false);
         let request =
             ReplicaRequest { operation, epoch: self.epoch, remaining_ms, key: &self.key, task, durable };
@@ -425,7 +437,8 @@ impl Proposer {
         answer: &ReplicaResponse<'_>,
         env: &mut Env<'_, O>,
     ) {
-        let (result, place) = (&answer.result, self.replicas.place_of(from));
+        let result = &answer.result;
+        let place = self.replicas.place_of(from);
         let OperationId::Proposal { round, .. } = answer.operation else { return };
         if let ReplicaResult::Refused(ReplicaRefusal::Epoch(_)) | ReplicaResult::Superseded { .. } = result
             && place.is_some()
@@ -479,8 +492,8 @@ impl Proposer {
 
     /// Remembers the ballot that replicas have promised for the next change.
     fn ride<O>(&mut self, next: Option<Version>, promised_by: Set, env: &Env<'_, O>) {
-        let (until, over) =
-            (env.now.after(env.config.timeout.min(PROMISE_IS_FRESH_FOR)), self.base.map(|base| base.rank));
+        let until = env.now.after(env.config.timeout.min(PROMISE_IS_FRESH_FOR));
+        let over = self.base.map(|base| base.rank);
         let Acceptances { asked, given: accepted, refused, .. } = self.acceptances;
         let expected = next.map_or(Set::default(), |_| asked.without(accepted).without(refused));
         self.next = NextBallot { ballot: next, given: promised_by, expected, until, over };
@@ -506,7 +519,9 @@ impl Proposer {
     }
 
     fn forget_promises(&mut self) {
-        (self.next.ballot, self.next.given, self.next.expected) = (None, Set::default(), Set::default());
+        self.next.ballot = None;
+        self.next.given = Set::default();
+        self.next.expected = Set::default();
     }
 
     /// Handles a failed round: tries again, at once or after a pause.

@@ -215,7 +215,8 @@ impl World {
         node: usize,
         act: impl FnOnce(&mut Coordinator, &mut dyn FnMut(Effect<'_>)),
     ) {
-        let (mut sent, mut replies) = (Vec::new(), Vec::new());
+        let mut sent = Vec::new();
+        let mut replies = Vec::new();
         act(&mut self.coordinators[node], &mut |effect| match effect {
             Effect::Send { to, request, .. } => {
                 let task = match request.task {
@@ -225,7 +226,8 @@ impl World {
                     ReplicaTask::Repair(cell) => OwnedTask::Repair(own(&cell)),
                     _ => unreachable!("nothing is agreed on here"),
                 };
-                let (operation, key) = (request.operation, request.key.to_vec());
+                let operation = request.operation;
+                let key = request.key.to_vec();
                 sent.push(Packet::ReplicaRequest { to: usize::from(to.0), from: node, operation, key, task });
             }
             Effect::Reply { client, outcome } => {
@@ -260,7 +262,8 @@ impl World {
     }
 
     pub(super) fn begin(&mut self, client: u64, level: Level) {
-        let (node, key) = (self.random.usize(..NODES), self.random.u8(..2));
+        let node = self.random.usize(..NODES);
+        let key = self.random.u8(..2);
         let wrote = self.random.bool().then_some(client);
         let value = client.to_le_bytes();
         let action = match wrote {
@@ -268,7 +271,8 @@ impl World {
             None => Action::Get,
         };
         self.waiting.insert(client, Finished { key, wrote, begun: self.step, ended: 0, done: None });
-        let (now, client) = (self.now(), ClientTag(client));
+        let now = self.now();
+        let client = ClientTag(client);
         let ask = Ask {
             client,
             key: &[key],

@@ -40,8 +40,8 @@ pub(super) struct Area {
 /// The direction of the sum of these positions in space.
 pub(super) fn centroid(vertices: &[Position]) -> Position {
     let [x, y, z] = vertices.iter().fold([0.0_f64; 3], |[x, y, z], vertex| {
-        let (longitude, latitude) =
-            (vertex.longitude * RADIANS_PER_DEGREE, vertex.latitude * RADIANS_PER_DEGREE);
+        let longitude = vertex.longitude * RADIANS_PER_DEGREE;
+        let latitude = vertex.latitude * RADIANS_PER_DEGREE;
         [x + latitude.cos() * longitude.cos(), y + latitude.cos() * longitude.sin(), z + latitude.sin()]
     });
     let latitude = z.atan2((x * x + y * y).sqrt());
@@ -128,7 +128,8 @@ impl Area {
                 latitude: choose(corner.latitude, vertex.latitude),
             })
         };
-        let (low, high) = (corner(f64::min), corner(f64::max));
+        let low = corner(f64::min);
+        let high = corner(f64::max);
         let others =
             [Position { latitude: high.latitude, ..low }, Position { latitude: low.latitude, ..high }];
         let distances = [low, high].into_iter().chain(others).map(|corner| self.center.distance_m(corner));
@@ -151,7 +152,8 @@ fn bits_for(reach_m: f64, latitude: f64) -> u32 {
 /// Whether a ray from the position to the east crosses an odd number of edges.
 fn encloses(vertices: &[Position], Position { longitude, latitude }: Position) -> bool {
     let crosses = |(to, from): &(&Position, &Position)| {
-        let (east, north) = (from.longitude - to.longitude, from.latitude - to.latitude);
+        let east = from.longitude - to.longitude;
+        let north = from.latitude - to.latitude;
         (to.latitude > latitude) != (from.latitude > latitude)
             && longitude < east * (latitude - to.latitude) / north + to.longitude
     };

@@ -19,12 +19,16 @@ pub(super) fn position_of(set: SortedSet<'_>, member: &[u8]) -> CollectionResult
 
 /// GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]
 pub(crate) fn geoadd(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let (arguments, mut given, mut first) = (call.arguments, [false; 3], 2);
+    let arguments = call.arguments;
+    let mut given = [false; 3];
+    let mut first = 2;
     let option = |word: &[u8]| [b"nx", b"xx", b"ch"].iter().position(|name| word.eq_ignore_ascii_case(*name));
     while let Some(option) = arguments.get(first).and_then(option) {
-        (given[option], first) = (true, first + 1);
+        given[option] = true;
+        first = first + 1;
     }
-    let ([only_new, only_present, counts_changed], left) = (given, arguments.len() - first);
+    let [only_new, only_present, counts_changed] = given;
+    let left = arguments.len() - first;
     if left == 0 || !left.is_multiple_of(3) || only_new && only_present {
         return Err(CommandError::Syntax);
     }

@@ -36,8 +36,8 @@ impl Position {
         };
         let tile = Tile { column: gather(interleaved >> 1), row: gather(interleaved), bits: BITS_MAX };
         let [low, high] = tile.corners();
-        let (longitude, latitude) =
-            ((low.longitude + high.longitude) / 2.0, (low.latitude + high.latitude) / 2.0);
+        let longitude = (low.longitude + high.longitude) / 2.0;
+        let latitude = (low.latitude + high.latitude) / 2.0;
         Self { longitude, latitude }.clamped()
     }
 
@@ -89,7 +89,8 @@ impl Position {
         if across.abs() <= 1e-15 {
             return self.north_south_m(other);
         }
-        let (from, to) = (self.latitude * RADIANS_PER_DEGREE, other.latitude * RADIANS_PER_DEGREE);
+        let from = self.latitude * RADIANS_PER_DEGREE;
+        let to = other.latitude * RADIANS_PER_DEGREE;
         let along = ((to - from) / 2.0).sin();
         let haversine = along * along + from.cos() * to.cos() * across * across;
         // Rounding can take it above 1 between antipodes.
@@ -125,7 +126,8 @@ impl Tile {
 
     /// The scores of the positions in it.
     pub(super) fn scores(self) -> Range<f64> {
-        let (number, shift) = (self.interleaved(), 2 * (BITS_MAX - self.bits));
+        let number = self.interleaved();
+        let shift = 2 * (BITS_MAX - self.bits);
         (number << shift) as f64..((number + 1) << shift) as f64
     }
 

@@ -123,7 +123,9 @@ pub(super) fn parse(
 /// Each method that gets the index of its first word returns the index behind its last one.
 impl Parser<'_> {
     fn option(&mut self, at: usize) -> Result<usize, CommandError> {
-        let (word, left, options) = (&self.arguments[at], self.arguments.len() - at - 1, &mut self.options);
+        let word = &self.arguments[at];
+        let left = self.arguments.len() - at - 1;
+        let options = &mut self.options;
         let is = |name: &[u8]| word.eq_ignore_ascii_case(name);
         match word {
             _ if is(b"withdist") => options.with_distance = true,
@@ -139,7 +141,8 @@ impl Parser<'_> {
                 return Ok(at + 2);
             }
             _ if (is(b"store") || is(b"storedist")) && left > 0 && self.form.may_store() => {
-                (options.destination_at, options.stores_distances) = (Some(at + 1), is(b"storedist"));
+                options.destination_at = Some(at + 1);
+                options.stores_distances = is(b"storedist");
                 return Ok(at + 2);
             }
             _ if is(b"storedist") && self.form == Form::SearchStore => options.stores_distances = true,
@@ -151,7 +154,8 @@ impl Parser<'_> {
 
     /// Parses an option that has so many words `left` behind it. It may be repeated, but no other of its kind given.
     fn part_of_area(&mut self, at: usize, left: usize) -> Result<usize, CommandError> {
-        let (word, origin) = (&self.arguments[at], self.origin);
+        let word = &self.arguments[at];
+        let origin = self.origin;
         let is = |name: &[u8], words: usize| left >= words && word.eq_ignore_ascii_case(name);
         let may_be = |wanted| origin.is_none_or(|origin| origin == wanted);
         match self.outline {
@@ -193,7 +197,8 @@ impl Parser<'_> {
     }
 
     fn rectangle(&mut self, at: usize) -> Result<usize, CommandError> {
-        let (width, height) = (self.length(at, "width")?, self.length(at + 1, "height")?);
+        let width = self.length(at, "width")?;
+        let height = self.length(at + 1, "height")?;
         if width < 0.0 || height < 0.0 {
             return Err(refusal("ERR height or width cannot be negative"));
         }
@@ -214,7 +219,8 @@ impl Parser<'_> {
         }
         let vertices = (at + 1..end).step_by(2).map(|at| position(self.arguments, at));
         let vertices = vertices.collect::<Result<Vec<_>, _>>()?;
-        (self.origin, self.center) = (Some(Origin::Centroid), Some(centroid(&vertices)));
+        self.origin = Some(Origin::Centroid);
+        self.center = Some(centroid(&vertices));
         self.outline = Some((Outline::Polygon(vertices), 1.0));
         Ok(end)
     }

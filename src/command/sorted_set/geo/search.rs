@@ -56,7 +56,8 @@ struct Found<'a> {
 }
 
 fn search(call: &mut Call<'_>, form: Form) -> Result<(), CommandError> {
-    let (arguments, meter) = (call.arguments, call.keys.meter());
+    let arguments = call.arguments;
+    let meter = call.keys.meter();
     let set = SortedSet::read(&mut call.keys, &arguments[form.source_at()])?;
     let (area, options) = query::parse(&arguments, form, set)?;
     let (mut found, unit_m) = match area.filter(|_| !set.0.is_empty()) {
@@ -88,7 +89,8 @@ fn find<'a>(
     enough: Option<usize>,
     meter: &Meter,
 ) -> CollectionResult<Vec<Found<'a>>> {
-    let (mut found, steps) = (Vec::new(), area.steps_per_position());
+    let mut found = Vec::new();
+    let steps = area.steps_per_position();
     for tile in area.tiles() {
         let scores = tile.scores();
         for scored in set.range(set.count_before(scores.start, b"")?..usize::MAX) {

@@ -14,7 +14,8 @@ const UNITS: [(&[u8], f64); 4] = [(b"m", 1.0), (b"km", 1000.0), (b"ft", 0.3048),
 /// Parses the longitude at this index, and the latitude behind it.
 pub(super) fn position(arguments: &Arguments<'_>, at: usize) -> Result<Position, CommandError> {
     let degrees = |at: usize| score::parse(&arguments[at]).ok_or(CommandError::NotAFloat);
-    let (longitude, latitude) = (degrees(at)?, degrees(at + 1)?);
+    let longitude = degrees(at)?;
+    let latitude = degrees(at + 1)?;
     Some(Position { longitude, latitude })
         .filter(|position| position.is_valid())
         .ok_or_else(|| refusal(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}")))
@@ -28,8 +29,10 @@ pub(super) fn unit_m(word: &[u8]) -> Result<f64, CommandError> {
 
 /// Writes a distance with four decimals.
 pub(super) fn write_distance(distance: f64, out: &mut Replies<'_>) {
-    let (mut left, mut text) = ((distance * 10_000.0).round_ties_even() as u64, [b'.'; 24]);
-    let (point, mut start) = (text.len() - 5, text.len());
+    let mut left = (distance * 10_000.0).round_ties_even() as u64;
+    let mut text = [b'.'; 24];
+    let point = text.len() - 5;
+    let mut start = text.len();
     while left > 0 || start >= point {
         start -= 1;
         if start != point {

@@ -111,7 +111,8 @@ fn configure(stack: &Stack<'_>, fields: &[(Field, Range)]) -> Outcome {
             Range::Switch(_) => stack.push_bytes(SWITCH[*value as usize]),
         };
     }
-    let (number, mut run) = (library_number(stack), stack.run());
+    let number = library_number(stack);
+    let mut run = stack.run();
     if run.json.len() <= number {
         run.json.resize(number + 1, DEFAULTS);
     }

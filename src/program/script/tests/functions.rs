@@ -9,7 +9,9 @@ fn call_thrice(top: &str, body: &str) -> (String, usize, usize) {
     let Bench { interpreter: Interpreter { mut libraries, .. }, mut host, words, looks, resp, seed, .. } =
         Bench::new();
     let compiled = libraries.compile(Sha::of(code.as_bytes()), code.as_bytes()).unwrap();
-    let (keys, memory_bytes_max, reply_bytes_max) = (words.arguments(), BYTES_MAX, BYTES_MAX);
+    let keys = words.arguments();
+    let memory_bytes_max = BYTES_MAX;
+    let reply_bytes_max = BYTES_MAX;
     let call = Call { keys, key_count: 1, resp, seed, memory_bytes_max, reply_bytes_max };
     let [first, second, third] = [(); 3].map(|()| {
         let mut out = Vec::new();

@@ -21,7 +21,8 @@ struct Grammar(HashMap<&'static str, Vec<&'static str>>);
 
 impl Grammar {
     fn new() -> Self {
-        let (mut rules, mut name) = (HashMap::<_, Vec<_>>::new(), "");
+        let mut rules = HashMap::<_, Vec<_>>::new();
+        let mut name = "";
         for line in
             include_str!("grammar.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'))
         {
@@ -58,7 +59,8 @@ impl Grammar {
 /// Returns what follows the first reply in `bytes`, if that is well-formed.
 fn after_reply(bytes: &[u8]) -> Option<&[u8]> {
     let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
-    let ((marker, line), rest) = (bytes[..end].split_first()?, &bytes[end + 2..]);
+    let (marker, line) = bytes[..end].split_first()?;
+    let rest = &bytes[end + 2..];
     let count = || str::from_utf8(line).ok()?.parse::<usize>().ok();
     match marker {
         b'$' if line == b"-1" => Some(rest),
@@ -93,7 +95,8 @@ struct Outcomes {
 /// Runs the scripts of one seed in one interpreter.
 fn run_seed(grammar: &Grammar, seed: u64, outcomes: &mut Outcomes) {
     println!("SCRIPTS_FIRST={seed}");
-    let (mut bench, mut random) = (Bench::new(), Rng::with_seed(seed));
+    let mut bench = Bench::new();
+    let mut random = Rng::with_seed(seed);
     for _ in 0..SCRIPTS_PER_SEED {
         let mut source = String::new();
         grammar.expand("script", random.usize(4..10), &mut random, &mut source);
@@ -112,7 +115,9 @@ fn run_seed(grammar: &Grammar, seed: u64, outcomes: &mut Outcomes) {
             Ok(_) => outcomes.returned += 1,
             Err(_) => outcomes.stopped += 1,
         }
-        (bench.interpreter.strain, bench.looks, bench.bytes_max) = (Strain::default(), 100, 1 << 20);
+        bench.interpreter.strain = Strain::default();
+        bench.looks = 100;
+        bench.bytes_max = 1 << 20;
         let next = "return cjson.encode({redis.call('echo', KEYS[1]), coroutine.wrap(function() return #ARGV end)()})";
         assert_eq!(bench.run_raw(next).as_deref(), Ok(&b"$7\r\n[\"k\",2]\r\n"[..]), "after {source}");
     }
@@ -123,8 +128,11 @@ fn run_seed(grammar: &Grammar, seed: u64, outcomes: &mut Outcomes) {
 #[expect(clippy::disallowed_methods, reason = "a long run lasts for a given time")]
 fn generated_scripts_leave_the_interpreter_intact() {
     let number = |name| std::env::var(name).map_or(0, |text| text.parse::<u64>().unwrap());
-    let (first, duration) = (number("SCRIPTS_FIRST"), Duration::from_secs(number("SCRIPTS_SECONDS")));
-    let (grammar, start, mut outcomes) = (Grammar::new(), Instant::now(), Outcomes::default());
+    let first = number("SCRIPTS_FIRST");
+    let duration = Duration::from_secs(number("SCRIPTS_SECONDS"));
+    let grammar = Grammar::new();
+    let start = Instant::now();
+    let mut outcomes = Outcomes::default();
     let mut seeds = 0;
     while seeds < 20 || start.elapsed() < duration {
         run_seed(&grammar, first + seeds, &mut outcomes);

@@ -51,10 +51,13 @@ impl Attempt {
         local: &dyn LocalCells,
     ) -> bool {
         let Self { members, keys, setback, share, time, .. } = self;
-        (*share, *time) = (Portion::Whole, self.changed_at);
+        *share = Portion::Whole;
+        *time = self.changed_at;
         keys.all.iter_mut().for_each(|key| (key.new, key.is_used) = (None, false));
-        let (is_alone, limits) = (members.len() == 1, environment.begin(0));
-        let (mut written_bytes, mut elapsed) = (0, Duration::ZERO);
+        let is_alone = members.len() == 1;
+        let limits = environment.begin(0);
+        let mut written_bytes = 0;
+        let mut elapsed = Duration::ZERO;
         let keys_max =
             if let WriteLimit::Record { keys_max, .. } = limits.writes { keys_max } else { usize::MAX / 2 };
         for (number, member) in members.iter_mut().enumerate() {
@@ -62,7 +65,8 @@ impl Attempt {
                 return false;
             }
             *time = member.job.program.follow(*time);
-            let (program, mut outcome) = (&member.job.program, Outcome::default());
+            let program = &member.job.program;
+            let mut outcome = Outcome::default();
             member.used.clear();
             let is_watcher = |key: &&Key| key.watchers.iter().any(|(watcher, _)| *watcher == number);
             // A key that an earlier program of the attempt has written counts as changed.
@@ -82,7 +86,8 @@ impl Attempt {
                 let new = written.new_value().cloned();
                 written_bytes +=
                     written.key.len() + new.as_ref().map_or(0, |new| new.edits.allocated_bytes());
-                (keys.all[place].new, keys.all[place].is_used) = (Some(new), true);
+                keys.all[place].new = Some(new);
+                keys.all[place].is_used = true;
             }
             *share = evaluator.writes.share().min(*share);
             evaluator.writes.clear();
@@ -94,7 +99,8 @@ impl Attempt {
                 Err(Unfinished::Large) => return false,
                 // It must not run again, not even when the keys that it has lacked are at hand.
                 Err(killed @ Unfinished::Failed(ProgramError::Killed(_))) => {
-                    (member.result, *setback) = (Err(killed), Some(Setback::Regrouped));
+                    member.result = Err(killed);
+                    *setback = Some(Setback::Regrouped);
                     return true;
                 }
                 _ => {}

@@ -98,7 +98,8 @@ impl Attempt {
     fn lacking(&mut self, surroundings: &Surroundings<'_>, sink: &Sink) -> (Vec<usize>, Vec<usize>) {
         let Surroundings { placement, local, now, .. } = *surroundings;
         let any = |holds: &dyn Fn(&Member) -> bool| self.members.iter().any(holds);
-        let (locks_reads, has_met) = (any(&|it| it.job.locks_reads), any(&|it| it.job.conflicts > 0));
+        let locks_reads = any(&|it| it.job.locks_reads);
+        let has_met = any(&|it| it.job.conflicts > 0);
         let is_guess = |key: &Key| key.counts() && key.seen.is_none();
         let mut is_declared = vec![false; self.keys.all.len()];
         for Member { job, used, .. } in &self.members {
@@ -113,7 +114,8 @@ impl Attempt {
         let postpones =
             is_declared.contains(&false) && self.keys.all.iter().zip(&is_declared).any(is_doubtful);
         seeded_bug!(GuessedNamesLocked => let postpones = false);
-        let (mut to_lock, mut to_read) = (Vec::new(), Vec::new());
+        let mut to_lock = Vec::new();
+        let mut to_read = Vec::new();
         for (place, key) in self.keys.all.iter().enumerate() {
             let is_script = || matches!(Space::of(&key.key).0, Space::SCRIPTS | Space::FUNCTIONS);
             let is_restless = (locks_reads || sink.restless.get(key.hash, now).is_some()) && !is_script();
@@ -158,14 +160,17 @@ impl Attempt {
     /// Has all values at hand for a new evaluation. Returns `false` if the local replica lacks one: the attempt then
     /// waits for one more answer, and fetches the value if that has not helped.
     fn borrow_values(&mut self, surroundings: &Surroundings<'_>) -> bool {
-        let (mut has_all, mut to_fetch) = (true, Vec::new());
+        let mut has_all = true;
+        let mut to_fetch = Vec::new();
         for (place, key) in self.keys.all.iter_mut().enumerate() {
             key.new = None;
             let Err(miss) = key.borrow(surroundings.local, self.id, surroundings.wall) else { continue };
             has_all = false;
             match miss {
                 Miss::Overtaken => {
-                    (key.is_contended, key.is_restless, self.setback) = (true, true, Some(Setback::Conflict));
+                    key.is_contended = true;
+                    key.is_restless = true;
+                    self.setback = Some(Setback::Conflict);
                 }
                 Miss::Behind if !std::mem::replace(&mut key.has_waited, true) => {
                     self.window.add(place, &key.key, &Step::Read { waits: false, wants_value: true });
@@ -229,7 +234,8 @@ impl Attempt {
 
     fn lock(&mut self, place: usize, waits: bool, surroundings: &mut Surroundings<'_>, sink: &mut Sink) {
         let attempt = self.id.unwrap_or_else(|| self.new_id(surroundings, sink));
-        let (key, members) = (&mut self.keys.all[place], &self.members);
+        let key = &mut self.keys.all[place];
+        let members = &self.members;
         let is_watched = key.watchers.iter().any(|(member, _)| !members[*member].is_stale);
         key.locking = Locking::Sent;
         let step = Step::Lock { attempt, waits, watched: key.seen.filter(|_| is_watched) };
@@ -240,11 +246,14 @@ impl Attempt {
     fn new_id(&mut self, surroundings: &mut Surroundings<'_>, sink: &mut Sink) -> AttemptId {
         let bytes: usize = self.keys.all.iter().map(Key::sent_bytes).sum();
         let size = TIME_PER_KEY * self.keys.all.len() as u32 + TIME_PER_KIB * (bytes >> 10) as u32;
-        let (mut allowance, mut doublings, mut conflicts) = (Duration::ZERO, 0, 0);
+        let mut allowance = Duration::ZERO;
+        let mut doublings = 0;
+        let mut conflicts = 0;
         let rival_time = self.members.iter().map(|member| member.job.rival_time).max().unwrap_or_default();
         for Member { job, .. } in &mut self.members {
             job.allowance = job.allowance.max(size);
-            (allowance, doublings) = (allowance.max(job.allowance), doublings.max(job.doublings));
+            allowance = allowance.max(job.allowance);
+            doublings = doublings.max(job.doublings);
             conflicts = conflicts.max(job.conflicts.min(RANKS_MAX));
         }
         let share = surroundings.timeout * (10 * DEADLINE_TENTHS + RANK_HUNDREDTHS * conflicts) / 100;

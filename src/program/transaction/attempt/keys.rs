@@ -43,7 +43,8 @@ impl Present {
                 return Some(Self { bytes: None, is_local: true, length, expires_at, value_type });
             }
         };
-        let (length, bytes) = (bytes.len(), Some(Bytes::copy_from_slice(bytes)));
+        let length = bytes.len();
+        let bytes = Some(Bytes::copy_from_slice(bytes));
         Some(Self { bytes, is_local: false, length, expires_at, value_type })
     }
 

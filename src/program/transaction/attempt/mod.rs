@@ -170,18 +170,24 @@ impl Attempt {
             }
             Err(failure) if key.locking == Locking::Held => self.set_back(failure.into()),
             Ok(Answer::Found { seen, kept, value }) => {
-                (key.seen, key.value, key.locking) = (Some(kept), Present::of(value), Locking::No);
+                key.seen = Some(kept);
+                key.value = Present::of(value);
+                key.locking = Locking::No;
                 // No writer has made the version of a key without a cell.
                 key.version = Some(kept.version).filter(|version| version.writer != WriterId::default());
                 self.check_watches(place, seen, kept);
             }
             Ok(Answer::Locked { seen, value, room_bytes }) => {
-                (key.seen, key.value, key.locking) = (Some(seen), Present::of(value), Locking::Held);
-                (key.room, key.version) = (Room::decode(room_bytes), tail.locked_as);
+                key.seen = Some(seen);
+                key.value = Present::of(value);
+                key.locking = Locking::Held;
+                key.room = Room::decode(room_bytes);
+                key.version = tail.locked_as;
                 self.check_watches(place, seen, seen);
             }
             Ok(Answer::Held(holder)) => {
-                (key.locking, key.is_contended) = (Locking::No, true);
+                key.locking = Locking::No;
+                key.is_contended = true;
                 for Member { job, .. } in &mut self.members {
                     job.rival_time = job.rival_time.max(holder.time());
                 }
@@ -227,7 +233,8 @@ impl Attempt {
         seeded_bug!(LocksNotValidated => let is_valid = is_valid || key.locking == Locking::Held);
         seeded_bug!(ReadsNotValidated => let is_valid = is_valid || key.locking == Locking::No);
         if !is_valid {
-            (key.is_contended, key.is_restless) = (true, key.locking == Locking::No);
+            key.is_contended = true;
+            key.is_restless = key.locking == Locking::No;
             self.set_back(Setback::Conflict);
         }
     }

@@ -51,7 +51,8 @@ impl<'a> Records<'a> {
                 .map(|value| Settled { value, is_committed: false });
         }
         let lock = Lock::of(value, expires_at)?;
-        let (under, mut edits) = (lock.under.unwrap_or_default().0, Edits::default());
+        let under = lock.under.unwrap_or_default().0;
+        let mut edits = Edits::default();
         edits.reset(under.len());
         let mut draft = Draft::new(under, &mut edits);
         let new = self.0.get(&(lock.attempt, key)).and_then(|new| new.apply(&mut draft, value_type));
@@ -102,15 +103,15 @@ fn what_a_standalone_node_has_written_over_a_lock_stays() {
     use crate::transaction::step::{Blob, Record, record_key};
     use annulus_core::types::{Epoch, Stamp, Version};
 
-    let (begun, writer) =
-        (WallTime(1_800_000_000_000), WriterId::new(WriterId::STANDALONE, 0).expect("it fits"));
+    let begun = WallTime(1_800_000_000_000);
+    let writer = WriterId::new(WriterId::STANDALONE, 0).expect("it fits");
     let number = Version { stamp: Stamp::at(begun), writer };
     let attempt = AttemptId { number, deadline: WallTime(begun.0 + 300), flushed: Epoch(0), durable: false };
     let mut edits = Edits::default();
     Lock::put(attempt, Some(Some(WallTime(77))), &mut Draft::new(&[], &mut edits));
     let lock = std::mem::take(Draft::new(&[], &mut edits).contiguous_mut());
-    let (name, record) =
-        (record_key(&attempt), Record(vec![(Blob(b"k"), Some(Value::String(Blob(b"new"), None)))]));
+    let name = record_key(&attempt);
+    let record = Record(vec![(Blob(b"k"), Some(Value::String(Blob(b"new"), None)))]);
     let record = record.encode();
     let records = Records::of([(&name[..], &record[..])].into_iter());
     let settle = |writer, parts: &[&[u8]], expires_at: Option<u64>| {
@@ -124,7 +125,9 @@ fn what_a_standalone_node_has_written_over_a_lock_stays() {
         )
     };
     let holds = |value: &str, expiry| Some(Some((value.to_owned(), expiry)));
-    let (locked, absent, long) = (Some(WallTime::LOCKED.0), Some(WallTime::LOCKED_ABSENCE.0), "x".repeat(80));
+    let locked = Some(WallTime::LOCKED.0);
+    let absent = Some(WallTime::LOCKED_ABSENCE.0);
+    let long = "x".repeat(80);
     assert_eq!(settle(writer.of_ballots(), &[b"old", &lock], locked), holds("new", None));
     assert_eq!(settle(writer.of_ballots(), &[b"old", &lock], None), None);
     assert_eq!(settle(writer, &[b"Old", &lock], locked), holds("Old", Some(77)));
@@ -141,7 +144,8 @@ fn a_collection_that_has_grown_behind_its_lock_is_whole_again() {
     use annulus_core::types::{Epoch, Stamp, Version};
     use annulus_value::collection::{Editor, Order, Sequence};
 
-    let (fields, mut edits) = (Sequence { number: 0, order: Order::Any }, Edits::default());
+    let fields = Sequence { number: 0, order: Order::Any };
+    let mut edits = Edits::default();
     let grow = |edits: &mut Edits, numbers: std::ops::Range<u32>| {
         let mut editor = Editor::new(Draft::new(&[], edits)).expect("it is a collection");
         numbers.for_each(|it| assert_eq!(editor.put(fields, &it.to_le_bytes(), b"value"), Ok(true)));

@@ -240,7 +240,8 @@ impl<'a> Fields<'a, '_> {
 
     #[inline]
     fn key(&mut self) -> Result<&'a [u8], Malformed> {
-        let (rest, bytes_max) = (self.reader.rest(), self.limits.key_bytes_max);
+        let rest = self.reader.rest();
+        let bytes_max = self.limits.key_bytes_max;
         if self.key_bytes > bytes_max || rest.starts_with(&MARK) {
             check_stored_key(rest, self.key_bytes, bytes_max)?;
         }

@@ -84,19 +84,24 @@ pub(super) fn decode<'a>(
     let field = Field::Operands;
     match detail {
         OPEN => {
-            let (process, worker, number) = (reader.u64(field)?, reader.u16(field)?, reader.u64(field)?);
+            let process = reader.u64(field)?;
+            let worker = reader.u16(field)?;
+            let number = reader.u64(field)?;
             reader.end().map(|()| Relayed::Open(StreamId { process, worker, number }))
         }
         COUNT..=LAST_COUNT => {
             let kind = Subscription::ALL[usize::from(detail - COUNT)];
-            let (subscribers, name) = (reader.u32(field)?, reader.rest());
+            let subscribers = reader.u32(field)?;
+            let name = reader.rest();
             if name.len() > if kind == Subscription::Pattern { PATTERN_BYTES_MAX } else { NAME_BYTES_MAX } {
                 return Err(Malformed::new(Field::Key, Fault::TooLarge));
             }
             Ok(Relayed::Count { kind, name, subscribers })
         }
         PART | SHARDED_PART => {
-            let (channel_bytes, total_bytes, part) = (reader.u32(field)?, reader.u32(field)?, reader.rest());
+            let channel_bytes = reader.u32(field)?;
+            let total_bytes = reader.u32(field)?;
+            let part = reader.rest();
             let content_bytes = total_bytes.checked_sub(channel_bytes);
             if channel_bytes as usize > ANNOUNCING_NAME_BYTES_MAX
                 || content_bytes.is_none_or(|bytes| bytes > limits.value_bytes_max)
@@ -108,7 +113,9 @@ pub(super) fn decode<'a>(
         }
         NOTICES => Ok(Relayed::Notices(reader.rest())),
         RECEIPT | PAUSING_RECEIPT => {
-            let (stream, counts, bytes) = (reader.u64(field)?, reader.u64(field)?, reader.u64(field)?);
+            let stream = reader.u64(field)?;
+            let counts = reader.u64(field)?;
+            let bytes = reader.u64(field)?;
             let pauses = detail == PAUSING_RECEIPT;
             reader.end().map(|()| Relayed::Receipt(Receipt { stream, counts, bytes, pauses }))
         }
@@ -121,7 +128,8 @@ pub(super) fn decode<'a>(
             Ok(Relayed::Changed { name: reader.rest(), version })
         }
         ANNOUNCED => {
-            let (hash, version) = (KeyHash(reader.u64(field)?), reader.version(field)?);
+            let hash = KeyHash(reader.u64(field)?);
+            let version = reader.version(field)?;
             reader.end().map(|()| Relayed::Announced(hash, version))
         }
         ALL_CHANGED => reader.end().map(|()| Relayed::AllChanged),

@@ -182,7 +182,8 @@ impl<'a> Arguments<'a> {
     #[inline]
     pub fn iter_from(&self, first: usize, step: usize) -> impl Iterator<Item = &'a [u8]> + Clone + use<'a> {
         // `step_by` would divide.
-        let (whole, mut next) = (*self, first);
+        let whole = *self;
+        let mut next = first;
         std::iter::from_fn(move || whole.get(next).inspect(|_| next += step))
     }
 }
@@ -275,7 +276,8 @@ pub fn parse_short<'a>(
 #[inline(always)]
 fn short_argument(input: &[u8], line: usize) -> Option<(Argument, &[u8], usize)> {
     let (length, bytes) = short_line(input.get(line..)?, b'$')?;
-    let (start, end) = (line + bytes, line + bytes + length + 2);
+    let start = line + bytes;
+    let end = line + bytes + length + 2;
     let (text, break_) = input.get(start..end)?.split_at(length);
     let found = Argument { start: start as u32, length: length as u32 };
     (break_ == b"\r\n").then_some((found, text, end))
@@ -474,7 +476,8 @@ mod tests {
     use super::*;
 
     fn words(input: &[u8]) -> Result<(Parsed, Vec<Vec<u8>>), RequestError> {
-        let (mut list, mut scratch) = (Vec::new(), Vec::new());
+        let mut list = Vec::new();
+        let mut scratch = Vec::new();
         let parsed = parse(input, 1 << 20, &mut list, &mut scratch)?;
         let arguments = Arguments::new(input, &scratch, &list);
         Ok((parsed, arguments.iter_from(0, 1).map(<[u8]>::to_vec).collect()))
@@ -508,7 +511,8 @@ mod tests {
                     if random.bool() { *random.choice(&input).expect("a byte") } else { random.u8(..) };
                 input.truncate(random.usize(input.len() / 2..=2 * input.len()));
             }
-            let (mut list, mut scratch) = (Vec::new(), Vec::new());
+            let mut list = Vec::new();
+            let mut scratch = Vec::new();
             let Some(short) = parse_short(&input, 1 << 20, &mut list) else {
                 assert!(list.is_empty() && round >= requests.len());
                 continue;
@@ -539,7 +543,8 @@ mod tests {
     /// Parses a request that arrives byte by byte, after overwriting all bytes that were parsed before. Parsing them
     /// again would fail.
     fn assert_looks_once(whole: &[u8], first: usize) {
-        let (mut list, mut scratch) = (Vec::new(), Vec::new());
+        let mut list = Vec::new();
+        let mut scratch = Vec::new();
         let parsed = parse(&whole[..first], 1 << 30, &mut list, &mut scratch).unwrap();
         let Parsed::Incomplete { mut progress, .. } = parsed else { panic!("{parsed:?}") };
         let mut seen = whole.to_vec();

@@ -9,7 +9,8 @@ pub const SLOTS: u32 = 16_384;
 
 /// CRC-16/XMODEM of each byte.
 const CRC_OF_BYTE: [u16; 256] = {
-    let (mut table, mut step) = ([0; 256], 0);
+    let mut table = [0; 256];
+    let mut step = 0;
     while step < 256 * 8 {
         let crc = if step % 8 == 0 { ((step / 8) as u16) << 8 } else { table[step / 8] };
         table[step / 8] = if crc & 0x8000 == 0 { crc << 1 } else { crc << 1 ^ 0x1021 };

@@ -110,7 +110,8 @@ impl fmt::Display for Culprit {
 #[test]
 fn names_of_keys_and_clients_stay_text() {
     let key = UsedKey { database: 3, name: "é\x1b[2J\n\u{202e}".into() };
-    let (command, client_name) = (Some("sort".into()), Some("a\r".into()));
+    let command = Some("sort".into());
+    let client_name = Some("a\r".into());
     let culprit = Culprit { command, key: Some(key), client_name, ..Work::Command.into() };
     assert_eq!(culprit.to_string(), r#"SORT on "é\u{1b}[2J\n\u{202e}" of database 3 named "a\r""#);
 }

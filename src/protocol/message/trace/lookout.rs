@@ -33,7 +33,8 @@ impl Lookout {
     /// Begins a poll; returns the timeout to use instead of `wanted`.
     pub fn begin_poll(&mut self, now: Timestamp, wanted: Duration) -> Duration {
         let timeout = if wanted.is_zero() { wanted } else { TICK };
-        (self.polled_at, self.due_at) = (now, now.after(timeout));
+        self.polled_at = now;
+        self.due_at = now.after(timeout);
         timeout
     }
 

@@ -83,7 +83,8 @@ impl Topology {
                 node.state = NodeState::Joining;
             }
         }
-        let (old, new) = (self.ring(), self.ring_of(next));
+        let old = self.ring();
+        let new = self.ring_of(next);
         let lacking = gains(&old, &new);
         seeded_bug!(RecoveringIgnored => let lacking =
             lacking.into_iter().filter(|node| self.nodes[node].state != NodeState::Recovering).collect());
@@ -173,7 +174,8 @@ impl Topology {
             node.is_some_and(|node| !matches!(node.state, NodeState::Recovering | NodeState::Revoked))
                 && !dead.contains(number)
         };
-        let (ring, new) = (self.ring(), self.ring_of(next));
+        let ring = self.ring();
+        let new = self.ring_of(next);
         let awaited = |node: &&NodeNumber| !self.is_abandoned(**node, next);
         let lacks_sources = |old: &[NodeNumber], new: &[NodeNumber]| {
             let enough = ring.sources().min(old.iter().filter(awaited).count());
@@ -200,7 +202,8 @@ impl Topology {
     /// nodes of the same rebalance belong to the same loss.
     fn count_abandoned(&mut self, node: NodeNumber) {
         let Some(rebalance) = &self.rebalance else { return };
-        let (ring, new) = (self.ring(), self.ring_of(&rebalance.next));
+        let ring = self.ring();
+        let new = self.ring_of(&rebalance.next);
         let left = |owner: &&NodeNumber| !self.is_abandoned(**owner, &rebalance.next);
         let few = |(old, new): (&[NodeNumber], &[NodeNumber])| {
             lacks(node, old, new) && old.iter().filter(left).count() < ring.sources()

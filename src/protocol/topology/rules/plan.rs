@@ -74,7 +74,8 @@ impl Topology {
                 next.owners.values_mut().for_each(|weight| *weight = weights[weights.len() / 2]);
             }
             RingChange::Zone(name, zone) => {
-                let (node, zone) = (self.known(name)?.0, zone.clone());
+                let node = self.known(name)?.0;
+                let zone = zone.clone();
                 return Ok(TopologyChange::ChangeZone { epoch: self.epoch, node, zone });
             }
             RingChange::Replicas(replicas) => {
@@ -179,7 +180,8 @@ impl Topology {
     /// What a rebalance to `next` would do.
     #[must_use]
     pub fn plan(&self, next: &RingMembers, dead: &BTreeSet<NodeNumber>) -> RingPlan {
-        let (old, new) = (self.ring(), self.ring_of(next));
+        let old = self.ring();
+        let new = self.ring_of(next);
         let name = |number: &NodeNumber| Some(self.nodes.get(number)?.name.to_string());
         let receives = |number: &NodeNumber| {
             let part = share(&old, &new, |old, new| lacks(*number, old, new) && !old.contains(number));

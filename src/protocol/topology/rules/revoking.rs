@@ -95,7 +95,8 @@ impl Topology {
         hindering: &BTreeSet<NodeNumber>,
         dead: &BTreeSet<NodeNumber>,
     ) -> Option<(NodeNumber, TopologyChange)> {
-        let (unwell, epoch) = (hindering | dead, self.epoch);
+        let unwell = hindering | dead;
+        let epoch = self.epoch;
         let command = |&node: &NodeNumber| match self.protocol {
             ProtocolVersions::V14.. => Some((node, TopologyChange::LeaveOut { node, epoch })),
             _ => dead.contains(&node).then_some((node, TopologyChange::RevokeReplica { node, epoch })),

@@ -69,7 +69,8 @@ impl Mirror {
         self.term += 1;
         self.last_primary = self.primary.take().or(self.last_primary);
         self.waits_out_lease = self.last_primary.is_some();
-        (self.succession, self.switch_over) = (succession, None);
+        self.succession = succession;
+        self.switch_over = None;
         self.reports.clear();
         self.doubts.clear();
     }
@@ -260,7 +261,8 @@ impl Topology {
             }
             MirrorChange::Opened { .. } => {
                 mirror.primary.iter_mut().for_each(|reign| reign.is_open = true);
-                (mirror.changing, mirror.has_opened) = (None, true);
+                mirror.changing = None;
+                mirror.has_opened = true;
             }
             MirrorChange::Doubt { process, doubts, .. } => {
                 _ = if doubts {
@@ -337,7 +339,8 @@ impl Topology {
         mirror.seal(Succession::default());
         if !mirror.members.iter().all(|node| self.nodes.contains_key(node)) || mirror.members.is_empty() {
             mirror.members = self.nodes.keys().copied().take(MEMBERS_MAX).collect();
-            (mirror.leaving, mirror.changing) = (BTreeSet::new(), None);
+            mirror.leaving = BTreeSet::new();
+            mirror.changing = None;
         }
         mirror.leaving.retain(|node| self.nodes.contains_key(node));
     }
@@ -345,7 +348,8 @@ impl Topology {
     /// Begins the first term, with the nodes that open the cluster.
     pub(super) fn open_mirror(&mut self) {
         if let Some(mirror) = &mut self.mirror {
-            (mirror.term, mirror.members) = (1, self.nodes.keys().copied().take(MEMBERS_MAX).collect());
+            mirror.term = 1;
+            mirror.members = self.nodes.keys().copied().take(MEMBERS_MAX).collect();
         }
         self.settle_mirror(&BTreeSet::new());
     }
@@ -388,7 +392,8 @@ impl Topology {
         let goes_on = mirror.last_primary.is_some_and(|last| last.process == process);
         if matches!(choice, Choice::Best(_)) && mirror.has_opened && !goes_on {
             let is_empty = mirror.reports[&node].position == GroupPosition::default();
-            (mirror.lost_in, self.losses) = (mirror.term, self.losses + 1);
+            mirror.lost_in = mirror.term;
+            self.losses = self.losses + 1;
             self.epoch.0 += 1;
             let loss =
                 Loss { epoch: self.epoch, permille: 1000 * u16::from(is_empty), reopened: BTreeSet::new() };

@@ -112,7 +112,8 @@ fn who_has_recovered_counts_again_and_what_was_lost_is_counted() {
         complete: false,
     };
     for (number, losses) in [(1, 1), (2, 1), (3, 1)] {
-        let (command, before) = (recovered(&topology, number), topology.epoch);
+        let command = recovered(&topology, number);
+        let before = topology.epoch;
         assert!(!topology.has(&command));
         topology.apply(&command).unwrap();
         assert!(topology.has(&command));
@@ -307,7 +308,8 @@ fn who_is_revoked_counts_for_nothing_until_it_has_recovered() {
     assert_eq!((node(&topology, 3).state, topology.epoch), (NodeState::Revoked, Epoch(3)));
     assert!(topology.apply(&recovered(&topology, 3, true)).is_err(), "it has not asked to");
     assert_eq!(topology.receiving(NodeNumber(3)), None);
-    let (incarnation, epoch) = (node(&topology, 3).incarnation, topology.epoch);
+    let incarnation = node(&topology, 3).incarnation;
+    let epoch = topology.epoch;
     let asks = |epoch| TopologyChange::Recover { node: NodeNumber(3), incarnation, epoch };
     assert!(
         matches!(topology.apply(&asks(Epoch(2))), Err(Denial::ReportOutdated(_))),
@@ -357,7 +359,8 @@ fn a_node_without_its_data_is_awaited_until_it_has_recovered_and_has_what_moves_
     assert_eq!(pending(&topology), numbers(&[2, 3]), "what it got is lost too");
     topology.apply(&TopologyChange::Revoke { nodes: numbers(&[1]) }).unwrap();
     assert_eq!(pending(&topology), numbers(&[1, 2, 3]));
-    let (incarnation, epoch) = (node(&topology, 1).incarnation, topology.epoch);
+    let incarnation = node(&topology, 1).incarnation;
+    let epoch = topology.epoch;
     topology.apply(&TopologyChange::Recover { node: NodeNumber(1), incarnation, epoch }).unwrap();
     for number in [3, 2, 1] {
         let command = recovered(&topology, number, true);
@@ -520,7 +523,8 @@ fn a_movement_does_not_end_while_most_owners_to_be_of_some_key_are_dead() {
     for number in [1, 2] {
         topology.apply(&transferred(&topology, number)).unwrap();
     }
-    let (all, dead) = (numbers(&[1, 2, 3]), numbers(&[2]));
+    let all = numbers(&[1, 2, 3]);
+    let dead = numbers(&[2]);
     let ends = |topology: &Topology, dead: &BTreeSet<NodeNumber>| {
         topology.ends_too_early(NodeNumber(3), |node| all.contains(node) && !dead.contains(node))
     };
@@ -553,7 +557,8 @@ fn a_change_of_users_is_applied_once_and_not_after_another_one() {
         TopologyChange::Users { since, changes: vec![UserChange { name: "a".into(), rules }] }
     };
     let denied = Err(Denial::UserChanged("a".into()));
-    let (creation, deletion) = (change(0, Some("on")), change(1, None));
+    let creation = change(0, Some("on"));
+    let deletion = change(1, None);
     topology.apply(&creation).unwrap();
     let created = topology.clone();
     topology.apply(&creation).unwrap();

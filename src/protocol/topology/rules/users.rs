@@ -11,7 +11,8 @@ pub fn change_users(table: &mut UserTable, changes: &[UserChange]) {
     for UserChange { name, rules } in changes {
         match rules {
             Some(rules) => {
-                let (rules, changed_at) = (rules.clone(), table.revision);
+                let rules = rules.clone();
+                let changed_at = table.revision;
                 let created_at = table.users.get(name).map_or(changed_at, |present| present.created_at);
                 table.users.insert(name.clone(), StoredUser { rules, created_at, changed_at });
             }

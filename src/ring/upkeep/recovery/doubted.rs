@@ -58,7 +58,8 @@ impl Doubted {
 
     pub(super) fn adopt(&mut self, view: &RoutingView, wall: WallTime) {
         if view.epoch != self.view.epoch {
-            (self.view, self.adopted_at) = (view.clone(), wall);
+            self.view = view.clone();
+            self.adopted_at = wall;
             self.answered.clear();
         }
         let replicas = view.holders_of_what_is_lacking().into_iter().flatten();
@@ -108,7 +109,9 @@ impl Doubted {
         cell: Cell<'_>,
         wall: WallTime,
     ) -> Result<(), OutOfMemory> {
-        let (hash, stamp, limit) = (store.hash(key), cell.version.stamp, limit(wall));
+        let hash = store.hash(key);
+        let stamp = cell.version.stamp;
+        let limit = limit(wall);
         let since = Stamp::at(self.doubt.is_ahead_since.unwrap_or(wall));
         // Lowered versions have the highest counter.
         let is_lowered =

@@ -36,7 +36,9 @@ impl AuditedChange {
     }
 
     fn log(&self, outcome: &str, error: Option<&CommandError>) {
-        let (category, user, what) = (self.category, self.user.as_str(), self.what.as_str());
+        let category = self.category;
+        let user = self.user.as_str();
+        let what = self.what.as_str();
         let client = tracing::field::display(client_name(self.client));
         match error.map(ToString::to_string).as_deref() {
             None => tracing::info!(

@@ -74,7 +74,8 @@ impl<'a> Branch<'a> {
 
     #[inline]
     pub(super) fn child(&self, index: usize) -> Result<Child, Damaged> {
-        let (place, lead) = (self.place(index)?, u64_at(&self.bytes, LEADS + 8 * index).unwrap_or(0));
+        let place = self.place(index)?;
+        let lead = u64_at(&self.bytes, LEADS + 8 * index).unwrap_or(0);
         Ok(Child { entries: u32_at(&self.bytes, 4 + 4 * index)?, place, lead })
     }
 
@@ -125,8 +126,9 @@ pub(super) fn splice(
     set_u32(bytes, 0, new_len);
     let (counts, rest) = bytes[4..].split_at_mut(COUNTS_BYTES - 4);
     let (places, leads) = rest.split_at_mut(PLACES_BYTES);
-    let (counts, places, leads) =
-        (counts.as_chunks_mut().0, places.as_chunks_mut().0, leads.as_chunks_mut().0);
+    let counts = counts.as_chunks_mut().0;
+    let places = places.as_chunks_mut().0;
+    let leads = leads.as_chunks_mut().0;
     if new_len != len {
         counts.copy_within(indexes.end..len, indexes.start + children.len());
         places.copy_within(indexes.end..len, indexes.start + children.len());

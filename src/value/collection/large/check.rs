@@ -60,7 +60,8 @@ impl Walk<'_, '_> {
 
     fn check_leaf(&mut self, node: Child, leads: &RangeInclusive<u64>) -> Result<(), Damaged> {
         self.blocks.claim(node.place, LEAF_BYTES)?;
-        let (leaf, order) = (Leaf::read(self.tree.view, node.place)?, self.tree.root.order);
+        let leaf = Leaf::read(self.tree.view, node.place)?;
+        let order = self.tree.root.order;
         require(leaf.len() == node.entries)?;
         leaf.check()?;
         for index in 0..leaf.len() {

@@ -98,7 +98,8 @@ fn find_largest(
     view: View<'_>,
     mut accepts: impl FnMut(&Range<usize>) -> bool,
 ) -> Result<Option<Range<usize>>, Damaged> {
-    let (table, mut tries) = (view.get(TABLE).ok_or(Damaged)?, 0);
+    let table = view.get(TABLE).ok_or(Damaged)?;
+    let mut tries = 0;
     for list in (0..LISTS).rev() {
         let mut block = u32_at(&table, list_offset(list))?;
         while block != 0 && tries < LARGEST_BLOCKS {
@@ -106,7 +107,8 @@ fn find_largest(
             if accepts(&range) {
                 return Ok(Some(range));
             }
-            (block, tries) = (word(view, block + NEXT)?, tries + 1);
+            block = word(view, block + NEXT)?;
+            tries = tries + 1;
         }
     }
     Ok(None)
@@ -183,7 +185,8 @@ fn find(view: View<'_>, size: usize) -> Result<Option<usize>, Damaged> {
     if free_bytes < size {
         return Ok(None);
     }
-    let (limit, mut high) = (limit(view.len(), free_bytes), None);
+    let limit = limit(view.len(), free_bytes);
+    let mut high = None;
     let lists = table[list_offset(list_of(size))..].as_chunks().0;
     for mut block in lists.iter().map(|block| u32::from_le_bytes(*block) as usize).filter(|block| *block != 0)
     {
@@ -208,7 +211,8 @@ pub(super) fn free(draft: &mut Draft<'_>, place: usize) -> Result<(), Damaged> {
     let block = place.checked_sub(WORD_BYTES).ok_or(Damaged)?;
     let (size, flags) = size_and_flags(draft.view(), block)?;
     require(flags & FREE == 0)?;
-    let (mut start, end) = (block, block + size);
+    let mut start = block;
+    let end = block + size;
     if flags & FOLLOWS_FREE != 0 {
         start = block.checked_sub(word(draft.view(), block - WORD_BYTES)?).ok_or(Damaged)?;
         require(start + unlink(draft, start)? == block)?;
@@ -248,7 +252,8 @@ fn unlink(draft: &mut Draft<'_>, block: usize) -> Result<usize, Damaged> {
     let words = *Chunk::<{ PREVIOUS + WORD_BYTES }>::read(view, block)?;
     let (size, flags) = split_word(view, block, u32_at(&words, 0)?)?;
     require(flags == FREE)?;
-    let (next, previous) = (u32_at(&words, NEXT)?, u32_at(&words, PREVIOUS)?);
+    let next = u32_at(&words, NEXT)?;
+    let previous = u32_at(&words, PREVIOUS)?;
     let table = draft.get_mut(TABLE).ok_or(Damaged)?;
     set_u32(table, 0, u32_at(table, 0)?.checked_sub(size).ok_or(Damaged)?);
     if previous == 0 {
@@ -269,8 +274,10 @@ impl Unclaimed {
     /// Checks all blocks and lists.
     pub(super) fn new(view: View<'_>) -> Result<Self, Damaged> {
         require(view.len() <= u32::MAX as usize)?;
-        let (mut used, mut free) = (Vec::new(), BTreeMap::new());
-        let (mut block, mut follows_free) = (FIRST_BLOCK, false);
+        let mut used = Vec::new();
+        let mut free = BTreeMap::new();
+        let mut block = FIRST_BLOCK;
+        let mut follows_free = false;
         while block < view.len() {
             let (size, flags) = size_and_flags(view, block)?;
             require(flags != FLAGS && (flags == FOLLOWS_FREE) == follows_free)?;
@@ -285,7 +292,8 @@ impl Unclaimed {
         }
         require(!follows_free && free_bytes(view)? == free.values().sum::<usize>())?;
         for list in 0..LISTS {
-            let (mut previous, mut block) = (0, word(view, TABLE.start + list_offset(list))?);
+            let mut previous = 0;
+            let mut block = word(view, TABLE.start + list_offset(list))?;
             while block != 0 {
                 require(free.remove(&block).map(list_of) == Some(list))?;
                 require(word(view, block + PREVIOUS)? == previous)?;

@@ -39,7 +39,8 @@ impl OldValue {
     #[inline(always)]
     fn at(path: &Path, leaf: &LeafView<'_>, order: Order) -> Result<Self, Damaged> {
         let (record, offset) = leaf.locate(path.index)?;
-        let (value, block) = (record.parts(order)?.value, record.place()?);
+        let value = record.parts(order)?.value;
+        let block = record.place()?;
         let start = if block.is_some() { 0 } else { path.leaf + offset };
         Ok(Self { range: start + value.start..start + value.end, block })
     }
@@ -76,7 +77,8 @@ impl Writer<'_, '_> {
         key: &[u8],
         change: impl FnOnce(Option<&[u8]>) -> Option<V>,
     ) -> CollectionResult<()> {
-        let (tree, probe) = (self.tree(), self.tree().probe(key));
+        let tree = self.tree();
+        let probe = self.tree().probe(key);
         let (path, leaf, is_found) = tree.search(probe, Aim::EntryOrPlace)?;
         if !is_found {
             drop(leaf);
@@ -108,7 +110,9 @@ impl Writer<'_, '_> {
     /// Stores the first entry.
     fn plant(&mut self, key: &[u8], value: &[u8]) -> CollectionResult<()> {
         let (_, place) = Leaf::create(self.draft)?;
-        (self.root.place, self.root.height, self.root.entries) = (place as u32, 0, 1);
+        self.root.place = place as u32;
+        self.root.height = 0;
+        self.root.entries = 1;
         let new = NewRecord::new(self.draft, self.root.order, key, value)?;
         Ok(Leaf::edit(self.draft, place)?.insert(0, new.record())?)
     }
@@ -202,7 +206,8 @@ impl Writer<'_, '_> {
 
     /// The lead that divides two neighbouring records. If possible it is that of neither, which spares ties.
     fn divider(&self, left: Record<'_>, right: Record<'_>) -> Result<u64, Damaged> {
-        let (left, right) = (left.lead(self.root.order)?, right.lead(self.root.order)?);
+        let left = left.lead(self.root.order)?;
+        let right = right.lead(self.root.order)?;
         Ok(right - right.saturating_sub(left) / 2)
     }
 
@@ -237,19 +242,22 @@ impl Writer<'_, '_> {
             true => Ok(Leaf::read(self.draft.view(), branch.place(index)?)?.room_bytes()),
             false => Ok(0),
         };
-        let (left_room, right_room) =
-            (room_of(parent.index().wrapping_sub(1))?, room_of(parent.index() + 1)?);
-        let (room_bytes, goes_left) = (left_room.max(right_room), left_room > right_room);
+        let left_room = room_of(parent.index().wrapping_sub(1))?;
+        let right_room = room_of(parent.index() + 1)?;
+        let room_bytes = left_room.max(right_room);
+        let goes_left = left_room > right_room;
         if room_bytes < SHARED_ROOM_BYTES_MIN {
             return Ok(false);
         }
-        let (mut moved, mut moved_bytes) = (0, 0);
+        let mut moved = 0;
+        let mut moved_bytes = 0;
         while moved + 1 < full.len() {
             let bytes = cost(full.record(if goes_left { moved } else { full.len() - 1 - moved })?);
             if full.room_bytes() + 2 * moved_bytes + bytes > room_bytes {
                 break;
             }
-            (moved, moved_bytes) = (moved + 1, moved_bytes + bytes);
+            moved = moved + 1;
+            moved_bytes = moved_bytes + bytes;
         }
         if moved == 0
             || full.room_bytes() + moved_bytes < wanted_bytes
@@ -258,7 +266,8 @@ impl Writer<'_, '_> {
             return Ok(false);
         }
         let first = parent.index() - usize::from(goes_left);
-        let (mut left, mut right) = (branch.child(first)?, branch.child(first + 1)?);
+        let mut left = branch.child(first)?;
+        let mut right = branch.child(first + 1)?;
         drop(branch);
         let cut = if goes_left { moved } else { full.len() - moved };
         right.lead = self.divider(full.record(cut - 1)?, full.record(cut)?)?;
@@ -270,7 +279,8 @@ impl Writer<'_, '_> {
         let index = if goes_left { to.entries } else { 0 };
         Leaf::edit(self.draft, to.place)?.insert_from(index, full, indexes.clone())?;
         Leaf::edit(self.draft, from.place)?.remove(indexes)?;
-        (from.entries, to.entries) = (full.len() - moved, to.entries + moved);
+        from.entries = full.len() - moved;
+        to.entries = to.entries + moved;
         branch::splice(self.draft, self.root.order, parent.place(), first..first + 2, &[left, right])?;
         Ok(true)
     }
@@ -278,7 +288,8 @@ impl Writer<'_, '_> {
     /// Moves the second half of a full leaf to a new one. Its parent has room.
     fn split_leaf(&mut self, parent: Step, full: &LeafCopy) -> CollectionResult<()> {
         let old = self.tree().branch(parent.place())?.child(parent.index())?;
-        let (mut cut, mut kept_bytes) = (0, 0);
+        let mut cut = 0;
+        let mut kept_bytes = 0;
         while cut == 0 || kept_bytes < full.used_bytes() / 2 {
             (cut, kept_bytes) = (cut + 1, kept_bytes + cost(full.record(cut)?));
         }

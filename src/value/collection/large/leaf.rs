@@ -107,11 +107,14 @@ impl<B: AsRef<[u8]>> Leaf<B> {
         let bytes = self.0.as_ref();
         require(index < self.len())?;
         let slot = u16_at(bytes, slot_offset(index))?;
-        let (mut offset, mut body_bytes, mut is_stub) =
-            (slot % (1 << OFFSET_BITS), slot >> OFFSET_BITS, false);
+        let mut offset = slot % (1 << OFFSET_BITS);
+        let mut body_bytes = slot >> OFFSET_BITS;
+        let mut is_stub = false;
         if body_bytes == TAGGED {
             let tag = *bytes.get(offset).ok_or(Damaged)?;
-            (offset, body_bytes, is_stub) = (offset + 1, usize::from(tag & !STUB_TAG), tag & STUB_TAG != 0);
+            offset = offset + 1;
+            body_bytes = usize::from(tag & !STUB_TAG);
+            is_stub = tag & STUB_TAG != 0;
             require(is_stub || body_bytes >= TAGGED)?;
         }
         Ok((Record { body: bytes.get(offset..offset + body_bytes).ok_or(Damaged)?, is_stub }, offset))
@@ -154,7 +157,8 @@ impl<B: AsRef<[u8]>> Leaf<B> {
     #[inline]
     pub(super) fn look_for(&self, key: &[u8], first: usize) -> Option<Option<usize>> {
         // Keys often share a prefix, so their last bytes are compared first.
-        let (last, bytes) = (key.last_chunk::<4>().filter(|_| !self.has_stubs())?, self.0.as_ref());
+        let last = key.last_chunk::<4>().filter(|_| !self.has_stubs())?;
+        let bytes = self.0.as_ref();
         let has_key = |slot: &[u8; SLOT_BYTES]| {
             let start = body_offset(*slot);
             bytes.get(start..=start + key.len()).is_some_and(|found| {
@@ -179,7 +183,8 @@ impl<B: AsRef<[u8]>> Leaf<B> {
         // Without a branch, several slots are compared at once. A record with a tag counts as the longest.
         let is_taken = self.slots().iter().fold(false, |is_taken, slot| {
             let slot = u16::from_le_bytes(*slot);
-            let (offset, length) = ((slot % (1 << OFFSET_BITS)) as i16, (slot >> OFFSET_BITS) as i16);
+            let offset = (slot % (1 << OFFSET_BITS)) as i16;
+            let length = (slot >> OFFSET_BITS) as i16;
             let length = if length == TAGGED as i16 { 1 + BODY_BYTES_MAX as i16 } else { length };
             is_taken | (offset < gap.end) & (gap.start < offset + length)
         });
@@ -193,7 +198,8 @@ impl<B: AsRef<[u8]>> Leaf<B> {
         for slot in self.slots().iter().map(|slot| usize::from(u16::from_le_bytes(*slot))) {
             lengths[slot % (1 << OFFSET_BITS)] = (slot >> OFFSET_BITS) as u8;
         }
-        let (mut gap, mut offset) = (self.field(FLOOR), self.field(FLOOR));
+        let mut gap = self.field(FLOOR);
+        let mut offset = self.field(FLOOR);
         while offset < LEAF_BYTES && offset < gap + bytes {
             match usize::from(lengths[offset]) {
                 0 => offset += u64_at(&lengths, offset).ok()?.trailing_zeros() as usize / 8,
@@ -212,14 +218,18 @@ impl<B: AsRef<[u8]>> Leaf<B> {
 
     /// Checks that the head agrees with the records, and that they do not overlap.
     pub(super) fn check(&self) -> Result<(), Damaged> {
-        let (mut is_taken, mut used_bytes, mut stubs) = ([false; LEAF_BYTES], 0, 0);
+        let mut is_taken = [false; LEAF_BYTES];
+        let mut used_bytes = 0;
+        let mut stubs = 0;
         for index in 0..self.len() {
-            let (record, extent) = (self.record(index)?, self.extent(index)?);
+            let record = self.record(index)?;
+            let extent = self.extent(index)?;
             require(record.body.len() <= BODY_BYTES_MAX)?;
             require(if extent.is_empty() { extent.start == 0 } else { extent.start >= self.field(FLOOR) })?;
             require(!is_taken[extent.clone()].contains(&true))?;
             is_taken[extent].fill(true);
-            (used_bytes, stubs) = (used_bytes + cost(record), stubs + usize::from(record.is_stub));
+            used_bytes = used_bytes + cost(record);
+            stubs = stubs + usize::from(record.is_stub);
         }
         require(used_bytes == self.used_bytes() && stubs == usize::from(self.0.as_ref()[STUBS]))
     }
@@ -303,7 +313,8 @@ impl<'d> Leaf<&'d mut [u8; LEAF_BYTES]> {
     /// Writes a record and its slot, and adds it to the sums of the head.
     #[inline]
     fn write(&mut self, index: usize, mut offset: usize, record: Record<'_>) {
-        let (body_bytes, used_bytes) = (record.body.len(), self.field(USED) + cost(record) - SLOT_BYTES);
+        let body_bytes = record.body.len();
+        let used_bytes = self.field(USED) + cost(record) - SLOT_BYTES;
         let slot = if is_tagged(record) {
             self.0[offset] = body_bytes as u8 | if record.is_stub { STUB_TAG } else { 0 };
             offset += 1;
@@ -338,7 +349,8 @@ impl<'d> Leaf<&'d mut [u8; LEAF_BYTES]> {
     }
 
     fn close_gaps(&mut self) -> Result<(), Damaged> {
-        let (before, mut floor) = (self.copy(), LEAF_BYTES);
+        let before = self.copy();
+        let mut floor = LEAF_BYTES;
         self.clear();
         set_u16(self.0, 0, before.len());
         for index in 0..before.len() {

@@ -80,7 +80,8 @@ impl Record<'_> {
     }
 
     fn stub_parts(self, order: Order) -> Result<Parts, Damaged> {
-        let (place, (value_bytes, next)) = (u32_at(self.body, 0)?, variable_at(self.body, 4)?);
+        let place = u32_at(self.body, 0)?;
+        let (value_bytes, next) = variable_at(self.body, 4)?;
         let (key_bytes, next) =
             if order == Order::Position { (0, next) } else { variable_at(self.body, next)? };
         if key_bytes <= STUB_KEY_BYTES_MAX {
@@ -91,7 +92,8 @@ impl Record<'_> {
                 value: place..place + value_bytes,
             });
         }
-        let (key, long_lead) = (place..place + key_bytes, Some(u64_at(self.body, next)?));
+        let key = place..place + key_bytes;
+        let long_lead = Some(u64_at(self.body, next)?);
         Ok(Parts { value: key.end..key.end + value_bytes, key, long_lead })
     }
 

@@ -69,7 +69,8 @@ impl Writer<'_, '_> {
     /// Removes the largest subtree that begins with the leaf of a path and has at most `entries_max` entries. Returns
     /// how many it had.
     fn remove_subtree(&mut self, path: &Path, entries_max: usize) -> Result<usize, Damaged> {
-        let (tree, steps) = (self.tree(), path.steps());
+        let tree = self.tree();
+        let steps = path.steps();
         let node_at = |depth: usize| match steps[..depth].last() {
             Some(parent) => tree.branch(parent.place())?.child(parent.index()),
             None => Ok(Child { entries: tree.len(), place: tree.root.place as usize, lead: 0 }),
@@ -86,7 +87,9 @@ impl Writer<'_, '_> {
             self.add_entries(above, -(node.entries as isize))?;
             self.merge_upwards(above)?;
         } else {
-            (self.root.place, self.root.height, self.root.entries) = (0, 0, 0);
+            self.root.place = 0;
+            self.root.height = 0;
+            self.root.entries = 0;
         }
         Ok(node.entries)
     }
@@ -131,7 +134,8 @@ impl Writer<'_, '_> {
 
     /// Merges the child of a step with a neighbour, if it is less than half full and the result has an eighth to spare.
     fn merge(&mut self, parent: Step, is_leaf: bool) -> Result<bool, Damaged> {
-        let (tree, index) = (self.tree(), parent.index());
+        let tree = self.tree();
+        let index = parent.index();
         let branch = tree.branch(parent.place())?;
         let capacity = if is_leaf { CAPACITY_BYTES } else { CHILDREN_MAX };
         let size_of = |index: usize| match is_leaf {
@@ -139,19 +143,22 @@ impl Writer<'_, '_> {
             true => Ok(Leaf::read(tree.view, branch.place(index)?)?.used_bytes()),
             false => Ok(tree.branch(branch.place(index)?)?.len),
         };
-        let (own, before, behind) = (size_of(index)?, size_of(index.wrapping_sub(1))?, size_of(index + 1)?);
+        let own = size_of(index)?;
+        let before = size_of(index.wrapping_sub(1))?;
+        let behind = size_of(index + 1)?;
         if own >= capacity / 2 || own + before.min(behind) > capacity - capacity / 8 {
             return Ok(false);
         }
         let first = index - usize::from(before < behind);
-        let (left, right) = (branch.child(first)?, branch.child(first + 1)?);
+        let left = branch.child(first)?;
+        let right = branch.child(first + 1)?;
         drop(branch);
         if is_leaf {
             let source = Leaf::read(tree.view, right.place)?.copy();
             Leaf::edit(self.draft, left.place)?.insert_from(left.entries, &source, 0..source.len())?;
         } else {
-            let (end, mut children) =
-                (tree.branch(left.place)?.len, tree.branch(right.place)?.children(right.entries)?);
+            let end = tree.branch(left.place)?.len;
+            let mut children = tree.branch(right.place)?.children(right.entries)?;
             children[0].lead = right.lead;
             branch::splice(self.draft, self.root.order, left.place, end..end, &children)?;
         }

@@ -79,7 +79,8 @@ pub(in crate::collection) fn sweep(
             sweeper.root = root;
             let mut node = Child { entries: root.entries as usize, place: root.place as usize, lead: 0 };
             if let Some(place) = sweeper.lower_node(node.place, root.height)? {
-                (node.place, head.roots[number].place) = (place, place as u32);
+                node.place = place;
+                head.roots[number].place = place as u32;
                 head.write(sweeper.draft.get_mut(0..LARGE_HEAD_BYTES).ok_or(Damaged)?);
             }
             sweeper.sweep_below(node, root.height, positions)?;

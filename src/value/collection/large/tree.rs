@@ -152,7 +152,8 @@ impl<'a> Tree<'a> {
     #[inline]
     pub(super) fn search(&self, probe: Probe<'_>, aim: Aim) -> Result<(Path, LeafView<'a>, bool), Damaged> {
         let mut path = Path { leaf: self.root.place as usize, ..Path::default() };
-        let (mut low, mut high) = (0, lead_max(self.root.order));
+        let mut low = 0;
+        let mut high = lead_max(self.root.order);
         for height in (0..self.root.height).rev() {
             let branch = self.fetch_branch(path.leaf, height)?;
             let leads = branch.leads();
@@ -161,10 +162,12 @@ impl<'a> Tree<'a> {
                 index = self.break_tie(&branch, height, index, probe)?;
             }
             let lead_at = |index: usize| leads.get(index).copied().map(u64::from_le_bytes);
-            (low, high) = (lead_at(index.wrapping_sub(1)).unwrap_or(low), lead_at(index).unwrap_or(high));
+            low = lead_at(index.wrapping_sub(1)).unwrap_or(low);
+            high = lead_at(index).unwrap_or(high);
             path.descend(&branch, index)?;
         }
-        let (leaf, mut is_found) = (self.fetch_leaf(path.leaf)?, false);
+        let leaf = self.fetch_leaf(path.leaf)?;
+        let mut is_found = false;
         match if aim == Aim::Place {
             None
         } else {

@@ -35,7 +35,8 @@ fn value_of((number, bytes): (usize, usize)) -> Vec<u8> {
 
 impl Queue {
     fn filled(shape: Shape, value_bytes: Range<usize>, eighths: u8, bytes: usize) -> Self {
-        let (compaction, random) = (Compaction::at_fullness(eighths), Rng::with_seed(1));
+        let compaction = Compaction::at_fullness(eighths);
+        let random = Rng::with_seed(1);
         let mut queue = Self {
             shape,
             value_bytes,
@@ -106,7 +107,8 @@ impl Queue {
         let name = format!("{:?} of {:?}, {pushes} for {pops}, share {share}", self.shape, self.value_bytes);
         for (pushes, pops) in [(pushes, 0), (0, pops)].into_iter().filter(|it| *it != (0, 0)).cycle() {
             let (patch_bytes, is_copied) = self.change(pushes, pops);
-            let (bytes, used_bytes) = (self.stored.0.len(), self.used_bytes());
+            let bytes = self.stored.0.len();
+            let used_bytes = self.used_bytes();
             if used_bytes <= SMALL_BYTES * share {
                 break;
             }
@@ -141,9 +143,11 @@ fn a_drained_queue_has_short_patches_and_follows_its_used_bytes() {
         let pops = 2000 / value_bytes.end;
         for (eighths, pushes) in [(0, 0), (0, pops / 2), (4, pops / 2), (8, 0)] {
             let mut queue = Queue::filled(shape, value_bytes.clone(), eighths, full_bytes);
-            let (mut longest_bytes, mut all_bytes) = (0, 0);
+            let mut longest_bytes = 0;
+            let mut all_bytes = 0;
             queue.drain((pushes, pops), |_, bytes| {
-                (longest_bytes, all_bytes) = (longest_bytes.max(bytes), all_bytes + bytes);
+                longest_bytes = longest_bytes.max(bytes);
+                all_bytes = all_bytes + bytes;
             });
             queue.check();
             let share = queue.compaction.share;
@@ -171,7 +175,8 @@ fn a_patch_that_was_made_without_a_compaction_pays_for_its_moves() {
     for _ in 0..100 {
         let before_bytes = queue.used_bytes();
         queue.change(0, 20);
-        let (mut edits, mut patch) = (Edits::default(), Vec::new());
+        let mut edits = Edits::default();
+        let mut patch = Vec::new();
         edits.reset(queue.stored.0.len());
         let mut draft = Draft::new(&queue.stored.0, &mut edits);
         draft.resize(queue.stored.0.len());
@@ -186,8 +191,9 @@ fn a_patch_that_was_made_without_a_compaction_pays_for_its_moves() {
 #[test]
 fn scattered_holes_and_huge_entries_give_their_memory_back_too() {
     for (value_bytes, last_bytes) in [(40, 0), (300, 0), (300, 200_000)] {
-        let (random, mut stored, rule) =
-            (&mut Rng::with_seed(1), Stored::default(), Compaction::at_fullness(8));
+        let random = &mut Rng::with_seed(1);
+        let mut stored = Stored::default();
+        let rule = Compaction::at_fullness(8);
         let mut numbers: Vec<_> = (0..600_000 / (value_bytes + 30)).collect();
         stored.change(|editor| {
             numbers

@@ -53,7 +53,8 @@ fn each_type_takes_little_memory_and_has_short_patches() {
 
 #[test]
 fn a_queue_that_is_pushed_and_popped_does_not_grow() {
-    let (random, mut stored) = (&mut Rng::with_seed(1), Stored::default());
+    let random = &mut Rng::with_seed(1);
+    let mut stored = Stored::default();
     for step in 0..ENTRIES {
         let bytes = random.usize(200..=2000);
         let job = random_bytes(random, bytes);
@@ -67,9 +68,11 @@ fn a_queue_that_is_pushed_and_popped_does_not_grow() {
 
 #[test]
 fn a_drained_queue_gives_its_memory_back_for_little_work() {
-    let (random, mut stored) = (&mut Rng::with_seed(1), Stored::default());
+    let random = &mut Rng::with_seed(1);
+    let mut stored = Stored::default();
     stored.change(|editor| (0..5000).try_for_each(|_| editor.insert_at(LIST, 0, &random_bytes(random, 500))));
-    let (full_bytes, mut patch_bytes) = (stored.0.len(), 0);
+    let full_bytes = stored.0.len();
+    let mut patch_bytes = 0;
     for left in (0..5000).rev() {
         patch_bytes += stored.change(|editor| editor.remove_range(LIST, left..left + 1));
         assert!(stored.0.len() < 2 * 520 * left + 24_000, "{left}");

@@ -41,21 +41,25 @@ fn read_everything(collection: Collection<'_>, orders: [Order; SEQUENCES]) -> Co
 
 #[test]
 fn wrong_bytes_are_refused_or_harmless() {
-    let (mut refused, mut accepted) = (0, 0);
+    let mut refused = 0;
+    let mut accepted = 0;
     for seed in seeds(40) {
         println!("seed {seed}");
-        let (mut model, mut valid) = (Model::new(seed), Stored::default());
+        let mut model = Model::new(seed);
+        let mut valid = Stored::default();
         for (additions, changes) in [(95, 4 << (seed % 8)), (50, 2 << (seed % 8)), (100, 1)] {
             model.additions = additions;
             valid.change(|editor| (0..changes).try_for_each(|_| model.change(editor).map(drop)));
         }
         for attempt in 0..100 {
-            let (mut stored, mut model) = (valid.clone(), model.clone());
+            let mut stored = valid.clone();
+            let mut model = model.clone();
             model.random = Rng::with_seed(seed ^ attempt << 32);
             model.additions = [0, 50, 100][attempt as usize % 3];
             (0..model.random.usize(1..4)).for_each(|_| damage(&mut model.random, &mut stored.0));
             let Ok(collection) = Collection::new(View::from(&stored.0[..])) else { continue };
-            let (checked, read) = (collection.check(model.orders), read_everything(collection, model.orders));
+            let checked = collection.check(model.orders);
+            let read = read_everything(collection, model.orders);
             let changed =
                 stored.try_change(|editor| (0..40).try_for_each(|_| model.change(editor).map(drop)));
             if checked.is_ok() {
@@ -85,7 +89,8 @@ fn an_unknown_form_or_another_order_is_refused() {
 
 #[test]
 fn a_spent_meter_is_not_damage() {
-    let (mut stored, meter) = (Stored::default(), Meter::new(Some(0)));
+    let mut stored = Stored::default();
+    let meter = Meter::new(Some(0));
     stored.change(|editor| editor.insert_at(LIST, 0, b"intact"));
     assert_eq!(stored.read().metered(&meter).all(LIST).next(), Some(Err(CollectionError::MeterSpent)));
 }

@@ -45,7 +45,8 @@ impl Stored {
         compaction: Compaction,
         change: impl FnOnce(&mut Editor<'_>) -> CollectionResult<()>,
     ) -> CollectionResult<(usize, bool)> {
-        let (mut edits, mut patch) = (Edits::default(), Vec::new());
+        let mut edits = Edits::default();
+        let mut patch = Vec::new();
         edits.reset(self.0.len());
         let mut editor = Editor::new(Draft::new(&self.0, &mut edits))?;
         change(&mut editor)?;
@@ -64,7 +65,8 @@ fn member(number: usize) -> Vec<u8> {
 
 #[test]
 fn a_small_hash_keeps_the_order_of_insertion() {
-    let (mut stored, field) = (Stored::default(), |number: usize| member(1000 - number).repeat(4));
+    let mut stored = Stored::default();
+    let field = |number: usize| member(1000 - number).repeat(4);
     for number in 0..128 {
         stored.change(|editor| editor.put(ANY, &field(number), &[1; 64]).map(drop));
     }
@@ -76,7 +78,8 @@ fn a_small_hash_keeps_the_order_of_insertion() {
 #[test]
 fn a_collection_at_the_limit_does_not_change_its_form_back_and_forth() {
     for sequence in [ANY, KEY] {
-        let (mut stored, mut entries) = (Stored::default(), 0);
+        let mut stored = Stored::default();
+        let mut entries = 0;
         while stored.read().is_packed() {
             entries += 1;
             stored.change(|editor| editor.put(sequence, &member(entries), &[]).map(drop));
@@ -107,8 +110,11 @@ fn only_a_change_counts_as_one() {
 #[test]
 fn the_bytes_do_not_depend_on_where_the_edits_lie() {
     for seed in model::seeds(6) {
-        let (mut applied, mut edited) = (model::Model::new(seed), model::Model::new(seed));
-        let (mut stored, mut base, mut edits) = (Stored::default(), Vec::new(), Edits::default());
+        let mut applied = model::Model::new(seed);
+        let mut edited = model::Model::new(seed);
+        let mut stored = Stored::default();
+        let mut base = Vec::new();
+        let mut edits = Edits::default();
         for command in 0..300 {
             (applied.additions, edited.additions) = if command < 200 { (90, 90) } else { (10, 10) };
             stored.change(|editor| (0..8).try_for_each(|_| applied.change(editor).map(drop)));

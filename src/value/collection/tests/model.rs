@@ -24,7 +24,8 @@ impl Model {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = Rng::with_seed(seed);
         let orders = [(); SEQUENCES].map(|()| [Order::Key, Order::Any, Order::Position][random.usize(..3)]);
-        let (key_style, value_style) = (random.u8(..6), random.u8(..6));
+        let key_style = random.u8(..6);
+        let value_style = random.u8(..6);
         Self {
             random,
             orders,
@@ -37,7 +38,8 @@ impl Model {
     }
 
     fn key(&mut self, number: usize) -> Vec<u8> {
-        let (random, entries) = (&mut self.random, &self.entries[number]);
+        let random = &mut self.random;
+        let entries = &self.entries[number];
         if !entries.is_empty() && random.u8(..100) >= self.additions {
             return entries[random.usize(..entries.len())].0.clone();
         }
@@ -74,9 +76,13 @@ impl Model {
     /// Makes one change. Returns whether the collection has answered as the model has.
     pub(super) fn change(&mut self, editor: &mut Editor<'_>) -> CollectionResult<bool> {
         let number = usize::from(self.random.u8(..5) == 0);
-        let (order, len) = (self.orders[number], self.entries[number].len());
-        let (sequence, adds) = (sequence(number as u8, order), self.random.u8(..100) < self.additions);
-        let (key, value, position) = (self.key(number), self.value(), self.position(len));
+        let order = self.orders[number];
+        let len = self.entries[number].len();
+        let sequence = sequence(number as u8, order);
+        let adds = self.random.u8(..100) < self.additions;
+        let key = self.key(number);
+        let value = self.value();
+        let position = self.position(len);
         let entries = &mut self.entries[number];
         let found = entries.binary_search_by(|entry| entry.0.cmp(&key));
         let index_of = |entries: &[Pair], position: usize, entry: CollectionResult<Entry<'_>>| match order {
@@ -135,8 +141,10 @@ impl Model {
     /// Compares a few answers.
     fn sample(&mut self, collection: Collection<'_>) {
         for number in 0..SEQUENCES {
-            let (key, position) = (self.key(number), self.position(self.entries[number].len()));
-            let (sequence, entries) = (sequence(number as u8, self.orders[number]), &self.entries[number]);
+            let key = self.key(number);
+            let position = self.position(self.entries[number].len());
+            let sequence = sequence(number as u8, self.orders[number]);
+            let entries = &self.entries[number];
             let found = entries.binary_search_by(|entry| entry.0.cmp(&key));
             if sequence.order != Order::Position {
                 let value = collection.get(sequence, &key).unwrap();
@@ -177,8 +185,10 @@ fn pair(entry: CollectionResult<Entry<'_>>) -> Pair {
 /// height of a tree, and whether the collection went from large to packed.
 fn run(seed: u64, commands: usize, changes_max: usize) -> (u8, bool) {
     println!("seed {seed}");
-    let (mut model, mut stored) = (Model::new(seed), Stored::default());
-    let (mut height, mut was_repacked) = (0, false);
+    let mut model = Model::new(seed);
+    let mut stored = Stored::default();
+    let mut height = 0;
+    let mut was_repacked = false;
     for command in 0..commands {
         model.additions = [95, 95, 55, 10, 0][command * 10 / commands % 5];
         let was_packed = stored.read().is_packed();

@@ -19,7 +19,8 @@ fn sample_entry(order: Order, number: usize) -> (Vec<u8>, Vec<u8>) {
 
 #[test]
 fn the_packed_sample_is_read_and_written() {
-    let (jobs, mut stored) = (sequence(1, Order::Position), Stored::default());
+    let jobs = sequence(1, Order::Position);
+    let mut stored = Stored::default();
     stored.change(|editor| {
         editor.put(ANY, b"name", b"Ada")?;
         editor.insert_at(jobs, 0, b"job")?;

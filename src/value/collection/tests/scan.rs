@@ -6,11 +6,14 @@ use super::*;
 
 /// Scans with a change after each page. Returns the keys, and the number of pages.
 fn scan(stored: &mut Stored, count: usize, mut change: impl FnMut(&mut Editor<'_>)) -> (Vec<Vec<u8>>, usize) {
-    let (mut cursor, mut keys, mut pages) = (0, Vec::new(), 0);
+    let mut cursor = 0;
+    let mut keys = Vec::new();
+    let mut pages = 0;
     loop {
         let (positions, next) = stored.read().scan(ANY, cursor, count).unwrap();
         keys.extend(stored.read().range(ANY, positions).map(|entry| entry.unwrap().key.into_owned()));
-        (cursor, pages) = (next, pages + 1);
+        cursor = next;
+        pages = pages + 1;
         assert!(cursor < 1 << 53);
         if cursor == 0 {
             return (keys, pages);

@@ -50,13 +50,14 @@ impl Pass {
         worker: &WorkerContext,
         capturing: &mut Capturing,
     ) -> Result<Progress, SavingError> {
-        let (store, is_first) = (&worker.shared.store, self != Self::Further);
+        let store = &worker.shared.store;
+        let is_first = self != Self::Further;
         let begun = store
             .captures()
             .try_begin_pass(&capturing.capture, is_first, worker.lock_mode, || self.moment(worker));
         let Ok(moment) = begun else { return Ok(Progress::Unfinished) };
-        (capturing.moment, capturing.is_read) =
-            (moment?, is_first && capturing.capture.kind() == CaptureKind::Names);
+        capturing.moment = moment?;
+        capturing.is_read = is_first && capturing.capture.kind() == CaptureKind::Names;
         Ok(Progress::Done)
     }
 

@@ -189,7 +189,8 @@ fn next(context: &mut Context<'_>) -> Result<(), CommandError> {
 
 /// Holds the writes of this node's clients for a moment, as CLIENT PAUSE does.
 fn hold(context: &mut Context<'_>) -> Result<(), CommandError> {
-    let (shared, now) = (&context.worker.shared, context.worker.time.now());
+    let shared = &context.worker.shared;
+    let now = context.worker.time.now();
     let capturing =
         context.session.capture.current.as_mut().filter(|it| it.capture.kind() == CaptureKind::Names);
     let capturing = capturing.ok_or(SavingError::NoCapture)?;
@@ -244,7 +245,8 @@ pub(crate) fn replconf(context: &mut Context<'_>, arguments: &Arguments<'_>) -> 
 /// A replica of Redis is refused, because no changes would follow its file. Only a client that has asked for the file
 /// alone gets one, and its connection is closed afterwards.
 pub(crate) fn sync(context: &mut Context<'_>) -> Result<(), CommandError> {
-    let (worker, store) = (&context.worker, &context.worker.shared.store);
+    let worker = &context.worker;
+    let store = &context.worker.shared.store;
     if !context.session.capture.wants_rdb_only || context.session.stage() != Stage::None {
         return Err(SavingError::NoReplicas.into());
     }

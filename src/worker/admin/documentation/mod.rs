@@ -27,7 +27,8 @@ static LINES: LazyLock<String> = LazyLock::new(|| include_str!("commands.txt").r
 
 /// The commands and subcommands by their names, such as `get` and `client|id`.
 static DOCUMENTED: LazyLock<BTreeMap<&str, Documented>> = LazyLock::new(|| {
-    let (mut all, mut group) = (BTreeMap::new(), "");
+    let mut all = BTreeMap::new();
+    let mut group = "";
     for line in LINES.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if let Some(next) = line.strip_prefix("== ") {
             group = next;

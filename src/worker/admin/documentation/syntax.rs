@@ -68,7 +68,8 @@ fn sequence(rest: &mut &'static str) -> Vec<Argument> {
             Argument::of(if word.contains(char::is_lowercase) { Form::Value(word) } else { Form::Word(word) })
         };
         if take(rest, "...") {
-            (argument.repeats, argument.repeats_token) = (true, argument.token.is_some());
+            argument.repeats = true;
+            argument.repeats_token = argument.token.is_some();
         }
         arguments.push(argument);
     }

@@ -90,7 +90,8 @@ fn write_message(
     if session.closing || session.resp == RespVersion::Two && !session.is_subscriber() {
         return;
     }
-    let (version, mut output) = (session.resp, connections.take_output(slot));
+    let version = session.resp;
+    let mut output = connections.take_output(slot);
     encode(&mut output, version, pattern, publication);
     connections.slab[slot].output = Some(output);
     connections.service.channels.deliveries.written.insert(slot);
@@ -130,7 +131,8 @@ pub(crate) fn send_messages(connections: &mut Connections, worker: &mut WorkerCo
 
 /// Appends a message as its subscriber gets it. A long content is shared with the other subscribers.
 fn encode(output: &mut Output, version: RespVersion, pattern: Option<&[u8]>, publication: &Publication) {
-    let (out, content) = (output.bytes(), publication.content());
+    let out = output.bytes();
+    let content = publication.content();
     reply::push_head(out, version, 3 + usize::from(pattern.is_some()));
     match pattern {
         Some(pattern) => {

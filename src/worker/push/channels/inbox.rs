@@ -42,7 +42,8 @@ pub(crate) fn answer_delayed(connections: &mut Connections, host: &mut Host<'_>)
 
 /// Handles messages and queries in their order, within a budget; returns `true` if some may be left.
 fn empty_inbox(connections: &mut Connections, host: &mut Host<'_>) -> bool {
-    let (mut budget, mut has_made_room) = (Budget::new(work::STEPS), false);
+    let mut budget = Budget::new(work::STEPS);
+    let mut has_made_room = false;
     while !budget.is_spent() {
         let taken = connections.service.channels.taken;
         if let Some((_, id)) = connections.service.channels.asked.pop_front_if(|(behind, _)| *behind <= taken)
@@ -88,9 +89,10 @@ pub(crate) fn subscribe_at_once(
     mut spawn: Box<Spawn>,
     output: &mut Output,
 ) -> Option<Box<Spawn>> {
-    let (connection, WorkerChannels { asked, taken, .. }) =
-        (&connections.slab[slot], &connections.service.channels);
-    let (client, holds_messages) = (connection.id(slot), connection.session.channels.holds_messages);
+    let connection = &connections.slab[slot];
+    let WorkerChannels { asked, taken, .. } = &connections.service.channels;
+    let client = connection.id(slot);
+    let holds_messages = connection.session.channels.holds_messages;
     let is_next = |task: &&mut ChannelTask| {
         task.changes_subscriptions()
             && worker.has_all_keys
@@ -113,7 +115,8 @@ pub(super) fn confirm_query(
     query: ChannelQuery,
     out: &mut Vec<u8>,
 ) -> Awaited {
-    let (version, start) = (connections.slab[slot].session.resp, out.len());
+    let version = connections.slab[slot].session.resp;
+    let start = out.len();
     let mut replies = Confirmations { version, bytes: out };
     let before: u32 = connections.service.channels.subscribers.counts(slot).iter().sum();
     let awaited = apply_query(connections, worker, client, query, &mut replies).unwrap_or_else(|error| {
@@ -135,8 +138,8 @@ fn apply_query(
     replies: &mut Confirmations<'_>,
 ) -> Result<Awaited, CommandError> {
     let is_gone = connections.presence(client) == Presence::Gone;
-    let (connection, subscribers) =
-        (&mut connections.slab[slot], &mut connections.service.channels.subscribers);
+    let connection = &mut connections.slab[slot];
+    let subscribers = &mut connections.service.channels.subscribers;
     match query {
         ChannelQuery::Published(route) => {
             reply::integer(replies.bytes, route.receivers as i64);

@@ -68,7 +68,8 @@ pub(crate) fn begin_tracking(
 
 /// Handles the changes of this node and of others, and reports the former to other nodes.
 pub(crate) fn follow_changes(connections: &mut Connections, worker: &mut WorkerContext, layout: &mut Layout) {
-    let (tracking, changes) = (&mut connections.service.tracking, worker.collect_changes());
+    let tracking = &mut connections.service.tracking;
+    let changes = worker.collect_changes();
     let mut follows = worker.tracker.has_clients();
     if let Some((is_followed, epoch)) = layout.exchange_changes(worker, &changes) {
         follows |= is_followed;

@@ -43,7 +43,8 @@ pub(crate) fn send_invalidations(connections: &mut Connections, worker: &mut Wor
     for slot in mem::take(&mut connections.service.tracking.due_recipients).into_iter().chain(notified) {
         let Some(recipient) = connections.service.tracking.recipients.get(&slot).cloned() else { continue };
         if takes_invalidations(connections, slot, false) {
-            let (held, mut output) = (mem::take(&mut *lock(&recipient.held)), connections.take_output(slot));
+            let held = mem::take(&mut *lock(&recipient.held));
+            let mut output = connections.take_output(slot);
             encode(&held, &connections.slab[slot].session, true, output.bytes());
             connections.slab[slot].output = Some(output);
             connections.service.channels.deliveries.written.insert(slot);
@@ -68,8 +69,8 @@ fn takes_invalidations(connections: &mut Connections, slot: usize, overtakes: bo
         connection.session.channels.holds_messages = true;
         return false;
     }
-    let (waits, is_deaf) =
-        (connection.session.readiness.waits(), connection.waiting_bytes() > UNREAD_BYTES_HIGH);
+    let waits = connection.session.readiness.waits();
+    let is_deaf = connection.waiting_bytes() > UNREAD_BYTES_HIGH;
     if !waits {
         release_messages(connections, slot);
     }
@@ -100,7 +101,8 @@ pub(crate) fn release(worker: &mut WorkerContext, slot: usize, session: &mut Ses
     else {
         return;
     };
-    let (held, out) = (mem::take(&mut client.held), output.bytes());
+    let held = mem::take(&mut client.held);
+    let out = output.bytes();
     let Some(recipient) = client.recipient.clone() else {
         worker.await_commit_of_changes();
         return encode(&held, session, false, out);

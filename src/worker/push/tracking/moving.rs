@@ -25,7 +25,8 @@ pub(crate) fn resume_recipient(connections: &mut Connections, worker: &WorkerCon
 pub(crate) fn resume_tracking(connections: &mut Connections, worker: &mut WorkerContext) {
     connections.service.tracking.closed.drain(..).for_each(|slot| worker.tracker.remove(slot));
     for (slot, connection) in &mut connections.slab {
-        let (session, is_open) = (&mut connection.session, connection.half_closed_since.is_none());
+        let session = &mut connection.session;
+        let is_open = connection.half_closed_since.is_none();
         let Some(tracking) = session.tracking().filter(|_| is_open && !worker.tracker.has(slot)) else {
             continue;
         };

@@ -84,7 +84,8 @@ pub(super) struct Sizes {
 
 pub(super) fn memory(node: &Facts<'_>, Sizes { used, tables, resident, scripts }: Sizes) -> Fields {
     let shared = node.shared;
-    let (peak, values) = (shared.run.record_used(used), used.saturating_sub(tables));
+    let peak = shared.run.record_used(used);
+    let values = used.saturating_sub(tables);
     let links = shared.cluster.as_ref().map_or(0, |cluster| cluster.link_buffers.total());
     let [backlog, replication] = shared.mirror.as_ref().map_or([0; 2], |mirror| {
         [&mirror.backlog_bytes, &mirror.allocated_bytes].map(|bytes| bytes.load(Ordering::Relaxed))
@@ -120,7 +121,8 @@ pub(super) fn memory(node: &Facts<'_>, Sizes { used, tables, resident, scripts }
 
 /// A snapshot is both what Redis calls a save and what it calls a rewrite of its log.
 pub(super) fn persistence(node: &Facts<'_>) -> Fields {
-    let (shared, saving) = (node.shared, &node.shared.saving);
+    let shared = node.shared;
+    let saving = &node.shared.saving;
     let saves = saving.wanted() != Durability::None;
     let status = |has_failed: bool| String::from(if saves && has_failed { "err" } else { "ok" });
     let [writes, snapshots, snapshot_bytes, log_bytes] =

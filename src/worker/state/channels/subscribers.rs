@@ -44,7 +44,8 @@ pub(crate) struct Confirmations<'o> {
 
 impl Confirmations<'_> {
     fn add(&mut self, command: &str, kind: Subscription, name: Option<&[u8]>, counts: SubscriptionCounts) {
-        let (out, [channels, patterns, shard_channels]) = (&mut *self.bytes, counts);
+        let out = &mut *self.bytes;
+        let [channels, patterns, shard_channels] = counts;
         let (prefix, count) = match kind {
             Subscription::Channel => ("", channels + patterns),
             Subscription::Pattern => ("p", channels + patterns),
@@ -125,7 +126,8 @@ impl Subscribers {
         names: &[Bytes],
         confirmations: &mut Confirmations<'_>,
     ) -> Result<(), ChannelError> {
-        let (channels, present) = (&worker.shared.channels, self.by_slot.get(&slot));
+        let channels = &worker.shared.channels;
+        let present = self.by_slot.get(&slot);
         let is_new =
             |name: &&Bytes| present.is_none_or(|present| !present.names[kind as usize].contains(*name));
         let new: BTreeSet<&Bytes> = names.iter().filter(is_new).collect();
@@ -139,7 +141,8 @@ impl Subscribers {
             patterns: if kind == Subscription::Pattern { unheard.count() } else { 0 },
         })?;
         channels.counts.subscribers.fetch_add(present.is_none().into(), Ordering::Relaxed);
-        let (subscriber, earlier) = (self.by_slot.entry(slot).or_default(), self.untold.len());
+        let subscriber = self.by_slot.entry(slot).or_default();
+        let earlier = self.untold.len();
         subscriber.bytes += bytes;
         for name in names {
             if subscriber.names[kind as usize].insert(name.clone()) {
@@ -161,12 +164,15 @@ impl Subscribers {
         mut names: Vec<Bytes>,
         mut confirmations: Option<&mut Confirmations<'_>>,
     ) {
-        let (channels, present) = (&worker.shared.channels, self.by_slot.remove(&slot));
-        let (was_subscriber, mut subscriber) = (present.is_some(), present.unwrap_or_default());
+        let channels = &worker.shared.channels;
+        let present = self.by_slot.remove(&slot);
+        let was_subscriber = present.is_some();
+        let mut subscriber = present.unwrap_or_default();
         if names.is_empty() {
             names.extend(subscriber.names[kind as usize].iter().cloned());
         }
-        let (earlier, mut freed) = (self.untold.len(), Load::default());
+        let earlier = self.untold.len();
+        let mut freed = Load::default();
         for name in &names {
             if subscriber.names[kind as usize].remove(name) {
                 self.audience.set(kind, name, slot, 0);

@@ -42,7 +42,8 @@ impl Coverage {
     /// Tells new streams all prefixes, and invalidates everything if a change may have gone unreported.
     pub(crate) fn check(&mut self, worker: &mut WorkerContext, epoch: Epoch) {
         let WorkerContext { tracker, publishing, .. } = worker;
-        let (streams, before) = (&mut publishing.streams, self.reported.len());
+        let streams = &mut publishing.streams;
+        let before = self.reported.len();
         self.reported
             .retain(|node, number| streams.get(node).is_some_and(|stream| stream.number() == *number));
         let has_lost = self.reported.len() < before;

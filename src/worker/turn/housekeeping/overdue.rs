@@ -81,8 +81,10 @@ impl OverdueWork {
         if self.keys.is_none() && self.fields.is_none() && !self.has_excess {
             return None;
         }
-        let (commit, result) = (Arc::<CommitState>::default(), OverdueJob::default());
-        let (state, now) = (Arc::clone(&commit), worker.clock.wall());
+        let commit = Arc::<CommitState>::default();
+        let result = OverdueJob::default();
+        let state = Arc::clone(&commit);
+        let now = worker.clock.wall();
         let job = worker.shared.run_in_pool(HelperPool::Brief, move |shared| self.run(shared, &state, now));
         connections.spawn_background(worker, OverdueTask { job, commit, result: result.clone() });
         Some(result)

@@ -61,7 +61,8 @@ const GOALS: [(&str, [Option<[f64; 2]>; 3]); 8] = [
 
 /// Gives a server the scripts, the user, a queue and the keys of database 3; returns what the capitals stand for.
 fn prepare(run: &Run<'_>, subject: &Started) -> Fallible<[(&'static str, String); 4]> {
-    let (servers, password) = (&subject.servers, subject.servers.directory().join("password"));
+    let servers = &subject.servers;
+    let password = subject.servers.directory().join("password");
     let load = |script| servers.ask(0, &["SCRIPT", "LOAD", script]);
     fs::write(&password, "secret")?;
     servers.ask(0, &RULES)?;
@@ -82,7 +83,8 @@ pub(in crate::scenarios) fn rings(run: &mut Run<'_>) -> Fallible<()> {
 }
 
 pub(in crate::scenarios) fn costs(run: &mut Run<'_>, servers: Deployment) -> Fallible<()> {
-    let (started, is_mirror) = (run.start_with_keys(servers, 1)?, servers == MIRROR);
+    let started = run.start_with_keys(servers, 1)?;
+    let is_mirror = servers == MIRROR;
     let column = [NODE, MIRROR, (ClusterLayout::Ring, 3)].iter().position(|it| *it == servers);
     // Other servers may lack users, databases and scripts.
     let is_like_redis = |it: &Started| matches!(it.peer.software, Software::Annulus | Software::Redis);
@@ -92,10 +94,8 @@ pub(in crate::scenarios) fn costs(run: &mut Run<'_>, servers: Deployment) -> Fal
     for (name, options) in SHAPES.into_iter().filter(|it| column.is_some() || it.0.ends_with("pipeline 16")) {
         let goals = column.and_then(|column| GOALS.iter().find(|it| it.0 == name)?.1[column]);
         let name = &*column.map_or_else(|| format!("{} nodes, {name}", servers.1), |_| name.to_owned());
-        let (is_plain, is_passed) = (
-            !options.contains(|it: char| it.is_ascii_uppercase() && it != 'P'),
-            options.contains("FOLLOWER"),
-        );
+        let is_plain = !options.contains(|it: char| it.is_ascii_uppercase() && it != 'P');
+        let is_passed = options.contains("FOLLOWER");
         if !run.wants(name) || is_passed && !is_mirror {
             continue;
         }

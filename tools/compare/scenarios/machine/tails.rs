@@ -56,7 +56,8 @@ impl Loaded {
         let peer = started.get(1).unwrap_or(&started[0]);
         let highest = peer.measure(0, &format!("{} {}", mix(peer), run.lasting(1500)))?.operations_per_second;
         let name = if is_mirror { "a mirror's writes" } else { "a node" };
-        let (rate, peer) = (readable::rate(highest), &peer.peer.name);
+        let rate = readable::rate(highest);
+        let peer = &peer.peer.name;
         run.findings.note(format!(
             "the rates of {name} are shares of {rate}, which {peer} reaches without pipelines"
         ));
@@ -90,7 +91,8 @@ pub(in crate::scenarios) fn disturbed(run: &mut Run<'_>, is_mirror: bool) -> Fal
     // Further peers would take minutes.
     run.subjects.truncate(2);
     let mut loaded = Loaded::start(run, is_mirror)?;
-    let (rate, keys) = (loaded.rate(SHARES[1]), run.scaled(KEYS));
+    let rate = loaded.rate(SHARES[1]);
+    let keys = run.scaled(KEYS);
     let heading =
         Heading::new("p99.9 of the whole run", "us").judged(if is_mirror { [1.0, 0.5] } else { [0.5, 0.1] });
     let phases = run.phases(loaded.name, &Vec::from_iter(&loaded.started), |subject| {

@@ -72,8 +72,11 @@ impl Clients {
             .map(|command| command.split(' ').map(text_and_place).collect())
             .collect();
         let mut outstanding = vec![0; pass.shape.connections];
-        let (mut sent, mut bytes, mut word) = (0, Vec::new(), Vec::new());
-        let (first_key, mut is_over) = (u64::from(pass.generation) * GENERATION_KEYS, false);
+        let mut sent = 0;
+        let mut bytes = Vec::new();
+        let mut word = Vec::new();
+        let first_key = u64::from(pass.generation) * GENERATION_KEYS;
+        let mut is_over = false;
         loop {
             for (connection, outstanding) in outstanding.iter_mut().enumerate() {
                 self.receive(connection, *outstanding, commands.len(), pass.must_work)?;
@@ -89,7 +92,8 @@ impl Clients {
                             reply::bulk(&mut bytes, &word);
                         }
                     }
-                    (sent, self.sent) = (sent + 1, self.sent + 1);
+                    sent = sent + 1;
+                    self.sent = self.sent + 1;
                 }
                 self.connections[connection].send(&bytes)?;
             }

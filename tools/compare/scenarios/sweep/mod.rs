@@ -115,7 +115,8 @@ pub(super) fn sweep(run: &mut Run<'_>, nodes: usize) -> Fallible<()> {
     let started = run.start(nodes, |setup| setup)?;
     note_what_is_left_out(run, &started[0])?;
     let names: Vec<String> = started.iter().map(|subject| subject.peer.name.clone()).collect();
-    let (keys, slice) = (run.scaled(KEYS).min(KEYS), Duration::from_micros(run.scaled(SLICE_US)));
+    let keys = run.scaled(KEYS).min(KEYS);
+    let slice = Duration::from_micros(run.scaled(SLICE_US));
     let subject = |started| Subject { started, keys, slice, generation: 0, clients: None, data: None };
     let mut subjects: Vec<Subject> = started.into_iter().map(subject).collect();
     let mut failures = 0;
@@ -171,7 +172,8 @@ struct Subject {
 impl Subject {
     /// The CPU time of all servers for an operation, in microseconds.
     fn cost(&mut self, row: &'static Row, shape: Shape) -> Fallible<f64> {
-        let (clients, last) = (self.clients.take(), self.data.take());
+        let clients = self.clients.take();
+        let last = self.data.take();
         let mut clients =
             clients.map_or_else(|| Clients::connect(&self.started.servers, BUSY.connections), Ok)?;
         if last.is_none_or(|last| last.request != row.request) {
@@ -188,7 +190,8 @@ impl Subject {
             clients.begin(&self.started.servers, row.first)?;
         }
         let cost = self.slice(&mut clients, row, shape)?;
-        (self.clients, self.data) = (Some(clients), Some(row));
+        self.clients = Some(clients);
+        self.data = Some(row);
         Ok(cost)
     }
 
@@ -209,7 +212,8 @@ impl Subject {
             // On a hot key, another connection may come between the commands of an operation.
             must_work: !(row.answers_zero || shape == HOT && operation.contains(" ; ")),
         };
-        let (mut cpu_ns, mut operations) = (0, 0);
+        let mut cpu_ns = 0;
+        let mut operations = 0;
         while operations == 0 || Instant::now() < until {
             let before = self.started.servers.moment_at_rest()?;
             let sent = clients.send(pass)?;
@@ -229,7 +233,8 @@ impl Subject {
     /// Sends one operation after the other, each for all of the first `keys`.
     fn send_to_each_key(&self, clients: &mut Clients, operations: &[&str], keys: u64) -> Fallible<()> {
         for operation in operations {
-            let (generation, operations_max) = (self.generation, keys);
+            let generation = self.generation;
+            let operations_max = keys;
             let pass = Pass {
                 operation,
                 shape: BUSY,

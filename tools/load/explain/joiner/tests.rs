@@ -144,7 +144,8 @@ fn a_long_command_of_another_client_is_execution_unless_another_worker_runs_it()
 #[test]
 fn the_two_requests_of_an_operation_are_one() {
     let samples = vec![Sample { goes_on: true, ..sample(0, [10, 10, 22, 0]) }, sample(1, [10, 23, 45, 0])];
-    let (first, second) = (waited(11..21, 0, None), waited(24..44, 20, None));
+    let first = waited(11..21, 0, None);
+    let second = waited(24..44, 20, None);
     let records = vec![read(0, 11, 0), first, wrote(0..1, 21), read(1, 24, 0), second, wrote(1..2, 44)];
     assert_eq!(explained(samples, records), ["generator 1, socket 4, replicas 10, disk 20"]);
 }

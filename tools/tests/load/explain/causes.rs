@@ -103,7 +103,8 @@ fn long_script(trial: Trial) -> Phase {
 
 /// The request that has most of the fault in `stage`, and the kinds of the events that took as long.
 fn victim<'p>(phase: &'p Phase, stage: &str, fault: Duration) -> (&'p SlowRequest, Vec<&'p str>) {
-    let (explanation, least_us) = (phase.explanation.as_ref().unwrap(), fault.as_secs_f64() * 1e6 / 2.0);
+    let explanation = phase.explanation.as_ref().unwrap();
+    let least_us = fault.as_secs_f64() * 1e6 / 2.0;
     assert_adds_up(explanation);
     let has_it =
         |request: &&SlowRequest| request.stages_us.named().iter().any(|it| it.0 == stage && it.1 >= least_us);

@@ -52,7 +52,8 @@ fn named(cause: Cause, (count, target): (usize, usize), trial: Trial) -> Option<
         Cause::SlowSync => with_slow_sync(setup, &directory, trial.fault)?,
         _ => setup.start().unwrap(),
     };
-    let (first, ms) = (servers.address(0), trial.fault.as_millis().to_string());
+    let first = servers.address(0);
+    let ms = trial.fault.as_millis().to_string();
     let more: &[&str] = if cause == Cause::HeldKey { &["--command", "SET hot v"] } else { &SETS };
     let is_over = |node| {
         let calls =
@@ -105,8 +106,8 @@ fn the_command_key_and_client_that_have_held_a_request_are_named_in_every_place(
 #[ignore = "run it with .ci/deep explain"]
 fn nine_of_the_ten_slowest_requests_name_each_culprit() {
     use Cause::{HeldKey, ManyWrites, Pause, SlowSync, StoppedGenerator, StoppedNode};
-    let (trial, mut missed) =
-        (Trial { load: &["--rate", "2000"], fault: Duration::from_millis(200) }, Vec::new());
+    let trial = Trial { load: &["--rate", "2000"], fault: Duration::from_millis(200) };
+    let mut missed = Vec::new();
     for (place, count, target) in PLACES {
         for cause in [StoppedGenerator, StoppedNode, SlowSync, ManyWrites, HeldKey, Pause] {
             let slowest = named(cause, (count, target), trial).expect("strace is installed");

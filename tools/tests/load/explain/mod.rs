@@ -59,7 +59,8 @@ fn assert_is_hindered(target: &str, arguments: &[&str], why: &str) {
 fn a_unix_socket_is_loaded_with_short_and_long_values() {
     let scratch = Scratch::new().unwrap();
     let node = scratch.join("node").display().to_string();
-    let (_node, mut echo) = (Baseline::node(&["--unix-listen", &node]), Baseline::on_socket());
+    let _node = Baseline::node(&["--unix-listen", &node]);
+    let mut echo = Baseline::on_socket();
     // The second baseline replaces the socket that the first has left.
     echo.servers.kill(0).unwrap();
     echo.servers.start_all().unwrap();
@@ -127,7 +128,8 @@ fn behind_a_proxy_connections_are_found_by_their_ids() {
 
 #[test]
 fn the_table_and_the_page_have_the_stages() {
-    let (node, directory) = (Baseline::node(&[]), Scratch::new().unwrap());
+    let node = Baseline::node(&[]);
+    let directory = Scratch::new().unwrap();
     let path = directory.join("page.html");
     let mut command = command_of("annulus-load", "");
     command.args(["--target", &node.address, "--requests", "200", "--explain", "--html"]).arg(&path);

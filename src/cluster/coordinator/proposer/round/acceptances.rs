@@ -85,7 +85,8 @@ fn names_plain_write(refusal: &ReplicaResult<'_>) -> bool {
 impl Proposer {
     /// The replicas that may be asked to accept. One that alone has promised must wait for another.
     pub(super) fn askable(&self, view: &RoutingView) -> Set {
-        let (promised, others) = (self.promises.given, self.replicas.reachable(view));
+        let promised = self.promises.given;
+        let others = self.replicas.reachable(view);
         let has_majority = self.quorum.is_met(promised);
         seeded_bug!(AcceptedAlone => let has_majority = true);
         if has_majority { promised.union(others) } else { others.without(promised) }
@@ -97,7 +98,8 @@ impl Proposer {
     /// can complete the majority: then that node replies to its client.
     pub(super) fn ask_to_accept<O: Effects>(&mut self, stale: Option<usize>, env: &mut Env<'_, O>) {
         let competes = env.now < self.competes_until;
-        let (askable, is_patched) = (self.askable(env.view), self.acceptances.is_patched);
+        let askable = self.askable(env.view);
+        let is_patched = self.acceptances.is_patched;
         self.acceptances.tells = if competes || is_patched { None } else { self.teller(stale, env) };
         let own = || self.replicas.place_of(env.view.own).filter(|&own| self.promises.given.contains(own));
         let last = self.acceptances.tells.or(stale).or_else(|| if competes { own() } else { None });
@@ -117,8 +119,8 @@ impl Proposer {
     /// nothing newer exists.
     fn teller<O>(&self, stale: Option<usize>, env: &Env<'_, O>) -> Option<usize> {
         let ([attempt], Some(front)) = (&self.attempts[..], self.queue.front()) else { return None };
-        let (own, teller) =
-            (self.replicas.place_of(env.view.own)?, self.replicas.place_of(front.requester?)?);
+        let own = self.replicas.place_of(env.view.own)?;
+        let teller = self.replicas.place_of(front.requester?)?;
         let both = Set::default().with(own).with(teller);
         let over = self.acceptances.decided_on.filter(|over| !over.expired).map(|over| over.version);
         let reported = front.report.and_then(|report| Some(report.rank?.version));
@@ -149,7 +151,8 @@ impl Proposer {
             return;
         };
         let round = OperationId::Proposal { slot: env.slot, round: self.round.number };
-        let (cell, reply) = (base.with(self.value.bytes()), &attempt.replies.first[..]);
+        let cell = base.with(self.value.bytes());
+        let reply = &attempt.replies.first[..];
         let acceptance = LastAcceptance { round, epoch: self.epoch, cell, next: self.next.ballot, reply };
         env.out.emit(Effect::Leave { client: front.client, acceptance });
     }
@@ -166,7 +169,8 @@ impl Proposer {
         let Some(decided_on) = self.acceptances.decided_on.filter(|_| self.acceptances.is_patched) else {
             return self.send_whole(place, env);
         };
-        let (patch, next) = (std::mem::take(&mut self.acceptances.patch), self.next.ballot);
+        let patch = std::mem::take(&mut self.acceptances.patch);
+        let next = self.next.ballot;
         if patch.len() >= LONG_VALUE_BYTES_MIN {
             env.out.announce_shareable(&patch);
         }
@@ -179,7 +183,8 @@ impl Proposer {
         let Some(base) = self.base else { return };
         let value = std::mem::take(&mut self.value);
         value.announce_shareable(env.out);
-        let (cell, next) = (base.with(value.bytes()), self.next.ballot);
+        let cell = base.with(value.bytes());
+        let next = self.next.ballot;
         let task = if self.promises.given.contains(place) {
             ReplicaTask::Accept { cell, next }
         } else {
@@ -315,7 +320,8 @@ impl Proposer {
             return;
         }
         let mut replies = self.attempts.pop().map_or_else(RoundReplies::default, |attempt| attempt.replies);
-        let (next, promised_by) = (self.next.ballot, self.next.given);
+        let next = self.next.ballot;
+        let promised_by = self.next.given;
         let asked = self.promises.given.union(self.acceptances.asked).without(self.acceptances.lagging);
         let told = self.acceptances.tells.is_some_and(|tells| self.acceptances.given.contains(tells));
         if told {

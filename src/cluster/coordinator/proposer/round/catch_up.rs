@@ -73,7 +73,8 @@ impl Proposer {
     /// Whether a value or a removal was just sent whole, so that a promise may have overtaken one of its copies.
     pub(super) fn is_fresh<O>(&self, cell: Summary, env: &Env<'_, O>) -> bool {
         seeded_bug!(OvertakenWriteStoredAnew => return false);
-        let (version, wall) = (cell.rank.version, env.clock.wall());
+        let version = cell.rank.version;
+        let wall = env.clock.wall();
         (cell.kind.is_live(wall) || cell.kind == Kind::Tombstone)
             && (!version.is_ballot() || self.history.bytes() == 0)
             && wall < version.stamp.wall().after(env.config.timeout)
@@ -130,8 +131,10 @@ impl Proposer {
                 }
             };
             // No client waits for it, so it has no deadline.
-            let (operation, remaining_ms) = (OperationId::Proposal { slot: env.slot, round }, u16::MAX);
-            let (epoch, key) = (self.epoch, &self.key);
+            let operation = OperationId::Proposal { slot: env.slot, round };
+            let remaining_ms = u16::MAX;
+            let epoch = self.epoch;
+            let key = &self.key;
             let request = ReplicaRequest { operation, epoch, remaining_ms, key, task, durable: false };
             env.out.emit(Effect::Send { to, request, may_wait: false });
         }
@@ -161,7 +164,8 @@ impl Proposer {
         patch_chain_bytes: Option<usize>,
         env: &mut Env<'_, O>,
     ) {
-        let (is_whole, is_acceptance) = (patch_chain_bytes.is_none(), round == self.round.number);
+        let is_whole = patch_chain_bytes.is_none();
+        let is_acceptance = round == self.round.number;
         env.counts.catch_ups_whole += u64::from(is_whole);
         env.counts.catch_ups_by_patches += u64::from(!is_whole);
         let until =

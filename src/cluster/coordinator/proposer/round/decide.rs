@@ -128,7 +128,8 @@ impl Proposer {
                 self.accept(None, replies, env);
             }
             Opening::Prepared => {
-                let (ballot, promised) = (self.round.ballot, self.with_ample_room());
+                let ballot = self.round.ballot;
+                let promised = self.with_ample_room();
                 self.record_chosen();
                 self.record_if_fetched(env);
                 self.record_overtaken(self.promises.given.without(self.promises.newest.holders), env);
@@ -203,10 +204,14 @@ impl Proposer {
         in_time: usize,
         env: &mut Env<'_, O>,
     ) -> (CellAction, RoundReplies) {
-        let (wall, version) = (env.clock.wall(), self.round.ballot);
+        let wall = env.clock.wall();
+        let version = self.round.ballot;
         let most = most_in_round(most, env);
-        let (mut made, mut replies, mut reply_bytes) = (Made::default(), RoundReplies::default(), 0);
-        let (mut must_store_version, mut uses_reserve) = (false, true);
+        let mut made = Made::default();
+        let mut replies = RoundReplies::default();
+        let mut reply_bytes = 0;
+        let mut must_store_version = false;
+        let mut uses_reserve = true;
         for (place, change) in self.queue.iter().take(most).enumerate() {
             let Change { proposed: Proposed::Change(_), bytes: change, .. } = change else { break };
             let (current, edits) = made.input(live, self.value.bytes(), version, wall);
@@ -251,7 +256,8 @@ impl Proposer {
             replies.events.append(&mut self.evaluated.events);
             must_store_version |= self.evaluated.must_store_version;
             if let CellAction::Store(kind) = decided {
-                (known.stored, uses_reserve) = (Some(version), self.evaluated.uses_reserve);
+                known.stored = Some(version);
+                uses_reserve = self.evaluated.uses_reserve;
                 made.take(kind, &mut self.evaluated);
             }
             // Each further change would copy what was made so far.
@@ -265,7 +271,8 @@ impl Proposer {
                 break;
             }
         }
-        (self.evaluated.must_store_version, self.evaluated.uses_reserve) = (must_store_version, uses_reserve);
+        self.evaluated.must_store_version = must_store_version;
+        self.evaluated.uses_reserve = uses_reserve;
         (made.give(&mut self.evaluated), replies)
     }
 
@@ -344,7 +351,8 @@ impl Proposer {
         env: &mut Env<'_, O>,
     ) {
         let live = self.base.map(|base| base.kind).filter(|kind| kind.is_live(env.clock.wall()));
-        let (kind, decided_on) = (new.or(live).unwrap_or(Kind::Tombstone), self.base.map(|base| base.rank));
+        let kind = new.or(live).unwrap_or(Kind::Tombstone);
+        let decided_on = self.base.map(|base| base.rank);
         if live.is_none() {
             self.add_expiry(&mut replies);
         }
@@ -364,14 +372,16 @@ impl Proposer {
             replicas: self.replicas,
         });
         self.attempts.push(AcceptAttempt { version: self.round.ballot, replies, is_prepared, shown });
-        (self.phase, self.accepted_for) = (Phase::Accepting, self.queue.len());
+        self.phase = Phase::Accepting;
+        self.accepted_for = self.queue.len();
         self.acceptances = Acceptances { decided_on, ..Acceptances::default() };
         let bytes = match sent {
             Sent::Patch(patch, value_bytes) => {
                 env.counts.rounds_patched += 1;
                 let base = decided_on.expect("a patch has a base").version;
                 self.keep_patch(base, patch.clone(), value_bytes);
-                (self.acceptances.is_patched, self.acceptances.patch) = (true, patch);
+                self.acceptances.is_patched = true;
+                self.acceptances.patch = patch;
                 self.acceptances.patch.len()
             }
             Sent::Whole => {
@@ -453,7 +463,8 @@ impl Proposer {
         let long = (replies.first.len() >= LONG_VALUE_BYTES_MIN)
             .then(|| Bytes::from(std::mem::take(&mut replies.first)));
         long.iter().for_each(|long| env.out.announce_shareable(long));
-        let (client, reply) = (front.client, long.as_deref().unwrap_or(&replies.first));
+        let client = front.client;
+        let reply = long.as_deref().unwrap_or(&replies.first);
         if front.changes() {
             env.out.emit(Effect::ChangeDone { client, reply });
         } else {

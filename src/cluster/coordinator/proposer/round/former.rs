@@ -20,7 +20,8 @@ impl Proposer {
         if self.phase != Phase::Accepting || !self.queue.front().is_some_and(Change::changes) {
             return;
         }
-        let (round, acceptances) = (&self.round, &self.acceptances);
+        let round = &self.round;
+        let acceptances = &self.acceptances;
         let former = FormerAcceptance {
             round: round.number,
             version: round.ballot,

@@ -12,7 +12,8 @@ impl Proposer {
 
     /// Returns the first invariant that is violated.
     fn first_violation(&self) -> Option<&'static str> {
-        let (promised, Round { pending, parked, ballot, .. }) = (self.promises.given, self.round);
+        let promised = self.promises.given;
+        let Round { pending, parked, ballot, .. } = self.round;
         let Acceptances { given: accepted, asked, never, supplied, .. } = self.acceptances;
         let base = self.base.map(|base| base.rank.version);
         let accepting = self.phase == Phase::Accepting;
@@ -55,8 +56,11 @@ mod tests {
         /// Puts the proposer into the state with `changes` queued, working on one of them or not.
         pub(in crate::coordinator::proposer) fn pretend(&mut self, changes: usize, works: bool) {
             let change = || {
-                let (client, proposed, traces) = (ClientTag(0), Proposed::Confirm, Traces::default());
-                let (deadline, latest) = (Timestamp(1), Timestamp(1));
+                let client = ClientTag(0);
+                let proposed = Proposed::Confirm;
+                let traces = Traces::default();
+                let deadline = Timestamp(1);
+                let latest = Timestamp(1);
                 Change {
                     client,
                     requester: None,
@@ -89,8 +93,11 @@ mod tests {
     fn each_round_invariant_is_checked() {
         let reported = |change: fn(&mut Proposer)| {
             let mut proposer = Proposer::new(OperationContext::of_three().replicas);
-            (proposer.phase, proposer.round.ballot, proposer.base) = (Phase::Accepting, ballot(7), holds(7));
-            (proposer.promises.given, proposer.acceptances.asked) = (Set::first(3), Set::first(2));
+            proposer.phase = Phase::Accepting;
+            proposer.round.ballot = ballot(7);
+            proposer.base = holds(7);
+            proposer.promises.given = Set::first(3);
+            proposer.acceptances.asked = Set::first(2);
             proposer.round.pending.insert(1);
             assert_eq!(proposer.first_violation(), None);
             change(&mut proposer);

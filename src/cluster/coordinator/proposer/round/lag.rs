@@ -123,11 +123,14 @@ impl Lag {
 
     /// Records that it is behind, and probably holds this cell.
     pub(super) const fn fall_behind(&mut self, holds: Option<Summary>) {
-        (self.is_behind, self.holds) = (true, holds);
+        self.is_behind = true;
+        self.holds = holds;
     }
 
     pub(super) const fn begin(&mut self, transfer: Transfer) {
-        (self.is_behind, self.since, self.transfer) = (false, transfer.round, Some(transfer));
+        self.is_behind = false;
+        self.since = transfer.round;
+        self.transfer = Some(transfer);
     }
 
     /// Uses its answer to any round. Short messages overtake a long transfer, so the replica refuses the patches that
@@ -139,7 +142,9 @@ impl Lag {
         let Some(transfer) = self.transfer.take_if(|transfer| transfer.round == round) else {
             match *result {
                 ReplicaResult::Accepted { .. } => {
-                    (self.is_behind, self.accepted, self.failures) = (false, Some(round), 0);
+                    self.is_behind = false;
+                    self.accepted = Some(round);
+                    self.failures = 0;
                 }
                 ReplicaResult::Summary(holds) => self.fall_behind(holds),
                 ReplicaResult::Refused(ReplicaRefusal::NeedsWhole) => self.fall_behind(None),
@@ -149,7 +154,8 @@ impl Lag {
         };
         match *result {
             ReplicaResult::Accepted { .. } => {
-                (self.holds, self.accepted) = (Some(transfer.cell), Some(round));
+                self.holds = Some(transfer.cell);
+                self.accepted = Some(round);
             }
             // This answers a repeated patch of the same round.
             ReplicaResult::Summary(_) if transfer.is_acceptance => self.transfer = Some(transfer),
@@ -176,7 +182,8 @@ impl Lag {
 
     fn pause(&mut self, now: Timestamp) {
         let pause: Duration = CATCH_UP_PAUSE * (1 << self.failures.min(CATCH_UP_PAUSE_DOUBLINGS_MAX));
-        (self.is_behind, self.failures) = (true, self.failures.saturating_add(1));
+        self.is_behind = true;
+        self.failures = self.failures.saturating_add(1);
         self.paused_until = now.after(pause);
     }
 }

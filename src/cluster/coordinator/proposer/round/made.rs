@@ -65,7 +65,8 @@ impl Made {
 
     /// Makes it the result of all changes together.
     pub(super) fn give(self, evaluated: &mut Evaluated) -> CellAction {
-        (evaluated.value, evaluated.is_edited) = (self.whole, self.edits.is_some());
+        evaluated.value = self.whole;
+        evaluated.is_edited = self.edits.is_some();
         if let Some(edits) = self.edits {
             evaluated.edits = edits;
         }

@@ -143,7 +143,8 @@ impl Proposer {
 
     /// The opening for a ballot that a majority has promised earlier.
     pub(super) fn recalled_opening(&self, view: &RoutingView) -> Opening {
-        let (given, over) = (self.next.given, self.next.over);
+        let given = self.next.given;
+        let over = self.next.over;
         let own = self.replicas.place_of(view.own).filter(|&own| given.contains(own));
         own.map_or(Opening::Prepared, |own| Opening::Recalled { own, given, over })
     }
@@ -151,11 +152,14 @@ impl Proposer {
     /// Takes the ballot that came with the present change, and uses it if it is the highest one known.
     fn reported_opening<O: Effects>(&mut self, env: &mut Env<'_, O>) -> Option<Opening> {
         let report = self.queue.front_mut()?.report.as_mut()?;
-        let (node, rank, (ballot, room)) = (report.node, report.rank, report.promise.take()?);
+        let node = report.node;
+        let rank = report.rank;
+        let (ballot, room) = report.promise.take()?;
         if !room.takes(ample_bytes(0)) {
             env.expect_refusals();
         }
-        let (own, place) = (self.own_place(env.view)?, self.replicas.place_of(node)?);
+        let own = self.own_place(env.view)?;
+        let place = self.replicas.place_of(node)?;
         let is_usable = ballot > self.round.ballot.max(self.next.ballot.unwrap_or_default())
             && ballot.stamp > self.highest
             && ballot.stamp >= self.offered
@@ -209,7 +213,8 @@ impl Proposer {
                 seeded_bug!(ReportedCellIgnored => let rank = own_rank);
                 self.promises.given.insert(place);
                 self.promises.newest.add(place, cell);
-                (self.promises.rooms[place], self.round.opening) = (Some(room), Opening::Prepared);
+                self.promises.rooms[place] = Some(room);
+                self.round.opening = Opening::Prepared;
                 // If only one of the two has room, the third replica decides whether the change fits.
                 let agree = [1, self.wanted_bytes()].iter().all(|it| room.takes(*it) == own_room.takes(*it));
                 seeded_bug!(FullPairRefuses => let agree = true);

@@ -30,7 +30,8 @@ impl Proposer {
             Opening::Prepared => self.ride(Some(self.round.ballot), self.with_ample_room(), env),
             Opening::Recalled { .. } | Opening::Reported { .. } | Opening::Alone { .. } => {}
         }
-        (self.phase, self.prepared_for) = (Phase::Idle, 0);
+        self.phase = Phase::Idle;
+        self.prepared_for = 0;
         let Some(front) = self.queue.pop_front() else { return };
         let first = self.parked.len();
         env.counts.requests_parked += u64::from(!front.has_waited);
@@ -95,7 +96,8 @@ impl Proposer {
     /// Puts the parked requests at the front of the queue. No round may be in progress.
     pub(super) fn unpark(&mut self) {
         self.parked.sort_by_key(|parked| parked.locks);
-        (self.prepared_for, self.accepted_for) = (0, 0);
+        self.prepared_for = 0;
+        self.accepted_for = 0;
         while let Some(last) = self.parked.pop() {
             self.queue.push_front(last);
         }

@@ -46,8 +46,10 @@ impl Proposer {
         self.prepared_for = self.queue.len();
         self.release_value(env);
         self.forget_promises();
-        (self.promises, self.acceptances) = (Promises::default(), Acceptances::default());
-        (self.base, self.held) = (None, None);
+        self.promises = Promises::default();
+        self.acceptances = Acceptances::default();
+        self.base = None;
+        self.held = None;
         self.new_round(env);
         self.phase = Phase::Preparing;
     }
@@ -109,7 +111,8 @@ impl Proposer {
                     && self.held < rank
                 {
                     self.value.set(value, env.out);
-                    (self.held, self.is_value_local) = (rank, self.replicas.node(place) == env.view.own);
+                    self.held = rank;
+                    self.is_value_local = self.replicas.node(place) == env.view.own;
                     self.extend(value.len(), env);
                 }
             }

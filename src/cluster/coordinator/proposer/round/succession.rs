@@ -102,8 +102,8 @@ impl Proposer {
             self.succession.sent.retain(|sent| sent.to != to);
             self.succession.sent.push(OwedPatches { to, round, base, version: cell.rank.version });
             let operation = OperationId::Proposal { slot: env.slot, round };
-            let (epoch, task) =
-                (self.epoch, ReplicaTask::CatchUp { base: Some(base), cell: cell.with(&patch_chain) });
+            let epoch = self.epoch;
+            let task = ReplicaTask::CatchUp { base: Some(base), cell: cell.with(&patch_chain) };
             let request = ReplicaRequest {
                 operation,
                 epoch,
@@ -129,7 +129,8 @@ impl Proposer {
             && self.promises.asked_whole.is_empty()
             && self.long_bytes(env).is_some();
         if rests {
-            (self.failures, self.phase) = (self.failures + 1, Phase::Resting);
+            self.failures = self.failures + 1;
+            self.phase = Phase::Resting;
         }
         rests
     }

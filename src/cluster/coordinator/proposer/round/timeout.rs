@@ -73,7 +73,8 @@ impl Proposer {
             }
             Phase::Accepting => {
                 let Acceptances { given, lacking, is_patched, .. } = self.acceptances;
-                (self.acceptances.spare, self.acceptances.tells) = (Set::default(), None);
+                self.acceptances.spare = Set::default();
+                self.acceptances.tells = None;
                 let answered = if is_patched { given.union(lacking) } else { given };
                 for place in self.askable(env.view).without(answered).iter() {
                     self.send_accept(place, env);

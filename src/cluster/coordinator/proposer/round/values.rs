@@ -39,7 +39,8 @@ impl Proposer {
                 0..=PATCHED_BYTES_ABOVE => self.value.set(&value, env.out),
                 _ => self.value.share(value),
             }
-            (self.held, self.is_value_local) = (Some(rank), true);
+            self.held = Some(rank);
+            self.is_value_local = true;
         }
         self.held == Some(rank)
     }
@@ -72,7 +73,8 @@ impl Proposer {
         let patches = PatchChain::decode(patch_chain).into_iter().flat_map(PatchChain::patches);
         patches.for_each(|patch| patch.apply(&mut value));
         self.value.share(value.into());
-        (self.held, self.is_value_local) = (Some(cell.rank), false);
+        self.held = Some(cell.rank);
+        self.is_value_local = false;
         true
     }
 
@@ -123,7 +125,9 @@ impl Proposer {
             None if live.is_some() && self.is_large() => self.evaluated.edits.reset(self.value.bytes().len()),
             None => return Sent::Whole,
         }
-        let (base, edits, mut buffer) = (self.value.bytes(), &self.evaluated.edits, Vec::new());
+        let base = self.value.bytes();
+        let edits = &self.evaluated.edits;
+        let mut buffer = Vec::new();
         let keeps_type = new.or(live).and_then(type_of) == live.and_then(type_of);
         let is_rewritten = edits.allocated_bytes() > LONG_VALUE_BYTES_MIN.max(edits.value_bytes() / 2);
         let patch = if keeps_type && !is_rewritten {

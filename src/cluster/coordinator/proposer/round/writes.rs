@@ -135,7 +135,8 @@ impl Proposer {
         for (place, write) in self.queue.iter().take(count).enumerate() {
             let Proposed::Write { content, .. } = write.proposed else { break };
             replies.others.extend((place > 0).then(|| vec![exists.into()]));
-            (exists, action) = (content.kind().is_live(env.clock.wall()), CellAction::Store(content.kind()));
+            exists = content.kind().is_live(env.clock.wall());
+            action = CellAction::Store(content.kind());
         }
         env.counts.changes_combined += count as u64 - 1;
         self.evaluated.clear();
@@ -177,7 +178,8 @@ impl Proposer {
     /// made a change without them.
     pub(super) fn overtaken_writes(&self, top: Option<Version>) -> Option<RoundReplies> {
         seeded_bug!(OvertakenWritesRepeated => return None);
-        let (last, top) = (self.attempts.last().filter(|last| last.is_prepared)?, top?);
+        let last = self.attempts.last().filter(|last| last.is_prepared)?;
+        let top = top?;
         let is_plain = !top.is_ballot();
         seeded_bug!(ChangeOvertakesWrites => let is_plain = true);
         let version = Some(replaced_by(top, last.replies.others.len()));

@@ -12,7 +12,8 @@ fn state(topology: &Topology) -> &Mirror {
 }
 
 fn report(topology: &mut Topology, node: u16, standing: Standing, number: u64) {
-    let (term, process) = (state(topology).term, topology.process_of(NodeNumber(node)).unwrap());
+    let term = state(topology).term;
+    let process = topology.process_of(NodeNumber(node)).unwrap();
     let position = GroupPosition { term: u64::from(number > 0), number };
     let report = MemberReport { position, standing, time: WallTime(0) };
     topology.apply(&TopologyChange::Mirror(MirrorChange::Report { term, process, report })).unwrap();
@@ -32,7 +33,8 @@ fn mirror() -> Topology {
 
 #[test]
 fn a_member_that_is_given_up_is_neither_awaited_nor_chosen_and_the_loss_is_counted() {
-    let (mut topology, give_up) = (mirror(), TopologyChange::Revoke { nodes: numbers(&[1]) });
+    let mut topology = mirror();
+    let give_up = TopologyChange::Revoke { nodes: numbers(&[1]) };
     assert!(!topology.has(&give_up));
     topology.apply(&give_up).unwrap();
     assert_eq!((state(&topology).term, state(&topology).primary), (2, None), "its term has ended");
@@ -63,7 +65,8 @@ fn no_live_member_leaves_if_the_dead_ones_would_be_needed_for_a_majority() {
 
 #[test]
 fn members_change_only_under_a_primary_and_those_that_go_do_not_vote() {
-    let (mut topology, leave) = (mirror(), RingChange::Leave(vec!["b".into()]));
+    let mut topology = mirror();
+    let leave = RingChange::Leave(vec!["b".into()]);
     join(&mut topology, &join_request("d", 4)).unwrap();
     let leave = topology.command_for(&leave, &numbers(&[])).unwrap();
     assert!(topology.judge_primary(&leave, &[NodeNumber(1)]).is_err());
@@ -89,7 +92,8 @@ fn the_last_node_of_a_mirror_becomes_its_only_member() {
 }
 
 fn toggle(topology: &mut Topology, node: u16) {
-    let (term, toggles) = (state(topology).term, Some(NodeNumber(node)));
+    let term = state(topology).term;
+    let toggles = Some(NodeNumber(node));
     let seal = MirrorChange::Seal { term, succession: Succession::default(), toggles };
     topology.apply(&TopologyChange::Mirror(seal)).unwrap();
 }
