@@ -26,7 +26,8 @@ pub struct Copied {
 
 /// Writes all keys to an empty file. After an error the file is incomplete, and cannot be restored.
 pub fn back_up<F: DiskFile>(
-    (keys, client): (AllKeys, &mut ClusterClient),
+    keys: AllKeys,
+    client: &mut ClusterClient,
     file: F,
     description: &BackupDescription,
     done: KeysDone<'_>,

@@ -63,7 +63,8 @@ impl AllKeys {
     pub fn of_one_moment(
         client: &mut ClusterClient,
         named: Option<Address>,
-        (scratch, earlier): (&Path, &Unmet),
+        scratch: &Path,
+        earlier: &Unmet,
         done: KeysDone<'_>,
     ) -> Result<Self, BackupError> {
         let begun = match ring_of(client)? {

@@ -98,7 +98,7 @@ impl Job {
             (None, Some(Torn::Allowed)) => AllKeys::Scanned(Torn::Allowed),
             (None, _) => {
                 let done = &mut |keys| progress.note("read", keys, None);
-                AllKeys::of_one_moment(client, *named, (scratch, earlier), done)?
+                AllKeys::of_one_moment(client, *named, scratch, earlier, done)?
             }
         };
         description.moment = keys.moment().ok().map(in_utc);
@@ -115,7 +115,7 @@ impl Job {
     fn write(&mut self, file: impl DiskFile, scratch: &Path) -> Result<Copied, BackupError> {
         let keys = self.keys(scratch, &Unmet::default())?;
         let done = &mut |keys| self.progress.note("saved", keys, None);
-        back_up((keys, &mut self.client), file, &self.description, done)
+        back_up(keys, &mut self.client, file, &self.description, done)
     }
 
     /// Runs `write` again if a node that it needs is lost meanwhile.
@@ -174,7 +174,7 @@ impl Backup {
         let Job { description, rescued, progress, lacks_libraries, lacks_scripts, .. } = job;
         drop(progress);
         remarks.extend(rescued.map(|rescued| survivors::remarks(&rescued, &description.nodes)));
-        self.report(&destination, copied, (&description, lacks_libraries, lacks_scripts), &remarks)?;
+        self.report(&destination, copied, &description, lacks_libraries, lacks_scripts, &remarks)?;
         if let (Some(keep), Destination::New(path)) = (self.keep, &destination) {
             rotation::remove_old(path, keep, self.allow_smaller)?;
         }
@@ -254,7 +254,9 @@ impl Backup {
         &self,
         destination: &Destination,
         Copied { keys, bytes, written_bytes }: Copied,
-        (description, lacks_libraries, lacks_scripts): (&BackupDescription, bool, bool),
+        description: &BackupDescription,
+        lacks_libraries: bool,
+        lacks_scripts: bool,
         remarks: &str,
     ) -> Result<(), CliError> {
         let file = if let Destination::New(path) = destination { path } else { &self.file }.to_string_lossy();

@@ -168,7 +168,7 @@ impl Wanted {
     pub(super) fn add_own(&mut self, now: Timestamp, command: TopologyChange) {
         let kind = discriminant(&command);
         self.pending.retain(|pending| pending.until.is_some() || discriminant(&pending.command) != kind);
-        self.push(now, command, None, (None, None));
+        self.push(now, command, None, None, None);
     }
 
     /// Drops this node's own reports. In a new epoch it makes them again.
@@ -210,7 +210,7 @@ impl Wanted {
         if self.pending.len() >= WANTED_MAX {
             return self.answer(&[requester], &Err(CommandError::NotAsked(NotAsked::TooMuch)));
         }
-        self.push(now, command, Some(now.after(ORDER_TIMEOUT)), (Some(requester), again));
+        self.push(now, command, Some(now.after(ORDER_TIMEOUT)), Some(requester), again);
     }
 
     fn push(
@@ -218,7 +218,8 @@ impl Wanted {
         now: Timestamp,
         command: TopologyChange,
         until: Option<Timestamp>,
-        (requester, again): (Option<Requester>, Option<Box<UserTask>>),
+        requester: Option<Requester>,
+        again: Option<Box<UserTask>>,
     ) {
         let id = self.next_id();
         let requesters = requester.into_iter().collect();

@@ -48,7 +48,7 @@ impl Engine {
         let now = state.now();
         let expiry = |cell: Option<LiveCell<'_>>| cell.map(LiveCell::expires_at);
         let found =
-            state.store.try_get(key, (now, Need::Head), LockMode::Sleeps, expiry).expect("it has slept");
+            state.store.try_get(key, now, Need::Head, LockMode::Sleeps, expiry).expect("it has slept");
         state.await_saved()?;
         Ok(found.map(|at| at.map_or(Duration::MAX, |at| Duration::from_millis(at.0 - now.0))))
     }
@@ -91,7 +91,7 @@ impl State {
             let found = || cell.map(|cell| Ok((cell.version(), string_of(cell)?))).transpose();
             Some(self.await_saved().and_then(|()| found()).map(read))
         };
-        match self.store.read_stamped(key, (WallTime(0), Need::Value), || true, tell) {
+        match self.store.read_stamped(key, WallTime(0), Need::Value, || true, tell) {
             Some((Some(result), _)) => result,
             _ => self.read_locked(key, read.expect("it has not run")),
         }

@@ -366,7 +366,7 @@ impl<'a> Pass<'a> {
             return Ok(None);
         }
         let (writes, moment) = if let ExecutionMode::Evaluated(evaluated) = self.mode {
-            let Some(moment) = moment_of(evaluated, store, (now, order.as_deref()), budget)? else {
+            let Some(moment) = moment_of(evaluated, store, now, order.as_deref(), budget)? else {
                 return Ok(Some(Again::Stopped(Obstacle::Large)));
             };
             (&evaluated.writes, moment)
@@ -413,7 +413,7 @@ impl<'a> Pass<'a> {
         shared.waiters.record_program(program, outcome.blocked.is_some(), writes, store, worker.now, notices);
         publishing.set_due(publishing.is_due() || !notices.is_empty());
         if !outcome.effects.is_empty() {
-            post_and_unlock(shared, shards, order, (program, outcome.announces()), || {
+            post_and_unlock(shared, shards, order, program, outcome.announces(), || {
                 publishing.post_effects(shared, *time, budget, &mut outcome.effects);
             });
             publishing.take_calls(shared, *time, &mut outcome.effects);
@@ -527,7 +527,8 @@ fn again_with_room(store: &Store, lack: (OutOfMemory, usize)) -> Result<Option<A
 fn moment_of(
     evaluated: &Evaluated,
     store: &Store,
-    (now, latest): (WallTime, Option<&Moment>),
+    now: WallTime,
+    latest: Option<&Moment>,
     budget: &mut Budget,
 ) -> Result<Option<Moment>, CommandError> {
     budget.charge(evaluated.writes.as_slice().len() * STEPS_PER_KEY);
@@ -545,7 +546,8 @@ fn post_and_unlock(
     shared: &Shared,
     mut shards: LockedShards<'_>,
     order: Option<MutexGuard<'_, Moment>>,
-    (program, has_events): (&Program, bool),
+    program: &Program,
+    has_events: bool,
     post: impl FnOnce(),
 ) {
     shards.end_changes(has_events);

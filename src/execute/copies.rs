@@ -82,18 +82,18 @@ impl Copies {
         (now, need): (WallTime, Need),
     ) -> Option<usize> {
         let place = Some(self.keys.len()).filter(|count| *count < UNLOCKED_KEYS_MAX)?;
-        let is_read = self.read(store, key, (now, Need::Value))
-            || need == Need::Head && self.read_head(store, key, now);
+        let is_read =
+            self.read(store, key, now, Need::Value) || need == Need::Head && self.read_head(store, key, now);
         is_read.then_some(place)
     }
 
     #[cold]
     fn read_head(&mut self, store: &Store, key: (KeyHash, &[u8]), now: WallTime) -> bool {
-        self.read(store, key, (now, Need::Head))
+        self.read(store, key, now, Need::Head)
     }
 
     #[inline(always)]
-    fn read(&mut self, store: &Store, (hash, key): (KeyHash, &[u8]), (now, need): (WallTime, Need)) -> bool {
+    fn read(&mut self, store: &Store, (hash, key): (KeyHash, &[u8]), now: WallTime, need: Need) -> bool {
         let Self { keys, bytes, read_stamps } = self;
         let copy = |live: Option<LiveCell<'_>>| {
             let cell = live.map(LiveCell::current);

@@ -18,7 +18,8 @@ pub(super) fn handed_back(host: &Host, mirror: &Mirror) -> Option<u64> {
 /// Begins or continues the wait for the sessions of a term. Returns when it ends at the latest; `None` if it has ended.
 pub(super) fn gather(
     host: &Host,
-    (snapshot, mirror): (&ClusterSnapshot, &Mirror),
+    snapshot: &ClusterSnapshot,
+    mirror: &Mirror,
     term: u64,
     now: Timestamp,
 ) -> Option<Timestamp> {

@@ -154,7 +154,7 @@ impl Member {
                 leading.timeouts = timeouts;
                 leading.poll(host, &mut self.history, mirror, now);
                 let gathers = self.handed_back.filter(|_| leading.is_open());
-                let until = gathers.and_then(|term| gather(host, (&snapshot, mirror), term, now));
+                let until = gathers.and_then(|term| gather(host, &snapshot, mirror, term, now));
                 if until.is_none() {
                     self.handed_back.take_if(|_| gathers.is_some());
                     *abdication = Abdication::wanted(*abdication, host, leading, mirror, now);
@@ -356,7 +356,7 @@ impl Member {
         match &mut self.part {
             Part::Leading(leading, abdication) => match abdication {
                 _ if leading.health.is_isolated => WorkerRole::Waits,
-                Some(abdication) => abdication.role(host, (leading, &self.history), self.role, now),
+                Some(abdication) => abdication.role(host, leading, &self.history, self.role, now),
                 None if leading.is_open() => self.handed_back.map_or(WorkerRole::Serves, WorkerRole::Gathers),
                 // A process that is chosen again goes on, and closes no connection.
                 None if matches!(self.role, WorkerRole::Serves | WorkerRole::Gathers(_)) => self.role,

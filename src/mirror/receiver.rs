@@ -174,7 +174,7 @@ impl Receiver {
                 self.gathered.push(Gathered { records: frame.slice(head_bytes..), frame, is_synced });
             }
             (ToFollower::Group { is_synced }, Phase::Copies(_) | Phase::CatchesUp(_) | Phase::Follows) => {
-                self.apply(host, history, term, (frame, records), is_synced)?;
+                self.apply(host, history, term, frame, records, is_synced)?;
             }
             (ToFollower::Resume { until }, Phase::Begun) => self.phase = Phase::CatchesUp(until),
             (ToFollower::Rewind { common }, Phase::Begun) if history.backlog.run().has(common) => {
@@ -260,7 +260,7 @@ impl Receiver {
             let divided = if parts > 1 { self.apply_in_parts(host, history, term, rest, parts)? } else { 0 };
             let alone = if parts > 1 { rest.len().min(divided + 1) } else { rest.len() };
             for Gathered { frame, records, is_synced } in &rest[divided..alone] {
-                self.apply(host, history, term, (&Frame::Own(frame.clone()), records), *is_synced)?;
+                self.apply(host, history, term, &Frame::Own(frame.clone()), records, *is_synced)?;
             }
             rest = &rest[alone..];
         }
@@ -306,7 +306,8 @@ impl Receiver {
         host: &Host,
         history: &mut MemberGroups,
         term: u64,
-        (frame, records): (&Frame<'_>, &[u8]),
+        frame: &Frame<'_>,
+        records: &[u8],
         is_synced: bool,
     ) -> Result<(), Trouble> {
         let (position, time) = head_of(records, history.position(), term)?;

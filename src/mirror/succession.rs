@@ -96,7 +96,8 @@ impl Abdication {
     pub(super) fn role(
         &mut self,
         host: &Host,
-        (leading, history): (&Leading, &MemberGroups),
+        leading: &Leading,
+        history: &MemberGroups,
         present: WorkerRole,
         now: Timestamp,
     ) -> WorkerRole {

@@ -293,7 +293,8 @@ impl Channels {
     /// limits of a node.
     pub fn set_other(
         &self,
-        (node, stream): (NodeNumber, StreamId),
+        node: NodeNumber,
+        stream: StreamId,
         kind: Subscription,
         name: &[u8],
         subscribers: u32,
@@ -320,7 +321,8 @@ impl Channels {
     /// held from the check to the last inbox, so the old message is either ahead of all new ones or dropped.
     pub fn post_relayed(
         &self,
-        (node, stream): (NodeNumber, StreamId),
+        node: NodeNumber,
+        stream: StreamId,
         publication: &Publication,
         budget: &mut Budget,
     ) -> Option<Vec<u16>> {
@@ -389,14 +391,14 @@ mod tests {
         let kind = Subscription::Channel;
         let message = Publication::new(b"c", b"m", false);
         channels.set_reached(node, || true);
-        assert!(channels.open(node, old) && channels.set_other((node, old), kind, b"c", 3));
+        assert!(channels.open(node, old) && channels.set_other(node, old, kind, b"c", 3));
         assert_eq!(channels.subscribers(kind, b"c", Counted::AllNodes), 3);
-        assert!(channels.open(node, new) && !channels.set_other((node, old), kind, b"c", 4));
+        assert!(channels.open(node, new) && !channels.set_other(node, old, kind, b"c", 4));
         assert_eq!(channels.subscribers(kind, b"c", Counted::AllNodes), 0);
-        assert!(channels.set_other((node, new), kind, b"c", 2));
+        assert!(channels.set_other(node, new, kind, b"c", 2));
         channels.close(node, old);
         assert_eq!(channels.subscribers(kind, b"c", Counted::AllNodes), 2);
-        assert_eq!(channels.post_relayed((node, old), &message, budget), None);
+        assert_eq!(channels.post_relayed(node, old, &message, budget), None);
         channels.close(node, new);
         assert!(channels.names(kind, Counted::AllNodes).is_empty() && !channels.open(node, old));
         assert!(

@@ -429,7 +429,7 @@ impl Store {
             entry.unlock();
             return Ok(added.len());
         }
-        self.store_anew(entry, key, (version, expires_at, value_type), value, (kept_bytes, added))
+        self.store_anew(entry, key, (version, expires_at, value_type), value, kept_bytes, added)
     }
 
     /// Stores a value in a new cell: so many bytes of the present one, and then those that are `added`.
@@ -440,7 +440,8 @@ impl Store {
         key: &[u8],
         (version, expires_at, value_type): (Version, Option<WallTime>, ValueType),
         value: NewValue<'_>,
-        (kept_bytes, added): (usize, &[u8]),
+        kept_bytes: usize,
+        added: &[u8],
     ) -> Result<usize, Unstored> {
         let keeps_value = || matches!(value, NewValue::Unchanged);
         let bytes = cell_bytes(key.len(), kept_bytes + added.len(), expires_at.is_some());

@@ -211,7 +211,7 @@ impl KeySource {
     ) -> Result<Self, CliError> {
         match (paths, paths.iter().find(|path| !is_data_dir(path))) {
             (_, None) => {
-                survivors::read_directories(paths, (accepts_loss, None), selection, &mut Progress::new(json))
+                survivors::read_directories(paths, accepts_loss, None, selection, &mut Progress::new(json))
             }
             ([path], _) if !accepts_loss => Self::of_file(path),
             (_, Some(path)) => {
@@ -238,7 +238,7 @@ impl KeySource {
                 path.display()
             )));
         }
-        survivors::read_directories(paths, (false, Some(until)), selection, &mut Progress::new(json))
+        survivors::read_directories(paths, false, Some(until), selection, &mut Progress::new(json))
     }
 
     /// Opens a backup or an RDB file; `-` is standard input.

@@ -249,7 +249,8 @@ fn origin_of(directory: &Path, accepts_loss: bool) -> Result<CellOrigin, CliErro
 /// With `until`, their values of that time are merged, and the nodes may run.
 pub(super) fn read_directories(
     directories: &[PathBuf],
-    (accepts_loss, until): (bool, Option<&TypedTime>),
+    accepts_loss: bool,
+    until: Option<&TypedTime>,
     selection: &Selection,
     progress: &mut Progress,
 ) -> Result<KeySource, CliError> {

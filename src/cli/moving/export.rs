@@ -94,10 +94,10 @@ impl Export {
             remarks += of_nodes;
         }
         let (keys, bytes) = match &destination {
-            Destination::Stream(stream) => self.write((&source, format), stream.share()?, &mut remarks)?,
+            Destination::Stream(stream) => self.write(&source, format, stream.share()?, &mut remarks)?,
             Destination::New(path) => {
                 let draft = FileDraft::create(directory_of(path))?;
-                let written = self.write((&source, format), draft.file()?, &mut remarks)?;
+                let written = self.write(&source, format, draft.file()?, &mut remarks)?;
                 draft.publish(path).map(|()| written)?
             }
         };
@@ -116,7 +116,8 @@ impl Export {
     /// Returns the numbers of keys and bytes, and adds lines about what is missing to `remarks`.
     fn write(
         &self,
-        (source, format): (&KeySource, RdbFormat),
+        source: &KeySource,
+        format: RdbFormat,
         mut file: impl DiskFile,
         remarks: &mut String,
     ) -> Result<(u64, u64), CliError> {

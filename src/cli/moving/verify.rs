@@ -271,7 +271,7 @@ impl<'a> Comparison<'a> {
                     .iter()
                     .all(|(one, next)| one.difference(next).is_none());
             if is_steady && now() >= since + self.lag {
-                self.add_different(&why, (database, key), &[after, b])?;
+                self.add_different(&why, database, key, &[after, b])?;
             } else {
                 let since = if is_steady { since } else { now() };
                 self.suspects
@@ -284,7 +284,8 @@ impl<'a> Comparison<'a> {
     fn add_different(
         &mut self,
         why: &str,
-        (database, key): (u64, &[u8]),
+        database: u64,
+        key: &[u8],
         states: &[State; 2],
     ) -> Result<(), CliError> {
         self.findings.different.add(why, key, Some(database));

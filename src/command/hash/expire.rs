@@ -72,7 +72,8 @@ fn set_time(
     field: &[u8],
     before: Option<WallTime>,
     at: WallTime,
-    (now, events): (WallTime, &Events),
+    now: WallTime,
+    events: &Events,
 ) -> CollectionResult<i64> {
     if at <= now {
         events.count_expired(1);
@@ -102,7 +103,7 @@ fn expire(call: &mut Call<'_>, scale: Scale) -> Result<(), CommandError> {
                 None if !exists(hash.read(), field)? => ABSENT,
                 before if rule.allows(before, ExpiryChange::At(at)) => {
                     is_changed = true;
-                    set_time(hash, field, before, at, (*now, events))?
+                    set_time(hash, field, before, at, *now, events)?
                 }
                 _ => NOT_ALLOWED,
             });
@@ -167,7 +168,7 @@ pub(crate) fn hgetex(call: &mut Call<'_>) -> Result<(), CommandError> {
             out.check_length()?;
             if let Some(at) = time.filter(|_| is_there) {
                 let before = times::of(hash.read(), field)?;
-                set_time(hash, field, before, at, (*now, events))?;
+                set_time(hash, field, before, at, *now, events)?;
                 event = Some(event_of(at, *now));
             } else if options.lifetime == Some(Lifetime::Clear) && live::persist(hash, field)? {
                 event = Some(KeyEvent::Hpersist);

@@ -23,7 +23,7 @@ impl Publishing {
         if shared.store.listeners().announcements().are_waiting() {
             let mut events = std::mem::take(&mut self.events);
             shared.store.listeners().announcements().take(&mut events);
-            events.drain(|key, event, _| self.post_event(shared, clock, (key, None), event));
+            events.drain(|key, event, _| self.post_event(shared, clock, key, None, event));
             self.events = events;
         }
     }
@@ -33,7 +33,8 @@ impl Publishing {
         &mut self,
         shared: &Shared,
         clock: Clock,
-        (key, version): (&[u8], Option<Version>),
+        key: &[u8],
+        version: Option<Version>,
         event: KeyEvent,
     ) {
         let classes = shared.store.listeners().announcements().classes();
@@ -87,7 +88,7 @@ impl WorkerContext {
     pub fn publish_events(&mut self, events: &mut EventList) {
         let order = self.shared.channels.in_order();
         events.drain(|key, event, version| {
-            self.publishing.post_event(&self.shared, self.time, (key, version), event);
+            self.publishing.post_event(&self.shared, self.time, key, version, event);
         });
         drop(order);
         self.wake_receivers();

@@ -141,10 +141,10 @@ fn receive(
         match receiver.receive(relayed, frame_bytes)? {
             (stream, Arrival::Opened) => channels.open(node, stream).then_some(())?,
             (stream, Arrival::Count(kind, name, subscribers)) => {
-                channels.set_other((node, stream), kind, name, subscribers).then_some(())?;
+                channels.set_other(node, stream, kind, name, subscribers).then_some(())?;
             }
             (stream, Arrival::Message(publication)) => {
-                worker.wake_for_messages(channels.post_relayed((node, stream), &publication, budget)?);
+                worker.wake_for_messages(channels.post_relayed(node, stream, &publication, budget)?);
             }
             (_, Arrival::Notices(batch)) => notices.extend_from_slice(batch),
             (_, Arrival::Follow(prefix, follows)) => followers.set(carrier, prefix, follows).then_some(())?,

@@ -128,7 +128,8 @@ impl<'s, R: Rules> Accessor<'s, R> {
         keys.store.table.before_lock(keys.lock_mode)?;
         let (is_found, result) = keys.store.read_unlocked_or(
             key,
-            (now, need),
+            now,
+            need,
             #[inline(always)]
             move |cell: Option<LiveCell<'_>>| (cell.is_some(), read(cell)),
             #[inline(always)]

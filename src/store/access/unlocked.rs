@@ -43,7 +43,7 @@ impl ReadStamps {
         (now, need): (WallTime, Need),
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> Option<R> {
-        let (result, read_stamp) = store.read_stamped(key, (now, need), || true, read)?;
+        let (result, read_stamp) = store.read_stamped(key, now, need, || true, read)?;
         self.0.push(read_stamp);
         Some(result)
     }
@@ -99,7 +99,7 @@ impl Store {
         now: WallTime,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> R {
-        slept(self.try_get((hash, key), (now, Need::Value), LockMode::Sleeps, read))
+        slept(self.try_get((hash, key), now, Need::Value, LockMode::Sleeps, read))
     }
 
     /// Does what [`get_prefetched`](Self::get_prefetched) does, with any need and lock mode.
@@ -110,12 +110,13 @@ impl Store {
     pub fn try_get<R>(
         &self,
         key: (KeyHash, &[u8]),
-        (now, need): (WallTime, Need),
+        now: WallTime,
+        need: Need,
         lock_mode: LockMode,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> Result<R, ShardWouldBlock> {
         self.table.before_lock(lock_mode)?;
-        self.read_unlocked_or(key, (now, need), read, |read| self.read_locked(key, now, lock_mode, read))
+        self.read_unlocked_or(key, now, need, read, |read| self.read_locked(key, now, lock_mode, read))
     }
 
     /// Passes the key's live cell to `read` if that needs no lock, and otherwise passes `read` to `locked`.
@@ -123,13 +124,14 @@ impl Store {
     pub(crate) fn read_unlocked_or<R, E, F: FnOnce(Option<LiveCell<'_>>) -> R>(
         &self,
         key: (KeyHash, &[u8]),
-        (now, need): (WallTime, Need),
+        now: WallTime,
+        need: Need,
         read: F,
         locked: impl FnOnce(F) -> Result<R, E>,
     ) -> Result<R, E> {
         let mut space = CopySpace::uninit();
         let mut copy = CellCopy::new(&mut space);
-        match self.table.read_unlocked(key, (&mut copy, need), || true) {
+        match self.table.read_unlocked(key, &mut copy, need, || true) {
             Some((seen, _)) if self.is_live_or_absent(seen, now) => Ok(read(seen.ok().map(LiveCell))),
             _ => locked(read),
         }
@@ -166,14 +168,15 @@ impl Store {
     pub fn read_stamped<R>(
         &self,
         key: (KeyHash, &[u8]),
-        (now, need): (WallTime, Need),
+        now: WallTime,
+        need: Need,
         accept: impl Fn() -> bool,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> Option<(R, ReadStamp)> {
         self.table.let_others_run();
         let mut space = CopySpace::uninit();
         let mut copy = CellCopy::new(&mut space);
-        let (seen, sequence) = self.table.read_unlocked(key, (&mut copy, need), accept)?;
+        let (seen, sequence) = self.table.read_unlocked(key, &mut copy, need, accept)?;
         let read_stamp = ReadStamp { sequence, state: state_of(seen) };
         self.is_live_or_absent(seen, now).then(|| (read(seen.ok().map(LiveCell)), read_stamp))
     }
@@ -190,8 +193,7 @@ impl Store {
     fn has_state(&self, key: (KeyHash, &[u8]), state: Result<Version, u32>) -> bool {
         let mut space = CopySpace::uninit();
         let mut copy = CellCopy::new(&mut space);
-        let present =
-            self.table.read_unlocked(key, (&mut copy, Need::Head), || true).map(|it| state_of(it.0));
+        let present = self.table.read_unlocked(key, &mut copy, Need::Head, || true).map(|it| state_of(it.0));
         seeded_bug!(AbsenceUncounted => return present.map(Result::ok) == Some(state.ok()));
         present == Some(state)
     }

@@ -104,7 +104,7 @@ impl BulkReader<'_> {
         let wants = |token| token <= span.last;
         let mut page = self.store.captures().empty_page();
         let mut cells = 0;
-        let last = self.in_order((span.first, LAST), PAGE_CELLS_MAX, wants, |_, cell| {
+        let last = self.in_order(span.first, LAST, PAGE_CELLS_MAX, wants, |_, cell| {
             page.push_cell(cell);
             cells += 1;
             page.bytes() < bytes_max
@@ -128,7 +128,7 @@ impl BulkReader<'_> {
             let mut place = 0;
             let mut differing_bytes = 0;
             let mut span_bytes = 0;
-            let compared = self.in_order((from, filled.last), PAGE_CELLS_MAX, &wants, |token, cell| {
+            let compared = self.in_order(from, filled.last, PAGE_CELLS_MAX, &wants, |token, cell| {
                 if token > held[place].last {
                     differing_bytes += if digests[place] == held[place].digest { 0 } else { span_bytes };
                     place = place_of(token);
@@ -147,7 +147,7 @@ impl BulkReader<'_> {
         };
         let is_missing = |token| !is_held(place_of(token)) && wants(token);
         let visit = |_, cell: &Cell| visit(cell.key(), describe(cell));
-        self.in_order((from, last), PAGE_CELLS_MAX, is_missing, visit).0.checked_add(1).map(Token)
+        self.in_order(from, last, PAGE_CELLS_MAX, is_missing, visit).0.checked_add(1).map(Token)
     }
 
     /// The version of the cell with this token, if there is only one.
@@ -155,7 +155,8 @@ impl BulkReader<'_> {
     pub fn version_at(self, token: Token) -> Option<Version> {
         let mut cells = Vec::new();
         self.in_order(
-            (token, token),
+            token,
+            token,
             DIGESTED_CELLS_MAX,
             |it| it == token,
             |_, cell| {
@@ -170,7 +171,7 @@ impl BulkReader<'_> {
     pub fn span_digests(self, from: Token, wants: impl Fn(Token) -> bool) -> Vec<SpanDigest> {
         let mut spans = Vec::<SpanDigest>::new();
         let mut bytes = 0;
-        let last = self.in_order((from, LAST), DIGESTED_CELLS_MAX, wants, |token, cell| {
+        let last = self.in_order(from, LAST, DIGESTED_CELLS_MAX, wants, |token, cell| {
             let open = spans.pop_if(|span| bytes < DIGESTED_SPAN_BYTES || span.last == token);
             bytes = open.map_or(0, |_| bytes) + cell.key().len() + describe(cell).value().len();
             spans.push(SpanDigest {
@@ -189,7 +190,8 @@ impl BulkReader<'_> {
     /// `cells_max` cells were looked at. Returns the token up to which all were visited.
     fn in_order(
         self,
-        (from, last): (Token, Token),
+        from: Token,
+        last: Token,
         cells_max: usize,
         wants: impl Fn(Token) -> bool,
         mut visit: impl FnMut(Token, &Cell) -> bool,

@@ -59,7 +59,8 @@ impl Cell {
     #[inline(always)]
     fn renew_narrow(
         &mut self,
-        (before, after): (Shape, Shape),
+        before: Shape,
+        after: Shape,
         renewal: Renewal,
         save: impl FnOnce(&[AtomicU64]),
     ) -> &[AtomicU64] {
@@ -118,7 +119,7 @@ impl Cell {
             return false;
         }
         store_bytes(
-            self.renew_narrow((before, after), renewal, save),
+            self.renew_narrow(before, after, renewal, save),
             after.value_offset() + kept_bytes,
             added,
         );
@@ -186,7 +187,7 @@ impl Cell {
             return None;
         }
         if !before.wide {
-            let words = self.renew_narrow((before, after), renewal, save);
+            let words = self.renew_narrow(before, after, renewal, save);
             let value = after.value_offset();
             // A value grows by less than the step between two size classes.
             store_bytes(

@@ -62,7 +62,7 @@ pub unsafe fn read<W: Word, T>(
     let mut steps = STEPS_MAX;
     loop {
         // SAFETY: the caller's promise covers the records and the views.
-        match unsafe { meet((seq_lock, published), (hash, is_key), &mut steps) } {
+        match unsafe { meet(seq_lock, published, hash, is_key, &mut steps) } {
             Ok((met, sequence)) => {
                 let copied = copy(met);
                 if seq_lock.lasts(sequence) {
@@ -78,14 +78,16 @@ pub unsafe fn read<W: Word, T>(
 
 #[inline(always)]
 unsafe fn meet<'w, W: Word>(
-    (seq_lock, published): (&SeqLock<W>, &Published<W>),
-    (hash, is_key): (u64, impl Fn(u64) -> bool + Copy),
+    seq_lock: &SeqLock<W>,
+    published: &Published<W>,
+    hash: u64,
+    is_key: impl Fn(u64) -> bool + Copy,
     steps: &mut usize,
 ) -> Result<(Option<Met<'w, W>>, Sequence), Miss> {
     // SAFETY: as for `read`. A record of a view has the address of one that was published when the commit began.
     unsafe {
         let sequence = seq_lock.sequence()?;
-        let view = match seq_lock.before(sequence, (hash, is_key), steps)? {
+        let view = match seq_lock.before(sequence, hash, is_key, steps)? {
             None => published.view(),
             Some(Before::View(view)) => pointer::<View<W>>(view).as_ref(),
             Some(Before::Absent(_)) => return Ok((None, sequence)),

@@ -144,7 +144,8 @@ impl<W: Word> SeqLock<W> {
     pub unsafe fn before<'w>(
         &self,
         sequence: Sequence,
-        (hash, is_key): (u64, impl Fn(u64) -> bool),
+        hash: u64,
+        is_key: impl Fn(u64) -> bool,
         steps: &mut usize,
     ) -> Result<Option<Before<'w, W>>, Miss> {
         // SAFETY: the caller's promise is passed on.

@@ -72,7 +72,8 @@ impl Table {
     pub(crate) fn read_unlocked<'c>(
         &self,
         (hash, key): (KeyHash, &[u8]),
-        (copy, need): (&'c mut CellCopy<'_>, Need),
+        copy: &'c mut CellCopy<'_>,
+        need: Need,
         accept: impl Fn() -> bool,
     ) -> Option<(Seen<'c>, Sequence)> {
         let _pinned = pin();
@@ -87,12 +88,12 @@ impl Table {
                 #[inline(always)]
                 |met| match met {
                     Some(Met { word, .. }) if !has_key(fetching_rest(word), key) => None,
-                    _ => Some(self.take_met((index, hash), met, (&mut *copy, need), &accept)),
+                    _ => Some(self.take_met(index, hash, met, &mut *copy, need, &accept)),
                 },
             );
             let (seen, sequence) = match first {
                 Some((Some(seen), sequence)) => (seen, sequence),
-                _ => self.read_patiently((hash, key), (copy, need), accept)?,
+                _ => self.read_patiently((hash, key), copy, need, accept)?,
             };
             (seen?.map(|word| CellRef::of_word(word)), sequence)
         };
@@ -110,15 +111,15 @@ impl Table {
     unsafe fn read_patiently(
         &self,
         (hash, key): (KeyHash, &[u8]),
-        (copy, need): (&mut CellCopy<'_>, Need),
+        copy: &mut CellCopy<'_>,
+        need: Need,
         accept: impl Fn() -> bool,
     ) -> Option<(Copied, Sequence)> {
         let index = self.shard_of(hash.token());
         let shard = (&self.outlets.seq_locks[index], &self.heads[index].published);
         // SAFETY: as in `read_unlocked`.
         unsafe {
-            let take =
-                |met: Option<Met<'_, _>>| self.take_met((index, hash), met, (&mut *copy, need), &accept);
+            let take = |met: Option<Met<'_, _>>| self.take_met(index, hash, met, &mut *copy, need, &accept);
             reader::read(shard, (hash.0, |word| has_key(word, key)), take)
         }
     }
@@ -128,9 +129,11 @@ impl Table {
     #[inline(always)]
     unsafe fn take_met(
         &self,
-        (index, hash): (usize, KeyHash),
+        index: usize,
+        hash: KeyHash,
         met: Option<Met<'_, AtomicU64>>,
-        (copy, need): (&mut CellCopy<'_>, Need),
+        copy: &mut CellCopy<'_>,
+        need: Need,
         accept: impl Fn() -> bool,
     ) -> Copied {
         if self.has(Observers::OF_UNLOCKED_READS) {

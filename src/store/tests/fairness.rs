@@ -13,7 +13,8 @@ const KEY: &[u8] = b"key";
 /// Starts a thread that locks the shard of a hash, and calls `note` under the lock. Returns when it sleeps.
 fn join_queue<'s>(
     scope: &'s Scope<'s, '_>,
-    (store, hash): (&'s Store, KeyHash),
+    store: &'s Store,
+    hash: KeyHash,
     access: Access,
     note: impl FnOnce() + Send + 's,
 ) -> ScopedJoinHandle<'s, ()> {
@@ -61,7 +62,7 @@ fn readers_and_writers_that_sleep_get_a_shard_in_the_order_of_their_arrival() {
             let _holder = store.try_lock_shards(once(hash), held, LockMode::Sleeps).unwrap();
             for (number, access) in waiting.into_iter().enumerate() {
                 let order = &order;
-                join_queue(scope, (&store, hash), access, move || order.lock().unwrap().push(number));
+                join_queue(scope, &store, hash, access, move || order.lock().unwrap().push(number));
             }
         });
         assert_eq!(order.into_inner().unwrap(), [0, 1, 2, 3, 4]);
@@ -75,7 +76,7 @@ fn a_writer_that_comes_back_at_once_does_not_pass_a_reader_that_sleeps() {
     let has_read = Mutex::new(false);
     scope(|scope| {
         let writer = store.lock_shards(once(hash));
-        join_queue(scope, (&store, hash), Access::Shared, || *has_read.lock().unwrap() = true);
+        join_queue(scope, &store, hash, Access::Shared, || *has_read.lock().unwrap() = true);
         drop(writer);
         let _again = store.lock_shards(once(hash));
         assert!(*has_read.lock().unwrap());

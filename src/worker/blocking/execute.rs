@@ -42,7 +42,7 @@ pub(crate) fn begin(
         )));
     }
     let since = waiters.next_since(worker.clock.wall());
-    let mut wait = new_wait(worker, session, (*id, arguments), shape, since);
+    let mut wait = new_wait(worker, session, *id, arguments, shape, since);
     if worker.has_all_keys {
         match try_here(worker, session, &mut wait)? {
             Tried::Ended(outcome) if outcome.blocked.is_none() => {
@@ -64,7 +64,8 @@ pub(crate) fn begin(
 pub(super) fn new_wait(
     worker: &WorkerContext,
     session: &Session,
-    (id, arguments): (CommandId, &Arguments<'_>),
+    id: CommandId,
+    arguments: &Arguments<'_>,
     shape: Shape,
     since: u64,
 ) -> Wait {

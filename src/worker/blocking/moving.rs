@@ -55,7 +55,7 @@ pub(crate) fn resume_wait(
     let shape = Shape::of(entry(id), &arguments)?;
     let since = moved.since;
     seeded_bug!(MovedWaiterLosesRank => let since = waiters.next_since(worker.clock.wall()));
-    let mut wait = new_wait(worker, &connection.session, (id, &arguments), shape, since);
+    let mut wait = new_wait(worker, &connection.session, id, &arguments, shape, since);
     wait.level = moved.level;
     wait.durable = moved.durable;
     wait.resume(moved.left);

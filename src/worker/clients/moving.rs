@@ -43,7 +43,8 @@ pub(crate) fn depart(
     connections: &mut Connections,
     worker: &mut WorkerContext,
     registry: &Registry,
-    (client, to): (ConnectionId, usize),
+    client: ConnectionId,
+    to: usize,
     is_over: bool,
 ) -> bool {
     let Some(connection) = connections.slab.client(client).filter(|it| it.half_closed_since.is_none()) else {
@@ -58,7 +59,7 @@ pub(crate) fn depart(
     let shared = &worker.shared;
     let take = || {
         shared.mailboxes[to].send(ToWorker::Arrived).ok()?;
-        take_out(connections, worker, registry, (client.slot, to))
+        take_out(connections, worker, registry, client.slot, to)
     };
     if !stays && is_answered && is_ready && shared.clients.moves.send(to, take) {
         worker.recorder.totals.connections_moved += 1;
@@ -76,7 +77,8 @@ fn take_out(
     connections: &mut Connections,
     worker: &WorkerContext,
     registry: &Registry,
-    (slot, to): (usize, usize),
+    slot: usize,
+    to: usize,
 ) -> Option<Arrival> {
     let Transport::Socket(stream) = &mut connections.slab[slot].stream else { return None };
     registry.deregister(stream.socket()).ok()?;

@@ -150,7 +150,8 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
 pub(crate) fn run_command_batch<'a>(
     worker: &mut WorkerContext,
     session: &Session,
-    (hashes, requests): (impl Iterator<Item = KeyHash>, impl Iterator<Item = Arguments<'a>>),
+    hashes: impl Iterator<Item = KeyHash>,
+    requests: impl Iterator<Item = Arguments<'a>>,
     access: Access,
     out: &mut Output,
     mut on_error: impl FnMut(&mut WorkerContext, usize, &[u8]),

@@ -110,7 +110,7 @@ impl Answer {
             _ => work.answer(out),
         }
         if only_reads {
-            self.fit(worker, out, (dialect, operation), mark, before);
+            self.fit(worker, out, dialect, operation, mark, before);
         }
         true
     }
@@ -145,7 +145,7 @@ impl Answer {
             self.unfinished =
                 Some(Box::new(Unfinished { work, dialect, operation, only_reads, obstacle, result: None }));
         } else if only_reads {
-            self.fit(worker, out, (dialect, operation_of(&envelope.request)), mark, before);
+            self.fit(worker, out, dialect, operation_of(&envelope.request), mark, before);
         }
     }
 
@@ -154,7 +154,8 @@ impl Answer {
         &mut self,
         worker: &mut WorkerContext,
         out: &mut Output,
-        (dialect, operation): (Dialect, u16),
+        dialect: Dialect,
+        operation: u16,
         mark: OutputOffset,
         before: usize,
     ) {

@@ -74,7 +74,7 @@ pub(crate) fn execute(
                 .unwrap_or_else(|obstacle| retry(worker, out, input, limits, obstacle, None))
         }
         Ok(Envelope { id, request: Request::Authenticate { user, password }, .. }) => {
-            authenticate(worker, session, out, id, (user, password))
+            authenticate(worker, session, out, id, user, password)
         }
         Ok(Envelope { id, durable: true, request, .. })
             if !begin_durable(worker, session, out, id, operation_of(&request)) =>
@@ -118,7 +118,8 @@ fn authenticate(
     session: &mut Session,
     out: &mut Output,
     id: RequestId,
-    (user, password): (&[u8], &[u8]),
+    user: &[u8],
+    password: &[u8],
 ) -> Option<Box<Spawn>> {
     let operation = operation_of(&Request::Authenticate { user, password });
     worker.recorder.count(operation);

@@ -128,7 +128,8 @@ pub(super) fn poll_follower(connections: &mut Connections, worker: &WorkerContex
 pub(super) fn serve_mux_stream(
     connections: &mut Connections,
     worker: &mut WorkerContext,
-    (key, id): (usize, MuxStreamId),
+    key: usize,
+    id: MuxStreamId,
     has_moved: bool,
 ) -> Result<(), Breach> {
     let MuxLink { end, peer, side, .. } = &connections.service.proxy.mux_links[key];

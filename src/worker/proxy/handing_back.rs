@@ -241,7 +241,8 @@ pub(super) fn return_session(
 pub(super) fn handle_hand_back(
     connections: &mut Connections,
     worker: &mut WorkerContext,
-    (key, id): (usize, MuxStreamId),
+    key: usize,
+    id: MuxStreamId,
     ends_replies: bool,
 ) -> Result<(), LinkError> {
     let Some(slot) = connections.service.proxy.mux_links[key].end.multiplexer().owner(id) else {

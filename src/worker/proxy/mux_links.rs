@@ -68,12 +68,10 @@ fn handle_frame(
             let event = end.multiplexer().handle(id, frame)?;
             event.into_iter().for_each(|event| stir_mux_stream(connections, event));
         }
-        (MuxFrame::Open(id), Side::Primary(_)) => serve_mux_stream(connections, worker, (key, id), false)?,
-        (MuxFrame::Resume(id), Side::Primary(_)) => serve_mux_stream(connections, worker, (key, id), true)?,
-        (MuxFrame::HandBack(id), Side::Follower(_)) => {
-            handle_hand_back(connections, worker, (key, id), false)?
-        }
-        (MuxFrame::Return(id), Side::Follower(_)) => handle_hand_back(connections, worker, (key, id), true)?,
+        (MuxFrame::Open(id), Side::Primary(_)) => serve_mux_stream(connections, worker, key, id, false)?,
+        (MuxFrame::Resume(id), Side::Primary(_)) => serve_mux_stream(connections, worker, key, id, true)?,
+        (MuxFrame::HandBack(id), Side::Follower(_)) => handle_hand_back(connections, worker, key, id, false)?,
+        (MuxFrame::Return(id), Side::Follower(_)) => handle_hand_back(connections, worker, key, id, true)?,
         (MuxFrame::Gather(term), Side::Follower(outbound)) => {
             outbound.gathers = Some(term);
             connections.service.proxy.poll_by(worker.now);

@@ -127,16 +127,10 @@ impl Pipeline<'_> {
         let only_reads =
             command_batch.iter().filter_map(command_of).all(|id| access_of(entry(id)) == Access::Shared);
         let access = if only_reads { Access::Shared } else { Access::Exclusive };
-        let result = run_command_batch(
-            worker,
-            session,
-            (hashes, commands),
-            access,
-            output,
-            |worker, number, error| {
+        let result =
+            run_command_batch(worker, session, hashes, commands, access, output, |worker, number, error| {
                 worker.recorder.error_reply(ErrorKind::State, Some(operation(&command_batch[number])), error);
-            },
-        );
+            });
         // Alone, each request would meet the locked shard too, and make a commit of its own.
         let waits = matches!(result, Err(Stop::Retry(Obstacle::SHARD))) && may_wait;
         seeded_bug!(LockedShardEndsBatch => let waits = false);

@@ -115,7 +115,7 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
                 prefixed = words.in_space(space, spec, arguments);
                 stored = &prefixed;
             }
-            let result = run_on_keys(context, (spec, parser), arguments, stored);
+            let result = run_on_keys(context, spec, parser, arguments, stored);
             if let Some(words) = words.filter(|words| words.bytes() <= KEPT_ARGUMENTS_MAX) {
                 context.worker.workbench.words = Some(words);
             }
@@ -128,7 +128,8 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
 #[inline(always)]
 fn run_on_keys(
     context: &mut Context<'_>,
-    (spec, parser): (&'static Spec, Parser),
+    spec: &'static Spec,
+    parser: Parser,
     arguments: &Arguments<'_>,
     stored: &Arguments<'_>,
 ) -> Result<(), CommandError> {
@@ -151,7 +152,7 @@ fn run_on_keys(
         Err(Stop::Failed(error)) => Err(error),
         Err(stop) => {
             context.out.rewind(mark);
-            retry(context, (spec, parser), arguments, stop)
+            retry(context, spec, parser, arguments, stop)
         }
     }
 }
@@ -178,7 +179,8 @@ fn run_parsed(local: &mut LocalContext<'_>, command: Command<'_>) -> Result<Chan
 #[cold]
 fn retry(
     context: &mut Context<'_>,
-    (spec, parser): (&'static Spec, Parser),
+    spec: &'static Spec,
+    parser: Parser,
     arguments: &Arguments<'_>,
     stop: Stop,
 ) -> Result<(), CommandError> {

@@ -125,7 +125,7 @@ impl Pipeline<'_> {
         let store = &worker.shared.store;
         let now = worker.clock.wall();
         let read_stamped = |key| {
-            worker.has_all_keys.then(|| store.read_stamped((hash, key), (now, Need::Value), || true, is_long))
+            worker.has_all_keys.then(|| store.read_stamped((hash, key), now, Need::Value, || true, is_long))
         };
         let peek = |key| store.try_peek((hash, key), now, worker.lock_mode, is_long).unwrap_or(true);
         key.is_some_and(|key| read_stamped(key).flatten().map_or_else(|| peek(key), |(is_long, _)| is_long))

@@ -115,14 +115,14 @@ impl Balancing {
                 let moves = &worker.shared.clients.moves;
                 let may_move =
                     |client| connections.slab.client(client).is_some() && may_move(connections, client.slot);
-                match choose(moves, (connections.index, self.load), times, may_move, now) {
+                match choose(moves, connections.index, self.load, times, may_move, now) {
                     chosen if chosen.is_empty() => (self.step, self.until) = (None, now.after(FUTILE_PAUSE)),
                     chosen => self.begin(Step::Sends(chosen), now.after(DEPARTURE_WAIT_MAX)),
                 }
             }
             Some(Step::Sends(departures)) => {
                 departures
-                    .retain(|(client, to)| !depart(connections, worker, registry, (*client, *to), is_over));
+                    .retain(|(client, to)| !depart(connections, worker, registry, *client, *to, is_over));
                 if departures.is_empty() {
                     // The present measurement still has the load of those that have left.
                     self.step = None;
@@ -143,7 +143,8 @@ impl Balancing {
 /// Divides a worker's `load` among its connections by their times, and chooses those that should move.
 fn choose(
     moves: &Moves,
-    (worker, mut load): (usize, u64),
+    worker: usize,
+    mut load: u64,
     mut times: Vec<(ConnectionId, u64)>,
     may_move: impl Fn(ConnectionId) -> bool,
     now: Timestamp,
@@ -185,7 +186,7 @@ fn a_connection_is_chosen_only_if_its_move_lowers_the_highest_load() {
         let now = Timestamp(u64::from(u32::MAX));
         loads.iter().enumerate().for_each(|(worker, load)| moves.report_load(worker, *load, now));
         let times = times.iter().enumerate().map(|(slot, ns)| (ConnectionId { slot, session: 0 }, *ns));
-        let departures = choose(&moves, (0, loads[0]), times.collect(), |client| client.slot != 9, now);
+        let departures = choose(&moves, 0, loads[0], times.collect(), |client| client.slot != 9, now);
         Vec::from_iter(departures.iter().map(|(client, to)| (client.slot, *to)))
     };
     assert_eq!(chosen(&[900, 0], &[50]), [], "the last worker has told no load, and stands still");

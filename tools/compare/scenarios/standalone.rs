@@ -78,20 +78,21 @@ pub(super) fn memory(run: &mut Run<'_>) -> Fallible<()> {
     for (key_bytes, value_bytes) in [(16, 8), (16, 64), (32, 256), (16, 1024)] {
         let heading =
             Heading::new(format!("key and value of {key_bytes} + {value_bytes} bytes"), "bytes an entry");
-        memory_row(run, heading, (key_bytes, value_bytes), &entries, Memory::bytes_per_entry)?;
+        memory_row(run, heading, key_bytes, value_bytes, &entries, Memory::bytes_per_entry)?;
     }
     let name = "16 + 64 bytes at the worst number of keys from 1 to 2 million";
     let heading =
         Heading { is_absolute: true, ..Heading::new(name, "bytes an entry").judged([116.0, 108.0]) };
     let entries: Vec<u64> = (20..=40).map(|steps| steps * run.scaled(50_000)).collect();
-    memory_row(run, heading, (16, 64), &entries, Memory::bytes_per_entry_max)
+    memory_row(run, heading, 16, 64, &entries, Memory::bytes_per_entry_max)
 }
 
 /// Records a `figure` of the resident sets that each subject has with so many entries.
 pub(super) fn memory_row(
     run: &mut Run<'_>,
     heading: Heading,
-    (key_bytes, value_bytes): (u32, u32),
+    key_bytes: u32,
+    value_bytes: u32,
     entries: &[u64],
     figure: fn(&Memory) -> f64,
 ) -> Fallible<()> {

@@ -102,7 +102,7 @@ impl Queue {
     }
 
     /// Drains it until it is small, by `pops` for each `pushes`, and calls `each` with the length of each patch.
-    fn drain(&mut self, (pushes, pops): (usize, usize), mut each: impl FnMut(&Self, usize)) {
+    fn drain(&mut self, pushes: usize, pops: usize, mut each: impl FnMut(&Self, usize)) {
         let Compaction { share, slack_bytes, .. } = self.compaction;
         let name = format!("{:?} of {:?}, {pushes} for {pops}, share {share}", self.shape, self.value_bytes);
         for (pushes, pops) in [(pushes, 0), (0, pops)].into_iter().filter(|it| *it != (0, 0)).cycle() {
@@ -131,7 +131,7 @@ fn each_step_of_a_drained_queue_agrees_with_the_model() {
         let pops = 8000 / value_bytes.end;
         for (eighths, pushes, bytes) in [(0, 0, 250_000), (0, pops / 2, 200_000)] {
             let mut queue = Queue::filled(shape, value_bytes.clone(), eighths, bytes);
-            queue.drain((pushes, pops), |queue, _| queue.check());
+            queue.drain(pushes, pops, |queue, _| queue.check());
         }
     }
 }
@@ -145,7 +145,7 @@ fn a_drained_queue_has_short_patches_and_follows_its_used_bytes() {
             let mut queue = Queue::filled(shape, value_bytes.clone(), eighths, full_bytes);
             let mut longest_bytes = 0;
             let mut all_bytes = 0;
-            queue.drain((pushes, pops), |_, bytes| {
+            queue.drain(pushes, pops, |_, bytes| {
                 longest_bytes = longest_bytes.max(bytes);
                 all_bytes = all_bytes + bytes;
             });

@@ -102,7 +102,7 @@ pub(super) fn footprint(run: &mut Run<'_>) -> Fallible<()> {
     for (value_bytes, entries) in [(64, [600_000, 900_000]), (1024, [120_000, 180_000])] {
         let heading = Heading::new(format!("key and value of 16 + {value_bytes} bytes"), "bytes an entry");
         let entries = entries.map(|count| run.scaled(count));
-        standalone::memory_row(run, heading, (16, value_bytes), &entries, Memory::bytes_per_entry)?;
+        standalone::memory_row(run, heading, 16, value_bytes, &entries, Memory::bytes_per_entry)?;
     }
     Ok(())
 }

@@ -45,7 +45,7 @@ fn with_slow_sync(setup: Setup, directory: &Scratch, fault: Duration) -> Option<
 }
 
 /// The slowest requests under a cause, each with whether it names that; `None` without strace.
-fn named(cause: Cause, (count, target): (usize, usize), trial: Trial) -> Option<Vec<(bool, SlowRequest)>> {
+fn named(cause: Cause, count: usize, target: usize, trial: Trial) -> Option<Vec<(bool, SlowRequest)>> {
     let directory = Scratch::new().unwrap();
     let setup = Setup { layout: ClusterLayout::Mirror, ..Setup::annulus(program("annulus"), count) };
     let servers = match cause {
@@ -95,7 +95,7 @@ fn named(cause: Cause, (count, target): (usize, usize), trial: Trial) -> Option<
 fn the_command_key_and_client_that_have_held_a_request_are_named_in_every_place() {
     for (place, count, target) in PLACES {
         for cause in [Cause::HeldKey, Cause::Pause] {
-            let slowest = named(cause, (count, target), GATE).unwrap();
+            let slowest = named(cause, count, target, GATE).unwrap();
             assert!(slowest.iter().any(|(is_right, _)| *is_right), "{cause:?}, {place}: {slowest:#?}");
         }
     }
@@ -110,7 +110,7 @@ fn nine_of_the_ten_slowest_requests_name_each_culprit() {
     let mut missed = Vec::new();
     for (place, count, target) in PLACES {
         for cause in [StoppedGenerator, StoppedNode, SlowSync, ManyWrites, HeldKey, Pause] {
-            let slowest = named(cause, (count, target), trial).expect("strace is installed");
+            let slowest = named(cause, count, target, trial).expect("strace is installed");
             let right = slowest.iter().filter(|(is_right, _)| *is_right).count();
             println!("{cause:?}, {place}: named for {right} of {}", slowest.len());
             missed.extend(
