@@ -336,7 +336,7 @@ fn settle_locks(cells: &mut HashMap<Vec<u8>, NewestCell>, are_standalone: bool) 
         let content = Content::Value { value, expires_at, value_type };
         if let Some(settled) = records.settle(key, Cell { version: cell.rank.version, content }) {
             cell.value = settled.value;
-            unlocked = unlocked + u64::from(!settled.is_committed);
+            unlocked += u64::from(!settled.is_committed);
         }
     }
     unlocked

@@ -195,7 +195,7 @@ impl<'r> RingCopy<'r> {
             if took < LONG_PASS && self.settle_while_held(sink)? {
                 return Ok(());
             }
-            tries = tries + 1;
+            tries += 1;
             holds_from = Instant::now() + HOLD_INTERVAL;
         }
         Err(BackupError::TooFast)

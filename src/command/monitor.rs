@@ -66,7 +66,9 @@ pub fn write_command(
         if is_secret { REDACTED } else { argument }
     });
     let start = out.len();
-    origin.into_iter().for_each(|origin| write_head(out, origin));
+    if let Some(origin) = origin {
+        write_head(out, origin);
+    }
     write_arguments(out, start, arguments.len(), shown);
 }
 

@@ -115,7 +115,9 @@ pub(crate) fn transfer(
         };
         // As in Valkey, a destination that is replaced counts as new.
         cells.events().add(to, KeyEvent::New);
-        gone.into_iter().for_each(|gone| cells.events().add(from, gone));
+        if let Some(gone) = gone {
+            cells.events().add(from, gone);
+        }
         cells.events().add(to, come);
     }
     Ok(done(true))

@@ -241,7 +241,7 @@ mod tests {
             if let Some(next) = bound.next(now, wall, latest, present) {
                 assert!(next > present && next <= wall.max(latest).after(CLOCK_BOUND_AHEAD));
                 present = next;
-                raised = raised + 1;
+                raised += 1;
             }
             assert!(wall.max(latest) <= present, "a version of {wall:?} or {latest:?} is beyond {present:?}");
         }

@@ -77,7 +77,9 @@ impl JoiningProcesses {
             // Processes that do not answer must not block others.
             let silent = self.joining_processes.iter().filter(|(_, joining)| joining.link.is_some());
             let oldest = silent.min_by_key(|(_, joining)| joining.since).map(|(slot, _)| slot);
-            oldest.into_iter().for_each(|slot| _ = self.joining_processes.remove(slot));
+            if let Some(slot) = oldest {
+                let _ = self.joining_processes.remove(slot);
+            }
         }
         if self.joining_processes.len() < JOINING_MAX {
             let entry = self.joining_processes.vacant_entry();
@@ -163,7 +165,9 @@ impl JoiningProcesses {
     pub(super) fn on_event(&mut self, token: usize, event: &Event) {
         let link =
             self.joining_processes.get_mut(token - JOINING_LINKS).and_then(|joining| joining.link.as_mut());
-        link.into_iter().for_each(|link| link.on_event(event));
+        if let Some(link) = link {
+            link.on_event(event);
+        }
     }
 
     /// Checks the addresses of waiting processes, and forgets those that have not asked again.

@@ -344,11 +344,12 @@ impl Control {
                 self.answer(now, source, id, &command)
             }
             ControlMessage::Needs(needs) => {
-                speaker.into_iter().for_each(|from| self.collecting.record(now, from, needs));
-                speaker
-                    .filter(|_| needs.advances)
-                    .into_iter()
-                    .for_each(|from| self.transfers.record_advanced(now, from));
+                if let Some(from) = speaker {
+                    self.collecting.record(now, from, needs);
+                }
+                if let Some(from) = speaker.filter(|_| needs.advances) {
+                    self.transfers.record_advanced(now, from);
+                }
                 Ok(())
             }
             ControlMessage::Response { id, response } => self.handle_response(now, source, id, *response),
@@ -357,7 +358,9 @@ impl Control {
                 Ok(())
             }
             ControlMessage::Synced(position) => {
-                speaker.into_iter().for_each(|from| self.clocks.positions.handle(core, from, position));
+                if let Some(from) = speaker {
+                    self.clocks.positions.handle(core, from, position);
+                }
                 Ok(())
             }
             ControlMessage::Unreached(nodes) => {
@@ -367,7 +370,9 @@ impl Control {
                 Ok(())
             }
             ControlMessage::SentinelAt(_) | ControlMessage::TlsAt(_) => {
-                speaker.into_iter().for_each(|from| port_notices::record(core, from, &message));
+                if let Some(from) = speaker {
+                    port_notices::record(core, from, &message);
+                }
                 Ok(())
             }
             ControlMessage::Gossip(bytes) => match speaker {

@@ -79,7 +79,9 @@ impl Lines {
 
     /// Records a possible address of a node: it is tried too while the node is unreachable.
     pub(super) fn learn(&mut self, (node, address): NodeAddress) {
-        self.links.get_mut(&node).into_iter().for_each(|link| link.offer(address));
+        if let Some(link) = self.links.get_mut(&node) {
+            link.offer(address);
+        }
     }
 
     /// Records an I/O event.
@@ -89,7 +91,9 @@ impl Lines {
         }
         let node = u16::try_from(token - LINKS).ok().map(NodeNumber);
         let link = node.and_then(|node| self.links.get_mut(&node));
-        link.into_iter().for_each(|link| link.on_event(event));
+        if let Some(link) = link {
+            link.on_event(event);
+        }
     }
 
     /// Whether a link has more to read than fits into a turn.
@@ -157,7 +161,9 @@ impl Lines {
 
     /// Ends the pause before the next attempt: the node may be back.
     pub(super) fn try_now(&mut self, node: NodeNumber) {
-        self.links.get_mut(&node).into_iter().for_each(Link::try_now);
+        if let Some(link) = self.links.get_mut(&node) {
+            link.try_now();
+        }
     }
 
     /// Closes the link to a node, if it is up, because the process at its end is gone.
@@ -169,7 +175,9 @@ impl Lines {
 
     /// Has the link to a node closed unless something arrives on it in time.
     pub(super) fn expect_answer(&mut self, node: NodeNumber, now: Timestamp) {
-        self.links.get_mut(&node).into_iter().for_each(|link| link.expect_answer(now));
+        if let Some(link) = self.links.get_mut(&node) {
+            link.expect_answer(now);
+        }
     }
 
     /// Whether a message can be sent to the node.

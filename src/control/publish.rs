@@ -64,7 +64,9 @@ impl Publisher {
     ) {
         core.shared.programs.protocol.set(topology.protocol);
         core.shared.set_notifications(topology.settings.notify_keyspace_events);
-        topology.mirror.iter().for_each(|mirror| adopt_settings(&core.shared, &mirror.settings));
+        if let Some(mirror) = &topology.mirror {
+            adopt_settings(&core.shared, &mirror.settings);
+        }
         let own = core.metadata.number;
         let node = topology.nodes.get(&own).filter(|_| core.admitted);
         let serves = topology.open && node.is_some() && topology.mirror.is_none();

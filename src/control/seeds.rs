@@ -38,7 +38,9 @@ impl Seeds {
 
     /// Records an I/O event.
     pub(super) fn on_event(&mut self, token: usize, event: &Event) {
-        self.links.get_mut(token - SEEDS).into_iter().for_each(|link| link.on_event(event));
+        if let Some(link) = self.links.get_mut(token - SEEDS) {
+            link.on_event(event);
+        }
     }
 
     /// Tries the addresses if no other node can be found otherwise.

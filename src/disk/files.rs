@@ -13,17 +13,17 @@ use annulus_core::config::Durability;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::ProcessId;
 use annulus_durability::layout::{
-    ACKNOWLEDGED, FORMAT, LOCK, MARK, PAUSED, UNFINISHED_MARKER, VOID, check_formats, file_bytes,
+    ACKNOWLEDGED, FORMAT, LOCK, MARKER, PAUSED, UNFINISHED_MARKER, VOID, check_formats, file_bytes,
     identity_of, names_in, read_marker,
 };
 use annulus_durability::{Disk, DiskFile, LogDirectory, LogEnd, Note, is_full};
 use annulus_machine::files::{NodeFile, boot_id, create_directory, open_private, sync_path};
 use annulus_machine::reserve::{Reserve, free_bytes};
 
-/// The last word of the mark if the values are what could be read of damaged files.
+/// The last word of the marker if the values are what could be read of damaged files.
 const SALVAGED: &str = "salvaged";
 
-/// The place of the identity in the mark.
+/// The place of the identity in the marker.
 const IDENTITY: usize = 2;
 
 /// What stands in place of the setting if the last writes are missing.
@@ -109,7 +109,7 @@ impl Directory {
         self.unset(PAUSED)
     }
 
-    /// Creates a mark whose presence is all that it says.
+    /// Creates a marker whose presence is all that it says.
     fn set(&self, name: &str) -> io::Result<()> {
         let mut file = self.reserve().spend(0, || self.create(name))?;
         match DiskFile::write(&mut file, 0, &[format!("format={FORMAT}\n").as_bytes()]) {
@@ -173,20 +173,20 @@ impl Directory {
         if self.is_salvaged()? {
             return Ok(());
         }
-        self.write_marker(&(read_marker(&self.path, MARK)?.unwrap_or_default() + SALVAGED))
+        self.write_marker(&(read_marker(&self.path, MARKER)?.unwrap_or_default() + SALVAGED))
     }
 
     /// Whether they are marked so.
     pub(super) fn is_salvaged(&self) -> io::Result<bool> {
-        Ok(read_marker(&self.path, MARK)?.is_some_and(|mark| mark.ends_with(SALVAGED)))
+        Ok(read_marker(&self.path, MARKER)?.is_some_and(|mark| mark.ends_with(SALVAGED)))
     }
 
-    /// Changes a mark of `interval` to say that the last writes may be missing, without any need for space. If the
+    /// Changes a marker of `interval` to say that the last writes may be missing, without any need for space. If the
     /// change does not reach the disk, the system has started again, which says the same.
     pub(super) fn doubt(&self) -> io::Result<()> {
-        let path = self.path.join(MARK);
+        let path = self.path.join(MARKER);
         let setting = Durability::Interval.name();
-        if !read_marker(&self.path, MARK)?.is_some_and(|mark| mark.starts_with(setting)) {
+        if !read_marker(&self.path, MARKER)?.is_some_and(|mark| mark.starts_with(setting)) {
             return Ok(());
         }
         open_private(&path, false)?.write_all_at(format!("{MOST:0$}", setting.len()).as_bytes(), 0)
@@ -198,13 +198,13 @@ impl Directory {
             file.truncate(0)?;
             DiskFile::write(&mut file, 0, &[text.as_bytes()])?;
             file.sync()?;
-            self.rename(UNFINISHED_MARKER, MARK)
+            self.rename(UNFINISHED_MARKER, MARKER)
         })
     }
 
     /// What the last process has left. `has_ended` says whether it has ended its commit log.
     pub(super) fn kept_values(&self, has_ended: bool) -> io::Result<KeptValues> {
-        let Some(mark) = read_marker(&self.path, MARK)? else { return Ok(KeptValues::Nothing) };
+        let Some(mark) = read_marker(&self.path, MARKER)? else { return Ok(KeptValues::Nothing) };
         let mut words = mark.split_whitespace();
         let setting = words.next().unwrap_or_default();
         let mut processes = words.next().unwrap_or_default().split(',');
@@ -222,7 +222,7 @@ impl Directory {
 
     /// Whether the directory is a copy of one that is marked.
     pub(super) fn is_copy(&self) -> io::Result<bool> {
-        let Some(mark) = read_marker(&self.path, MARK)? else { return Ok(false) };
+        let Some(mark) = read_marker(&self.path, MARKER)? else { return Ok(false) };
         Ok(mark.split_whitespace().nth(IDENTITY) != Some(&self.identity()?))
     }
 
@@ -231,7 +231,7 @@ impl Directory {
         for name in self.names()? {
             sync_path(&self.path.join(name))?;
         }
-        let mark = read_marker(&self.path, MARK)?.ok_or(io::ErrorKind::NotFound)?;
+        let mark = read_marker(&self.path, MARKER)?.ok_or(io::ErrorKind::NotFound)?;
         let mut words: Vec<&str> = mark.split_whitespace().collect();
         let identity = self.identity()?;
         if let Some(of) = words.get_mut(IDENTITY - 1..=IDENTITY) {
@@ -241,7 +241,7 @@ impl Directory {
     }
 
     fn unmark(&self) -> io::Result<()> {
-        self.unset(MARK)
+        self.unset(MARKER)
     }
 }
 
@@ -341,7 +341,7 @@ mod tests {
             ("interval 7,8,9 it then", true, KeptValues::All(owned)),
             ("always 7,8,9 it then", false, KeptValues::All(owned)),
         ] {
-            fs::write(path.join(MARK), setting).expect("there is space");
+            fs::write(path.join(MARKER), setting).expect("there is space");
             assert_eq!(directory.kept_values(has_ended).expect("it is there"), kept, "{setting}");
         }
         assert!(directory.is_copy().expect("it is there"));

@@ -28,8 +28,8 @@ pub(super) struct Gathering {
 impl Gathering {
     /// Records a group that was synced; returns whether to pause before the next.
     pub(super) fn pauses_after(&mut self, bytes: u64, now: Timestamp) -> bool {
-        self.groups = self.groups + 1;
-        self.bytes = self.bytes + bytes;
+        self.groups += 1;
+        self.bytes += bytes;
         if now >= self.next_at {
             self.next_at = now.after(GATHERING_WINDOW);
             self.judge(now);
@@ -72,8 +72,8 @@ mod tests {
         let mut paused_us = 0;
         while now_us < 10_000_000 {
             let cycle_us = sync_us + u64::from(pauses) * GATHERING_PAUSE.as_micros() as u64;
-            now_us = now_us + cycle_us;
-            paused_us = paused_us + u64::from(pauses) * cycle_us;
+            now_us += cycle_us;
+            paused_us += u64::from(pauses) * cycle_us;
             pauses =
                 gathering.pauses_after(bytes(cycle_us), Timestamp(0).after(Duration::from_micros(now_us)));
         }

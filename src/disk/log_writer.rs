@@ -22,7 +22,6 @@ use annulus_durability::{WrittenGroup, is_full};
 use annulus_machine::clock::{Clock, pause};
 use annulus_machine::threads;
 use annulus_shared::Shared;
-use annulus_shared::mirror::MirrorHandle;
 use annulus_store::Records;
 use annulus_store::config::durability::CROWDED_BYTES;
 use annulus_store::config::store::DOMAINS;
@@ -84,7 +83,9 @@ impl LogThread {
             self.shared.saving.set_sleeps(false);
         };
         self.snapshots.cancel();
-        self.scrubs.running.take().into_iter().for_each(|thread| _ = thread.join());
+        if let Some(thread) = self.scrubs.running.take() {
+            let _ = thread.join();
+        }
         self.log.sync()?;
         self.log.writer.end().map(|()| (!is_wanted).then_some(self.disk))
     }
@@ -158,13 +159,15 @@ impl LogThread {
             }
             (Some(_), None) => {}
             (None, _) => {
-                saved.into_iter().for_each(|group| store.journal().set_saved(group));
+                if let Some(group) = saved {
+                    store.journal().set_saved(group);
+                }
                 saving.answer(mailboxes);
             }
         }
     }
 
-    /// Applies a changed setting. The mark on disk never promises more than writers can rely on.
+    /// Applies a changed setting. The marker on disk never promises more than writers can rely on.
     fn poll_setting(&mut self) -> io::Result<()> {
         let Shared { saving, store, cluster, .. } = &*self.shared;
         let wanted = saving.wanted();
@@ -175,7 +178,7 @@ impl LogThread {
         if wanted == Durability::Always {
             self.log.sync()?;
             self.durability = wanted;
-            // The old mark promises less until it is replaced.
+            // The old marker promises less until it is replaced.
             self.shared.saving.mark_again();
         } else {
             // Until a node of a cluster has joined, it is not known whose values these are.
@@ -212,11 +215,13 @@ impl LogThread {
         }
         self.log.sync()?;
         self.durability = wanted;
-        // The mark comes first, because the previous files lose theirs when these count.
+        // The marker comes first, because the previous files lose theirs when these count.
         self.shared.saving.mark_again();
         self.poll_marker()?;
         self.disk.validate()?;
-        self.shared.mirror.iter().for_each(|mirror| mirror.handover.record_left_files_gone());
+        if let Some(mirror) = &self.shared.mirror {
+            mirror.handover.record_left_files_gone();
+        }
         self.shared.store.journal().set_partial(false);
         self.record_setting();
         Ok(())
@@ -252,7 +257,9 @@ impl LogThread {
                 marked => marked?,
             }
             saving.set_marked(mark);
-            self.shared.mirror.iter().for_each(MirrorHandle::wake);
+            if let Some(mirror) = &self.shared.mirror {
+                mirror.wake();
+            }
         }
         Ok(())
     }

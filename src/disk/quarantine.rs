@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use crate::files::Directory;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_durability::layout::{ACKNOWLEDGED, MARK, PREVIOUS, names_in};
+use annulus_durability::layout::{ACKNOWLEDGED, MARKER, PREVIOUS, names_in};
 use annulus_durability::{Disk, backlog_in};
 use annulus_machine::files::{VALUES, create_directory, sync_path};
 
@@ -71,7 +71,7 @@ fn has_only_links(directory: &Path, originals: &Path) -> io::Result<bool> {
 /// Links the files of values, and those that tell a member of a mirror that these have all groups for which it counted.
 fn link_with_marks(from: &Path, to: &Path) -> io::Result<()> {
     seeded_bug!(PreviousFilesUnmarked => return link(names_in(from)?, from, to));
-    let marks = [ACKNOWLEDGED, MARK].into_iter().filter(|name| from.join(name).exists());
+    let marks = [ACKNOWLEDGED, MARKER].into_iter().filter(|name| from.join(name).exists());
     link(names_in(from)?.into_iter().chain(marks.map(String::from)).collect(), from, to)
 }
 

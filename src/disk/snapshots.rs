@@ -60,8 +60,12 @@ impl Snapshots {
     /// Ends a running snapshot, which is not needed because the log is complete, and tells a check to end.
     pub(super) fn cancel(&mut self) {
         self.cancels.store(true, Ordering::Relaxed);
-        self.writing.take().into_iter().for_each(|writing| _ = writing.thread.join());
-        self.shortening.take().into_iter().for_each(|thread| _ = thread.join());
+        if let Some(writing) = self.writing.take() {
+            let _ = writing.thread.join();
+        }
+        if let Some(thread) = self.shortening.take() {
+            let _ = thread.join();
+        }
     }
 
     /// Records that a write has found the disk full.

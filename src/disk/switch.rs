@@ -46,7 +46,9 @@ pub fn save_while_wanted(
     mut opened: Option<Opened>,
 ) -> io::Result<()> {
     shared.saving.begin(threads::current());
-    shared.mirror.iter().for_each(|mirror| mirror.handover.set_directory(&data_dir.join(VALUES)));
+    if let Some(mirror) = &shared.mirror {
+        mirror.handover.set_directory(&data_dir.join(VALUES));
+    }
     let failed = |error| {
         tracing::error!("cannot save values, so this node stops: {error}");
         io::Error::other(format!("cannot save values: {error}"))
@@ -65,7 +67,9 @@ pub fn save_while_wanted(
         // A member of a mirror that gets a copy keeps its files until the copy is on disk.
         if handover.is_none_or(Handover::is_taking) || shared.saving.wanted() == Durability::None {
             leave(&disk, shared).map_err(failed)?;
-            handover.into_iter().for_each(Handover::record_left_files_gone);
+            if let Some(handover) = handover {
+                handover.record_left_files_gone();
+            }
         }
         match handover {
             Some(handover) => {
@@ -234,8 +238,12 @@ fn begin(shared: &Shared, path: &Path, has_loaded: bool) -> io::Result<Option<Op
         return Ok(None);
     };
     let loaded = Loaded { group, ..Loaded::default() };
-    let log = LogWriter::begin(&disk, &loaded, shared.cluster.is_some(), fastrand::u64(..))
-        .inspect_err(|_| handover.iter().for_each(|it| it.stop_taking(journal)))?;
+    let log =
+        LogWriter::begin(&disk, &loaded, shared.cluster.is_some(), fastrand::u64(..)).inspect_err(|_| {
+            if let Some(handover) = handover {
+                handover.stop_taking(journal);
+            }
+        })?;
     journal.set_partial(true);
     journal.set_syncs_later();
     if handover.is_none() {

@@ -21,16 +21,16 @@ pub const VALUES: &str = "values";
 /// The name of the lock file.
 pub const LOCK: &str = "lock";
 
-/// The name of the mark that says what the values of a cluster's node are: if they are whole, the setting of the
+/// The name of the marker that says what the values of a cluster's node are: if they are whole, the setting of the
 /// process that wrote them; then its owners, the identity of the lock file, the format, and the id of the system's
 /// start or `salvaged`.
-pub const MARK: &str = "whole";
+pub const MARKER: &str = "whole";
 
-/// The name of a mark that says that the other files are not to be loaded: the node has begun to save its values while
-/// it ran and does not have all of them on disk yet, or it has stopped to save them.
+/// The name of a marker that says that the other files are not to be loaded: the node has begun to save its values
+/// while it ran and does not have all of them on disk yet, or it has stopped to save them.
 pub const VOID: &str = "void";
 
-/// The name of a mark that says that a standalone node has stopped to save its values, and has left the files.
+/// The name of a marker that says that a standalone node has stopped to save its values, and has left the files.
 pub const PAUSED: &str = "paused";
 
 /// The name of the [note](super::Note) of how far the commit log reaches.
@@ -39,7 +39,7 @@ pub const ACKNOWLEDGED: &str = "acknowledged";
 /// The name of the directory that has those files while new ones are [`VOID`].
 pub const PREVIOUS: &str = "previous";
 
-/// The format of the marks.
+/// The format of the markers.
 pub const FORMAT: u32 = 1;
 
 /// More than any mark takes; the rest of a longer file is not read.
@@ -106,7 +106,7 @@ pub fn check_format(name: &str, words: &str, newest: u32) -> io::Result<()> {
 /// Refuses a directory of values with marks of a newer release. Changes nothing.
 pub fn check_formats(path: &Path) -> io::Result<()> {
     let check = |name| check_format(name, &read_marker(path, name)?.unwrap_or_default(), FORMAT);
-    [MARK, VOID, PAUSED].into_iter().try_for_each(check)
+    [MARKER, VOID, PAUSED].into_iter().try_for_each(check)
 }
 
 /// Space that is free for this process on the disk of `path`, in bytes; `None` if the file system reports no size, as
@@ -134,7 +134,7 @@ pub fn identity_of(lock: &File) -> io::Result<String> {
     Ok(format!("{}:{}", lock.ino(), created.unwrap_or_default().as_nanos()))
 }
 
-/// The text of a mark in a directory; `None` if it is missing.
+/// The text of a marker in a directory; `None` if it is missing.
 pub fn read_marker(directory: &Path, name: &str) -> io::Result<Option<String>> {
     open_if_there(&directory.join(name))?
         .map(|file| io::read_to_string(file.take(MARKER_BYTES_MAX)))
@@ -145,9 +145,9 @@ pub fn read_marker(directory: &Path, name: &str) -> io::Result<Option<String>> {
 pub fn names_in(directory: &Path) -> io::Result<Vec<String>> {
     let names = fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().into_string()));
     let names = names.collect::<io::Result<Vec<_>>>()?;
-    let others = [LOCK, MARK, UNFINISHED_MARKER, VOID, PAUSED, PREVIOUS, ACKNOWLEDGED];
+    let others = [LOCK, MARKER, UNFINISHED_MARKER, VOID, PAUSED, PREVIOUS, ACKNOWLEDGED];
     Ok(names.into_iter().flatten().filter(|name| !others.contains(&name.as_str())).collect())
 }
 
-/// The name of the mark until it is complete.
+/// The name of the marker until it is complete.
 pub const UNFINISHED_MARKER: &str = "whole.new";

@@ -13,7 +13,7 @@ use crate::error::EngineError;
 use annulus_core::config::StoreConfig;
 use annulus_core::types::WallTime;
 use annulus_durability::layout::{
-    ACKNOWLEDGED, DIRECTORY_MODE, LOCK, MARK, METADATA, PAUSED, VALUES, VOID, check_formats, file_bytes,
+    ACKNOWLEDGED, DIRECTORY_MODE, LOCK, MARKER, METADATA, PAUSED, VALUES, VOID, check_formats, file_bytes,
     free_bytes, names_in, open_private,
 };
 use annulus_durability::{Disk, LoadError, Loaded, LogDirectory, LogEnd, Note, load, newest_snapshot};
@@ -34,7 +34,7 @@ impl Directory {
     pub(crate) fn open(path: &Path) -> Result<Self, EngineError> {
         let failed = |source| EngineError::Directory { directory: path.into(), source };
         let values = std::path::absolute(path.join(VALUES)).map_err(failed)?;
-        if METADATA.iter().any(|name| path.join(name).exists()) || values.join(MARK).exists() {
+        if METADATA.iter().any(|name| path.join(name).exists()) || values.join(MARKER).exists() {
             return Err(EngineError::OfCluster(path.into()));
         }
         if path.join(LOCK).exists() && path.file_name().is_some_and(|name| name == VALUES) {

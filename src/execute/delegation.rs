@@ -57,7 +57,9 @@ impl WorkerContext {
             worker.lock_mode = LockMode::Sleeps;
             // An evaluation that this thread has made before may have left a group of another term.
             journal.take_awaited();
-            earlier.into_iter().for_each(|group| journal.wait_for(group));
+            if let Some(group) = earlier {
+                journal.wait_for(group);
+            }
             Store::set_author(author);
             worker.workbench.evaluator.interpreter = shared.helpers.take_interpreter();
             let result = job(&mut worker);
@@ -89,7 +91,9 @@ impl<T> Delegated<T> {
         let (result, mut traces) = self.0.poll(waker)?;
         let awaited = traces.awaited;
         seeded_bug!(HelperForgetsGroup => let awaited = None);
-        awaited.into_iter().for_each(|group| worker.shared.store.journal().wait_for(group));
+        if let Some(group) = awaited {
+            worker.shared.store.journal().wait_for(group);
+        }
         worker.clock.join(&traces.clock);
         worker.workbench.hashes = traces.hashes;
         worker.notices.append(&mut traces.notices);

@@ -128,7 +128,7 @@ impl Purge {
         }
         let due = self.looks > 0 && now >= self.next_at;
         if due {
-            self.looks = self.looks - 1;
+            self.looks -= 1;
             self.followed = step;
         }
         due

@@ -99,7 +99,7 @@ impl Appliers {
             && let Some((_, others)) = Record::decode(rest)
         {
             rest = others;
-            count = count + 1;
+            count += 1;
         }
         (bytes * count / (longest.len() - rest.len()).max(1) / PART_RECORDS_MIN).min(most)
     }

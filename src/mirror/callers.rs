@@ -61,7 +61,11 @@ impl Callers {
     pub(super) fn on_event(&mut self, event: &Event) {
         match event.token().0 - LISTENERS {
             0 => self.accepting = true,
-            after => self.waiting.get_mut(after - 1).into_iter().for_each(|(wire, _)| wire.on_event(event)),
+            after => {
+                if let Some((wire, _)) = self.waiting.get_mut(after - 1) {
+                    wire.on_event(event);
+                }
+            }
         }
     }
 
@@ -69,7 +73,7 @@ impl Callers {
         self.accepting || !self.waiting.is_empty()
     }
 
-    /// Whether it must be attended to again without an event.
+    /// Whether it must be polled again without an event.
     pub(super) const fn is_behind(&self) -> bool {
         self.resumes_at.is_some()
     }
@@ -127,7 +131,9 @@ impl Callers {
                 self.limited_log.log(now, PEER, Some(peer), &LinkError::TooMany(INBOUND_MAX));
                 // The oldest one is closed, so that silent connections do not block nodes.
                 let oldest = self.waiting.iter().min_by_key(|(_, (_, since))| *since).map(|(slot, _)| slot);
-                oldest.into_iter().for_each(|slot| drop(self.waiting.remove(slot)));
+                if let Some(slot) = oldest {
+                    drop(self.waiting.remove(slot));
+                }
             }
             let entry = self.waiting.vacant_entry();
             match cluster.open_caller(socket, registry, Token(LISTENERS + 1 + entry.key())) {

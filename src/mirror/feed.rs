@@ -129,7 +129,7 @@ impl FollowerStream {
         self.sent() == Some(history.position().number) && self.streams()
     }
 
-    /// Whether the follower cannot become whole before the primary makes its next group.
+    /// Whether the follower cannot become in sync before the primary makes its next group.
     pub(super) fn needs_open_group(&self, history: &MemberGroups) -> bool {
         seeded_bug!(CopyWaitsForCommit => return false);
         self.completed_by > history.position().number

@@ -45,7 +45,7 @@ pub(super) struct Following {
     /// The way to a link for heartbeats, unless the primary's release has none, and the life of that link.
     heartbeats: Option<(Dialing, Weak<()>)>,
     contact: Contact,
-    /// Since when this node is whole, with a disk that works.
+    /// Since when this node is in sync, with a disk that works.
     fit_since: Option<Timestamp>,
     /// Whether this node grants the primary's request to be replaced.
     accepts_resignation: bool,
@@ -112,7 +112,7 @@ impl Following {
         self.stream.as_ref().map_or(0, |(end, _)| end.allocated_bytes())
     }
 
-    /// When it must be attended to without an event.
+    /// When it must be polled without an event.
     pub(super) fn due_at(&self, host: &Host, now: Timestamp) -> Timestamp {
         let doubts_at =
             if self.doubts(now) { Timestamp(u64::MAX) } else { self.contact.silent_at(self.timeouts.doubt) };

@@ -119,7 +119,7 @@ impl Leading {
         self.feeds.push(feed);
     }
 
-    /// When it must be attended to without an event.
+    /// When it must be polled without an event.
     pub(super) fn due_at(&self, now: Timestamp) -> Timestamp {
         let takes_more =
             |feed: &FollowerStream| self.lack_scripts.contains(&feed.node) && feed.end.queued_bytes() == 0;
@@ -140,7 +140,7 @@ impl Leading {
         self.tally.committed().is_some()
     }
 
-    /// The states of the followers that are whole, keep up with their streams, and have no hanging disk.
+    /// The states of the followers that are in sync, keep up with their streams, and have no hanging disk.
     pub(super) fn fit_followers(&self, now: Timestamp) -> impl Iterator<Item = (NodeNumber, FollowerState)> {
         // Heartbeats pass the groups from the log, so they do not show how far such a follower is behind.
         let is_near = |feed: &&FollowerStream| {
@@ -350,17 +350,17 @@ impl Leading {
         }
     }
 
-    /// Chooses the followers that get each group at once: those that are not whole yet, and of the other members as
+    /// Chooses the followers that get each group at once: those that are not in sync yet, and of the other members as
     /// many as a majority needs, the most advanced first.
     fn choose_prompt(&mut self, mirror: &Mirror) {
-        let whole = |feed: &FollowerStream| {
+        let in_sync = |feed: &FollowerStream| {
             feed.state.filter(|state| state.standing == Standing::InSync && state.held > 0)
         };
-        self.feeds.sort_by_key(|feed| Reverse(whole(feed).map(|state| state.held)));
+        self.feeds.sort_by_key(|feed| Reverse(in_sync(feed).map(|state| state.held)));
         let mut needed = mirror.majority() - 1;
         for feed in &mut self.feeds {
-            let counts = needed > 0 && whole(feed).is_some() && mirror.members.contains(&feed.node);
-            feed.is_prompt = counts || whole(feed).is_none();
+            let counts = needed > 0 && in_sync(feed).is_some() && mirror.members.contains(&feed.node);
+            feed.is_prompt = counts || in_sync(feed).is_none();
             needed -= usize::from(counts);
         }
     }
@@ -403,7 +403,7 @@ impl Leading {
             return;
         }
         self.digest_at = now.after(DIGEST_INTERVAL);
-        self.next_shard = self.next_shard + 1;
+        self.next_shard += 1;
         let cut = || _ = history.cut(host, self.term);
         let Some((span, digest)) = host.shared.store.bulk().digest_shard(self.next_shard, cut) else {
             return;

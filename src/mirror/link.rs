@@ -234,7 +234,9 @@ impl StreamEnd {
         while let Some(frame) = self.output.pop_front_if(|frame| frame.len() <= written) {
             written -= frame.len();
         }
-        self.output.front_mut().into_iter().for_each(|frame| frame.advance(written));
+        if let Some(frame) = self.output.front_mut() {
+            frame.advance(written);
+        }
     }
 }
 
@@ -245,8 +247,8 @@ fn fill_slices<'o>(slices: &mut [IoSlice<'o>], output: &'o VecDeque<Bytes>) -> u
     while room > 0 && count < slices.len().min(output.len()) {
         let part = &output[count][..output[count].len().min(room)];
         slices[count] = IoSlice::new(part);
-        count = count + 1;
-        room = room - part.len();
+        count += 1;
+        room -= part.len();
     }
     count
 }

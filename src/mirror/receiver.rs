@@ -34,7 +34,7 @@ pub(super) enum Phase {
     Rewinds(GroupPosition),
     /// The pages from this token on are still to come.
     Copies(RingToken),
-    /// The store is whole once it has this group.
+    /// The store is in sync once it has this group.
     CatchesUp(u64),
     Follows,
 }
@@ -281,7 +281,9 @@ impl Receiver {
         let mut last = history.position();
         let head = |group: &Gathered| head_of(&group.records, last, term).ok().inspect(|head| last = head.0);
         let heads: Vec<_> = groups.iter().map_while(head).collect();
-        heads.last().into_iter().for_each(|(_, time)| _ = host.shared.store.advance_time(*time));
+        if let Some((_, time)) = heads.last() {
+            let _ = host.shared.store.advance_time(*time);
+        }
         host.mirror().applied_ms.store(0, Ordering::SeqCst);
         let records = groups[..heads.len()].iter().map(|group| &group.records);
         let applied = self.appliers.apply(&host.shared, records, parts);

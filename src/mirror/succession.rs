@@ -1,6 +1,6 @@
 //! What a primary wants of the topology log: that another member takes over, or that the members change.
 //!
-//! Invariant: a primary seals its own term only while enough members are whole and in step for the next one to open.
+//! Invariant: a primary seals its own term only while enough members are in sync and in step for the next one to open.
 //! Before it hands over, its clients get the replies to all that it has run. Once it has begun to hand their sessions
 //! back, it never serves in that term again.
 

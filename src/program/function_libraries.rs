@@ -257,7 +257,9 @@ impl Run<'_> {
             reply::map_head(out, resp, 3 + usize::from(with_code));
             put_words(out, &[b"library_name", name.as_bytes(), b"engine", ENGINE, b"functions"]);
             put_functions(out, resp, library);
-            sources.get(index).into_iter().for_each(|source| put_words(out, &[b"library_code", source]));
+            if let Some(source) = sources.get(index) {
+                put_words(out, &[b"library_code", source]);
+            }
         }
         Ok(())
     }

@@ -228,7 +228,7 @@ impl Run<'_> {
         reply::array_head(out, 2);
         reply::bulk(out, itoa::Buffer::new().format(cursor).as_bytes());
         write_names(left[..taken].iter().filter(is_wanted).collect::<Vec<_>>(), out);
-        walk.returned = walk.returned + taken;
+        walk.returned += taken;
         walk.cursor = cursor;
         self.walk = Some(walk);
         Ok(())

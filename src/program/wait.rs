@@ -342,7 +342,9 @@ impl Wait {
 
     /// Makes the try that is under way due again. It must have had no effect.
     pub fn take_back_try(&mut self) {
-        self.under_way.take().into_iter().for_each(|scope| self.set_due(scope, true));
+        if let Some(scope) = self.under_way.take() {
+            self.set_due(scope, true);
+        }
     }
 
     fn only_looks(&self, scope: Scope) -> bool {
@@ -402,7 +404,9 @@ impl Wait {
             let mut words = self.arguments().iter_from(0, 1).collect::<Vec<_>>();
             let mut command = Commands::default();
             for (index, new) in &replaced {
-                words.get_mut(*index).into_iter().for_each(|word| *word = new);
+                if let Some(word) = words.get_mut(*index) {
+                    *word = new;
+                }
             }
             command.push(words);
             self.command = command;

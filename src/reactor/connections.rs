@@ -289,7 +289,9 @@ impl<S: Service> Connections<S> {
         outputs.flat_map(|output| output.held()).for_each(|value| *holders.entry(value).or_default() += 1);
         for slot in 0..self.slab.capacity() {
             let output = self.slab.get_mut(slot).and_then(|connection| connection.output.as_mut());
-            output.into_iter().for_each(|output| output.share_charges(&holders));
+            if let Some(output) = output {
+                output.share_charges(&holders);
+            }
             self.charge_anew(slot);
         }
     }

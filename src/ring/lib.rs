@@ -45,7 +45,7 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, WallTime, WriterId};
 use annulus_execute::worker_context::WorkerContext;
 use annulus_link::config::link::TICK_INTERVAL;
-use annulus_link::{INBOUND, LINKS, Link, LinkEvent, PEER_LISTENER};
+use annulus_link::{INBOUND, LINKS, LinkEvent, PEER_LISTENER};
 use annulus_machine::clock::Clock;
 use annulus_machine::sockets::{Event, Registry, TcpListener};
 use annulus_protocol::config::coordinator::CoordinatorConfig;
@@ -243,7 +243,9 @@ impl RingWorker {
     /// Lets the operations that begin next share the long values in `input`, and no earlier ones.
     pub fn share_input(&mut self, input: Option<&Bytes>) {
         self.operations.outbox.turn.forget_shareable();
-        input.into_iter().for_each(|input| self.operations.outbox.announce_shareable(input));
+        if let Some(input) = input {
+            self.operations.outbox.announce_shareable(input);
+        }
     }
 
     /// What starts the requests of a client at the replicas of their keys.
@@ -362,7 +364,9 @@ impl RingWorker {
             Token(token) if token >= INBOUND => self.inbound_links.on_event(token - INBOUND, event),
             Token(token) => {
                 let link = self.links.get_mut(NodeNumber((token - LINKS) as u16));
-                link.into_iter().for_each(|link| link.on_event(event));
+                if let Some(link) = link {
+                    link.on_event(event);
+                }
             }
         }
     }
@@ -536,7 +540,9 @@ impl RingWorker {
         self.inbound_links.poll(now, &host, registry, &mut self.received);
         // A node that can connect to this one can probably be reached too.
         for node in self.received.newcomers.drain(..) {
-            self.links.get_mut(node).into_iter().for_each(Link::try_now);
+            if let Some(link) = self.links.get_mut(node) {
+                link.try_now();
+            }
         }
     }
 

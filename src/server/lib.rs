@@ -378,13 +378,17 @@ impl RunningNode {
     fn join(&mut self) -> io::Result<()> {
         let workers: Vec<_> = self.threads.drain(..).map(outcome).collect();
         let bound = self.control.take().map_or(Ok(None), outcome);
-        self.mirror.take().into_iter().for_each(|mirroring| mirroring.end());
+        if let Some(mirroring) = self.mirror.take() {
+            mirroring.end();
+        }
         let streamed: Vec<_> = self.mirror_threads.drain(..).map(outcome).collect();
         self.shared.saving.end();
         self.log_writer.take().map_or(Ok(()), outcome)?;
         let bound = bound?;
         streamed.into_iter().chain(workers).collect::<io::Result<()>>()?;
-        bound.into_iter().for_each(FinalBound::lower);
+        if let Some(bound) = bound {
+            bound.lower();
+        }
         Ok(())
     }
 }

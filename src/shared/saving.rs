@@ -285,8 +285,10 @@ impl Saving {
 
     /// Has the log writer look for changes.
     pub fn wake(&self) {
-        if self.sleeps.swap(false, Ordering::SeqCst) {
-            self.log_writer.get().into_iter().for_each(Thread::unpark);
+        if self.sleeps.swap(false, Ordering::SeqCst)
+            && let Some(thread) = self.log_writer.get()
+        {
+            thread.unpark();
         }
     }
 

@@ -205,7 +205,9 @@ impl Table {
         let shard = self.shared(self.shard_of(hash.token()), lock_mode)?;
         let found = shard.find(hash, key);
         if self.has(Observers::OF_LOOKUPS) {
-            found.filter(|_| self.has(Observers::USES)).into_iter().for_each(|it| self.uses.count(hash, it));
+            if let Some(it) = found.filter(|_| self.has(Observers::USES)) {
+                self.uses.count(hash, it);
+            }
             self.notify_of_read(hash, key);
         }
         seeded_bug!(UnsavedCellReturned => self.journal.take_awaited());

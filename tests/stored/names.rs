@@ -124,7 +124,7 @@ impl Survey {
                 }
             }
             Value::Array(items) => {
-                items.iter().for_each(|item| self.record_fields(&format!("{path}[]"), item))
+                items.iter().for_each(|item| self.record_fields(&format!("{path}[]"), item));
             }
             _ => {}
         }

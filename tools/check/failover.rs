@@ -97,8 +97,8 @@ pub(crate) fn check(options: &FailoverOptions) -> Result<Judgement, Box<dyn Erro
         failures.there += loss.failures.there;
         failures.elsewhere_at_quorum += loss.failures.elsewhere_at_quorum;
         failures.elsewhere_at_linearizable += loss.failures.elsewhere_at_linearizable;
-        agreed = agreed + loss.told.agreed;
-        unknown = unknown + loss.told.unknown;
+        agreed += loss.told.agreed;
+        unknown += loss.told.unknown;
         gaps.push(gap_ms);
         leaderless.extend(leaderless_ms);
     }

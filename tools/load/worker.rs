@@ -530,8 +530,8 @@ impl<'a, D: Dialect> Worker<'a, D> {
             self.connection_limits.requests_max.is_some_and(|most| connection.given() >= most as usize);
         if is_spent && self.requests.more() {
             if let Some(connection) = self.connections[number].take_if(|it| it.outstanding == 0) {
-                self.live = self.live - 1;
-                self.renewing = self.renewing + 1;
+                self.live -= 1;
+                self.renewing += 1;
                 self.replace(number, connection);
             }
         } else if self.schedule.is_none() && self.sharded.is_none() {

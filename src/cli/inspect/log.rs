@@ -102,7 +102,7 @@ impl KeyChanges {
             _ => "flushed".into(),
         };
         self.own = stamp;
-        self.count = self.count + 1;
+        self.count += 1;
         self.listed.push_back((time, what));
         self.listed.drain(..self.listed.len().saturating_sub(LISTED_MAX));
     }

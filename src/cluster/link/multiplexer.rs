@@ -249,7 +249,7 @@ impl Multiplexer {
             }
             self.overtaking_bytes = overtaking_bytes;
         }
-        state.in_flight = state.in_flight + count;
+        state.in_flight += count;
         state.rank = None;
         let mut left = count;
         let pieces = slices.iter().flat_map(|slice| {
@@ -296,7 +296,9 @@ impl Multiplexer {
     /// Forgets a mux stream. What it has written still arrives.
     pub fn close(&mut self, id: MuxStreamId) {
         let state = self.mux_streams.remove(&id).expect(EXISTS);
-        state.rank.into_iter().for_each(|rank| _ = self.turns.remove(&rank));
+        if let Some(rank) = state.rank {
+            let _ = self.turns.remove(&rank);
+        }
         if state.other_end != OtherEnd::Closed {
             self.send(&MuxFrame::MuxStream(id, MuxStreamFrame::Close));
         }

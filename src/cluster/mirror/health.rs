@@ -1,7 +1,7 @@
 //! Decides whether a primary can go on: whether a majority answers it, and whether its disk keeps up with theirs.
 //!
 //! Invariant: every verdict is withdrawn when its cause ends. A primary without a majority *resigns*, so that its
-//! remaining followers doubt it, and never seals the term itself: it may be the only whole member, and then no other
+//! remaining followers doubt it, and never seals the term itself: it may be the only member in sync, and then no other
 //! term could open while a member is missing.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,7 +91,9 @@ impl PrimaryHealth {
             // A copy that cannot be saved leads to no commit.
             let stream = stream.filter(|(state, _)| is_whole || !state.is_full && !is_unfit);
             seeded_bug!(CopyIsSilence => let stream = stream.filter(|_| is_whole));
-            stream.into_iter().for_each(|(_, at)| contact.record_advance(at));
+            if let Some((_, at)) = stream {
+                contact.record_advance(at);
+            }
             let is_useful = !is_unfit && now < contact.silent_at(timeouts.resignation);
             let is_ahead = stream.zip(hangs_after).is_some_and(|((it, _), own)| it.saves && it.held > own);
             alive += usize::from(now < contact.silent_at(timeouts.isolation));

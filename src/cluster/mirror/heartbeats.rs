@@ -123,7 +123,9 @@ impl Heartbeats {
         {
             self.signs.entry(from).or_default().record(answer, now);
             seeded_bug!(LeaseOnlyFromStreams => return);
-            answer.beat.into_iter().for_each(|beat| grants.record_answer(from, beat));
+            if let Some(beat) = answer.beat {
+                grants.record_answer(from, beat);
+            }
         }
     }
 

@@ -24,7 +24,7 @@ pub struct Lease {
     pub time: WallTime,
 }
 
-/// The heartbeats of one term, and the answers of whole members.
+/// The heartbeats of one term, and the answers of members in sync.
 pub struct Grants {
     own: NodeNumber,
     members: BTreeSet<NodeNumber>,
@@ -71,7 +71,7 @@ impl Grants {
         self.sent.front().map_or_else(Beat::default, |(beat, _)| *beat)
     }
 
-    /// Records the answer of a whole node, unless it names a heartbeat that was not sent yet.
+    /// Records the answer of a node in sync, unless it names a heartbeat that was not sent yet.
     pub fn record_answer(&mut self, node: NodeNumber, beat: Beat) {
         seeded_bug!(LeaseFromAnswer => let beat = self.latest());
         if beat.sent <= self.latest().sent {

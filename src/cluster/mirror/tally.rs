@@ -1,6 +1,6 @@
 //! What the followers of one term have told its primary, and what follows from that.
 //!
-//! Invariants: only whole members count, and the primary counts itself by the same rule. Nothing is committed before
+//! Invariants: only members in sync count, and the primary counts itself by the same rule. Nothing is committed before
 //! the first group of the term, because a later primary could replace an earlier group that a majority merely holds.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ pub struct Tally {
     /// The first group of the term.
     first: u64,
     committed: Option<u64>,
-    /// The last state in which each follower was whole.
+    /// The last state in which each follower was in sync.
     states: BTreeMap<NodeNumber, FollowerState>,
     /// The members that have reported further groups since [`Self::forget_progress`], each with its last one.
     progress: Vec<(NodeNumber, u64)>,

@@ -88,9 +88,7 @@ pub(super) fn command_bytes(change: &Change) -> Vec<u8> {
 }
 
 pub(super) fn to_entry(entry: &LogEntry) -> eraftpb::Entry {
-    let mut mirrored = eraftpb::Entry::default();
-    mirrored.term = entry.term;
-    mirrored.index = entry.index;
+    let mut mirrored = eraftpb::Entry { term: entry.term, index: entry.index, ..Default::default() };
     match &entry.change {
         Change::Nothing => {}
         Change::Topology(_) => mirrored.data = command_bytes(&entry.change).into(),

@@ -107,10 +107,9 @@ impl Log {
 
 impl Storage for Log {
     fn initial_state(&self) -> raft::Result<RaftState> {
-        let mut hard_state = eraftpb::HardState::default();
-        hard_state.term = self.term;
-        hard_state.commit = self.commit;
-        hard_state.vote = self.vote.map_or(0, convert::id);
+        let vote = self.vote.map_or(0, convert::id);
+        let hard_state =
+            eraftpb::HardState { term: self.term, commit: self.commit, vote, ..Default::default() };
         // A node that has just joined does not know the voters before the leader sends them.
         let voter_set =
             if self.snapshot.index == 0 { &VoterSet::default() } else { &self.snapshot.voter_set };

@@ -53,7 +53,7 @@ fn sigma(share: f64) -> f64 {
             return sum;
         }
         sum = next;
-        weight = 2.0 * weight;
+        weight *= 2.0;
     }
 }
 
@@ -72,6 +72,6 @@ fn tau(share: f64) -> f64 {
             return sum / 3.0;
         }
         sum = next;
-        weight = weight / 2.0;
+        weight /= 2.0;
     }
 }

@@ -63,8 +63,8 @@ pub(super) fn each_run(bytes: &[u8], mut visit: impl FnMut(Range<usize>, u8)) ->
         let run = Run::at(bytes, offset).filter(|run| first + run.registers <= REGISTERS);
         let run = run.ok_or(SketchError::Corrupted)?;
         visit(first..first + run.registers, run.value);
-        offset = offset + run.bytes;
-        first = first + run.registers;
+        offset += run.bytes;
+        first += run.registers;
     }
     if first == REGISTERS { Ok(()) } else { Err(SketchError::Corrupted) }
 }
@@ -90,8 +90,8 @@ impl Split {
                 break run;
             }
             previous = offset;
-            offset = offset + run.bytes;
-            first = first + run.registers;
+            offset += run.bytes;
+            first += run.registers;
         };
         if run.value >= seen.value {
             return Ok(None);

@@ -75,7 +75,7 @@ pub fn scan<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
     while let Some(option) = arguments.get(index) {
         if option.eq_ignore_ascii_case(b"HELD") {
             filter.needs_only_held = true;
-            index = index + 1;
+            index += 1;
             continue;
         }
         let value = arguments.get(index + 1).ok_or(CommandError::Syntax)?;

@@ -199,7 +199,7 @@ fn put_entries(out: &mut Vec<u8>, stream: &Parts<'_>, format: RdbFormat) -> Coll
         if node.len() == NODE_ENTRIES_MAX || bytes >= NODE_BYTES_HIGH || entries.peek().is_none() {
             put_node(out, &node, format);
             node.clear();
-            count = count + 1;
+            count += 1;
             bytes = 0;
         }
     }

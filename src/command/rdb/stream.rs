@@ -86,7 +86,7 @@ impl Reading<'_, '_, '_> {
             };
             self.builder.entry(id, &words)?;
             self.first_id = self.first_id.or(Some(id));
-            self.length = self.length + 1;
+            self.length += 1;
         }
         Ok(())
     }

@@ -155,21 +155,21 @@ fn grisu2(number: f64) -> (u64, i32) {
         if exponent > 0 {
             unit /= 10;
         } else {
-            rest = 10 * rest;
-            width = 10 * width;
-            distance = 10 * distance;
+            rest *= 10;
+            width *= 10;
+            distance *= 10;
         }
         digits = 10 * digits + rest / unit;
-        rest = rest % unit;
-        exponent = exponent - 1;
+        rest %= unit;
+        exponent -= 1;
     }
 
     // Lowers the last digit as long as that stays within the interval and gets closer to the number.
     let mut rest = u128::from(rest);
     let unit = u128::from(unit);
     while rest + unit <= width && 2 * rest + unit < 2 * distance {
-        digits = digits - 1;
-        rest = rest + unit;
+        digits -= 1;
+        rest += unit;
     }
     (digits, exponent - power.decimal)
 }

@@ -75,7 +75,7 @@ fn parse(arguments: Arguments<'_>, mut at: usize) -> Result<(References, Range<u
         } else {
             let first = References::parse(option).filter(|_| references.is_none());
             references = Some(first.ok_or(CommandError::Syntax)?);
-            at = at + 1;
+            at += 1;
         }
     }
     Ok((references.unwrap_or_default(), places.ok_or(CommandError::Syntax)?))

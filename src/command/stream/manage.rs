@@ -125,7 +125,7 @@ pub(crate) fn xgroup(call: &mut Call<'_>) -> Result<(), CommandError> {
         Subcommand::Destroy => events.add_if_changed(key, KeyEvent::XgroupDestroy),
         Subcommand::CreateConsumer => events.add_if_changed(key, KeyEvent::XgroupCreateconsumer),
         Subcommand::RemoveConsumer | Subcommand::Help => {
-            events.add_if_changed(key, KeyEvent::XgroupDelconsumer)
+            events.add_if_changed(key, KeyEvent::XgroupDelconsumer);
         }
     }
     match count {

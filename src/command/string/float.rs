@@ -143,7 +143,7 @@ fn split(mantissa: u64, shift: i32) -> (String, u64) {
         _ => 0,
     };
     if places == unit {
-        whole = whole + 1;
+        whole += 1;
         places = 0;
     }
     (whole.to_string(), places)

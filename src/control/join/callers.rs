@@ -113,7 +113,9 @@ impl Callers<'_> {
 /// so programs that do not know of ranks ignore it.
 pub(super) fn encode_ranked(handshake: &Handshake, rank: Option<SocketAddr>) -> Vec<u8> {
     let mut extension = Vec::new();
-    rank.into_iter().for_each(|rank| encode_address((NodeNumber(0), rank), &mut extension));
+    if let Some(rank) = rank {
+        encode_address((NodeNumber(0), rank), &mut extension);
+    }
     encode_extended(handshake, &extension)
 }
 

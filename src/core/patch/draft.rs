@@ -378,7 +378,9 @@ impl<'a> Draft<'a> {
     pub fn write(&mut self, offset: usize, part: &[u8]) {
         let end = offset + part.len();
         self.resize(end.max(self.edits.value_bytes()));
-        self.get_mut(offset..end).into_iter().for_each(|place| place.copy_from_slice(part));
+        if let Some(place) = self.get_mut(offset..end) {
+            place.copy_from_slice(part);
+        }
     }
 
     /// The whole value for changing. This copies what it still has of its base.

@@ -263,7 +263,7 @@ impl Parts {
                 *part = part.within(range.end..part.end);
             } else {
                 *part = Part::DEAD;
-                dead = dead + 1;
+                dead += 1;
             }
         };
         if zones_of(&range).len() > self.parts.len().max(2) {

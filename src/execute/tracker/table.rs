@@ -61,8 +61,8 @@ impl Table {
         let reader = Reader { client, known: AWAITED, reported: Version::default() };
         let Some(readers) = self.keys.get_mut(name) else {
             self.keys.insert(Bytes::copy_from_slice(name), vec![reader]);
-            self.name_bytes = self.name_bytes + name.len();
-            self.readers = self.readers + 1;
+            self.name_bytes += name.len();
+            self.readers += 1;
             return;
         };
         match place(readers, client) {

@@ -38,7 +38,9 @@ impl Open {
 
 impl Drop for Open {
     fn drop(&mut self) {
-        kernel().into_iter().for_each(|kernel| kernel.close(self.0));
+        if let Some(kernel) = kernel() {
+            kernel.close(self.0);
+        }
     }
 }
 

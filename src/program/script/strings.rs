@@ -129,7 +129,7 @@ fn gsub(stack: &Stack<'_>) -> Outcome {
             result.put(&text[copied..at])?;
             put_replacement(stack, &matcher, &text[at..end], &mut result)?;
             copied = end;
-            count = count + 1;
+            count += 1;
         }
         at = end.unwrap_or(0).max(at + 1);
         if is_anchored {

@@ -85,10 +85,9 @@ impl<T: Copy> Notes<T> {
 
     /// Keeps the note of a key, if it has one, for a while longer.
     pub(super) fn renew(&mut self, hash: KeyHash, now: Timestamp) {
-        self.0
-            .get_mut(&hash)
-            .into_iter()
-            .for_each(|(_, until)| *until = now.after(CONTENDED_FOR).max(*until));
+        if let Some((_, until)) = self.0.get_mut(&hash) {
+            *until = now.after(CONTENDED_FOR).max(*until);
+        }
     }
 
     /// Drops notes that are over. While there is room they stay for a renewal, which a slow home sends late.

@@ -281,8 +281,9 @@ impl Transactions {
         };
         if let Task::Attempt(attempt) = &mut self.tasks[slot]
             && (progress == Progress::Ended || attempt.has_sent_all())
+            && let Some(declaration) = attempt.declaration.take()
         {
-            attempt.declaration.take().into_iter().for_each(|declaration| self.batches.release(&declaration));
+            self.batches.release(&declaration);
         }
         if progress == Progress::Offloaded
             && let Task::Attempt(attempt) = std::mem::replace(&mut self.tasks[slot], Task::Offloaded)

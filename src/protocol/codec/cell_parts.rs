@@ -45,7 +45,9 @@ pub(super) fn cell<'a>(
 #[inline]
 pub(super) fn put_rank(rank: Option<Rank>, out: &mut Vec<u8>) {
     out.push(rank.map_or(0, |rank| 1 + u8::from(rank.expired)));
-    rank.into_iter().for_each(|rank| out.extend_from_slice(&version_bytes(rank.version)));
+    if let Some(rank) = rank {
+        out.extend_from_slice(&version_bytes(rank.version));
+    }
 }
 
 /// Decodes what [`put_rank`] appends.

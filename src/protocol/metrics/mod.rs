@@ -392,7 +392,7 @@ impl Recorder {
         while let Some(operation) = self.touched.pop() {
             let entry = &mut self.operations[usize::from(operation)];
             let count = u64::from(std::mem::take(&mut entry.pending));
-            entry.count = entry.count + count;
+            entry.count += count;
             entry.sent = (0, 0);
             let at_one = u64::from(std::mem::take(&mut entry.pending_at_one)).min(count);
             if count > at_one {

@@ -142,7 +142,9 @@ impl Topology {
             TopologyChange::Recover { node, .. } => self.begin_recovery(*node),
             TopologyChange::Mirror(change) => self.change_mirror(change),
             TopologyChange::Share(settings) => {
-                self.mirror.iter_mut().for_each(|it| it.settings.extend(settings));
+                if let Some(mirror) = &mut self.mirror {
+                    mirror.settings.extend(settings);
+                }
             }
         }
         self.lineages.retain(|node, _| self.nodes.contains_key(node));

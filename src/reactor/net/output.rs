@@ -142,8 +142,8 @@ impl Output {
         let mut rest = Self { bytes: self.bytes.split_off(mark.bytes), ..Self::default() };
         for shared in self.shared.split_off(mark.shared) {
             let bytes = shared.value.len();
-            self.shared_bytes = self.shared_bytes - bytes;
-            rest.shared_bytes = rest.shared_bytes + bytes;
+            self.shared_bytes -= bytes;
+            rest.shared_bytes += bytes;
             self.charged_bytes -= shared.charged_bytes;
             rest.charged_bytes += shared.charged_bytes;
             rest.shared.push_back(Shared { before: shared.before - mark.bytes, ..shared });
@@ -187,8 +187,8 @@ impl Output {
     /// Lets the bytes be written that wait for groups up to `saved`.
     pub fn release(&mut self, saved: u64) {
         while let Some((_, bytes)) = self.unsaved.pop_front_if(|(group, _)| *group <= saved) {
-            self.free_bytes = self.free_bytes + bytes;
-            self.unsaved_bytes = self.unsaved_bytes - bytes;
+            self.free_bytes += bytes;
+            self.unsaved_bytes -= bytes;
         }
     }
 

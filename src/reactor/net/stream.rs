@@ -159,7 +159,9 @@ impl Stream {
 
     /// Frees unused capacity.
     pub fn give_back(&mut self) {
-        self.tls_mut().into_iter().for_each(|(tls, _)| tls.give_back());
+        if let Some((tls, _)) = self.tls_mut() {
+            tls.give_back();
+        }
     }
 
     /// Reads once from the socket and appends the data to `buffer`, which must have spare capacity.

@@ -1,4 +1,4 @@
-//! Decides which requests of a connection join its command batch, which has all that must keep their order.
+//! Decides which requests of a connection join its command batch, in which they keep their order.
 //!
 //! Invariant: a request joins only if all earlier ones that have no reply are in the command batch, so the requests
 //! take effect in their order. Scripts, commands of collections and `MULTI` blocks always join. A command of a string

@@ -68,7 +68,7 @@ impl ReplicaRequests {
         earlier.list.drain(..served);
         for Kept { key, end, .. } in &mut earlier.list {
             *key = key.start - gone..key.end - gone;
-            *end = *end - gone;
+            *end -= gone;
         }
         (0..self.len()).filter_map(|place| self.get(place)).for_each(|request| earlier.push(&request));
         *self = earlier;

@@ -89,7 +89,7 @@ impl Listeners<'_> {
         let operations = messages.iter().flatten().filter_map(|it| summarized_operation(it.frame));
         for hash in operations.filter_map(|it| self.operations.coordinator.reads_at_answer(it)) {
             hashes[count] = hash;
-            count = count + 1;
+            count += 1;
         }
         hashes[..count].iter().for_each(|hash| self.store.prefetch_slot(*hash));
         self.store.prefetch_cells(hashes[..count].iter().copied());

@@ -137,7 +137,9 @@ impl PendingReplies {
     /// Records the key, the first key or the pattern of the latest request.
     #[inline]
     pub(crate) fn note_about(&mut self, about: &[u8]) {
-        self.awaited.back_mut().into_iter().for_each(|last| last.about_bytes = about.len());
+        if let Some(last) = self.awaited.back_mut() {
+            last.about_bytes = about.len();
+        }
         self.about.extend(&about[..about.len().min(SLOW_ARGUMENT_BYTES_MAX)]);
     }
 
@@ -186,7 +188,7 @@ impl PendingReplies {
         last.reply_bytes = size_of::<PendingReply>() + reply.allocated_bytes();
         last.parts.push(Some((Dialect::Resp(RespVersion::Two), reply)));
         self.is_command_batch = is_command_batch;
-        self.reply_bytes = self.reply_bytes + last.reply_bytes;
+        self.reply_bytes += last.reply_bytes;
     }
 
     /// The sequence number of the next request.

@@ -186,7 +186,9 @@ impl KeptReply {
                     return write_value(dialect, &current, value, out.bytes());
                 }
                 begin_value(dialect, &current, value.len(), out.bytes());
-                held.into_iter().for_each(|value| out.share(value));
+                if let Some(value) = held {
+                    out.share(value);
+                }
                 end_value(dialect, out.bytes());
             }
             Self::Versioned { version, value } => write_versioned(version, value, out),

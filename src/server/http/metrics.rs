@@ -150,7 +150,9 @@ fn add_rounds(samples: &mut Samples, rounds: &RoundsDescription) {
     for set in &rounds.sets {
         let nodes = ("nodes", set.nodes.join("+"));
         let mut add = |name, value| samples.add_labelled(name, vec![nodes.clone()], Value::Whole(value));
-        set.agreed_seconds_ago.into_iter().for_each(|ago| add("replica_set_agreed_age_seconds", ago));
+        if let Some(ago) = set.agreed_seconds_ago {
+            add("replica_set_agreed_age_seconds", ago);
+        }
         add("replica_set_repaired_keys", set.repaired);
         add("replica_set_compared_bytes", set.compared_bytes);
         add("replica_set_dead_cells", set.dead_cells);

@@ -99,7 +99,9 @@ impl MovedSession {
     pub fn pass_time(&mut self, time: Duration) {
         self.age = self.age.saturating_add(time);
         let left = self.wait.as_mut().and_then(|wait| wait.left.as_mut());
-        left.into_iter().for_each(|left| *left = left.saturating_sub(time));
+        if let Some(left) = left {
+            *left = left.saturating_sub(time);
+        }
     }
 
     /// Encodes it, with bytes of its client that have not run.

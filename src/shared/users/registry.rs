@@ -364,7 +364,9 @@ impl UserRegistry {
             }
         };
         drop(tasks);
-        self.thread.get().into_iter().for_each(Thread::unpark);
+        if let Some(thread) = self.thread.get() {
+            thread.unpark();
+        }
         is_added
     }
 

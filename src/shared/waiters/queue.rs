@@ -213,7 +213,7 @@ mod tests {
             WaitQueue::Group(2),
         ];
         (1..).zip(wait_queues).for_each(|(since, wait_queue)| {
-            _ = queue.keep(waiter(wait_queue, since), Version::default(), Timestamp(0))
+            _ = queue.keep(waiter(wait_queue, since), Version::default(), Timestamp(0));
         });
         assert_eq!(woken(|waking| queue.on_change(stream, false, waking)), [0; 0]);
         assert_eq!(woken(|waking| queue.on_change(stream, true, waking)), [1, 2, 3, 5]);

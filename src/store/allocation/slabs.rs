@@ -304,7 +304,7 @@ impl Pool {
     fn take_idle(&mut self) -> Option<&'static Slab> {
         let slab = self.idle?;
         self.idle = slab.next.get();
-        self.idle_count = self.idle_count - 1;
+        self.idle_count -= 1;
         Some(slab)
     }
 
@@ -372,7 +372,7 @@ fn close(slab: &'static Slab, bytes: usize) {
     if pool.idle_count * pool.slab_bytes < IDLE_SLAB_BYTES_MAX {
         slab.next.set(pool.idle);
         pool.idle = Some(slab);
-        pool.idle_count = pool.idle_count + 1;
+        pool.idle_count += 1;
         return;
     }
     drop(pool);

@@ -26,10 +26,9 @@ impl<'s> Loader<'s> {
         // Another core has read the group last.
         offsets.iter().take(SLOTS_AHEAD).for_each(|offset| prefetch(group.as_ptr().addr() + offset));
         let decode = |(place, offset): (usize, &usize)| {
-            offsets
-                .get(place + SLOTS_AHEAD)
-                .into_iter()
-                .for_each(|ahead| prefetch(group.as_ptr().addr() + ahead));
+            if let Some(ahead) = offsets.get(place + SLOTS_AHEAD) {
+                prefetch(group.as_ptr().addr() + ahead);
+            }
             Some(Record::decode(&group[*offset..])?.0)
         };
         self.apply_records(offsets.iter().enumerate().map(decode), offsets.len())
@@ -56,7 +55,9 @@ impl<'s> Loader<'s> {
     /// Removes the cell of a key, whatever its version.
     pub fn discard(&mut self, key: &[u8]) {
         let stamp = self.store.replica().inspect(self.store.hash(key), key, |cell| Some(cell?.version.stamp));
-        stamp.into_iter().for_each(|stamp| self.remove(key, stamp));
+        if let Some(stamp) = stamp {
+            self.remove(key, stamp);
+        }
     }
 }
 

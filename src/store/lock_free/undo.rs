@@ -97,16 +97,16 @@ impl<W: Word> SeqLock<W> {
     #[inline(always)]
     pub unsafe fn sequence(&self) -> Result<Sequence, Miss> {
         let count = self.count.load(Acquire);
-        // SAFETY: the caller's promise is passed on.
         if count & OPEN == 0 {
             Ok(Sequence { count, pending: 0 })
         } else {
-            unsafe { self.look_at_commit(count) }
+            // SAFETY: the caller's promise is passed on.
+            unsafe { self.sequence_of_commit(count) }
         }
     }
 
     #[cold]
-    unsafe fn look_at_commit(&self, count: u64) -> Result<Sequence, Miss> {
+    unsafe fn sequence_of_commit(&self, count: u64) -> Result<Sequence, Miss> {
         if count & BARRED != 0 {
             return Err(Miss::Barred);
         }

@@ -125,7 +125,9 @@ impl SpaceCounts {
         if cell.is_prefixed() {
             // In this order, a scan that reads the counts without the lock never misses the key.
             self.change(shard, cell, 1);
-            present.into_iter().for_each(|present| self.change(shard, present, -1));
+            if let Some(present) = present {
+                self.change(shard, present, -1);
+            }
         }
         let before = present.map_or([0; 3], totals_of);
         let after = totals_of(cell);

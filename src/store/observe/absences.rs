@@ -43,7 +43,9 @@ impl Absences {
 
     #[cold]
     fn count(&self, hash: KeyHash) {
-        self.by_hash.get_mut(&hash).into_iter().for_each(|mut watched| watched.creations += 1);
+        if let Some(mut watched) = self.by_hash.get_mut(&hash) {
+            watched.creations += 1;
+        }
     }
 }
 

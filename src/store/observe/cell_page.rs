@@ -154,8 +154,8 @@ impl CellPage {
             if part.len() > room {
                 self.sealed.push_front(Part::Ready(part.split_off(room)));
             }
-            room = room - part.len();
-            self.bytes = self.bytes - part.len();
+            room -= part.len();
+            self.bytes -= part.len();
             piece.push(part);
         }
         piece

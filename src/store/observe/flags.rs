@@ -1,7 +1,7 @@
-//! Which observers of the store are on. They share a byte, so one test tells an operation that none of them is.
+//! Which observers of the store are on. They share a word, so one test tells an operation that none of them is.
 //!
-//! Invariant: a write reads the byte under its shard's lock. An observer that locks a shard after it was switched
-//! on therefore learns of every later change there. [`observing`](crate::table::on_change) tells the observers.
+//! Invariant: a write reads the word under its shard's lock. An observer that locks a shard after it was switched
+//! on therefore learns of every later change there. [`on_change`](crate::table::on_change) notifies the observers.
 
 use std::sync::atomic::{AtomicU16, Ordering};
 

@@ -424,7 +424,9 @@ impl Journal {
         let number = self.next_removal();
         self.record(KeyHash(0), number, &Record::Cleared { until, number, spaces }, Shareable(None));
         // Any key may be gone.
-        self.keys.get().into_iter().for_each(|keys| keys.record_all(self.last()));
+        if let Some(keys) = self.keys.get() {
+            keys.record_all(self.last());
+        }
     }
 
     /// The number of a removal. Shards' locks order it and the records of the same key.

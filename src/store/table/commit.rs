@@ -55,7 +55,9 @@ struct SparesKept;
 
 impl Drop for SparesKept {
     fn drop(&mut self) {
-        KEPT.with(|kept| kept.take()).into_iter().for_each(spare);
+        if let Some(buffers) = KEPT.with(|kept| kept.take()) {
+            spare(buffers);
+        }
     }
 }
 
@@ -156,7 +158,9 @@ impl Commit {
     #[inline(always)]
     pub(crate) fn finish(&mut self, outlets: &Outlets, counts: &SpaceCounts) {
         self.show(outlets);
-        self.counted_in.take().into_iter().for_each(|domain| counts.end_commit(domain));
+        if let Some(domain) = self.counted_in.take() {
+            counts.end_commit(domain);
+        }
     }
 
     #[inline(always)]

@@ -42,7 +42,7 @@ pub enum Defragmented {
 
 impl Defragmenter {
     fn leave_shard(&mut self) {
-        self.shard = self.shard + 1;
+        self.shard += 1;
         self.slot = 0;
         self.tries = 0;
     }

@@ -147,7 +147,9 @@ impl<'t, G: Exclusive> Entry<'t, G> {
     /// Takes the present cell out of the count of hashes with expiring fields, before it is replaced or patched.
     #[inline]
     pub(crate) fn uncount(&self) {
-        self.cell().into_iter().for_each(|cell| self.table.count_if_timed(cell, -1));
+        if let Some(cell) = self.cell() {
+            self.table.count_if_timed(cell, -1);
+        }
     }
 
     /// Stores a `cell` that `patch` has made of the present one, which has the version `base`.
@@ -203,7 +205,9 @@ impl<'t, G: Exclusive> Entry<'t, G> {
             self.table.notes.record_size(self.index, cell.charged_bytes());
         }
         if self.table.has(Observers::ALL) {
-            self.cell().into_iter().for_each(|cell| self.table.count_if_timed(cell, 1));
+            if let Some(cell) = self.cell() {
+                self.table.count_if_timed(cell, 1);
+            }
             self.notify_of_change_in_place(Some(&(base, patch)));
         }
     }

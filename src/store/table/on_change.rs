@@ -122,7 +122,7 @@ impl<'s> Listeners<'s> {
     pub fn set_followed(self, is_followed: bool) {
         let is_new = is_followed && !self.is_followed();
         self.switch_listener(is_new, || {
-            self.store.table.journal.observers.set(Observers::TRACKING, is_followed)
+            self.store.table.journal.observers.set(Observers::TRACKING, is_followed);
         });
     }
 

@@ -232,7 +232,9 @@ impl<'t> Locked<'t> {
     pub(crate) fn count_use(&self, hash: KeyHash) {
         let table = self.committing.table;
         let found = self.shard(table.shard_of(hash.token())).find_by(hash, |_| true);
-        found.into_iter().for_each(|found| table.uses.count(hash, found));
+        if let Some(found) = found {
+            table.uses.count(hash, found);
+        }
     }
 
     /// The slot of the key, whose shard must be locked exclusively.

@@ -57,12 +57,14 @@ impl Table {
                 Err(slot) => {
                     prefetch(std::ptr::from_ref(slot).addr());
                     recent[count % RECENT_KEYS_MAX] = Some((view, hash));
-                    count = count + 1;
+                    count += 1;
                 }
             }
         }
         for (view, hash) in recent.into_iter().map_while(|key| key) {
-            view.find_recent(hash.0, |_| true).into_iter().for_each(|(_, word)| fetch(word));
+            if let Some((_, word)) = view.find_recent(hash.0, |_| true) {
+                fetch(word);
+            }
         }
     }
 

@@ -46,7 +46,9 @@ impl Uses {
     /// Counts a use of a cell. It reads only the slot.
     #[inline]
     pub(crate) fn count(&self, hash: KeyHash, found: Found<'_>) {
-        self.raised(hash, &found.cell).into_iter().for_each(|uses| found.set_uses(uses));
+        if let Some(uses) = self.raised(hash, &found.cell) {
+            found.set_uses(uses);
+        }
     }
 
     /// Counts that `new` takes the place of `present`.
@@ -126,8 +128,8 @@ impl Sample {
             unused |= u64::from(cell.uses() == 0) << place;
         }
         let (unused, used) = (counted & unused, counted & !unused);
-        self.cells = self.cells + counted.count_ones();
-        self.unused = self.unused + unused.count_ones();
+        self.cells += counted.count_ones();
+        self.unused += unused.count_ones();
         places_in(unused).for_each(|place| prefetch(slots[place].cell.address()));
         places_in(unused).for_each(|place| self.offer(&slots[place].cell, &choose));
         if self.best[0].is_none_or(|best| best.uses > 0) {
@@ -151,7 +153,7 @@ impl Sample {
             let mut place = CHOSEN_MAX - 1;
             while place > 0 && is_worse(&self.best[place - 1]) {
                 self.best[place] = self.best[place - 1];
-                place = place - 1;
+                place -= 1;
             }
             self.best[place] = Some(Chosen { hash, address: cell.address(), uses, version });
         }

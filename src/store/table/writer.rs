@@ -176,7 +176,9 @@ impl<'w> Writer<'w> {
     pub(crate) fn renew(&mut self, view: Option<OwnedView<AtomicU64>>) {
         // SAFETY: the former view is retired.
         let former = unsafe { self.parts.head.publish(self.owner, view) };
-        former.into_iter().for_each(|former| self.commit.retire(Retiree::View(former)));
+        if let Some(former) = former {
+            self.commit.retire(Retiree::View(former));
+        }
     }
 
     /// Detaches the `count` cells that are gone, as the only change of the shard in this commit, and without counting

@@ -128,8 +128,8 @@ fn values_are_freed_in_bounded_steps() {
     while freed < keys {
         let now_freed = store.expiry().free_expired(&mut sweeper, NOW, 1);
         assert!(now_freed <= 1024, "{now_freed} under one lock");
-        freed = freed + now_freed;
-        steps = steps + 1;
+        freed += now_freed;
+        steps += 1;
         assert!(steps < 20, "a step that stopped within a shard goes on there");
     }
     assert_eq!((store.len() as u64, store.live_len()), (keys, 0));

@@ -66,7 +66,7 @@ fn what_was_cleared_is_freed_in_steps() {
     while garbage.free_some(1000, usize::MAX) {
         let freed = left - garbage.cells();
         assert!((1000..1000 + greatest).contains(&freed), "{freed} cells in one step");
-        steps = steps + 1;
+        steps += 1;
         left = garbage.cells();
     }
     assert!(steps >= 9 && store.memory().used_bytes() == 0, "{steps} steps");

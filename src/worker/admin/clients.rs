@@ -311,7 +311,7 @@ pub(super) fn client(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
         Subcommand::Caching => crate::admin::tracking::cache(context, &arguments[2])?,
         Subcommand::Tracking => crate::admin::tracking::track(context, arguments)?,
         Subcommand::TrackingInfo => {
-            context.reply(&crate::admin::tracking::describe(context.session.tracking()))
+            context.reply(&crate::admin::tracking::describe(context.session.tracking()));
         }
     }
     Ok(())

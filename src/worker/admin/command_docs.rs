@@ -64,7 +64,7 @@ pub(super) fn command(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
         Subcommand::Help => context.help(HELP),
         Subcommand::Count => reply::integer(context.out.bytes(), COMMANDS.len() as i64),
         Subcommand::Info if arguments.len() <= 2 => {
-            context.reply(&Reply::array(COMMANDS.iter().map(describe)))
+            context.reply(&Reply::array(COMMANDS.iter().map(describe)));
         }
         Subcommand::Info => {
             check_names(arguments.len() - 2)?;

@@ -240,7 +240,9 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
         reply_with(outcome, out);
     }
     worker.workbench.keep_buffers(buffers);
-    selected.into_iter().for_each(|selected| session.select(selected));
+    if let Some(selected) = selected {
+        session.select(selected);
+    }
     wait_for_room(context);
     Ok(())
 }

@@ -75,7 +75,9 @@ impl Continuation for FromStore {
     }
 
     fn answer(&mut self, out: &mut Output) {
-        self.listing.take().into_iter().for_each(|listing| write_keys(listing, out));
+        if let Some(listing) = self.listing.take() {
+            write_keys(listing, out);
+        }
     }
 
     fn allocated_bytes(&self) -> usize {

@@ -36,7 +36,9 @@ pub(crate) fn greet(session: &mut Session, out: &mut Output, input: &[u8]) {
     let preamble = input.first_chunk::<PREAMBLE_BYTES>().expect("it was parsed as one");
     let greeting = match decode_preamble(*preamble) {
         Ok(preamble) => {
-            preamble.level.into_iter().for_each(|level| session.set_level(level));
+            if let Some(level) = preamble.level {
+                session.set_level(level);
+            }
             Some(Greeting::Welcome { authentication_required: !session.is_authenticated() })
         }
         Err(ProtocolError { field: Field::ProtocolVersion, .. }) => {

@@ -66,7 +66,9 @@ fn handle_frame(
     match (frame, side) {
         (MuxFrame::MuxStream(id, frame), _) => {
             let event = end.multiplexer().handle(id, frame)?;
-            event.into_iter().for_each(|event| stir_mux_stream(connections, event));
+            if let Some(event) = event {
+                stir_mux_stream(connections, event);
+            }
         }
         (MuxFrame::Open(id), Side::Primary(_)) => serve_mux_stream(connections, worker, key, id, false)?,
         (MuxFrame::Resume(id), Side::Primary(_)) => serve_mux_stream(connections, worker, key, id, true)?,

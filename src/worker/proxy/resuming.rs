@@ -138,7 +138,9 @@ fn try_resume(
 
 /// Closes a connection whose session is lost, after the replies that it still has to get.
 fn give_up(connections: &mut Connections, worker: &mut WorkerContext, slot: usize, why: Option<&str>) {
-    why.into_iter().for_each(|why| connections.record_cut(worker, slot, why));
+    if let Some(why) = why {
+        connections.record_cut(worker, slot, why);
+    }
     let session = &mut connections.slab[slot].session;
     session.readiness = Readiness::Ready;
     session.closing = true;

@@ -483,7 +483,9 @@ fn cluster(text: &mut String, node: &Facts<'_>) {
     line(text, "node_name", &cluster.reported_by);
     line(text, "node_state", node.shared.cluster.as_ref().map_or("", |it| own_state(node.shared, it)));
     line(text, "layout", cluster.layout());
-    cluster.mirror.iter().for_each(|described| mirror(text, described));
+    if let Some(described) = &cluster.mirror {
+        mirror(text, described);
+    }
     line(text, "leader", cluster.leader.as_deref().unwrap_or(""));
     line(text, "term", cluster.term);
     line(text, "leader_known_for_ms", cluster.leader_known_for_ms);

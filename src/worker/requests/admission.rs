@@ -252,7 +252,9 @@ impl Pipeline<'_> {
         let arguments = &self.arguments(request);
         let session = &mut connection.session;
         let command = if let Kind::Command(id) = request.kind { Some(id) } else { None };
-        command.into_iter().for_each(|id| record_subcommand(session, id, arguments));
+        if let Some(id) = command {
+            record_subcommand(session, id, arguments);
+        }
         let (mut error, failed) = match reason {
             Reason::BehindRefusedMulti => {
                 return unknown::refuse_in_transaction(worker, session, output, arguments);

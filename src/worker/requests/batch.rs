@@ -316,7 +316,9 @@ impl Batch {
             match (id, arguments.len()) {
                 _ if spec.may_join_command_batch() => {
                     let last = self.requests.last_mut().filter(|last| last.start < at);
-                    last.into_iter().for_each(|last| last.begins_command_batch = last.may_join_command_batch);
+                    if let Some(last) = last {
+                        last.begins_command_batch = last.may_join_command_batch;
+                    }
                     request.may_join_command_batch = true;
                 }
                 (GET, 2) | (SET, 3) => request.is_short = true,

@@ -27,12 +27,16 @@ impl Layout {
     #[cold]
     pub(crate) fn share_input(&mut self, worker: &mut WorkerContext, input: Option<&Bytes>) {
         worker.long_input = input.cloned();
-        self.ring_mut().into_iter().for_each(|ring| ring.share_input(input));
+        if let Some(ring) = self.ring_mut() {
+            ring.share_input(input);
+        }
     }
 
     #[inline]
     pub(crate) fn apply_default_level(&self, session: &mut Session) {
-        self.ring().into_iter().for_each(|ring| session.follow_default(ring.default_level));
+        if let Some(ring) = self.ring() {
+            session.follow_default(ring.default_level);
+        }
     }
 
     /// Whether this node runs the session's next requests itself.

@@ -23,7 +23,9 @@ impl Tracer {
             let key = pipeline
                 .first_key(request)
                 .map(|name| UsedKey { database: request.space.number(), name: cut(name) });
-            key.into_iter().for_each(|key| self.recording.add(&TraceRecord::Used(key)));
+            if let Some(key) = key {
+                self.recording.add(&TraceRecord::Used(key));
+            }
         }
         self.unsampled -= intake.batch.requests.len();
     }

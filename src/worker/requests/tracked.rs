@@ -140,7 +140,9 @@ fn record_command(
         client.writes = id.is_some_and(|id| entry(id).writes() && !reads(entry(id)));
     }
     let mut keys = Keys { slot, records: tracking.records(is_exception), left: COMMAND_KEYS_MAX };
-    command.into_iter().for_each(|(id, arguments)| keys.record(worker, id, &arguments, sequence));
+    if let Some((id, arguments)) = command {
+        keys.record(worker, id, &arguments, sequence);
+    }
 }
 
 /// Records the keys of the transaction that an EXEC is about to run.
@@ -153,7 +155,9 @@ fn record_transaction(worker: &mut WorkerContext, slot: usize, session: &Session
     let records = opts_in || tracking.records(tracking.exception == Exception::Transaction);
     let mut keys = Keys { slot, records, left: COMMAND_KEYS_MAX };
     for arguments in transaction.program.commands.iter() {
-        arguments.get(0).and_then(find).into_iter().for_each(|id| keys.record(worker, id, &arguments, None));
+        if let Some(id) = arguments.get(0).and_then(find) {
+            keys.record(worker, id, &arguments, None);
+        }
     }
 }
 

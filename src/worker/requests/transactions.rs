@@ -65,8 +65,11 @@ pub(crate) fn queue(
     let transaction = session.transaction.get_or_insert_default();
     let mut id = id;
     let mut is_apart = false;
-    if matches!(entry(id).subject, Subject::AtLevel) && entry(id).fits(arguments.len()) {
-        Leveled::of(arguments).into_iter().for_each(|leveled| transaction.raise_level(leveled.level));
+    if matches!(entry(id).subject, Subject::AtLevel)
+        && entry(id).fits(arguments.len())
+        && let Ok(leveled) = Leveled::of(arguments)
+    {
+        transaction.raise_level(leveled.level);
     }
     let queued = behind_level(id, arguments).and_then(|(inner, arguments, durable)| {
         id = inner;
@@ -186,14 +189,16 @@ fn run_effects(
     while let Some(entire @ (at, effect)) = effects.get(unsent.effects) {
         out.bytes().extend_from_slice(reply.get(unsent.bytes..*at).unwrap_or_default());
         unsent.bytes = *at;
-        unsent.effects = unsent.effects + 1;
+        unsent.effects += 1;
         let Effect::Command = effect else {
             publish(worker, std::slice::from_ref(entire));
             continue;
         };
         let Some(arguments) = own_commands.get(unsent.commands) else { continue };
         let Some(id) = find(&arguments[0]) else { continue };
-        databases.get(unsent.commands).into_iter().for_each(|database| session.select(*database));
+        if let Some(database) = databases.get(unsent.commands) {
+            session.select(*database);
+        }
         unsent.commands += 1;
         // The rules may have changed since the command was queued.
         if let Some(forbidden) = session.forbidden(id, &arguments) {
@@ -212,7 +217,9 @@ fn run_effects(
             return task;
         }
     }
-    databases.last().into_iter().for_each(|database| session.select(*database));
+    if let Some(database) = databases.last() {
+        session.select(*database);
+    }
     match unsent.bytes {
         0 => out.give(std::mem::take(&mut unsent.outcome.reply)),
         sent_bytes => out.bytes().extend_from_slice(reply.get(sent_bytes..).unwrap_or_default()),

@@ -37,7 +37,9 @@ impl Layout {
         worker: &mut WorkerContext,
         introduce: impl Fn(&mut StreamSender),
     ) {
-        self.ring_mut().into_iter().for_each(|ring| ring.receive_relayed(worker, &introduce));
+        if let Some(ring) = self.ring_mut() {
+            ring.receive_relayed(worker, &introduce);
+        }
     }
 
     /// Writes the streams to other nodes; returns whether a stream of theirs is paused.
@@ -59,10 +61,14 @@ impl Layout {
     }
 
     pub(crate) fn add_counts(&self, recorder: &mut Recorder) {
-        self.ring().into_iter().for_each(|ring| ring.add_counts(recorder));
+        if let Some(ring) = self.ring() {
+            ring.add_counts(recorder);
+        }
     }
 
     pub(crate) fn forget_counts(&mut self) {
-        self.ring_mut().into_iter().for_each(RingWorker::forget_counts);
+        if let Some(ring) = self.ring_mut() {
+            ring.forget_counts();
+        }
     }
 }

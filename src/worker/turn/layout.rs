@@ -117,7 +117,7 @@ impl Layout {
         match (message, self) {
             (ToLayout::ServeProxied(stream), _) => serve_proxied(connections, worker, registry, *stream),
             (ToLayout::ServeMuxLink(mux_link, place), _) => {
-                serve_mux_link(connections, registry, *mux_link, place)
+                serve_mux_link(connections, registry, *mux_link, place);
             }
             (ToLayout::List(listing), _) => ask_for_lines(connections, worker, listing),
             (ToLayout::Forwarded(forwarded), Self::Ring(ring)) => {

@@ -170,8 +170,10 @@ fn measured(reply: &Finished, now: Timestamp) -> Option<(u16, Option<Level>, Tim
 /// Counts a hit or a miss, and errors.
 #[inline]
 fn count(recorder: &mut Recorder, reply: &Finished) {
-    if reply.reply_to.read.is_some() {
-        reply.found.into_iter().for_each(|found| recorder.found(found));
+    if reply.reply_to.read.is_some()
+        && let Some(found) = reply.found
+    {
+        recorder.found(found);
     }
     if let Some(Err(kind)) = reply.answers {
         recorder.error(kind, Some(reply.reply_to.operation));
@@ -296,10 +298,9 @@ fn apply_outcome(session: &mut Session, subject: Subject, result: &mut Result<Ou
             let transaction = session.transaction.get_or_insert_default();
             transaction.misses_watch |= result.is_err();
             for watch in result.iter_mut().flat_map(|outcome| outcome.watched.drain(..)) {
-                watch
-                    .seen
-                    .into_iter()
-                    .for_each(|seen| transaction.watch(watch.key.clone(), |_| Watched::Seen(seen)));
+                if let Some(seen) = watch.seen {
+                    transaction.watch(watch.key.clone(), |_| Watched::Seen(seen));
+                }
             }
         }
         (_, result) => {

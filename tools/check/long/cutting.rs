@@ -55,8 +55,8 @@ pub(crate) fn run(scenario: Cutting, setup: Setup, count: Option<u64>) -> Fallib
         });
         ALL.into_iter().try_for_each(|node| servers.kill(node))?;
         let (more, operations) = outcome?;
-        of_all = of_all + more.len().div_ceil(2);
-        done = done + operations;
+        of_all += more.len().div_ceil(2);
+        done += operations;
         lost.extend(more);
     }
     let cuts = lost.len();

@@ -231,8 +231,8 @@ fn revival(setup: &Setup, count: u64) -> Fallible<()> {
             let (collected, more_faults, more_reads) = outcome?;
             least = least.min(collected);
             most = most.max(collected);
-            faults = faults + more_faults;
-            reads = reads + more_reads;
+            faults += more_faults;
+            reads += more_reads;
         }
     }
     println!("{count} runs of 60 s, {faults} faults: {least} to {most} dead keys collected in each");

@@ -59,7 +59,9 @@ pub(super) fn judge(pairs: &[[Sample; 2]], fail_above: Option<f64>) -> (Finding,
     let mut figures: Vec<_> =
         values.iter().map(|(name, values)| figure(name, paired(values, chance), fail_above)).collect();
     for (figure, (_, quantile)) in figures.iter_mut().zip(PERCENTILES) {
-        pooled(pairs, quantile).into_iter().for_each(|pooled| heed(figure, pooled, fail_above));
+        if let Some(pooled) = pooled(pairs, quantile) {
+            heed(figure, pooled, fail_above);
+        }
     }
     let has = |finding| figures.iter().any(|figure| figure.verdict == finding);
     let verdict = match (has(Finding::Better), has(Finding::Worse)) {

@@ -166,7 +166,7 @@ impl Follower {
             socket.write_all(ASK_ID)?;
             let reply = line(&mut BufReader::new(socket))?;
             client = reply.strip_prefix(':').and_then(|id| id.parse().ok()).map_or(client, Client::Id);
-            sent = sent + ASK_ID.len();
+            sent += ASK_ID.len();
             received = received + reply.len() + 2;
         }
         let mut joiner = locked(&self.joiner);

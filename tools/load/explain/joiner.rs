@@ -101,7 +101,9 @@ impl Joiner {
     fn claim(&mut self, client: Client) {
         let Some(own) = self.own.get_mut(&client).filter(|own| own.id.is_none()) else { return };
         own.id = self.unclaimed.remove(&client).map(|(id, _)| id);
-        own.id.and_then(|id| self.tracks.get_mut(&id)).into_iter().for_each(|track| track.is_claimed = true);
+        if let Some(track) = own.id.and_then(|id| self.tracks.get_mut(&id)) {
+            track.is_claimed = true;
+        }
     }
 
     pub(super) fn add_trace(&mut self, Fetched { time, head, records }: Fetched) {
@@ -185,7 +187,9 @@ impl Joiner {
             }
         }
         for client in closed {
-            self.own.get_mut(client).into_iter().for_each(|own| own.is_closed = true);
+            if let Some(own) = self.own.get_mut(client) {
+                own.is_closed = true;
+            }
         }
         self.tally_waiting(WAITING_MAX);
     }
@@ -217,7 +221,9 @@ impl Joiner {
                 }
                 self.tally_next(own);
             }
-            own.id.filter(|_| own.is_closed).into_iter().for_each(|id| drop(self.tracks.remove(&id)));
+            if let Some(id) = own.id.filter(|_| own.is_closed) {
+                drop(self.tracks.remove(&id));
+            }
             !own.is_closed
         });
         self.own = all;

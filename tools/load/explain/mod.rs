@@ -115,10 +115,9 @@ impl Explainer {
             let tally = mem::replace(&mut joiner.tally, Tally::new(follower.slowest));
             explanation.obstacles.extend(follower.obstacle(&mut joiner, tally.unexplained));
             events.push(mem::take(&mut joiner.events));
-            Some(mem::take(&mut joiner.hot_keys))
-                .filter(|_| place < reported)
-                .into_iter()
-                .for_each(|it| hot_keys.merge(it));
+            if let Some(it) = Some(mem::take(&mut joiner.hot_keys)).filter(|_| place < reported) {
+                hot_keys.merge(it);
+            }
             all.merge(tally);
         }
         explanation.groups = all.groups();

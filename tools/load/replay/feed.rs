@@ -122,8 +122,8 @@ impl Dealer {
                     is_finished = true;
                     break;
                 };
-                count = count + 1;
-                bytes = bytes + entry.request.bytes.len();
+                count += 1;
+                bytes += entry.request.bytes.len();
                 let (worker, routed) = self.route(entry);
                 batches[worker].push_back(routed);
             }

@@ -128,8 +128,10 @@ impl Monitor {
             _ => SKIPPED.into_iter().find(|name| is(0, name)),
         };
         // Both end a transaction without running it.
-        if let Some(client) = client.filter(|_| is(0, "reset") || is(0, "quit")) {
-            self.take_open(client).into_iter().for_each(|open| notes.skip("incomplete", open.replies));
+        if let Some(client) = client.filter(|_| is(0, "reset") || is(0, "quit"))
+            && let Some(open) = self.take_open(client)
+        {
+            notes.skip("incomplete", open.replies);
         }
         if let Some(kind) = skipped {
             notes.skip(kind, 1);

@@ -59,11 +59,15 @@ impl<'a> Survey<'a> {
             }
             (Slot::Vacant(slot), _) => _ = slot.insert(None),
             (Slot::Occupied(mut slot), Use::Particular) => {
-                slot.insert(None).into_iter().for_each(|place| self.wanted[place] = None);
+                if let Some(place) = slot.insert(None) {
+                    self.wanted[place] = None;
+                }
             }
             (Slot::Occupied(slot), Use::Counts) => {
                 let key = slot.get().and_then(|place| self.wanted[place].as_mut());
-                key.into_iter().for_each(|key| key.value_bytes = 1);
+                if let Some(key) = key {
+                    key.value_bytes = 1;
+                }
             }
             (Slot::Occupied(_), _) => {}
         }

@@ -110,7 +110,7 @@ impl<D: Dialect> Worker<'_, D> {
             && let Some(due) = feed.peek().and_then(|next| Some(begin + next.after?)).filter(|due| *due < at)
         {
             if self.measurement.counts(due) {
-                unsent = unsent + 1;
+                unsent += 1;
                 first = first.or(Some(due));
             }
             feed.pop();

@@ -78,7 +78,7 @@ fn base64_decoded(text: &str) -> Vec<u8> {
     let mut bits = 0;
     for digit in digits {
         held = held << 6 | digit;
-        bits = bits + 6;
+        bits += 6;
         if bits >= 8 {
             bits -= 8;
             bytes.push((held >> bits) as u8);

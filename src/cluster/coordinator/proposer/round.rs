@@ -540,7 +540,9 @@ impl Proposer {
         let Some(place) = self.replicas.place_of(node) else { return };
         self.round.parked.remove(place);
         self.promises.whole.remove(place);
-        self.lags.get_mut(place).into_iter().for_each(|lag| lag.link_lost(env.now));
+        if let Some(lag) = self.lags.get_mut(place) {
+            lag.link_lost(env.now);
+        }
         self.acceptances.copies.record_link_lost(place);
         if self.round.pending.remove(place) || self.is_lost() {
             match self.phase {

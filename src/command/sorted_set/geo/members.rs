@@ -25,7 +25,7 @@ pub(crate) fn geoadd(call: &mut Call<'_>) -> Result<(), CommandError> {
     let option = |word: &[u8]| [b"nx", b"xx", b"ch"].iter().position(|name| word.eq_ignore_ascii_case(*name));
     while let Some(option) = arguments.get(first).and_then(option) {
         given[option] = true;
-        first = first + 1;
+        first += 1;
     }
     let [only_new, only_present, counts_changed] = given;
     let left = arguments.len() - first;

@@ -250,10 +250,9 @@ impl Topology {
         match *change {
             MirrorChange::Seal { succession, toggles, .. } => {
                 mirror.seal(succession);
-                toggles
-                    .filter(|node| self.nodes.contains_key(node))
-                    .into_iter()
-                    .for_each(|it| mirror.toggle(it));
+                if let Some(it) = toggles.filter(|node| self.nodes.contains_key(node)) {
+                    mirror.toggle(it);
+                }
             }
             MirrorChange::Report { process, report, .. } => {
                 mirror.reports.insert(process.node, report);
@@ -393,7 +392,7 @@ impl Topology {
         if matches!(choice, Choice::Best(_)) && mirror.has_opened && !goes_on {
             let is_empty = mirror.reports[&node].position == GroupPosition::default();
             mirror.lost_in = mirror.term;
-            self.losses = self.losses + 1;
+            self.losses += 1;
             self.epoch.0 += 1;
             let loss =
                 Loss { epoch: self.epoch, permille: 1000 * u16::from(is_empty), reopened: BTreeSet::new() };

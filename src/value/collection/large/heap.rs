@@ -108,7 +108,7 @@ fn find_largest(
                 return Ok(Some(range));
             }
             block = word(view, block + NEXT)?;
-            tries = tries + 1;
+            tries += 1;
         }
     }
     Ok(None)

@@ -256,8 +256,8 @@ impl Writer<'_, '_> {
             if full.room_bytes() + 2 * moved_bytes + bytes > room_bytes {
                 break;
             }
-            moved = moved + 1;
-            moved_bytes = moved_bytes + bytes;
+            moved += 1;
+            moved_bytes += bytes;
         }
         if moved == 0
             || full.room_bytes() + moved_bytes < wanted_bytes
@@ -280,7 +280,7 @@ impl Writer<'_, '_> {
         Leaf::edit(self.draft, to.place)?.insert_from(index, full, indexes.clone())?;
         Leaf::edit(self.draft, from.place)?.remove(indexes)?;
         from.entries = full.len() - moved;
-        to.entries = to.entries + moved;
+        to.entries += moved;
         branch::splice(self.draft, self.root.order, parent.place(), first..first + 2, &[left, right])?;
         Ok(true)
     }

@@ -112,7 +112,7 @@ impl<B: AsRef<[u8]>> Leaf<B> {
         let mut is_stub = false;
         if body_bytes == TAGGED {
             let tag = *bytes.get(offset).ok_or(Damaged)?;
-            offset = offset + 1;
+            offset += 1;
             body_bytes = usize::from(tag & !STUB_TAG);
             is_stub = tag & STUB_TAG != 0;
             require(is_stub || body_bytes >= TAGGED)?;
@@ -228,8 +228,8 @@ impl<B: AsRef<[u8]>> Leaf<B> {
             require(if extent.is_empty() { extent.start == 0 } else { extent.start >= self.field(FLOOR) })?;
             require(!is_taken[extent.clone()].contains(&true))?;
             is_taken[extent].fill(true);
-            used_bytes = used_bytes + cost(record);
-            stubs = stubs + usize::from(record.is_stub);
+            used_bytes += cost(record);
+            stubs += usize::from(record.is_stub);
         }
         require(used_bytes == self.used_bytes() && stubs == usize::from(self.0.as_ref()[STUBS]))
     }

@@ -147,7 +147,7 @@ fn a_drained_queue_has_short_patches_and_follows_its_used_bytes() {
             let mut all_bytes = 0;
             queue.drain(pushes, pops, |_, bytes| {
                 longest_bytes = longest_bytes.max(bytes);
-                all_bytes = all_bytes + bytes;
+                all_bytes += bytes;
             });
             queue.check();
             let share = queue.compaction.share;

@@ -111,10 +111,10 @@ impl Model {
                 return Ok(editor.put(sequence, &key, &value)? == found.is_err());
             }
             (false, 0) => {
-                if let Some(entry) = editor.read().at(sequence, position)? {
-                    index_of(entries, position, Ok(entry))?
-                        .into_iter()
-                        .for_each(|it| entries[it].1.clone_from(&value));
+                if let Some(entry) = editor.read().at(sequence, position)?
+                    && let Some(it) = index_of(entries, position, Ok(entry))?
+                {
+                    entries[it].1.clone_from(&value);
                 }
                 editor.set_at(sequence, position, &value)?;
             }

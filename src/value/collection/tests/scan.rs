@@ -13,7 +13,7 @@ fn scan(stored: &mut Stored, count: usize, mut change: impl FnMut(&mut Editor<'_
         let (positions, next) = stored.read().scan(ANY, cursor, count).unwrap();
         keys.extend(stored.read().range(ANY, positions).map(|entry| entry.unwrap().key.into_owned()));
         cursor = next;
-        pages = pages + 1;
+        pages += 1;
         assert!(cursor < 1 << 53);
         if cursor == 0 {
             return (keys, pages);

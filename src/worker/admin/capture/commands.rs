@@ -126,7 +126,9 @@ pub(crate) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
         }
         Verb::Release => {
             let until = context.session.capture.current.as_mut().and_then(|it| it.holds_until.take());
-            until.into_iter().for_each(|until| shared.end_client_pause(until));
+            if let Some(until) = until {
+                shared.end_client_pause(until);
+            }
             reply::ok(context.out.bytes());
             Ok(())
         }

@@ -92,8 +92,8 @@ impl Clients {
                             reply::bulk(&mut bytes, &word);
                         }
                     }
-                    sent = sent + 1;
-                    self.sent = self.sent + 1;
+                    sent += 1;
+                    self.sent += 1;
                 }
                 self.connections[connection].send(&bytes)?;
             }

@@ -434,7 +434,9 @@ impl Proposer {
     /// Becomes idle: the forwarding node has replied to its client.
     pub(super) fn drop_replied<O: Effects>(&mut self, replies: &RoundReplies, env: &mut Env<'_, O>) {
         self.announce(replies, env);
-        replies.built_on.into_iter().for_each(|version| self.record_built_on(version, env));
+        if let Some(version) = replies.built_on {
+            self.record_built_on(version, env);
+        }
         self.phase = Phase::Idle;
         let Some(front) = self.take(0) else { return };
         env.out.emit(Effect::Forget { client: front.client });
@@ -454,7 +456,9 @@ impl Proposer {
         } else {
             self.reply_to_others(replies, env);
         }
-        replies.built_on.into_iter().for_each(|version| self.record_built_on(version, env));
+        if let Some(version) = replies.built_on {
+            self.record_built_on(version, env);
+        }
     }
 
     /// Replies to a read, or to the changes of a round.

@@ -129,7 +129,7 @@ impl Proposer {
             && self.promises.asked_whole.is_empty()
             && self.long_bytes(env).is_some();
         if rests {
-            self.failures = self.failures + 1;
+            self.failures += 1;
             self.phase = Phase::Resting;
         }
         rests

@@ -96,7 +96,9 @@ impl Proposer {
             // A durable one needs a round, which waits for the disks.
             match self.made_version(change).filter(|_| !change.durable) {
                 Some(version) => {
-                    self.take(place).into_iter().for_each(|it| env.out.emit(it.written(version, false)));
+                    if let Some(it) = self.take(place) {
+                        env.out.emit(it.written(version, false));
+                    }
                 }
                 None => place += 1,
             }
