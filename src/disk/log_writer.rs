@@ -17,6 +17,7 @@ use crate::synced_log::SyncedLog;
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::Durability;
 use annulus_core::config::durability::RESERVE_BYTES_LEAST;
+use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_durability::config::SPACE_INTERVAL;
 use annulus_durability::{WrittenGroup, is_full};
 use annulus_machine::clock::{Clock, pause};
@@ -152,6 +153,14 @@ impl LogThread {
     /// Tells whoever waits that the groups up to `saved` are saved. In a mirror, replies wait for a majority.
     fn answer(&self, saved: Option<u64>) {
         let Shared { mirror, store, saving, mailboxes, .. } = &*self.shared;
+        let log = self.log.writer.log();
+        assert_invariants(first_violation!([
+            (saved <= Some(log.written().group), "only a written group is acknowledged"),
+            (
+                self.durability != Durability::Always || saved <= Some(log.synced()),
+                "`always` acknowledges only what is synced"
+            ),
+        ]));
         match (mirror, saved) {
             (Some(mirror), Some(group)) => {
                 mirror.handover.set_saved(group);

@@ -473,6 +473,7 @@ impl<'a> Pass<'a> {
         clock: &mut HybridClock,
         buffer: &mut Vec<u8>,
     ) -> Result<(), (OutOfMemory, usize)> {
+        assert!(self.unlocked_tries == 0, "a program that stores has read its keys under their locks");
         let new = writes.as_slice().iter().map(|it| (it.hash(), &it.key[..], it.new_value()));
         let entitlement = Entitlement { share: writes.share(), has_made_room: self.has_made_room };
         let written = shards.write_all(new, entitlement, clock, buffer);

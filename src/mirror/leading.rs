@@ -16,6 +16,7 @@ use crate::server_state;
 use crate::showing_uses::ShowingUses;
 use annulus_cluster::config::mirror::{BEAT_INTERVAL, PACED_BYTES_MAX};
 use annulus_cluster::mirror::{FollowerNews, Grants, Pacing, PrimaryHealth, Tally, Timeouts};
+use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::LinkError;
@@ -388,6 +389,10 @@ impl Leading {
 
     /// Puts a heartbeat into the streams. It shows whether they advance, and followers of protocol 23 get no other.
     fn send_beat(&mut self, host: &Host, mirror: &Mirror) {
+        assert_invariants(first_violation!([(
+            mirror.term == self.term,
+            "a primary renews only the lease of its term"
+        )]));
         host.change_grants(|grants| grants.set_members(&mirror.members));
         self.beat = host.next_heartbeat().and_then(|it| it.beat).expect("this member leads");
         // Heartbeats do not pile up behind a socket that takes nothing.
@@ -478,6 +483,10 @@ impl Leading {
         let Some(committed) = self.tally.commit(held, history.position().number) else {
             return self.tally.forget_progress();
         };
+        assert_invariants(first_violation!([
+            (self.begun_at.is_some(), "nothing is committed before an earlier primary's lease has ended"),
+            (history.position().term == self.term, "only a commit of this term releases replies"),
+        ]));
         if before.is_none() {
             host.change_grants(Grants::open);
         }

@@ -48,7 +48,8 @@ impl Grants {
     }
 
     /// Records that the first group of the term is committed.
-    pub const fn open(&mut self) {
+    pub fn open(&mut self) {
+        assert_invariants(first_violation!([(!self.is_open, "a term opens once")]));
         self.is_open = true;
     }
 
@@ -111,5 +112,6 @@ fn the_lease_of_an_open_term_counts_from_the_latest_heartbeat_that_most_members_
     assert_eq!(grants.lease(), Lease { until: at(270), until_uptime: at(1_270), time: WallTime(270) });
     grants.begin(beat(3_020), at(4_020));
     assert_eq!(grants.lease(), Lease::default());
+    assert!(annulus_core::invariant::violated(|| grants.open()).contains("once"));
     assert!(annulus_core::invariant::violated(|| _ = grants.begin(beat(1), at(1))).contains("order"));
 }

@@ -167,6 +167,7 @@ impl Commit {
     pub(crate) fn end(&mut self, outlets: &Outlets) {
         let Some(mut buffers) = self.buffers.take() else { return };
         if !buffers.retirees.is_empty() {
+            assert!(buffers.opened.is_empty(), "a cell is retired only when no undo record leads to it");
             outlets.retired.add(&mut buffers.retirees);
         }
         // An eviction is a commit within another one, and has left its own buffers there.
