@@ -24,13 +24,13 @@ use annulus_value::hash::times;
 type Patched<'p> = Option<&'p (Version, Difference<'p>)>;
 
 /// Keeps a cell readable while it is changed in place.
-struct LogThread<'w> {
+struct UndoSaver<'w> {
     writer: Writer<'w>,
     hash: KeyHash,
     cell: CellRef<'w>,
 }
 
-impl LogThread<'_> {
+impl UndoSaver<'_> {
     #[inline(always)]
     fn save(mut self, words: &[AtomicU64]) {
         self.writer.save(self.hash, self.cell, words);
@@ -81,12 +81,12 @@ impl<'t, G: Exclusive> Entry<'t, G> {
 
     /// Passes the cell to `change`, with what saves its words for readers.
     #[inline(always)]
-    fn in_place<R>(&mut self, change: impl FnOnce(&mut Cell, LogThread<'_>) -> R) -> Option<R> {
+    fn in_place<R>(&mut self, change: impl FnOnce(&mut Cell, UndoSaver<'_>) -> R) -> Option<R> {
         let mut cell = self.found?.cell;
         let hash = self.hash;
-        let log_writer = LogThread { writer: self.lock.writer(), hash, cell };
+        let undo = UndoSaver { writer: self.lock.writer(), hash, cell };
         // SAFETY: the lock is exclusive, and `&mut self` excludes references into the cell.
-        Some(change(unsafe { cell.as_mut() }, log_writer))
+        Some(change(unsafe { cell.as_mut() }, undo))
     }
 
     /// Does what [`Cell::change_in_place`] does, if there is a cell. The caller then [records](Self::record_change) it.
@@ -99,13 +99,13 @@ impl<'t, G: Exclusive> Entry<'t, G> {
     ) -> bool {
         self.in_place(
             #[inline(always)]
-            |cell, log_writer| {
+            |cell, undo| {
                 cell.change_in_place(
                     renewal,
                     value_type,
                     value,
                     #[inline(always)]
-                    |words| log_writer.save(words),
+                    |words| undo.save(words),
                 )
             },
         ) == Some(true)
@@ -113,8 +113,8 @@ impl<'t, G: Exclusive> Entry<'t, G> {
 
     /// Does what [`Cell::patch_in_place`] does. The caller then [records](Self::record_patch) it.
     pub(crate) fn patch_in_place(&mut self, renewal: Renewal, difference: Difference<'_>) -> Option<usize> {
-        self.in_place(|cell, log_writer| {
-            cell.patch_in_place(renewal, difference, |words| log_writer.save(words))
+        self.in_place(|cell, undo| {
+            cell.patch_in_place(renewal, difference, |words| undo.save(words))
         })?
     }
 
