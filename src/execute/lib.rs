@@ -6,9 +6,9 @@
 
 #![expect(missing_docs, reason = "no user sees this crate, and its fields and accessors name themselves")]
 
+pub mod carry_out;
 pub mod client_line;
 mod client_waits;
-pub mod commit;
 pub mod config;
 mod copies;
 pub mod delegation;

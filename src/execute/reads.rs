@@ -43,10 +43,10 @@ fn fail(out: &mut Output, dialect: Dialect, text: &'static str) -> usize {
     if text == WRONG_TYPE { HAS_WRONG_TYPE } else { HAS_FAILED }
 }
 
-/// Writes a reply that was computed from `view`; returns how many bytes of a long value were copied.
+/// Writes a reply that was computed from `cell`; returns how many bytes of a long value were copied.
 #[inline(always)]
-pub fn answer(out: &mut Output, dialect: Dialect, reply: &Reply<'_>, view: Option<LiveCell<'_>>) -> usize {
-    match (reply, view) {
+pub fn answer(out: &mut Output, dialect: Dialect, reply: &Reply<'_>, cell: Option<LiveCell<'_>>) -> usize {
+    match (reply, cell) {
         (&Reply::Value(part), Some(view)) if part.len() > INLINE_VALUE_BYTES_MAX => {
             answer_long(out, dialect, view, part)
         }

@@ -64,7 +64,7 @@ pub struct WorkerContext {
     /// In a cluster, when this batch of requests was started.
     pub batch_at: Timestamp,
     /// Whether the last request took so long that further ones of its connection wait for another turn.
-    pub ends_turn: bool,
+    pub yields_connection: bool,
     /// The rest of this turn's budget for long commands.
     pub budget: Budget,
     /// The address of the client whose request is running.
@@ -112,7 +112,7 @@ impl WorkerContext {
             worked_until: Timestamp::default(),
             client_waits: ClientWaits::default(),
             batch_at: Timestamp::default(),
-            ends_turn: false,
+            yields_connection: false,
             budget: Budget::new(0),
             peer: None,
             long_input: None,
@@ -169,7 +169,7 @@ impl WorkerContext {
     /// its connection wait for another turn.
     pub fn charge_bytes(&mut self, bytes: usize) {
         self.budget.charge(bytes / BYTES_PER_STEP);
-        self.ends_turn |= self.budget.is_spent();
+        self.yields_connection |= self.budget.is_spent();
     }
 
     /// Charges a command that has allocated a value of `bytes` bytes. Short ones were changed in place.

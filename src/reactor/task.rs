@@ -2,7 +2,7 @@
 //!
 //! Invariant: the connection of a task runs nothing else. A task that returns [`Poll::Wait`] has arranged a wake-up,
 //! and tolerates being polled without one. The defaults of [`Task`] suit a command that has no effect before its last
-//! poll: it is charged to its connection, dropped when that closes, awaited by a hand-over, and traced.
+//! poll: it is charged to its connection, dropped when that closes, awaited by a switch-over, and traced.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub trait Task<S: Service>: Any + Send {
     }
 
     /// Lets nothing begin that has not begun, because the node closes the connection.
-    fn cancel(&mut self, _engine: &S::Context) -> Cancellation {
+    fn cancel(&mut self, _worker: &S::Context) -> Cancellation {
         Cancellation::Dropped
     }
 

@@ -3,7 +3,7 @@
 //! Invariant: the flags and lengths in the header and in the wide part determine the size of the allocation and the
 //! offsets of key and value. They are written before the cell becomes visible, and never changed while it is shared. A
 //! cell is changed in place only through `&mut`, which the table returns under a shard's exclusive lock. Readers
-//! without that lock [copy](copying) a narrow cell in atomic words, and share a wide one unless it is *sealed*.
+//! without that lock [copy](copying) a narrow cell in atomic words, and share a wide one unless it is *edited*.
 //!
 //! ```text
 //! header 16 | wide: references, lengths 16 | expires_at 8 | key | value
@@ -74,7 +74,7 @@ const ADDRESS: usize = ((1 << ADDRESS_BITS) - 1) & !TAGS;
 
 /// A bit of a wide cell's references, which is never cleared: it may be changed in place, so only a thread that holds
 /// its shard's lock adds a reference.
-const SEALED: u32 = 1 << 31;
+const EDITED: u32 = 1 << 31;
 
 /// The word of a cell with another count of uses.
 #[inline]
@@ -274,7 +274,7 @@ impl Cell {
     #[inline]
     pub(crate) fn edited(self) -> Self {
         if self.shape().value_bytes > INLINE_VALUE_BYTES_MAX {
-            self.wide().references.store(1 | SEALED, Ordering::Relaxed);
+            self.wide().references.store(1 | EDITED, Ordering::Relaxed);
         }
         self
     }
@@ -523,7 +523,7 @@ impl Cell {
         let before = self.wide().references.fetch_add(1, Ordering::Relaxed);
         // Each reference except the table's belongs to a reply in flight of more than 1 KiB, and the limits of buffers
         // allow far fewer of these.
-        assert!(before & !SEALED < SEALED / 2, "a billion references to one value");
+        assert!(before & !EDITED < EDITED / 2, "a billion references to one value");
         Some(SharedCell(Self { tagged: self.tagged }))
     }
 }
@@ -533,7 +533,7 @@ impl Drop for Cell {
     fn drop(&mut self) {
         let shape = self.shape();
         if shape.wide {
-            if self.wide().references.fetch_sub(1, Ordering::Release) & !SEALED != 1 {
+            if self.wide().references.fetch_sub(1, Ordering::Release) & !EDITED != 1 {
                 return;
             }
             fence(Ordering::Acquire);
@@ -619,7 +619,7 @@ impl SharedCell {
     /// Number of references to the value, including that of the table; at least 1.
     #[must_use]
     pub fn references(&self) -> u32 {
-        self.0.wide().references.load(Ordering::Relaxed) & !SEALED
+        self.0.wide().references.load(Ordering::Relaxed) & !EDITED
     }
 }
 

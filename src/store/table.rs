@@ -186,7 +186,7 @@ impl Table {
         lock_mode: LockMode,
         read: impl FnOnce(Option<&Cell>) -> R,
     ) -> Result<R, ShardWouldBlock> {
-        self.before_lock(lock_mode)?;
+        self.simulate_contention(lock_mode)?;
         let shard = self.shared(self.shard_of(hash.token()), lock_mode)?;
         self.journal.record_seen(hash);
         seeded_bug!(UnsavedCellReturned => self.journal.take_awaited());
@@ -201,7 +201,7 @@ impl Table {
         lock_mode: LockMode,
         read: impl FnOnce(Option<&Cell>) -> R,
     ) -> Result<R, ShardWouldBlock> {
-        self.before_lock(lock_mode)?;
+        self.simulate_contention(lock_mode)?;
         let shard = self.shared(self.shard_of(hash.token()), lock_mode)?;
         let found = shard.find(hash, key);
         if self.has(Observers::OF_LOOKUPS) {

@@ -137,7 +137,7 @@ impl CommandBatch {
         let running = std::mem::take(&mut self.running);
         assert_invariants(first_violation!([
             (running > 0, "a result belongs to commands in progress"),
-            (running <= self.commands.len(), "a command stays in its series until it has its reply"),
+            (running <= self.commands.len(), "a command stays in its command batch until it has its reply"),
         ]));
         let mut reply_to_next = |mut result: CommandResult| {
             let BatchedCommand { program, reply_to, .. } = self.commands.pop_front()?;
@@ -240,7 +240,7 @@ impl CommandBatches {
         let runs_min =
             self.command_batch.len().clamp(COMMAND_BATCH_ACROSS_KEYS_LEAST, COMMAND_BATCH_ACROSS_KEYS_MIN);
         for session in self.due.drain(..) {
-            let command_batch = self.command_batch.get_mut(&session).expect("a series is due once");
+            let command_batch = self.command_batch.get_mut(&session).expect("a command batch is due once");
             if command_batch.commands.is_empty() {
                 self.command_batch.remove(&session);
             } else if !command_batch.begin_local_reads(session, operations, store) {

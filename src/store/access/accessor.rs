@@ -125,7 +125,7 @@ impl<'s, R: Rules> Accessor<'s, R> {
         read: impl FnOnce(Option<LiveCell<'_>>) -> T,
     ) -> Result<T, WouldBlock> {
         let keys = self.without_rules();
-        keys.store.table.before_lock(keys.lock_mode)?;
+        keys.store.table.simulate_contention(keys.lock_mode)?;
         let (is_found, result) = keys.store.read_unlocked_or(
             key,
             now,

@@ -64,7 +64,7 @@ impl Store {
         entry.uncount();
         let cell = entry.cell().expect("a patch has a base");
         let base = cell.version();
-        let is_long_string = cell.value().len() > INLINE_VALUE_BYTES_MAX && !cell.is_sealed();
+        let is_long_string = cell.value().len() > INLINE_VALUE_BYTES_MAX && !cell.is_edited();
         let stays_whole = is_long_string
             && !changes_value(patch, cell.value().len())
             && !cell.external_value().is_some_and(ExternalValue::has_readers);

@@ -115,7 +115,7 @@ impl Store {
         lock_mode: LockMode,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> Result<R, ShardWouldBlock> {
-        self.table.before_lock(lock_mode)?;
+        self.table.simulate_contention(lock_mode)?;
         self.read_unlocked_or(key, now, need, read, |read| self.read_locked(key, now, lock_mode, read))
     }
 

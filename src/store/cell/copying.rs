@@ -7,7 +7,7 @@
 use std::mem::MaybeUninit;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-use super::{Cell, CellRef, EXPIRES, HEADER_BYTES, HELD, SEALED, Shape, TAGS, WIDE, Wide};
+use super::{Cell, CellRef, EDITED, EXPIRES, HEADER_BYTES, HELD, Shape, TAGS, WIDE, Wide};
 use crate::lock_free::word::address;
 use annulus_core::cell_size::{INLINE_VALUE_BYTES_MAX, NARROW_KEY_BYTES_MAX, WIDE_BYTES, cell_bytes};
 
@@ -145,7 +145,7 @@ impl<'s> CellCopy<'s> {
     }
 
     /// Copies or shares the cell with this word, or takes its `saved` words if there are any. Returns the word of the
-    /// result, which lasts until this is used again; `None` if the value is sealed.
+    /// result, which lasts until this is used again; `None` if the value is edited.
     ///
     /// # Safety
     /// The cell is not freed meanwhile, and `saved` has as many words as were saved of it.
@@ -185,9 +185,9 @@ impl<'s> CellCopy<'s> {
         }
         // SAFETY: the cell is wide, and the reference of the table or of its retirement keeps it allocated.
         let references: &AtomicU32 = unsafe { &(*cell.wide_part()).references };
-        let add = |count: u32| (count < SEALED / 2).then(|| count + 1);
+        let add = |count: u32| (count < EDITED / 2).then(|| count + 1);
         references.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
-        // SAFETY: this owns the reference that was added. A cell that is not sealed has never been changed.
+        // SAFETY: this owns the reference that was added. A cell that is not edited has never been changed.
         self.shared = Some(unsafe { Cell::of_word(cell.word()) });
         Some(cell.word())
     }

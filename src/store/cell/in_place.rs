@@ -2,13 +2,13 @@
 //!
 //! Invariant: the caller holds the exclusive lock of the cell's shard. What readers without that lock may look at is
 //! saved for them first, and is then written in atomic words: all of a narrow cell, and the version and expiry time of
-//! a wide one. The value of a wide cell is changed only when that is sealed, and no reply or message shares it.
+//! a wide one. The value of a wide cell is changed only when that is edited, and no reply or message shares it.
 #![allow(unsafe_code)]
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::copying::{Details, WORD_BYTES};
-use super::{Cell, EXPIRES, HEADER_BYTES, SEALED, Shape, TYPE_SHIFT, Wide};
+use super::{Cell, EDITED, EXPIRES, HEADER_BYTES, Shape, TYPE_SHIFT, Wide};
 use crate::cell::segments::ExternalValue;
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
@@ -128,17 +128,17 @@ impl Cell {
 
     /// Whether readers must take the lock of its shard for its value.
     #[inline]
-    pub(crate) fn is_sealed(&self) -> bool {
-        self.shape().wide && self.wide().references.load(Ordering::Relaxed) & SEALED != 0
+    pub(crate) fn is_edited(&self) -> bool {
+        self.shape().wide && self.wide().references.load(Ordering::Relaxed) & EDITED != 0
     }
 
     /// Seals a wide cell, and returns whether no reader, reply or message shares it.
     #[inline]
-    fn seal(&self) -> bool {
+    fn begin_editing(&self) -> bool {
         let references = &self.wide().references;
         match references.load(Ordering::Acquire) {
-            count if count & SEALED != 0 => count == 1 | SEALED,
-            _ => references.fetch_or(SEALED, Ordering::Acquire) == 1,
+            count if count & EDITED != 0 => count == 1 | EDITED,
+            _ => references.fetch_or(EDITED, Ordering::Acquire) == 1,
         }
     }
 
@@ -146,13 +146,13 @@ impl Cell {
     /// or a message shares it. No reader without a lock can begin to share it in between.
     pub(crate) fn is_shared(&self) -> bool {
         self.shape().value_bytes > INLINE_VALUE_BYTES_MAX
-            && (!self.seal() || self.external_value().is_some_and(ExternalValue::is_shared))
+            && (!self.begin_editing() || self.external_value().is_some_and(ExternalValue::is_shared))
     }
 
     /// The value, if it lies outside the cell and no reply or message shares the cell. If the caller changes its
     /// length, the cell must be replaced.
     pub(crate) fn external_value_mut(&mut self) -> Option<&mut ExternalValue> {
-        let shape = Some(self.shape()).filter(|shape| shape.held && self.seal())?;
+        let shape = Some(self.shape()).filter(|shape| shape.held && self.begin_editing())?;
         // SAFETY: the shape says that a handle was written there. Readers without a reference do not look at it.
         Some(unsafe { self.base().add(shape.handle_offset()).cast().as_mut() })
     }
@@ -201,7 +201,7 @@ impl Cell {
             });
             return Some(0);
         }
-        if before.value_bytes.min(length) <= INLINE_VALUE_BYTES_MAX || !self.seal() {
+        if before.value_bytes.min(length) <= INLINE_VALUE_BYTES_MAX || !self.begin_editing() {
             return None;
         }
         let base = self.base();
@@ -209,7 +209,7 @@ impl Cell {
         if before.held {
             saved_bytes = self.external_value_mut()?.patch(difference)?;
         } else {
-            // SAFETY: no other thread reads the value of a sealed cell. Both shapes have the same size and offsets, so
+            // SAFETY: no other thread reads the value of an edited cell. Both shapes have the same size and offsets, so
             // the new value lies within the allocation, and what it adds is written before it is read. `difference`
             // borrows from elsewhere.
             unsafe {
@@ -218,7 +218,7 @@ impl Cell {
                 difference.overwrite(std::slice::from_raw_parts_mut(value.as_ptr(), length));
             }
         }
-        // SAFETY: the cell is wide, and no other thread reads the length of a sealed one.
+        // SAFETY: the cell is wide, and no other thread reads the length of an edited one.
         unsafe {
             save(&self.lend().head_of_wide().map(AtomicU64::new));
             (&raw mut (*base.add(HEADER_BYTES).cast::<Wide>().as_ptr()).value_bytes).write(length as u32);

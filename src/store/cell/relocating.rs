@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use super::{Cell, HEADER_BYTES, SEALED, Wide, is_in_slab};
+use super::{Cell, EDITED, HEADER_BYTES, Wide, is_in_slab};
 use crate::allocation::domain::in_domain;
 use crate::allocation::slabs::{self, InUse};
 use crate::cell::segments::ExternalValue;
@@ -33,7 +33,7 @@ impl Cell {
         // SAFETY: a cell of this size is a block of the slabs.
         let Some(domain) = (unsafe { slabs::destination(old, bytes) })? else { return Ok(Relocation::Stays) };
         let references = if shape.wide { self.wide().references.load(Ordering::Relaxed) } else { 1 };
-        if references & !SEALED != 1 || self.external_value().is_some_and(ExternalValue::has_readers) {
+        if references & !EDITED != 1 || self.external_value().is_some_and(ExternalValue::has_readers) {
             return Ok(Relocation::Shared);
         }
         let new = in_domain(domain, || slabs::allocate(bytes));

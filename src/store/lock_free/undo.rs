@@ -7,9 +7,8 @@
 //! there.
 //!
 //! ```text
-//! seqlock: count, newest ─► record: earlier | hash | length, flag | cell | words that are overwritten ─► earlier
-//! record
-//!                                                         └─► whether the commit is shown
+//! seqlock: count, newest ─► record: earlier | hash | length, flag | cell | overwritten words ─► earlier record
+//!                                                            └─► whether the commit is shown
 //! ```
 #![allow(unsafe_code)]
 
@@ -18,8 +17,9 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use super::slots::ADDRESS_BITS;
 use super::word::{Word, address, pointer, zeros};
 
-/// Bits of a count: a commit has changed the shard, and readers must take its lock.
+/// A bit of a count: a commit is under way, and readers use its undo records.
 const OPEN: u64 = 1;
+/// A bit of a count: readers must take the lock.
 const BARRED: u64 = 2;
 const STEP: u64 = 4;
 

@@ -113,9 +113,7 @@ impl<'t, G: Exclusive> Entry<'t, G> {
 
     /// Does what [`Cell::patch_in_place`] does. The caller then [records](Self::record_patch) it.
     pub(crate) fn patch_in_place(&mut self, renewal: Renewal, difference: Difference<'_>) -> Option<usize> {
-        self.in_place(|cell, undo| {
-            cell.patch_in_place(renewal, difference, |words| undo.save(words))
-        })?
+        self.in_place(|cell, undo| cell.patch_in_place(renewal, difference, |words| undo.save(words)))?
     }
 
     /// Applies a difference to a value outside the cell, and takes that away. The caller then replaces the cell.

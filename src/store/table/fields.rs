@@ -37,7 +37,7 @@ impl Table {
         if self.notes.soonest_field(index) > now {
             return Ok(0);
         }
-        self.before_lock(lock_mode)?;
+        self.simulate_contention(lock_mode)?;
         let shard = self.shared(index, lock_mode)?;
         let mut soonest = WallTime(u64::MAX);
         for (earlier, cell) in shard.cells().enumerate() {
@@ -72,7 +72,7 @@ impl Table {
         if self.notes.soonest(index) > now {
             return Ok(0);
         }
-        self.before_lock(lock_mode)?;
+        self.simulate_contention(lock_mode)?;
         let shard = self.shared(index, lock_mode)?;
         let mut soonest = WallTime(u64::MAX);
         for (earlier, cell) in shard.cells().enumerate() {

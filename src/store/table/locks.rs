@@ -212,7 +212,7 @@ impl Table {
     /// Locks a shard exclusively, for a thread that holds no other one.
     #[inline(always)]
     pub(crate) fn writing(&self, index: usize, lock_mode: LockMode) -> Result<Writing<'_>, ShardWouldBlock> {
-        self.before_lock(lock_mode)?;
+        self.simulate_contention(lock_mode)?;
         let lock = match self.try_write_uncongested(index) {
             Some(lock) => lock,
             None => self.admit_and_contend(index, lock_mode)?,
@@ -297,7 +297,7 @@ impl Table {
 
     /// Like [`let_others_run`](Self::let_others_run), and the simulator may also pretend that the shard is locked.
     #[inline(always)]
-    pub(crate) fn before_lock(&self, lock_mode: LockMode) -> Result<(), ShardWouldBlock> {
+    pub(crate) fn simulate_contention(&self, lock_mode: LockMode) -> Result<(), ShardWouldBlock> {
         #[cfg(all(feature = "simulation", debug_assertions))]
         if crate::lock_free::switching::is_used() {
             self.switch_if_unlocked();

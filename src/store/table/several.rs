@@ -58,7 +58,7 @@ impl Table {
         access: Access,
         lock_mode: LockMode,
     ) -> Result<Locked<'_>, ShardWouldBlock> {
-        self.before_lock(lock_mode)?;
+        self.simulate_contention(lock_mode)?;
         // One test serves all shards, because an operation that begins now passes a later sleeper only once.
         if !self.is_uncongested() {
             return self.lock_all_congested(hashes, access, lock_mode);

@@ -50,7 +50,7 @@ impl Table {
     /// Passes a shard to `read` under its shared lock, unless it is taken.
     pub(crate) fn try_with_shard<R>(&self, index: usize, read: impl FnOnce(&Shard) -> R) -> Option<R> {
         self.let_others_run();
-        self.before_lock(LockMode::Spins)
+        self.simulate_contention(LockMode::Spins)
             .and_then(|()| self.shared(index, LockMode::Spins))
             .ok()
             .map(|shard| read(&shard))

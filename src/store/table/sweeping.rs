@@ -65,7 +65,7 @@ impl Table {
         if !self.notes.may_have_expired(index, by) {
             return Ok(Swept::default());
         }
-        self.before_lock(lock_mode)?;
+        self.simulate_contention(lock_mode)?;
         // A reader that stands still must not hold up the thread of an engine, which also syncs the log.
         self.admit_writer(LockMode::Skips)?;
         let mut lock = self.exclusive(index, lock_mode)?;

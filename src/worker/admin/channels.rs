@@ -146,7 +146,7 @@ fn describe(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), 
     let Context { worker, out, .. } = context;
     let looked_at = describe_to(&worker.shared, arguments, worker.limits.output_bytes_max, out.bytes())?;
     worker.budget.charge(looked_at * STEPS_PER_KEY);
-    worker.ends_turn |= worker.budget.is_spent();
+    worker.yields_connection |= worker.budget.is_spent();
     Ok(())
 }
 

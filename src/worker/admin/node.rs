@@ -80,7 +80,7 @@ pub(super) fn info(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
             context.worker.shared.store.journal().record_all_seen();
         }
         context.worker.budget.charge(work::STEPS_PER_ANSWER);
-        context.worker.ends_turn |= context.worker.budget.is_spent();
+        context.worker.yields_connection |= context.worker.budget.is_spent();
     } else {
         context.ask(Query::Info { sections, session: context.session.id });
     }

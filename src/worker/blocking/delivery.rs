@@ -1,6 +1,6 @@
 //! Sends and receives a worker's notices about waiters: wake-ups, renewals, and that a waiter has left.
 //!
-//! Invariant: a notice for another worker goes through its mailbox, and one for another node through the stream of the
+//! Invariant: a notice for another worker goes through its mailbox, and one for another node through the relay of the
 //! link. If either has no room, the notice is dropped, and the next renewal makes up for it.
 
 use std::mem;

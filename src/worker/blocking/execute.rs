@@ -1,21 +1,21 @@
 //! The beginning of a blocking command, and its tries on a node with all keys.
 //!
 //! Invariant: a command that cannot be answered at once becomes a task, and is counted when it
-//! ends. In a cluster, that task makes its first try too, and so it does if that try cannot end at once.
+//! ends. The task makes the first try in a ring, and repeats a first try that has met an obstacle.
 
 use std::sync::atomic::Ordering;
 
 use crate::blocking::task::BlockedCommand;
 use crate::config::blocking::WAITED_KEYS_MAX;
-use crate::local::attempt::Attempt;
 use crate::local::context::Context;
+use crate::local::tries::FurtherTries;
 use crate::state::layout::Layout;
 use annulus_command::CommandError;
 use annulus_command::blocking::Shape;
 use annulus_command::collections::refusal;
 use annulus_command::spec::{CommandId, entry};
 use annulus_command::words::Words;
-use annulus_execute::commit::{ExecutionMode, carry_out};
+use annulus_execute::carry_out::{ExecutionMode, carry_out};
 use annulus_execute::preparation::prepare_admitted;
 use annulus_execute::replies::count_error;
 use annulus_execute::stop::Stop;
@@ -90,7 +90,7 @@ pub(crate) fn next_try(worker: &mut WorkerContext, session: &Session, wait: &mut
 /// What has become of a try on a node with all keys.
 pub(crate) enum Tried {
     Ended(Outcome),
-    Waits(Box<Attempt>),
+    Waits(Box<FurtherTries>),
 }
 
 /// Makes the try that is due, on a node with all keys.
@@ -106,7 +106,7 @@ pub(crate) fn try_here(
         Ok(()) => Ok(Tried::Ended(outcome)),
         Err(Stop::Failed(error)) => Err(error),
         Err(Stop::Retry(obstacle)) => {
-            Ok(Tried::Waits(Box::new(Attempt::of_program(worker, program, Watches::new(), obstacle))))
+            Ok(Tried::Waits(Box::new(FurtherTries::of_program(worker, program, Watches::new(), obstacle))))
         }
     }
 }

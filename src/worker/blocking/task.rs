@@ -17,8 +17,8 @@ use crate::blocking::delivery::leave;
 use crate::blocking::execute::{Tried, make_try};
 use crate::clients::connection::record_refusal;
 use crate::config::proxy::LEASE_CHECK_INTERVAL;
-use crate::local::attempt::Attempt;
 use crate::local::command_task::poll_attempt;
+use crate::local::tries::FurtherTries;
 use crate::state::features::{Connections, Features, TaskContext};
 use annulus_command::config::work;
 use annulus_command::spec::entry;
@@ -48,7 +48,7 @@ type Reply = Result<Option<Vec<u8>>, CommandError>;
 pub(crate) struct BlockedCommand {
     pub(crate) wait: Box<Wait>,
     /// The try that could not end at once, on a node with all keys.
-    attempt: Option<Box<Attempt>>,
+    tries: Option<Box<FurtherTries>>,
     /// Whether its worker knows it by the id of its session, and whether it counts among the blocked clients.
     is_registered: bool,
     pub(super) is_counted: bool,
@@ -63,7 +63,7 @@ impl BlockedCommand {
     pub(super) fn new(wait: Wait, now: Timestamp) -> Self {
         Self {
             wait: Box::new(wait),
-            attempt: None,
+            tries: None,
             is_registered: false,
             is_counted: false,
             is_passed_over: false,
@@ -103,22 +103,22 @@ impl BlockedCommand {
 
     /// Goes on with the try that could not end at once, and returns the poll of the task if that must wait.
     fn poll_attempt(&mut self, context: &mut TaskContext<'_>) -> Option<Poll> {
-        let mut attempt = self.attempt.take()?;
+        let mut tries = self.tries.take()?;
         if self.has_left(context) {
-            attempt.cancel(context.worker);
+            tries.cancel(context.worker);
         }
-        match poll_attempt(context, &mut attempt, || self.request()) {
+        match poll_attempt(context, &mut tries, || self.request()) {
             Ok(Some((result, _))) => self.record(context.worker, 0, result),
             Ok(None) => self.wait.take_back_try(),
             Err(waits) => {
-                self.attempt = Some(attempt);
+                self.tries = Some(tries);
                 return Some(waits);
             }
         }
         None
     }
 
-    /// Makes the try that is due, or in a cluster starts it. Returns the poll of the task if it does not.
+    /// Makes the try that is due, or in a ring starts it. Returns the poll of the task if it does not.
     fn make_try(&mut self, context: &mut TaskContext<'_>) -> Option<Poll> {
         let client = context.client().expect("a client that has left makes no try");
         let connection = context.connections.slab.client(client).expect("it waits for this task");
@@ -145,7 +145,7 @@ impl BlockedCommand {
         self.is_passed_over = false;
         self.tried_at = context.worker.time.now();
         match make_try(context.layout, context.worker, session, &mut self.wait)? {
-            (_, Ok(Tried::Waits(attempt))) => self.attempt = Some(attempt),
+            (_, Ok(Tried::Waits(tries))) => self.tries = Some(tries),
             (looked_at, Ok(Tried::Ended(outcome))) => self.record(context.worker, looked_at, Ok(outcome)),
             (looked_at, Err(error)) => self.record(context.worker, looked_at, Err(error)),
         }
@@ -232,11 +232,11 @@ impl Task<Features> for BlockedCommand {
     }
 
     fn bytes(&self) -> usize {
-        self.wait.allocated_bytes() + self.attempt.as_ref().map_or(0, |attempt| attempt.allocated_bytes())
+        self.wait.allocated_bytes() + self.tries.as_ref().map_or(0, |tries| tries.allocated_bytes())
     }
 
     fn cancel(&mut self, worker: &WorkerContext) -> Cancellation {
-        match self.attempt.as_mut().map(|attempt| attempt.cancel(worker)) {
+        match self.tries.as_mut().map(|tries| tries.cancel(worker)) {
             Some(committing @ Cancellation::Committing(_)) => committing,
             // It must leave the queues of its keys.
             _ => Cancellation::Continues,
@@ -252,7 +252,7 @@ impl Task<Features> for BlockedCommand {
     }
 
     fn is_large(&self) -> bool {
-        self.attempt.as_ref().is_some_and(|attempt| attempt.is_large())
+        self.tries.as_ref().is_some_and(|tries| tries.is_large())
     }
 
     fn request(&self) -> Option<(u16, Vec<Vec<u8>>)> {

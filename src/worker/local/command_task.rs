@@ -9,9 +9,9 @@ use crate::clients::connection::follow_unsaved;
 use crate::clients::killing::cut_off;
 use crate::clients::saving::{defer_replies, record_late};
 use crate::clients::task_context::culprit_of;
-use crate::local::attempt::{Attempt, Step};
 use crate::local::continuation::Continuation;
 use crate::local::flushes;
+use crate::local::tries::{FurtherTries, Step};
 use crate::state::features::{Features, TaskContext};
 use annulus_command::program_error::ProgramError;
 use annulus_command::{CommandError, Dialect};
@@ -36,24 +36,24 @@ pub(crate) type Ended = (Result<Outcome, CommandError>, Option<Box<dyn Continuat
 /// The poll of the task, if the attempt waits.
 pub(crate) fn poll_attempt(
     context: &mut TaskContext<'_>,
-    attempt: &mut Attempt,
+    tries: &mut FurtherTries,
     request: impl Fn() -> Option<(u16, Vec<Vec<u8>>)>,
 ) -> Result<Option<Ended>, Poll> {
     let waker = context.waker();
     let client = context.client();
     let connection = client.and_then(|client| context.connections.slab.client(client));
-    if let Some(connection) = connection.filter(|_| attempt.is_single_step()) {
+    if let Some(connection) = connection.filter(|_| tries.is_single_step()) {
         follow_unsaved(connection, context.worker);
     }
     Store::set_author(connection.filter(|it| it.session.tracking().is_some()).map(|it| it.session.id));
-    let step = attempt.poll(context.worker, &waker, &|worker| culprit_of(worker, connection, request()));
+    let step = tries.poll(context.worker, &waker, &|worker| culprit_of(worker, connection, request()));
     Store::set_author(None);
     // The worker then sends wake-ups and invalidations.
     context.worker.publishing.set_due(true);
     if let Step::Ended(Ok(outcome), _) = &step {
         log_refusals(context.worker, connection.map(|it| (&it.session, it.peer)), &outcome.refusals);
     }
-    if let Some(client) = client.filter(|_| !attempt.is_single_step() || matches!(step, Step::Ended(..))) {
+    if let Some(client) = client.filter(|_| !tries.is_single_step() || matches!(step, Step::Ended(..))) {
         defer_replies(context.connections, context.worker, client.slot);
     }
     match step {
@@ -72,7 +72,7 @@ pub(crate) fn poll_attempt(
 
 /// Such a task.
 pub(crate) struct CommandTask {
-    pub(crate) attempt: Attempt,
+    pub(crate) tries: FurtherTries,
     /// The protocol of the client.
     dialect: Dialect,
     /// The operation for the metrics.
@@ -88,9 +88,9 @@ pub(crate) struct CommandTask {
 }
 
 impl CommandTask {
-    pub(crate) fn new(worker: &WorkerContext, attempt: Attempt, dialect: Dialect, operation: u16) -> Self {
+    pub(crate) fn new(worker: &WorkerContext, tries: FurtherTries, dialect: Dialect, operation: u16) -> Self {
         let arrived = worker.now;
-        Self { attempt, dialect, operation, excerpt: Vec::new(), actor: None, arrived, closed_since: None }
+        Self { tries, dialect, operation, excerpt: Vec::new(), actor: None, arrived, closed_since: None }
     }
 
     /// Whether its client has left, or has had enough time for a reply after it has closed its sending side.
@@ -111,7 +111,7 @@ impl CommandTask {
             context.worker.recorder.count(operation);
         }
         context.reply(|worker, session, output| {
-            log_if_slow(worker, session, operation, self.attempt.spent_ns / 1000, || {
+            log_if_slow(worker, session, operation, self.tries.spent_ns / 1000, || {
                 mem::take(&mut self.excerpt)
             });
             match (result, finished) {
@@ -139,14 +139,13 @@ impl CommandTask {
 
 impl Task<Features> for CommandTask {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
-        if !self.attempt.is_single_step() {
+        if !self.tries.is_single_step() {
             context.watch_connection();
             if self.is_abandoned(context) {
-                self.attempt.cancel(context.worker);
+                self.tries.cancel(context.worker);
             }
         }
-        let polled =
-            poll_attempt(context, &mut self.attempt, || Some((self.operation, self.excerpt.clone())));
+        let polled = poll_attempt(context, &mut self.tries, || Some((self.operation, self.excerpt.clone())));
         // Each request of a native batch may name a level.
         let awaits_all = context.worker.named_level.take() == Some(Level::All);
         if let Some(connection) = context.connection_mut() {
@@ -177,11 +176,11 @@ impl Task<Features> for CommandTask {
     }
 
     fn bytes(&self) -> usize {
-        self.attempt.allocated_bytes()
+        self.tries.allocated_bytes()
     }
 
     fn cancel(&mut self, worker: &WorkerContext) -> Cancellation {
-        self.attempt.cancel(worker)
+        self.tries.cancel(worker)
     }
 
     fn outlives_connection(&self) -> bool {
@@ -189,11 +188,11 @@ impl Task<Features> for CommandTask {
     }
 
     fn uses_store(&self) -> bool {
-        self.attempt.is_armed()
+        self.tries.is_armed()
     }
 
     fn is_large(&self) -> bool {
-        self.attempt.is_large()
+        self.tries.is_large()
     }
 
     fn request(&self) -> Option<(u16, Vec<Vec<u8>>)> {

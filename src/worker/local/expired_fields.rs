@@ -5,12 +5,12 @@
 
 use std::sync::{Arc, Weak};
 
-use crate::local::attempt::Attempt;
 use crate::local::command_task::poll_attempt;
+use crate::local::tries::FurtherTries;
 use crate::state::features::{Features, TaskContext};
 use annulus_core::config::turn::SWEEP_SLOTS;
 use annulus_core::types::KeyHash;
-use annulus_execute::commit::{ExecutionMode, carry_out};
+use annulus_execute::carry_out::{ExecutionMode, carry_out};
 use annulus_execute::stop::Stop;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_program::{Outcome, Program};
@@ -24,7 +24,7 @@ const TASKS_MAX: usize = 16;
 
 /// The task of a removal that could not end at once.
 pub(crate) struct Removal {
-    attempt: Attempt,
+    tries: FurtherTries,
     /// It tells the sweep that the removal lasts.
     _lasts: Arc<()>,
 }
@@ -33,17 +33,17 @@ impl Task<Features> for Removal {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         // Background work does not spin on a shard.
         let lock_mode = std::mem::replace(&mut context.worker.lock_mode, LockMode::Skips);
-        let polled = poll_attempt(context, &mut self.attempt, || None);
+        let polled = poll_attempt(context, &mut self.tries, || None);
         context.worker.lock_mode = lock_mode;
         polled.err().unwrap_or(Poll::Done)
     }
 
     fn cancel(&mut self, worker: &WorkerContext) -> Cancellation {
-        self.attempt.cancel(worker)
+        self.tries.cancel(worker)
     }
 
     fn uses_store(&self) -> bool {
-        self.attempt.is_armed()
+        self.tries.is_armed()
     }
 }
 
@@ -73,7 +73,7 @@ impl LocalRemovals {
         found.retain(|due| {
             self.under_way.iter().all(|(hash, _)| *hash != due.hash) && self.remove(worker, due)
         });
-        worker.ends_turn = false;
+        worker.yields_connection = false;
     }
 
     fn remove(&mut self, worker: &mut WorkerContext, due: &DueHash) -> bool {
@@ -84,8 +84,8 @@ impl LocalRemovals {
             Err(Stop::Retry(obstacle)) if self.under_way.len() < TASKS_MAX => {
                 let lasts = Arc::new(());
                 self.under_way.push((due.hash, Arc::downgrade(&lasts)));
-                let attempt = Attempt::of_program(worker, program, Watches::new(), obstacle);
-                self.new_tasks.push(Removal { attempt, _lasts: lasts });
+                let tries = FurtherTries::of_program(worker, program, Watches::new(), obstacle);
+                self.new_tasks.push(Removal { tries, _lasts: lasts });
             }
             Err(_) => {}
         }

@@ -2,7 +2,6 @@
 //!
 //! Invariant: a command ends in its first try, or becomes a [task](command_task) whose [attempt] makes further ones.
 
-pub(crate) mod attempt;
 pub(crate) mod command_task;
 pub(crate) mod context;
 pub(crate) mod continuation;
@@ -14,6 +13,7 @@ mod per_key;
 pub(crate) mod programs;
 mod retries;
 mod run;
+pub(crate) mod tries;
 pub(crate) mod updates;
 mod walk;
 mod watching;

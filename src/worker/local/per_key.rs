@@ -206,6 +206,6 @@ pub(super) fn run(
         }
     }
     act.answer(out);
-    worker.ends_turn |= worker.budget.is_spent();
+    worker.yields_connection |= worker.budget.is_spent();
     Ok(())
 }

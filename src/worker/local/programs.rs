@@ -1,11 +1,11 @@
-//! MULTI, EXEC, WATCH, EVAL and their kin on one node: all of them on a node with all keys, and in a cluster those that
+//! Runs programs on this node: commands of collections, transactions and scripts. In a ring, it runs only those that
 //! need no replicas.
 
 use std::mem;
 
-use crate::local::attempt::Attempt;
 use crate::local::command_task::CommandTask;
 use crate::local::context::Context;
+use crate::local::tries::FurtherTries;
 use crate::local::{flushes, functions, watching};
 use crate::push::channels::task::ChannelTask;
 use annulus_command::error::capitals;
@@ -18,7 +18,7 @@ use annulus_command::{CommandError, Dialect};
 use annulus_core::notification::EventList;
 use annulus_core::space::Space;
 use annulus_core::types::KeyHash;
-use annulus_execute::commit::{ExecutionMode, access_of, carry_out, carry_out_at};
+use annulus_execute::carry_out::{ExecutionMode, access_of, carry_out, carry_out_at};
 use annulus_execute::preparation::{keys_to_watch, obstacle, prepare, prepare_admitted};
 use annulus_execute::refusals::log_refusals;
 use annulus_execute::replies::{count_error, count_inner_errors, reply_with};
@@ -60,11 +60,13 @@ pub(crate) fn run(
     let Context { worker, session, .. } = context;
     match command {
         ProgramCommand::Exec => return exec(context, arguments),
-        ProgramCommand::Eval { .. } => return run_alone(context, arguments),
-        ProgramCommand::Function if concerns_libraries(arguments) => return run_alone(context, arguments),
+        ProgramCommand::Eval { .. } => return run_as_program(context, arguments),
+        ProgramCommand::Function if concerns_libraries(arguments) => {
+            return run_as_program(context, arguments);
+        }
         ProgramCommand::Function => return functions::answer(context, arguments),
         ProgramCommand::Script => return script(context, arguments),
-        ProgramCommand::SwapDatabases if worker.has_all_keys => return run_alone(context, arguments),
+        ProgramCommand::SwapDatabases if worker.has_all_keys => return run_as_program(context, arguments),
         ProgramCommand::SwapDatabases => return Err(SavingError::SwapInRing.into()),
         ProgramCommand::Multi => {
             session.transaction.get_or_insert_default().program.setting.durable = session.awaits_sync;
@@ -89,7 +91,7 @@ pub(crate) fn run(
 fn script(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match SCRIPT.choose(arguments)? {
         ScriptCommand::Exists | ScriptCommand::Load | ScriptCommand::Show => {
-            return run_alone(context, arguments);
+            return run_as_program(context, arguments);
         }
         ScriptCommand::Flush => {
             let is_mode = |word| matches!(capitals(word).as_slice(), b"SYNC" | b"ASYNC");
@@ -110,7 +112,10 @@ fn script(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Co
 }
 
 /// Runs one command as a program, on a node with all keys.
-pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
+pub(crate) fn run_as_program(
+    context: &mut Context<'_>,
+    arguments: &Arguments<'_>,
+) -> Result<(), CommandError> {
     let Context { worker, session, out, id, hash, .. } = context;
     let mut buffers = worker.workbench.take_buffers();
     let Buffers { program, outcome } = &mut *buffers;
@@ -179,9 +184,8 @@ fn retry(
     watches: Watches,
     obstacle: Obstacle,
 ) {
-    let attempt = Attempt::of_program(context.worker, program, watches, obstacle);
-    let mut task =
-        CommandTask::new(context.worker, attempt, Dialect::Resp(context.session.resp), context.id.0);
+    let tries = FurtherTries::of_program(context.worker, program, watches, obstacle);
+    let mut task = CommandTask::new(context.worker, tries, Dialect::Resp(context.session.resp), context.id.0);
     task.actor = Some(flushes::actor(context.session, context.worker.peer));
     task.excerpt = excerpt(arguments);
     context.spawn(task);

@@ -1,9 +1,9 @@
 //! Makes a task of a command on this node's store that has not ended in its first try.
 
-use crate::local::attempt::Attempt;
 use crate::local::command_task::CommandTask;
 use crate::local::context::{Context, LocalContext};
 use crate::local::continuation::{Continuation, Retry};
+use crate::local::tries::FurtherTries;
 use crate::state::features::Spawn;
 use annulus_command::CommandError;
 use annulus_execute::stop::{Obstacle, Stop};
@@ -49,7 +49,7 @@ impl LocalContext<'_> {
     /// Runs `work` within the turn's budget. Replies if it is finished; otherwise it goes on as a task.
     pub(crate) fn run_long(&mut self, mut work: impl Continuation + 'static) -> Result<(), Stop> {
         let progress = work.resume(self.worker);
-        self.worker.ends_turn |= self.worker.budget.is_spent();
+        self.worker.yields_connection |= self.worker.budget.is_spent();
         match progress {
             Ok(Progress::Done) => work.answer(self.out),
             Ok(Progress::Unfinished) => self.continue_later(work, None, Vec::new()),
@@ -66,8 +66,8 @@ impl LocalContext<'_> {
         obstacle: Option<Obstacle>,
         excerpt: Vec<Vec<u8>>,
     ) {
-        let attempt = Attempt::of(self.worker, Box::new(work), obstacle);
-        let mut task = CommandTask::new(self.worker, attempt, self.dialect, self.operation);
+        let tries = FurtherTries::of(self.worker, Box::new(work), obstacle);
+        let mut task = CommandTask::new(self.worker, tries, self.dialect, self.operation);
         task.excerpt = excerpt;
         *self.task = Some(Spawn::new(task));
     }

@@ -208,7 +208,7 @@ fn flush(local: &mut LocalContext<'_>, spaces: Spaces) -> Result<(), Stop> {
     let mut garbage = local.worker.keys().accessor.flush(spaces, now)?;
     garbage.free_excess();
     local.worker.shared.free_flushed(garbage);
-    local.worker.ends_turn = true;
+    local.worker.yields_connection = true;
     reply::ok(local.out.bytes());
     Ok(())
 }

@@ -8,9 +8,9 @@ use std::mem;
 use bytes::Bytes;
 
 use super::{refuse_frame, retry, run};
-use crate::local::attempt::Attempt;
 use crate::local::command_task::CommandTask;
 use crate::local::continuation::Continuation;
+use crate::local::tries::FurtherTries;
 use crate::state::features::Spawn;
 use annulus_command::counted::operation_of;
 use annulus_command::{CommandError, Dialect};
@@ -140,7 +140,7 @@ impl Answer {
             });
         if let Some(spawn) = spawn {
             let task = spawn.into_task::<CommandTask>().expect("the decoder lets no Stats into a batch");
-            let (work, obstacle) = task.attempt.into_continuation().expect("no native request is a program");
+            let (work, obstacle) = task.tries.into_continuation().expect("no native request is a program");
             let operation = task.operation;
             self.unfinished =
                 Some(Box::new(Unfinished { work, dialect, operation, only_reads, obstacle, result: None }));
@@ -183,7 +183,7 @@ pub(super) fn run_batch(
     let asked_at = worker.clock.wall();
     let mut answer = Answer { writer, limits: *limits, asked_at, unfinished: None };
     let rest = answer.resume(worker, out, batch);
-    worker.ends_turn |= worker.budget.is_spent();
+    worker.yields_connection |= worker.budget.is_spent();
     if rest.count() == 0 && answer.unfinished.is_none() {
         answer.writer.finish(out.bytes());
         return None;
@@ -193,10 +193,10 @@ pub(super) fn run_batch(
     answer.writer = answer.writer.at_beginning();
     let obstacle = answer.take_obstacle();
     let rest = Rest { answer, frames, count: rest.count(), out: out.split_off(mark) };
-    let attempt = Attempt::of(worker, Box::new(rest), obstacle);
+    let tries = FurtherTries::of(worker, Box::new(rest), obstacle);
     Some(Spawn::new(CommandTask::new(
         worker,
-        attempt,
+        tries,
         Dialect::Native(id),
         operation_of(&Request::Batch(batch)),
     )))

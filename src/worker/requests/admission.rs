@@ -77,7 +77,7 @@ impl Later {
         connections: &mut Connections,
         slot: usize,
     ) -> bool {
-        worker.ends_turn = false;
+        worker.yields_connection = false;
         match self {
             Self::Replies(until) => {
                 connections.slab[slot].session.readiness.wait(Readiness::BehindReplies(until));
@@ -223,7 +223,7 @@ impl Pipeline<'_> {
         };
         let steps = (STEPS_OF_PERMISSION - budget.steps_left()) as usize;
         worker.budget.charge(steps);
-        worker.ends_turn |= steps > CHARGED_AT_ONCE && worker.budget.is_spent();
+        worker.yields_connection |= steps > CHARGED_AT_ONCE && worker.budget.is_spent();
         forbidden
     }
 

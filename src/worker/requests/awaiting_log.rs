@@ -40,7 +40,7 @@ fn described<'b>(pipeline: &Pipeline<'b>, request: &Request) -> Option<(u16, &'b
 /// Has the replies to the requests that have just run wait for what they have changed or seen. `stopped_at` is the
 /// offset of the first one that did not run.
 #[inline]
-pub(crate) fn hold_requests(
+pub(crate) fn defer_replies_of_requests(
     connections: &mut Connections,
     worker: &mut WorkerContext,
     pipeline: &Pipeline<'_>,

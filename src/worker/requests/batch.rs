@@ -112,7 +112,7 @@ pub(crate) struct Request {
     pub(crate) hash: Option<KeyHash>,
     /// Whether it is a GET or SET without options.
     pub(crate) is_short: bool,
-    /// Whether its command may be a part of a command batch, and whether so may the next one of its connection.
+    /// Whether its command may be a part of a command batch, and whether the next one may too of its connection.
     pub(crate) may_join_command_batch: bool,
     pub(crate) begins_command_batch: bool,
 }

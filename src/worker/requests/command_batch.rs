@@ -15,7 +15,7 @@ use crate::requests::dispatch::time_request;
 use crate::state::features::{Features, Spawn, TaskContext};
 use annulus_command::spec::{CommandId, entry};
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_execute::commit::access_of;
+use annulus_execute::carry_out::access_of;
 use annulus_execute::replies::log_if_slow;
 use annulus_execute::stop::{Obstacle, Stop};
 use annulus_execute::worker_context::WorkerContext;
@@ -76,7 +76,12 @@ fn may_lock(shared: &Shared, keys: usize) -> bool {
 impl Pipeline<'_> {
     /// The command batch that begins with the admitted request at this index, if there is one. None of its commands
     /// changes the session, so all can be admitted before the first one runs.
-    fn series_at(&self, worker: &WorkerContext, session: &Session, index: usize) -> Option<&[Request]> {
+    fn command_batch_at(
+        &self,
+        worker: &WorkerContext,
+        session: &Session,
+        index: usize,
+    ) -> Option<&[Request]> {
         if index < self.alone_until.get() || worker.times_all {
             return None;
         }
@@ -111,7 +116,7 @@ impl Pipeline<'_> {
         output: &mut Output,
         index: usize,
     ) -> Option<BatchOutcome> {
-        let command_batch = self.series_at(worker, session, index)?;
+        let command_batch = self.command_batch_at(worker, session, index)?;
         self.alone_until.set(index + command_batch.len());
         let may_wait = u32::from(session.command_batch_tries) < TRIES_ON_WORKER_MAX;
         // However many clients wait for a locked shard, their tries end with the budget of the turn.
@@ -121,7 +126,7 @@ impl Pipeline<'_> {
         }
         let started = worker.time.now();
         let first = &command_batch[0];
-        let operation = |request: &Request| command_of(request).expect("it is a part of a series").0;
+        let operation = |request: &Request| command_of(request).expect("it is a part of a command batch").0;
         let commands = command_batch.iter().map(|request| self.arguments(request));
         let hashes = command_batch.iter().filter_map(|request| request.hash);
         let only_reads =

@@ -102,7 +102,7 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
         Subject::Program(command) => programs::run(context, arguments, command),
         Subject::Collection(_) => match Shape::of(spec, arguments) {
             Some(shape) => crate::blocking::execute::begin(context, arguments, shape),
-            None => programs::run_alone(context, arguments),
+            None => programs::run_as_program(context, arguments),
         },
         Subject::AtLevel => run_at_level(context, arguments),
         Subject::Keys(parser) => {
@@ -138,7 +138,7 @@ fn run_on_keys(
     if matches!(command, Command::MultiKey { .. })
         || announcements.are_on() && has_program_events(announcements.classes(), &command)
     {
-        return programs::run_alone(context, arguments);
+        return programs::run_as_program(context, arguments);
     }
     if let Command::Scan(scan) = &command
         && let Scan::Flush(spaces) = **scan
@@ -210,7 +210,7 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
     }
     context.hash = context.worker.first_hash(context.session.database(), spec, arguments);
     if level == Level::Linearizable && spec.is_atomic_if_linearizable(arguments) {
-        return programs::run_alone(context, arguments);
+        return programs::run_as_program(context, arguments);
     }
     // If every command is timed, this one already is.
     let is_timed = spec.may_take_long() && !context.worker.times_all;
@@ -221,7 +221,7 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
     if let Some(BlockedCommand { wait, .. }) = context.task.as_mut().and_then(|task| task.task_mut()) {
         wait.level = Some(level);
         wait.durable = durable;
-        // In a cluster, the replicas sync.
+        // In a ring, the replicas sync.
         context.session.awaits_sync &= context.worker.has_all_keys;
     }
     result
@@ -271,7 +271,7 @@ fn record_time(
 ) {
     let spent_ns = time_request(worker, session, operation, started, &excerpt);
     if let Some(command) = task.as_mut().and_then(|task| task.task_mut::<CommandTask>()) {
-        command.attempt.spent_ns += spent_ns;
+        command.tries.spent_ns += spent_ns;
         if command.excerpt.is_empty() {
             command.excerpt = excerpt();
         }

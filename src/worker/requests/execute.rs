@@ -198,7 +198,7 @@ impl Pipeline<'_> {
                         && runs_short
                         && self.run_short(worker, &connection.session, output, request)
                     {
-                        if !worker.ends_turn {
+                        if !worker.yields_connection {
                             continue;
                         }
                         None
@@ -228,7 +228,7 @@ impl Pipeline<'_> {
                     task
                 }
             };
-            if task.is_some() || mem::take(&mut worker.ends_turn) {
+            if task.is_some() || mem::take(&mut worker.yields_connection) {
                 if connection.session.stage() == Stage::Replying {
                     return (Some(request.start), Ok(task));
                 }

@@ -14,7 +14,7 @@ use crate::clients::users::adopt_users;
 use crate::config::turn;
 use crate::local::command_task::CommandTask;
 use crate::proxy::poll_proxying;
-use crate::requests::awaiting_log::{hold_back_writes, hold_requests};
+use crate::requests::awaiting_log::{defer_replies_of_requests, hold_back_writes};
 use crate::requests::batch::{Batch, Behind, Failure, Kind, Pipeline, Source, Span};
 use crate::requests::execute::fail;
 use crate::state::features::{Connection, Connections, Spawn};
@@ -279,7 +279,7 @@ impl Intake {
             spawn(worker, connections, slot, *task);
         }
         spare_unbound(connections, worker, slot);
-        hold_requests(connections, worker, &pipeline, stopped_at);
+        defer_replies_of_requests(connections, worker, &pipeline, stopped_at);
         let connection = &mut connections.slab[slot];
         let rest = stopped_at.unwrap_or(consumed);
         if rest < length && !connection.session.closing {

@@ -82,7 +82,7 @@ impl Layout {
             Kind::UnknownCommand | Kind::Preamble => dispatcher.begin_other(),
         };
         // Work on a long value may have been done at once.
-        worker.ends_turn |= ring.charge(&mut worker.budget);
+        worker.yields_connection |= ring.charge(&mut worker.budget);
         begun
     }
 }

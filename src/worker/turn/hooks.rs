@@ -84,7 +84,7 @@ impl Service for Features {
     }
 
     fn after_tasks(worker: &mut WorkerContext) {
-        worker.ends_turn = false;
+        worker.yields_connection = false;
     }
 
     fn after_poll(

@@ -109,7 +109,7 @@ impl Worker {
 
     /// Reads and runs the requests of all connections with work.
     ///
-    /// The gate counts the instructions within this function, which it finds by its name.
+    /// The instruction guard counts the instructions within this function, which it finds by its name.
     #[cfg_attr(debug_assertions, inline(never))]
     fn serve_active(&mut self, connections: &mut Connections) {
         let Self { context, layout, intake, .. } = self;

@@ -185,7 +185,7 @@ fn next(context: &mut Context<'_>) -> Result<(), CommandError> {
     reply_with_page(context.out.bytes(), capturing.moment, is_end, &parts);
     context.session.capture.current =
         Some(capturing).filter(|it| !is_end || it.capture.kind() != CaptureKind::Once);
-    context.worker.ends_turn = true;
+    context.worker.yields_connection = true;
     Ok(())
 }
 

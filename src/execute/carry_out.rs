@@ -345,8 +345,17 @@ impl<'a> Pass<'a> {
         worker: &mut WorkerContext,
         outcome: &mut Outcome,
     ) -> Result<Option<Again>, CommandError> {
-        let WorkerContext { shared, clock, time, budget, ends_turn, workbench, notices, publishing, .. } =
-            worker;
+        let WorkerContext {
+            shared,
+            clock,
+            time,
+            budget,
+            yields_connection,
+            workbench,
+            notices,
+            publishing,
+            ..
+        } = worker;
         let Workbench { evaluator, hashes, copies, key: buffer, .. } = &mut **workbench;
         let store = &shared.store;
         let Ok(mut shards) = self.lock(store, hashes, worker.lock_mode) else {
@@ -382,7 +391,7 @@ impl<'a> Pass<'a> {
             let result = evaluator.evaluate(program, &mut source, &mut node, outcome);
             drop(pinned);
             source.charge(budget, outcome.reply.len() + evaluator.writes.bytes(), &result);
-            *ends_turn |= node.is_slow() || budget.is_spent();
+            *yields_connection |= node.is_slow() || budget.is_spent();
             let moment = Moment::of(now, source.reported);
             self.bars_readers |= source.reported.is_some();
             let again = source.again(result, outcome);

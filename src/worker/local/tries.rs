@@ -1,4 +1,4 @@
-//! The further tries of a command on a node with all keys. This is the one place where a command waits for a shard,
+//! The further tries of a command on a node with all keys. This is where a single command waits for a shard,
 //! for a key lock or for a helper.
 //!
 //! Invariant: it holds no shard while it waits, and no request waits for ever. One that others have passed a few times
@@ -15,7 +15,7 @@ use crate::config::work::STEPS_PER_LOCKED_SHARD;
 use crate::local::continuation::Continuation;
 use annulus_command::CommandError;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_execute::commit::{ExecutionMode, carry_out};
+use annulus_execute::carry_out::{ExecutionMode, carry_out};
 use annulus_execute::config::program::HELD_KEYS_MAX;
 use annulus_execute::delegation::Delegated;
 use annulus_execute::snapshot::{Evaluated, ReadSetGuard};
@@ -144,7 +144,7 @@ pub(crate) enum Step {
 pub(crate) type Describe<'d> = &'d dyn Fn(&WorkerContext) -> Option<Culprit>;
 
 /// A command whose first try has not ended it.
-pub(crate) struct Attempt {
+pub(crate) struct FurtherTries {
     state: State,
     /// Its place at the key locks, from the first one that it meets.
     ticket: Option<Ticket>,
@@ -166,7 +166,7 @@ pub(crate) struct Attempt {
     pub(crate) spent_ns: u64,
 }
 
-impl Attempt {
+impl FurtherTries {
     /// A program that [`carry_out`] has just left undone.
     #[cold]
     pub(crate) fn of_program(
@@ -189,7 +189,7 @@ impl Attempt {
     }
 
     fn new(worker: &WorkerContext, work: Work, obstacle: Option<Obstacle>) -> Self {
-        let mut attempt = Self {
+        let mut tries = Self {
             state: State::Ended,
             ticket: None,
             commit: Arc::default(),
@@ -205,10 +205,10 @@ impl Attempt {
             command: None,
             spent_ns: 0,
         };
-        attempt.keep(worker, Box::new(work), obstacle);
+        tries.keep(worker, Box::new(work), obstacle);
         // A shard is often free again by the end of the turn.
-        attempt.yields = obstacle.is_none();
-        attempt
+        tries.yields = obstacle.is_none();
+        tries
     }
 
     /// Takes back a continuation that has not been polled, and the obstacle that it has met.
@@ -457,7 +457,7 @@ impl Attempt {
     }
 }
 
-impl Drop for Attempt {
+impl Drop for FurtherTries {
     fn drop(&mut self) {
         self.commit.cancel();
     }
