@@ -165,7 +165,7 @@ mod tests {
     use std::cell::RefCell;
 
     use super::*;
-    use annulus_core::config::StoreConfig;
+    use annulus_core::config::{ShardCount, StoreConfig};
     use annulus_core::encoding::record::Record;
     use annulus_core::hybrid_clock::HybridClock;
     use annulus_core::types::{Token, TokenSpan, ValueType, WallTime, WriterId};
@@ -185,7 +185,8 @@ mod tests {
 
     /// A store with one long value, and the record of that.
     fn store_with_long_value() -> (Store, Records) {
-        let store = Store::new(&StoreConfig::default());
+        let store =
+            Store::new(&StoreConfig { shards: ShardCount::new(4).unwrap(), ..StoreConfig::default() });
         let mut value = vec![0; LONG_BYTES];
         let mut records = Records::default();
         fastrand::Rng::with_seed(1).fill(&mut value);
