@@ -46,10 +46,11 @@ fn write_step(store: &Store, clock: &mut HybridClock, step: u64) {
     write(&(STAYING + step.saturating_sub(PASSING)).to_le_bytes(), Mutation::Remove);
     for space in [Space::DEFAULT, flushed] {
         let keys = TOGETHER.map(|name| space.key(name));
-        let pairs = keys.iter().map(|key| (store.hash(key), &key[..], &value[..]));
+        let hashes = keys.each_ref().map(|key| store.hash(key));
+        let pairs = keys.iter().map(|key| (&key[..], &value[..]));
         store
             .accessor(LockMode::Sleeps, Precedence::Normal)
-            .put_all(pairs, Shareable(None), clock)
+            .put_all(&hashes, pairs, Shareable(None), clock)
             .unwrap()
             .unwrap();
     }

@@ -188,13 +188,13 @@ impl<'s, R: Rules> Accessor<'s, R> {
     #[inline]
     pub(crate) fn lock<'k>(
         &self,
-        keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
+        hashes: &[KeyHash],
+        keys: impl Iterator<Item = &'k [u8]>,
     ) -> Result<LockedShards<'s>, WouldBlock> {
-        let hashes = keys.clone().map(|(hash, _)| hash);
-        let shards = self.store.try_lock_shards(hashes, Access::Exclusive, self.lock_mode)?;
+        let shards = self.store.try_lock_shards(hashes.iter().copied(), Access::Exclusive, self.lock_mode)?;
         seeded_bug!(WritePassesKeyLock => return Ok(shards));
         if self.without_rules().may_block() {
-            for key in keys {
+            for key in hashes.iter().copied().zip(keys) {
                 self.check_write(key)?;
             }
         }
@@ -218,20 +218,22 @@ impl<'s, R: Rules> Accessor<'s, R> {
         self.rules.on_lookups(hits, misses);
     }
 
-    /// Removes keys at one moment, and returns how many of them existed.
+    /// Removes the keys with these hashes at one moment, and returns how many of them existed.
     ///
     /// # Errors
     /// The inner error means that the disk is full.
     #[inline]
     pub fn remove_all<'k>(
         mut self,
-        keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
+        hashes: &[KeyHash],
+        keys: impl Iterator<Item = &'k [u8]> + Clone,
         clock: &mut HybridClock,
     ) -> Result<Result<u64, OutOfMemory>, WouldBlock> {
-        let mut shards = self.lock(keys.clone())?;
+        self.store.prefetch_first(hashes);
+        let mut shards = self.lock(hashes, keys.clone())?;
         clock.catch_up(self.store.time());
         let mut count = 0;
-        for (hash, key) in keys {
+        for (hash, key) in self.store.prefetching(hashes).zip(keys) {
             let updated = shards.update(hash, key, clock, |cell| {
                 let decision = if cell.is_some() { (Mutation::Remove, 1) } else { (Mutation::Keep, 0) };
                 follow(&mut self.rules, (hash, key), cell, decision)
@@ -400,10 +402,7 @@ impl<'s> Accessor<'s> {
     ) -> bool {
         hashes.chunks(KEYS_AHEAD).all(|group| {
             let _pinned = self.store.pin();
-            for hash in group {
-                self.store.prefetch_slot_to_read(*hash);
-            }
-            self.store.prefetch_cells(group.iter().copied());
+            self.store.prefetch_window(group, Access::Shared);
             group.iter().copied().zip(keys.by_ref()).all(&mut visit)
         })
     }

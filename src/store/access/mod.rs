@@ -9,6 +9,7 @@ pub(crate) mod largest;
 pub(crate) mod locked_shards;
 pub(crate) mod patching;
 pub(crate) mod point_in_time;
+mod prefetch;
 pub(crate) mod put_all;
 pub mod read_shards;
 pub(crate) mod scan;

@@ -13,26 +13,29 @@ use annulus_core::types::{KeyHash, ValueType};
 use annulus_value::demand::Portion;
 
 impl<R: Rules> Accessor<'_, R> {
-    /// Stores these keys and values without an expiry time. The last value of a key that is listed twice wins.
+    /// Stores the keys with these hashes and their values, without an expiry time. The last value of a key that is
+    /// listed twice wins.
     ///
     /// # Errors
     /// Together they need more memory than is free, or the disk is full. The outer error is [`WouldBlock`].
     pub fn put_all<'p>(
         mut self,
-        pairs: impl Iterator<Item = (KeyHash, &'p [u8], &'p [u8])> + Clone,
+        hashes: &[KeyHash],
+        pairs: impl Iterator<Item = (&'p [u8], &'p [u8])> + Clone,
         shareable: Shareable<'_>,
         clock: &mut HybridClock,
     ) -> Result<Result<(), OutOfMemory>, WouldBlock> {
         let store = self.store;
         let mut entitlement = Entitlement { share: Portion::Nothing, has_made_room: false };
+        store.prefetch_first(hashes);
         let (mut shards, mut prepaid) = loop {
-            let shards = self.lock(pairs.clone().map(|(hash, key, _)| (hash, key)))?;
+            let shards = self.lock(hashes, pairs.clone().map(|(key, _)| key))?;
             // What a key gives up does not count, because it may be listed several times.
-            let growth = |(hash, key, value): (KeyHash, &[u8], &[u8])| {
+            let growth = |(hash, (key, value)): (KeyHash, (&[u8], &[u8]))| {
                 let before = shards.locked.cell(hash, key).map_or(0, |cell| cell.charged_bytes());
                 cell_bytes(key.len(), value.len(), false).saturating_sub(before)
             };
-            let bytes: usize = pairs.clone().map(growth).sum();
+            let bytes: usize = store.prefetching(hashes).zip(pairs.clone()).map(growth).sum();
             match shards.charge(bytes as i64, entitlement) {
                 Ok(()) => break (shards, bytes as i64),
                 Err(OutOfMemory::Values) if store.evictor.evicts() => drop(shards),
@@ -43,7 +46,7 @@ impl<R: Rules> Accessor<'_, R> {
             }
             entitlement.has_made_room = true;
         };
-        for (hash, key, value) in pairs {
+        for (hash, (key, value)) in store.prefetching(hashes).zip(pairs) {
             let mut entry = shards.locked.entry(hash, key);
             if entry.cell().is_some_and(|cell| cell.value_type().is_collection()) {
                 self.rules.on_collection_end((hash, key), Some(ValueType::String));

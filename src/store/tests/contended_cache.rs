@@ -29,7 +29,8 @@ const WRITES: [Write; 4] = [
     |store, lock_mode| update::<false>(store, lock_mode, NewValue::Appended(VALUE)),
     |store, lock_mode| {
         store.accessor(lock_mode, Precedence::Normal).put_all(
-            once((store.hash(KEY), KEY, VALUE)),
+            &[store.hash(KEY)],
+            once((KEY, VALUE)),
             Shareable(None),
             &mut clock(),
         )

@@ -28,7 +28,6 @@ use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_reactor::net::output::{Output, OutputOffset};
 use annulus_store::access::accessor::{Precedence, Reader};
-use annulus_store::config::turn::KEYS_AHEAD;
 use annulus_store::{LiveCell, Need, Store};
 
 /// How long a helper sleeps before it looks again at a key that a woken client has locked.
@@ -91,26 +90,18 @@ impl Act {
             bytes += key.len();
             hashes.push(store.hash(key));
         }
-        for group in hashes.chunks(KEYS_AHEAD).take_while(|_| each.changes()) {
-            for hash in group {
-                store.prefetch_slot(*hash);
-            }
-            store.prefetch_cells(group.iter().copied());
-        }
-        let names = keys();
         let before = out.waiting_bytes();
-        let keys = hashes.iter().copied().zip(keys());
         let values = words.iter_from(each.place(numbers.start) + 1, 2);
         let result = match each {
-            PerKey::Get | PerKey::Count => self.read(worker, &hashes, names, out),
-            PerKey::Remove => self.remove(worker, keys),
+            PerKey::Get | PerKey::Count => self.read(worker, &hashes, keys(), out),
+            PerKey::Remove => self.remove(worker, &hashes, keys()),
             PerKey::Put => {
                 bytes += values.clone().take(numbers.len()).map(<[u8]>::len).sum::<usize>();
-                let pairs = keys.zip(values).map(|((hash, key), value)| (hash, key, value));
+                let pairs = keys().zip(values);
                 let Keys { accessor, clock, shareable, .. } = worker.keys();
                 let stored = match self.is_stepwise {
-                    true => accessor.without_rules().put_all(pairs, shareable, clock),
-                    false => accessor.put_all(pairs, shareable, clock),
+                    true => accessor.without_rules().put_all(&hashes, pairs, shareable, clock),
+                    false => accessor.put_all(&hashes, pairs, shareable, clock),
                 };
                 stored.map_err(Stop::from).and_then(|stored| Ok(stored?))
             }
@@ -150,12 +141,13 @@ impl Act {
     fn remove<'k>(
         &mut self,
         worker: &mut WorkerContext,
-        keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
+        hashes: &[KeyHash],
+        keys: impl Iterator<Item = &'k [u8]> + Clone,
     ) -> Result<(), Stop> {
         let Keys { accessor, clock, .. } = worker.keys();
         let removed = match self.is_stepwise {
-            true => accessor.without_rules().remove_all(keys, clock),
-            false => accessor.remove_all(keys, clock),
+            true => accessor.without_rules().remove_all(hashes, keys, clock),
+            false => accessor.remove_all(hashes, keys, clock),
         };
         self.count += removed?? as i64;
         Ok(())
