@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::Engine;
+use crate::clock::wall_time;
 use crate::config::engine::{BYTES_PER_SHARD, MEMORY_BYTES_LEAST, SHARDS_LEAST};
 use crate::directory::Directory;
 use crate::error::EngineError;
 use crate::log::Log;
 use crate::maintenance::Maintenance;
 use crate::snapshots::Snapshots;
-use crate::state::{State, wall_time};
+use crate::state::State;
 use annulus_core::config::{Durability, Eviction, SHARDS_DEFAULT, ShardCount, StoreConfig};
 use annulus_store::Store;
 

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use annulus_core::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX_BOUND};
 
-/// Why a call has failed. Unless it is [`Unsaved`](Self::Unsaved), the call has changed nothing.
+/// Why a call has failed. Unless it is [`Unsaved`](Self::Unsaved) or [`Incomplete`](Self::Incomplete), the call has
+/// changed nothing.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EngineError {
@@ -41,6 +42,14 @@ pub enum EngineError {
     /// when there is space. After any other error, nothing more is saved until the directory is opened again.
     #[error("a change cannot be saved, and may be lost: {0}")]
     Unsaved(#[source] Arc<io::Error>),
+    /// [`put_each`](crate::Engine::put_each) has stored and saved its first pairs, and none of the others.
+    #[error("only the first {stored} pairs were stored, because {reason}")]
+    Incomplete {
+        /// The number of those pairs.
+        stored: usize,
+        /// Why the next one was refused.
+        reason: Box<Self>,
+    },
     /// A setting of the builder is invalid, for this reason.
     #[error("{0}")]
     Setting(&'static str),

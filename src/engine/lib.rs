@@ -12,8 +12,10 @@
 
 mod batch;
 mod builder;
+mod clock;
 pub mod config;
 mod directory;
+mod each;
 mod error;
 mod log;
 pub(crate) mod maintenance;

@@ -85,13 +85,23 @@ impl State {
         read: impl FnOnce(Versioned<'_>) -> R,
     ) -> Result<R, EngineError> {
         self.store.prefetch_slot_to_read(key.0);
+        self.read_prefetched(key, read)
+    }
+
+    /// Does what [`read`](Self::read) does, for a key whose slot was prefetched.
+    #[inline(always)]
+    pub(crate) fn read_prefetched<R>(
+        &self,
+        key: (KeyHash, &[u8]),
+        read: impl FnOnce(Versioned<'_>) -> R,
+    ) -> Result<R, EngineError> {
         let mut read = Some(read);
-        let tell = |cell: Option<LiveCell<'_>>| {
+        let pass = |cell: Option<LiveCell<'_>>| {
             let read = read.take_if(|_| cell.is_none_or(|cell| self.lasts(cell)))?;
             let found = || cell.map(|cell| Ok((cell.version(), string_of(cell)?))).transpose();
             Some(self.await_saved().and_then(|()| found()).map(read))
         };
-        match self.store.read_stamped(key, WallTime(0), Need::Value, || true, tell) {
+        match self.store.read_stamped(key, WallTime(0), Need::Value, || true, pass) {
             Some((Some(result), _)) => result,
             _ => self.read_locked(key, read.expect("it has not run")),
         }

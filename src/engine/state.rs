@@ -1,10 +1,11 @@
 //! What the callers of an engine share with its thread, and the engine's time.
 //!
-//! Invariant: the time is that of the store, which never falls. Only a call that meets or sets an expiry time reads the
-//! clock, and it advances the store's time before it acts on that.
+//! Invariant: the time is that of the store, which never falls. Only a call that sets an expiry time, or meets a near
+//! one, reads the exact clock, and it advances the store's time before it acts on that.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
+use crate::clock::{time_ahead, wall_time};
 use crate::config::engine::LIFETIME_MAX;
 use crate::error::EngineError;
 use crate::log::Log;
@@ -20,14 +21,20 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// The hash of a key that a user may name.
+    /// Checks that a user may name a key.
     #[inline(always)]
-    pub(crate) fn hash(&self, key: &[u8]) -> Result<KeyHash, EngineError> {
+    pub(crate) fn check_key(key: &[u8]) -> Result<(), EngineError> {
         match key.len() {
             bytes if bytes > KEY_BYTES_MAX => Err(EngineError::KeyTooLong(bytes)),
             _ if key.starts_with(&MARK) => Err(EngineError::ReservedKey),
-            _ => Ok(self.store.hash(key)),
+            _ => Ok(()),
         }
+    }
+
+    /// The hash of a key that a user may name.
+    #[inline(always)]
+    pub(crate) fn hash(&self, key: &[u8]) -> Result<KeyHash, EngineError> {
+        Self::check_key(key).map(|()| self.store.hash(key))
     }
 
     /// Reads the clock, advances the time, and returns that.
@@ -40,7 +47,7 @@ impl State {
     /// Whether a cell that is live at the store's time is so by the clock too.
     #[inline(always)]
     pub(crate) fn lasts(&self, cell: LiveCell<'_>) -> bool {
-        cell.expires_at().is_none_or(|at| at > self.now())
+        cell.expires_at().is_none_or(|at| at > time_ahead() || at > self.now())
     }
 
     /// The error for a write that the store has refused.
@@ -56,15 +63,23 @@ impl State {
     /// closure, because the journals of all engines note that in the same place.
     #[inline(always)]
     pub(crate) fn await_saved(&self) -> Result<(), EngineError> {
-        let Some(log) = &self.log else { return Ok(()) };
-        self.store.journal().take_awaited().map_or(Ok(()), |group| log.save(&self.store, group))
+        self.save(self.take_awaited())
     }
-}
 
-/// The time of the machine's clock.
-#[inline]
-pub(crate) fn wall_time() -> WallTime {
-    WallTime(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+    /// The last unsaved group that this thread has written or read since the last call.
+    #[inline(always)]
+    pub(crate) fn take_awaited(&self) -> Option<u64> {
+        self.log.as_ref().and_then(|_| self.store.journal().take_awaited())
+    }
+
+    /// Waits until this group is saved, if there is one.
+    #[inline(always)]
+    pub(crate) fn save(&self, group: Option<u64>) -> Result<(), EngineError> {
+        match (group, &self.log) {
+            (Some(group), Some(log)) => log.save(&self.store, group),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// The clock of one write. The versions of a key rise because each is issued under its lock, above the last one.

@@ -149,6 +149,12 @@ impl State {
             .map(drop)
     }
 
+    /// Stores a valid value that never expires, under a key whose slot was prefetched. It does not wait for the log.
+    #[inline]
+    pub(crate) fn put_unsaved(&self, key: (KeyHash, &[u8]), value: &[u8]) -> Result<(), EngineError> {
+        self.write_unsaved(key, Some((value, Expiry::Never)), None::<fn(Option<LiveCell<'_>>) -> _>).map(drop)
+    }
+
     /// Stores the `new` value or removes the key, unless there is a `condition` that does not hold. Returns whether it
     /// has done so.
     #[inline(always)]
@@ -161,6 +167,19 @@ impl State {
         check_not_nested()?;
         self.store.prefetch_slot(hash);
         new.map_or(Ok(()), |(value, _)| check_value(value))?;
+        let written = self.write_unsaved((hash, key), new, condition);
+        let saved = self.await_saved();
+        let answer = written?;
+        saved.map(|()| answer)
+    }
+
+    #[inline(always)]
+    fn write_unsaved(
+        &self,
+        (hash, key): (KeyHash, &[u8]),
+        new: Option<(&[u8], Expiry)>,
+        condition: Option<impl Fn(Option<LiveCell<'_>>) -> Result<bool, EngineError> + Copy>,
+    ) -> Result<bool, EngineError> {
         // A long value is copied before the shard is locked.
         let long = new.filter(|(value, _)| is_long(value)).map(|(value, _)| Bytes::copy_from_slice(value));
         let updated = self.store.update(hash, key, &mut clock(), |cell| {
@@ -183,8 +202,6 @@ impl State {
             };
             (mutation, answer)
         });
-        let saved = self.await_saved();
-        let answer = updated.map_err(|full| self.refusal(full))?.answer?;
-        saved.map(|()| answer)
+        updated.map_err(|full| self.refusal(full))?.answer
     }
 }

@@ -170,6 +170,41 @@ fn a_scan_returns_each_key_once_while_its_caller_writes() {
 }
 
 #[test]
+fn many_keys_are_read_and_written_in_their_order_at_any_number() {
+    for count in [0, 1, 31, 32, 33, 1000_u32] {
+        let engine = in_memory();
+        let value = |number: u32| vec![number as u8; if number == 20 { 100_000 } else { number as usize }];
+        let mut pairs = vec![(0_u32.to_le_bytes(), b"replaced".to_vec()); count.min(1) as usize];
+        pairs.extend((0..count).map(|number| (number.to_le_bytes(), value(number))));
+        engine.put_each(&pairs).unwrap();
+        let mut found = Vec::new();
+        let keys = Vec::from_iter((0..=count).map(u32::to_le_bytes));
+        engine.read_each(&keys, |value| found.push(value.map(<[u8]>::to_vec))).unwrap();
+        assert!(found.into_iter().eq((0..count).map(|number| Some(value(number))).chain([None])), "{count}");
+    }
+}
+
+#[test]
+fn a_write_of_many_keys_says_how_far_it_has_come() {
+    let engine = Engine::builder().memory_limit(1 << 20).open().unwrap();
+    let mut pairs = Vec::from_iter((0..2000_u32).map(|number| (number.to_le_bytes().to_vec(), [0; 1000])));
+    pairs.push((vec![0; 70_000], [0; 1000]));
+    assert!(matches!(engine.put_each(&pairs), Err(EngineError::KeyTooLong(_))) && engine.is_empty());
+    let Err(EngineError::Incomplete { stored, reason }) = engine.put_each(&pairs[..2000]) else { panic!() };
+    assert!(matches!(*reason, EngineError::MemoryFull) && stored > 500 && engine.len() == stored);
+    assert!(
+        engine.get(&pairs[stored - 1].0).unwrap().is_some()
+            && engine.get(&pairs[stored].0).unwrap().is_none()
+    );
+    assert!(matches!(engine.put_each(&pairs[stored..2000]), Err(EngineError::MemoryFull)));
+    let nested = |_: Option<&[u8]>| {
+        assert!(matches!(engine.put_each(&pairs[..1]), Err(EngineError::NestedWrite)));
+        Change::Keep
+    };
+    engine.update("key", nested).unwrap();
+}
+
+#[test]
 fn at_its_limit_it_refuses_writes_or_evicts_what_is_not_read() {
     let (limit, value) = (4 << 20, [0; 1000]);
     let engine = Engine::builder().memory_limit(limit).open().unwrap();

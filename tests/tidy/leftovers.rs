@@ -16,7 +16,8 @@ const FORBIDDEN_IN_COMMENTS: [&str; 2] = ["FIXME", "XXX"];
 const NEED_A_REASON: [&str; 2] = ["#[ignore", "thread::sleep"];
 
 /// Files that may hold `unsafe`. Each block in them has its `SAFETY:` comment, which clippy demands.
-const UNSAFE_FILES: [&str; 26] = [
+const UNSAFE_FILES: [&str; 27] = [
+    "src/engine/clock.rs",
     "src/program/script/state.rs",
     "src/store/allocation/allocator.rs",
     "src/store/cell.rs",

@@ -16,6 +16,9 @@ pub const LIFETIME_MAX: Duration = Duration::from_secs(10_000 * 365 * 86_400);
 /// How often an update runs its closure. Among hundreds of threads that update one key, each succeeds far sooner.
 pub const UPDATE_TRIES: u32 = 20_000;
 
+/// The number of keys whose memory `read_each` and `put_each` fetch together.
+pub const WINDOW_KEYS: usize = 32;
+
 /// A page of a scan ends after about so many keys, …
 pub const PAGE_KEYS: usize = 1024;
 /// … or bytes.

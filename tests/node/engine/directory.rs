@@ -55,6 +55,21 @@ fn a_cache_that_is_opened_again_has_no_expired_keys_and_evicts_none_for_them() {
 }
 
 #[test]
+fn many_pairs_are_saved_when_their_call_returns_even_if_they_exceed_the_journal() {
+    let (directory, copy, value) = (Scratch::unused(), Scratch::unused(), vec![7; 1 << 20]);
+    let engine = open(&*directory).unwrap();
+    let pairs =
+        Vec::from_iter((0..81_u8).map(|number| ([number], &value[..if number < 80 { 1 << 20 } else { 1 }])));
+    engine.put_each(&pairs).unwrap();
+    // A kill would leave these files.
+    fs::create_dir_all(copy.join("values")).unwrap();
+    for file in files(&directory, "log-").into_iter().rev() {
+        fs::copy(&file, copy.join("values").join(file.file_name().unwrap())).unwrap();
+    }
+    assert_eq!(open(&*copy).unwrap().len(), pairs.len());
+}
+
+#[test]
 fn every_write_that_has_returned_survives_a_kill() {
     let keys = |writer: usize| [format!("{writer}:a"), format!("{writer}:b")];
     if let Some(directory) = env::var_os(CHILD) {
