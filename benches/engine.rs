@@ -1,14 +1,15 @@
-//! `Engine` beside `dashmap`, `papaya` and `moka`, with a million keys of 16 bytes and values of 64.
+//! `Engine` compared with `dashmap`, `papaya`, `quick_cache` and `moka`, with a million keys of 16 bytes and values of 64.
 //!
 //! A case is called `WORKLOAD/KEYS/THREADS/MAP`, and its time is that of one operation of all threads together. All
 //! maps have the same hash and allocator. Bytes for each entry and hit rates are printed beside criterion's output.
-//! Only ratios of one run mean anything.
+//! Only ratios of one run mean anything, and a table of them ends the run.
 #![allow(clippy::disallowed_methods, missing_docs)]
 
 mod arguments;
 mod engine {
     pub(crate) mod draws;
     pub(crate) mod maps;
+    pub(crate) mod standings;
 }
 mod keys;
 
@@ -21,9 +22,9 @@ use std::{env, fs, thread};
 
 use annulus::Engine;
 use criterion::{Criterion, Throughput};
-use engine::{draws, maps};
+use engine::{draws, maps, standings};
 use keys::key;
-use maps::{Map, Moka, NAMES, Operation, look_at};
+use maps::{Map, Moka, NAMES, NAMES_WITH_LIFETIMES, Operation, VALUE, look_at};
 use support::stops::while_stopped;
 
 #[global_allocator]
@@ -85,44 +86,86 @@ fn operation(workload: &str, numbers: &[u32; BATCH], place: usize) -> Operation 
     }
 }
 
-fn workloads(criterion: &mut Criterion) {
-    let maps = NAMES.map(|name| (name, LazyCell::new(move || filled(maps::named(name), *KEYS))));
-    let all = ["reads", "overwrites", "95:5", "50:50", "churn"].into_iter();
-    let cases = all.flat_map(|it| [(it, "uniform", &UNIFORM), (it, "zipfian", &ZIPFIAN)]);
-    for (workload, keys, draws) in [("reads", "one key", &ONE_KEY)].into_iter().chain(cases) {
-        for threads in thread_counts() {
-            let mut group = criterion.benchmark_group(format!("{workload}/{keys}/{threads}"));
-            for (name, map) in &maps {
-                group.throughput(Throughput::Elements(1)).bench_function(*name, |bencher| {
-                    let (map, draws): (&dyn Map, &[u32]) = (&***map, draws);
-                    let run = |numbers: &_| {
-                        _ = map
-                            .run(&std::array::from_fn::<_, BATCH, _>(|at| operation(workload, numbers, at)));
-                    };
-                    bencher.iter_custom(|operations| time(threads, operations, draws, run));
-                });
-            }
+/// A map that is filled when its first case runs.
+type NamedMap<'n, F> = (&'n str, LazyCell<Arc<dyn Map>, F>);
+
+/// Measures each map under one workload, with each number of threads. `name` begins the names of the cases.
+fn compare<F: FnOnce() -> Arc<dyn Map>>(
+    criterion: &mut Criterion,
+    name: &str,
+    workload: &str,
+    draws: &LazyLock<Vec<u32>>,
+    maps: &[NamedMap<'_, F>],
+) {
+    for threads in thread_counts() {
+        let case = format!("{name}/{threads}");
+        let mut group = criterion.benchmark_group(&case);
+        for (name, map) in maps {
+            group.throughput(Throughput::Elements(1)).bench_function(*name, |bencher| {
+                let map: &dyn Map = &***map;
+                let run = |numbers: &_| {
+                    map.run(&std::array::from_fn::<_, BATCH, _>(|at| operation(workload, numbers, at)));
+                };
+                standings::measure(bencher, &case, name, |operations| time(threads, operations, draws, run));
+            });
         }
     }
 }
 
-fn batched_reads(criterion: &mut Criterion) {
+fn workloads(criterion: &mut Criterion) {
+    let maps = NAMES.map(|name| (name, LazyCell::new(move || filled(maps::named(name), *KEYS))));
+    compare(criterion, "reads/one key", "reads", &ONE_KEY, &maps);
+    for workload in ["reads", "overwrites", "95:5", "50:50", "churn"] {
+        for (keys, draws) in [("uniform", &UNIFORM), ("zipfian", &ZIPFIAN)] {
+            compare(criterion, &format!("{workload}/{keys}"), workload, draws, &maps);
+        }
+    }
+}
+
+fn lifetimes(criterion: &mut Criterion) {
+    let maps = NAMES_WITH_LIFETIMES
+        .map(|name| (name, LazyCell::new(move || filled(maps::with_lifetimes(name), *KEYS))));
+    for workload in ["reads", "overwrites"] {
+        compare(criterion, &format!("{workload} with lifetimes/zipfian"), workload, &ZIPFIAN, &maps);
+    }
+}
+
+/// One call of the engine for a batch of keys.
+type BatchCall = fn(&Engine, [maps::Key; BATCH]);
+
+const BATCH_CALLS: [(&str, &str, BatchCall); 3] = [
+    ("reads", "get_many", |engine, keys| {
+        let values = engine.get_many(&keys).expect("strings");
+        assert_eq!(values.iter().map(|value| look_at(value.as_deref())).sum::<usize>(), BATCH);
+    }),
+    ("reads", "read_each", |engine, keys| {
+        let mut found = 0;
+        engine.read_each(&keys, |value| found += look_at(value)).expect("strings");
+        assert_eq!(found, BATCH);
+    }),
+    ("overwrites", "put_each", |engine, keys| {
+        engine.put_each(&keys.map(|key| (key, &VALUE))).expect("there is room");
+    }),
+];
+
+fn batches(criterion: &mut Criterion) {
     let engine = LazyCell::new(|| {
         let engine = Arc::new(Engine::builder().open().expect("a thread"));
         filled(Arc::clone(&engine) as _, *KEYS);
         engine
     });
-    for (keys, draws) in [("uniform", &UNIFORM), ("zipfian", &ZIPFIAN)] {
-        for threads in thread_counts() {
-            let mut group = criterion.benchmark_group(format!("reads/{keys}/{threads}/engine"));
-            group.throughput(Throughput::Elements(1)).bench_function("get_many", |bencher| {
-                let (engine, draws): (&Engine, &[u32]) = (&engine, draws);
-                let run = |numbers: &[u32; BATCH]| {
-                    let values = engine.get_many(&numbers.map(|number| key(number.into()))).expect("strings");
-                    assert_eq!(values.iter().map(|value| look_at(value.as_deref())).sum::<usize>(), BATCH);
-                };
-                bencher.iter_custom(|operations| time(threads, operations, draws, run));
-            });
+    for (workload, name, call) in BATCH_CALLS {
+        for (keys, draws) in [("uniform", &UNIFORM), ("zipfian", &ZIPFIAN)] {
+            for threads in thread_counts() {
+                let case = format!("{workload}/{keys}/{threads}");
+                let mut group = criterion.benchmark_group(format!("{case}/engine"));
+                group.throughput(Throughput::Elements(1)).bench_function(name, |bencher| {
+                    let engine: &Engine = &engine;
+                    let run = |numbers: &[u32; BATCH]| call(engine, numbers.map(|number| key(number.into())));
+                    let time = |operations| time(threads, operations, draws, run);
+                    standings::measure(bencher, &case, &format!("engine/{name}"), time);
+                });
+            }
         }
     }
 }
@@ -132,11 +175,17 @@ fn caches(criterion: &mut Criterion) {
     let caches = LazyCell::new(|| {
         let engine = Arc::new(maps::engine_cache((*KEYS * 12).max(1 << 20)));
         filled(Arc::clone(&engine) as _, *KEYS);
-        [filled(Arc::new(Moka::new(Some(engine.len() as u64))), *KEYS), engine]
+        let entries = engine.len() as u64;
+        [
+            filled(Arc::new(Moka::new(Some(entries))), *KEYS),
+            filled(Arc::new(maps::quick_cache(entries)), *KEYS),
+            engine,
+        ]
     });
     for threads in thread_counts() {
-        let mut group = criterion.benchmark_group(format!("cache/zipfian/{threads}"));
-        for (place, name) in ["moka", "engine"].into_iter().enumerate() {
+        let case = format!("cache/zipfian/{threads}");
+        let mut group = criterion.benchmark_group(&case);
+        for (place, name) in ["moka", "quick_cache", "engine"].into_iter().enumerate() {
             let mut is_warm = false;
             let mut hit_percent = None;
             group.throughput(Throughput::Elements(1)).bench_function(name, |bencher| {
@@ -152,12 +201,13 @@ fn caches(criterion: &mut Criterion) {
                     hit_percent = Some(100.0 - 100.0 * missed as f64 / second.len() as f64);
                 }
                 let run = |numbers: &[u32; BATCH]| _ = numbers.iter().filter(misses).count();
-                bencher.iter_custom(|operations| time(threads, operations, &ZIPFIAN, run));
+                standings::measure(bencher, &case, name, |operations| {
+                    time(threads, operations, &ZIPFIAN, run)
+                });
             });
-            hit_percent
-                .into_iter()
-                .filter(|_| threads == 1)
-                .for_each(|it| println!("hit rate/{name}: {it:.1}%"));
+            if let Some(percent) = hit_percent.filter(|_| threads == 1) {
+                println!("hit rate/{name}: {percent:.1}%");
+            }
         }
     }
 }
@@ -228,10 +278,15 @@ fn main() {
         );
     }
     bytes_of_entries();
-    let mut criterion = arguments::sampling(10, Duration::from_secs(1)).configure_from_args();
+    let mut criterion =
+        arguments::sampling(10, Duration::from_millis(600)).nresamples(2000).configure_from_args();
     workloads(&mut criterion);
-    batched_reads(&mut criterion);
+    batches(&mut criterion);
+    lifetimes(&mut criterion);
     caches(&mut criterion);
     beside_a_stopped_writer(&mut criterion);
     criterion.final_summary();
+    if arguments::measures() {
+        standings::print();
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::hint::black_box;
 use std::sync::Arc;
+use std::time::Duration;
 
 use annulus::{Engine, Eviction};
 
@@ -25,7 +26,7 @@ pub(crate) trait Map: Send + Sync {
     fn settle(&self) {}
 }
 
-pub(crate) const NAMES: [&str; 4] = ["engine", "dashmap", "papaya", "moka"];
+pub(crate) const NAMES: [&str; 5] = ["engine", "dashmap", "papaya", "quick_cache", "moka"];
 
 /// An empty map without a limit.
 pub(crate) fn named(name: &str) -> Arc<dyn Map> {
@@ -33,8 +34,24 @@ pub(crate) fn named(name: &str) -> Arc<dyn Map> {
         "engine" => Arc::new(Engine::builder().open().expect("a thread")),
         "dashmap" => Arc::new(Dash::default()),
         "papaya" => Arc::new(Papaya::default()),
+        "quick_cache" => Arc::new(quick_cache(u64::MAX / 4)),
         "moka" => Arc::new(Moka::new(None)),
         _ => panic!("no map is called {name}"),
+    }
+}
+
+/// The maps whose keys can have a lifetime.
+pub(crate) const NAMES_WITH_LIFETIMES: [&str; 2] = ["engine", "moka"];
+
+/// No key expires during a run.
+const LIFETIME: Duration = Duration::from_secs(3600);
+
+/// An empty map without a limit, which gives each key a lifetime.
+pub(crate) fn with_lifetimes(name: &str) -> Arc<dyn Map> {
+    match name {
+        "engine" => Arc::new(Expiring(Engine::builder().open().expect("a thread"))),
+        "moka" => Arc::new(Moka(moka::sync::Cache::builder().time_to_live(LIFETIME).build_with_hasher(Xxh3))),
+        _ => panic!("no map with lifetimes is called {name}"),
     }
 }
 
@@ -76,6 +93,19 @@ impl Map for Engine {
     }
 }
 
+struct Expiring(Engine);
+
+impl Map for Expiring {
+    fn run(&self, operations: &[Operation]) -> usize {
+        each(
+            operations,
+            |key| self.0.read(key, look_at).expect("a string"),
+            |key| self.0.put_for(key, VALUE, LIFETIME).expect("there is room"),
+            |key| _ = self.0.remove(key).expect("a valid key"),
+        )
+    }
+}
+
 type Dash = dashmap::DashMap<Box<[u8]>, Box<[u8]>, Xxh3>;
 
 impl Map for Dash {
@@ -111,6 +141,25 @@ impl Map for Papaya {
 }
 
 /// A read clones the value, which is therefore shared.
+type Quick = quick_cache::sync::Cache<Box<[u8]>, Arc<[u8]>, quick_cache::UnitWeighter, Xxh3>;
+
+pub(crate) fn quick_cache(entries_max: u64) -> Quick {
+    let estimate = entries_max.min(1_000_000) as usize;
+    Quick::with(estimate, entries_max, quick_cache::UnitWeighter, Xxh3, Default::default())
+}
+
+impl Map for Quick {
+    fn run(&self, operations: &[Operation]) -> usize {
+        each(
+            operations,
+            |key| look_at(self.get(key).as_deref()),
+            |key| self.insert(key.into(), VALUE.into()),
+            |key| drop(self.remove(key)),
+        )
+    }
+}
+
+/// A read clones the value here too.
 pub(crate) struct Moka(moka::sync::Cache<Box<[u8]>, Arc<[u8]>, Xxh3>);
 
 impl Moka {
