@@ -16,6 +16,9 @@ use crate::table::writer::Writer;
 use annulus_core::space::Spaces;
 use annulus_core::types::KeyHash;
 
+/// Up to so many indexes are sorted in place even in a store with few shards, which spares an allocation.
+const SORTED_INDEXES_MAX: usize = 256;
+
 /// Several locked shards.
 pub(crate) struct Locked<'t> {
     pub(crate) access: Access,
@@ -99,6 +102,21 @@ impl Table {
     }
 }
 
+/// Sorts the indexes of shards, and removes repeated ones. Many of them are sorted in linear time.
+#[inline]
+fn sort_distinct(indexes: &mut Vec<usize>, shards: usize) {
+    if indexes.len() <= (shards / 4).max(SORTED_INDEXES_MAX) {
+        indexes.sort_unstable();
+        indexes.dedup();
+        return;
+    }
+    let mut is_listed = vec![false; shards];
+    for index in indexes.drain(..) {
+        is_listed[index] = true;
+    }
+    indexes.extend((0..shards).filter(|index| is_listed[*index]));
+}
+
 impl<'t> Locked<'t> {
     #[inline(always)]
     fn none(table: &'t Table, access: Access) -> Self {
@@ -113,8 +131,7 @@ impl<'t> Locked<'t> {
         lock_mode: LockMode,
         try_at_once: impl Fn(usize) -> Option<Guard<'t>>,
     ) -> Result<(), ShardWouldBlock> {
-        indexes.sort_unstable();
-        indexes.dedup();
+        sort_distinct(&mut indexes, self.committing.table.shards());
         self.several.reserve(indexes.len());
         for index in indexes {
             let guard = match try_at_once(index) {
@@ -250,5 +267,15 @@ impl<'t> Locked<'t> {
         let Committing { table, commit } = &mut self.committing;
         // SAFETY: their locks are held.
         table.notify_of_flush(commit, &table.heads.iter().map(|head| unsafe { head.locked() }), spaces);
+    }
+}
+
+#[test]
+fn few_and_many_indexes_are_sorted_and_distinct() {
+    for count in [2, 256, 257, 1024, 1025, 5000] {
+        let mut indexes = Vec::from_iter((0..count).map(|number| number * 7919 % 3000));
+        let expected = std::collections::BTreeSet::from_iter(indexes.iter().copied());
+        sort_distinct(&mut indexes, 4096);
+        assert!(indexes.into_iter().eq(expected), "{count}");
     }
 }
