@@ -14,6 +14,7 @@ use crate::config::turn::KEYS_AHEAD;
 use crate::key_locks::WouldBlock;
 use crate::observe::flags::Observers;
 use crate::table::entry::Entry;
+use crate::table::writer::Exclusive;
 use crate::{Access, Garbage, LiveCell, LockMode, LockedShards, Need, OutOfMemory, Store, Updated, is_live};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
@@ -171,14 +172,17 @@ impl<'s, R: Rules> Accessor<'s, R> {
         clock: &mut HybridClock,
         decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, T),
     ) -> Result<Result<Updated<T>, OutOfMemory>, WouldBlock> {
-        let entry = self.without_rules().entry(
-            key,
-            #[inline(always)]
-            || self.check_write(key),
-        )?;
+        let table = &self.store.table;
+        let mut shard = table.writing(table.shard_of(key.0.token()), self.lock_mode)?;
+        let checked = self.check_write(key);
+        seeded_bug!(WritePassesKeyLock => let checked = Ok(()));
+        checked?;
+        let entry = Entry::find(table, &mut shard, key.0, key.1);
         clock.catch_up(self.store.time());
         let decide = |cell: Option<LiveCell<'_>>| follow(&mut self.rules, key, cell, decide(cell));
-        match self.store.update_entry(entry, key.1, clock, decide) {
+        let updated = self.store.update_entry(entry, key.1, clock, decide);
+        shard.unlock();
+        match updated {
             Ok(updated) => Ok(Ok(updated)),
             Err(unstored) => Ok(Err(self.store.cache().end_unstored(key.0, unstored, self.lock_mode)?)),
         }

@@ -243,8 +243,12 @@ impl<W: Word> Undo<W> {
         let count = seq_lock.count.load(Relaxed);
         let earlier = if count & OPEN == 0 { 0 } else { seq_lock.newest.load(Relaxed) };
         let head = [earlier, hash, length << ADDRESS_BITS | address(first.as_ptr()), word];
-        record.iter().zip(head).for_each(|(to, word)| to.store(word, Relaxed));
-        record[HEAD_WORDS..].iter().zip(words).for_each(|(to, word)| to.store(word.load(Relaxed), Relaxed));
+        for (index, word) in head.into_iter().enumerate() {
+            record[index].store(word, Relaxed);
+        }
+        for (to, word) in record[HEAD_WORDS..].iter().zip(words) {
+            to.store(word.load(Relaxed), Relaxed);
+        }
         seq_lock.newest.store(address(record.as_ptr()), Release);
         seq_lock.raise(count | OPEN);
         count & OPEN == 0

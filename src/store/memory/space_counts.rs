@@ -88,15 +88,15 @@ impl SpaceCounts {
 
     /// Begins changes that readers or the journal have yet to get; returns the domain in which they are counted.
     #[inline]
-    pub(crate) fn begin_commit(&self) -> u8 {
+    pub(crate) fn begin_commit(&self) -> usize {
         let domain = own_domain();
         self.commits[domain].fetch_add(CHANGE + 1, Ordering::SeqCst);
-        domain as u8
+        domain
     }
 
     #[inline]
-    pub(crate) fn end_commit(&self, domain: u8) {
-        self.commits[usize::from(domain)].fetch_add(CHANGE - 1, Ordering::SeqCst);
+    pub(crate) fn end_commit(&self, domain: usize) {
+        self.commits[domain].fetch_add(CHANGE - 1, Ordering::SeqCst);
     }
 
     /// The number of values that a space has had at one moment; `None` if writers leave no such moment.

@@ -84,7 +84,7 @@ fn spare_or_new() -> Box<Buffers> {
 pub(crate) struct Commit {
     buffers: Option<Box<Buffers>>,
     /// The domain in which it is counted among those that change the numbers of keys.
-    counted_in: Option<u8>,
+    counted_in: Option<usize>,
 }
 
 impl Commit {

@@ -115,6 +115,14 @@ impl Exclusive for Writing<'_> {
     }
 }
 
+/// A loan of the lock. An entry with this has no destructor, so it is not copied for the sake of unwinding.
+impl Exclusive for &mut Writing<'_> {
+    #[inline(always)]
+    fn writer(&mut self) -> Writer<'_> {
+        (**self).writer()
+    }
+}
+
 impl Deref for Writing<'_> {
     type Target = Shard;
 
