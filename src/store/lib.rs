@@ -282,15 +282,16 @@ impl Store {
         self.table.prefetch_slot(hash, false);
     }
 
-    /// Prefetches the cache lines of the cells of these keys; waits for those of their slots.
+    /// Prefetches the cache lines of the cells of these keys; waits for those of their slots. Cells are not aligned to
+    /// lines, so one of about 100 bytes often lies in three.
     #[inline(always)]
-    pub fn prefetch_cells(&self, hashes: impl Iterator<Item = KeyHash>) {
-        self.table.prefetch_cells::<2>(hashes);
+    pub fn prefetch_cells(&self, hashes: impl Iterator<Item = KeyHash> + Clone) {
+        self.table.prefetch_cells::<3>(hashes);
     }
 
     /// Prefetches as many cache lines of each cell as a collection of about ten short elements takes.
     #[inline(always)]
-    pub fn prefetch_small_collections(&self, hashes: impl Iterator<Item = KeyHash>) {
+    pub fn prefetch_small_collections(&self, hashes: impl Iterator<Item = KeyHash> + Clone) {
         self.table.prefetch_cells::<5>(hashes);
     }
 

@@ -17,10 +17,11 @@ impl Store {
         self.prefetch_cells(hashes.iter().copied());
     }
 
-    /// Prefetches the keys with which [`prefetching`](Self::prefetching) begins, before their shards are locked.
-    #[inline]
+    /// Prefetches the keys with which [`prefetching`](Self::prefetching) begins, before their shards are locked. The
+    /// first key of a request was prefetched with those of the other requests of its turn.
+    #[inline(always)]
     pub(crate) fn prefetch_first(&self, hashes: &[KeyHash]) {
-        for window in hashes.chunks(KEYS_AHEAD).take(2) {
+        for window in hashes.get(1..).unwrap_or_default().chunks(KEYS_AHEAD).take(2) {
             self.prefetch_window(window, Access::Exclusive);
         }
     }

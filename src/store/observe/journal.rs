@@ -502,6 +502,12 @@ impl Journal {
         }
     }
 
+    /// The last groups of all keys, which every read and write looks up while the journal is on.
+    #[inline]
+    pub(crate) fn unsaved_keys(&self) -> Option<&UnsavedKeys> {
+        self.keys.get().filter(|_| self.is_on())
+    }
+
     fn wait_for_key(&self, hash: KeyHash) {
         self.wait_for(self.keys.get().map_or(0, |keys| keys.last_group(hash)));
     }

@@ -34,8 +34,15 @@ impl UnsavedKeys {
         Self((0..KEY_BUCKETS).map(|_| Bucket::default()).collect())
     }
 
+    #[inline]
     fn bucket(&self, hash: KeyHash) -> &Bucket {
         &self.0[hash.0 as usize % KEY_BUCKETS]
+    }
+
+    /// The address of a key's bucket.
+    #[inline]
+    pub(crate) fn address_of(&self, hash: KeyHash) -> usize {
+        std::ptr::from_ref(self.bucket(hash)).addr()
     }
 
     /// Records a change of a key, under the lock of its shard. The other keys of its bucket may be in other shards.

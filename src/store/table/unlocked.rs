@@ -37,9 +37,15 @@ fn fetching_rest(word: u64) -> u64 {
 }
 
 impl Table {
-    /// The second step of a batch, when the slots are in the cache: prefetches so many cache lines of each cell.
+    /// The second step of a batch, when the slots are in the cache: prefetches so many cache lines of each cell, and
+    /// what the journal knows of its key.
     #[inline(always)]
-    pub(crate) fn prefetch_cells<const LINES: usize>(&self, hashes: impl Iterator<Item = KeyHash>) {
+    pub(crate) fn prefetch_cells<const LINES: usize>(&self, hashes: impl Iterator<Item = KeyHash> + Clone) {
+        if let Some(keys) = self.journal.unsaved_keys() {
+            for hash in hashes.clone() {
+                prefetch(keys.address_of(hash));
+            }
+        }
         let _pinned = pin();
         let fetch = |word| {
             // SAFETY: the cell is not read.
