@@ -1,4 +1,4 @@
-//! `Engine` compared with `dashmap`, `papaya`, `quick_cache` and `moka`, with a million keys of 16 bytes and values of 64.
+//! `Engine` beside `dashmap`, `papaya`, `quick_cache` and `moka`, with a million keys of 16 bytes and values of 64.
 //!
 //! A case is called `WORKLOAD/KEYS/THREADS/MAP`, and its time is that of one operation of all threads together. All
 //! maps have the same hash and allocator. Bytes for each entry and hit rates are printed beside criterion's output.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: at most one try that can take something is under way, and it decides the reply, also after the timeout. A
 //! try is repeated only if it has surely taken nothing. This is a state machine: its owner calls [`Wait::next`],
-//! carries out the try that it asks for, and passes the result to [`Wait::note`].
+//! carries out the try that it asks for, and passes the result to [`Wait::record`].
 
 use std::time::Duration;
 

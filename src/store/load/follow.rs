@@ -21,7 +21,7 @@ impl<'s> Loader<'s> {
         Self { latest, unpatched, ..Self::for_purpose(store, purpose) }
     }
 
-    /// Applies one of the parts into which a group was [divided](Loading::divide_group), beside loaders of the others.
+    /// Applies one of the parts into which a group was divided by `divide_group`, beside loaders of the others.
     pub fn apply_part(&mut self, group: &[u8], offsets: &[usize]) {
         // Another core has read the group last.
         offsets.iter().take(SLOTS_AHEAD).for_each(|offset| prefetch(group.as_ptr().addr() + offset));
