@@ -35,6 +35,9 @@ const PER_LINK: usize = 200;
 /// How far ahead of the clocks a version may be that is stored.
 const SOON: Duration = Duration::from_secs(1);
 
+/// How far ahead of its clock a version may be that a coordinator believes: four times the default drift.
+const CREDIBLE: Duration = Duration::from_secs(2);
+
 /// A request to a replica or a proposer, about one of few keys and with a version near the present.
 fn request(random: &mut Rng, known: &Topology, out: &mut Vec<u8>) {
     let operation = OperationId::Operation { slot: random.u32(..9), round: random.u32(..) };
@@ -262,7 +265,7 @@ fn mutated_messages_of_a_known_node_end_nothing_and_lose_nothing() {
     });
     assert!(counted.0 > 0 && written.0 > 0, "clients are served meanwhile");
     // A coordinator that has seen a version ahead of the clocks issues later ones, which replicas refuse until then.
-    let latest = now().after(SOON);
+    let latest = now().after(CREDIBLE);
     wait_until("all versions are in the past", || now() > latest);
     assert_unharmed(&mut cluster);
     let mut client = cluster.resp(0);
