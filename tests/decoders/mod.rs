@@ -52,6 +52,13 @@ fn what_fuzzing_kept_is_digested() {
 }
 
 #[test]
+fn a_splice_of_an_old_release_is_digested_with_any_operands() {
+    let mut body = vec![0x8b, 0, 0, 0, 0, 187, 7, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0];
+    body.extend([0, 128, 0, 0, 0, 5, 0, 0, 0, 63, 63, 0, 0, 0, 0, 0, 0, 128, 0]);
+    support::decoders::peer_message(&[&(body.len() as u32).to_le_bytes()[..], &body].concat());
+}
+
+#[test]
 fn what_is_nearly_that_is_digested_too() {
     let seed = std::env::var("CORPUS_SEED")
         .map_or_else(|_| fastrand::u64(..), |seed| seed.parse().expect("a number"));
