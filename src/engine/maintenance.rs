@@ -17,7 +17,7 @@ use annulus_core::config::huge_pages;
 use annulus_core::config::turn::{SWEEP_SLOTS, SWEEP_YIELD_MIN};
 use annulus_core::types::{Timestamp, WallTime};
 use annulus_store::defragmentation::{Defragmentation, PassPlanner};
-use annulus_store::{LockMode, Sweeper, collapse_next_span};
+use annulus_store::{LockMode, Settler, Sweeper, allow_light_pins, collapse_next_span};
 
 pub(crate) struct Maintenance {
     thread: JoinHandle<()>,
@@ -36,6 +36,7 @@ impl Maintenance {
             state,
             snapshots,
             sweeper,
+            settler: Settler::new(0, 1),
             defragmentation: Defragmentation::default(),
             planner: PassPlanner::default(),
             begun,
@@ -58,6 +59,7 @@ struct Rounds {
     state: Arc<State>,
     snapshots: Option<Snapshots>,
     sweeper: Sweeper,
+    settler: Settler,
     defragmentation: Defragmentation,
     planner: PassPlanner,
     /// The engine's time when the clock last led it, and that moment.
@@ -83,11 +85,13 @@ fn has_huge_pages() -> bool {
 impl Rounds {
     fn run(mut self, stopped: &Receiver<()>) {
         let mut pause = SYNC_INTERVAL;
+        allow_light_pins();
         while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             self.advance_time();
             let store = &self.state.store;
             let frees = store.memory().free_retired()
                 | step(|| store.cache().evict_excess(LockMode::Sleeps) == Ok(true));
+            step(|| self.settler.step(store));
             let is_busy = frees | self.sweep() | self.defragment() | self.save();
             let pause_max = if self.collapse() { huge_pages::PAUSE } else { SYNC_INTERVAL };
             let until_sync = match (&self.snapshots, &self.state.log) {

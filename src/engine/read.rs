@@ -101,7 +101,7 @@ impl State {
             let found = || cell.map(|cell| Ok((cell.version(), string_of(cell)?))).transpose();
             Some(self.await_saved().and_then(|()| found()).map(read))
         };
-        match self.store.read_stamped(key, WallTime(0), Need::Value, || true, pass) {
+        match self.store.read_stamped(key, WallTime(0), Need::Value, pass) {
             Some((Some(result), _)) => result,
             _ => self.read_locked(key, read.expect("it has not run")),
         }

@@ -69,7 +69,7 @@ pub use crate::cell::segments::UnreadValue;
 pub use crate::cell::sharing::{Shareable, is_long};
 pub use crate::expiry::cursor::Sweeper;
 pub use crate::expiry::sweep::Garbage;
-pub use crate::lock_free::grace::Pinned;
+pub use crate::lock_free::grace::{Pinned, allow_light_pins, barriers};
 pub use crate::memory::space_counts::CellCounts;
 pub use crate::observe::absences::Absence;
 pub use crate::observe::capture::{Capture, CaptureKind, Overrun};
@@ -85,6 +85,7 @@ pub use cell::copying::Need;
 pub use load::{ExpiredValues, Followed, KeyFilter, Loader, Wanted};
 pub use memory::OutOfMemory;
 pub use table::defragmenting::{Defragmented, Defragmenter};
+pub use table::settling::Settler;
 pub use table::{Access, LockMode, ShardWouldBlock};
 
 use crate::cache::evict::Unstored;

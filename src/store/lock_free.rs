@@ -8,7 +8,9 @@
 //! ```
 
 pub(crate) mod grace;
+pub(crate) mod processor;
 pub mod reader;
+pub mod seat;
 pub mod slots;
 #[cfg(all(feature = "simulation", debug_assertions))]
 pub mod switching;

@@ -13,6 +13,7 @@ mod fields;
 mod locks;
 pub(crate) mod on_change;
 mod sampling;
+pub(crate) mod settling;
 mod several;
 pub(crate) mod shard;
 pub(crate) mod shard_notes;
@@ -37,6 +38,7 @@ pub(crate) use self::several::{Locked, ShardGuards};
 use crate::cell::{Cell, CellRef};
 use crate::config::store::QUEUE_PASSES_MAX;
 use crate::key_locks::table::KeyLocks;
+use crate::lock_free::processor::prefetch;
 use crate::lock_free::slots::Slot;
 use crate::lock_free::undo::SeqLock;
 use crate::observe::absences::Absences;
@@ -50,7 +52,7 @@ use crate::shard_lock::shard_queue::{ShardQueue, Standard};
 use crate::table::arcs::Arcs;
 use crate::table::commit::Outlets;
 use crate::table::entry::Entry;
-use crate::table::shard::{Detached, Head, Settled, Shard, prefetch};
+use crate::table::shard::{Detached, Head, Owner, Shard};
 use crate::table::shard_notes::ShardNotes;
 use crate::table::uses::Uses;
 use annulus_core::cell_size::SLOT_BYTES;
@@ -123,7 +125,7 @@ impl Table {
 
     /// The shard of a hash, with its seqlock, its head and its lock.
     #[inline(always)]
-    fn parts_of(&self, hash: KeyHash) -> (usize, &SeqLock<AtomicU64>, &Head, &RwLock<Settled>) {
+    fn parts_of(&self, hash: KeyHash) -> (usize, &SeqLock<AtomicU64>, &Head, &RwLock<Owner>) {
         let index = self.shard_of(hash.token());
         let locks = self.map.shards();
         // SAFETY: there are as many arcs as seqlocks, heads and locks. This saves each request several checks of
@@ -156,7 +158,7 @@ impl Table {
     }
 
     #[inline]
-    fn lock(&self, shard: usize) -> &RwLock<Settled> {
+    fn lock(&self, shard: usize) -> &RwLock<Owner> {
         &self.map.shards()[shard]
     }
 
@@ -170,6 +172,7 @@ impl Table {
             prefetch(std::ptr::from_ref(lock).addr());
         }
         head.prefetch(hash);
+        head.prefetch_view();
     }
 
     /// Passes the key's cell to `read` under the shard's shared lock.
@@ -343,7 +346,9 @@ impl Drop for Table {
     fn drop(&mut self) {
         for (head, lock) in self.heads.iter().zip(self.map.shards_mut()) {
             // SAFETY: this is the head's table, and `&mut self` excludes readers.
-            drop(unsafe { head.publish(lock.get_mut(), None).map(|view| Detached::new(view, None)) });
+            drop(unsafe {
+                head.published.publish(lock.get_mut(), None).map(|view| Detached::new(view, None))
+            });
         }
     }
 }

@@ -1,17 +1,20 @@
 //! Shards for the model checker loom, with the store's own slots, undo records and readers.
 //!
 //! A cell is a stand-in with a key and a value in two halves. Writers take turns, so no lock is needed. Nothing is
-//! freed before all threads have ended, which is what the epochs of crossbeam ensure.
+//! freed before all threads have ended; [`freeing`](super::freeing) checks the rules for that.
 #![allow(unsafe_code)]
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::panic::Location;
 use std::sync::atomic::Ordering::{self, Relaxed};
 use std::sync::{Arc, LazyLock, Mutex};
 
 use annulus::store::lock_free::reader::{Met, read, read_quiet};
-use annulus::store::lock_free::slots::{ADDRESS_BITS, OwnedView, Published, Settled, View, with_fingerprint};
-use annulus::store::lock_free::undo::{Before, SeqLock, Undo};
+use annulus::store::lock_free::slots::{
+    ADDRESS_BITS, OwnedView, Owner, Published, View, table_of, with_fingerprint,
+};
+use annulus::store::lock_free::undo::{Before, SeqLock, Sequence, Undo};
 use annulus::store::lock_free::word::Word;
 use loom::sync::atomic::{self, AtomicU64};
 
@@ -23,7 +26,7 @@ pub(super) static ORDERINGS: Mutex<BTreeSet<&Location<'_>>> = Mutex::new(BTreeSe
 
 static WEAKNESS: LazyLock<Option<String>> = LazyLock::new(|| std::env::var(WEAKENED).ok());
 
-fn is_weakened(name: &str) -> bool {
+pub(super) fn is_weakened(name: &str) -> bool {
     WEAKNESS.as_deref() == Some(name)
 }
 
@@ -34,6 +37,12 @@ fn in_effect(order: Ordering) -> Ordering {
         ORDERINGS.lock().unwrap().insert(place);
     }
     if WEAKNESS.is_some() && order != Relaxed && is_weakened(&place.to_string()) { Relaxed } else { order }
+}
+
+thread_local! {
+    /// A barrier of the process orders its caller with one point of each other thread, as changes of this word do. All
+    /// threads of a model share a real one.
+    pub(super) static BARRIER: RefCell<Option<Arc<AtomicU64>>> = const { RefCell::new(None) };
 }
 
 #[derive(Default)]
@@ -53,6 +62,12 @@ impl Word for Modelled {
     #[track_caller]
     fn fence(order: Ordering) {
         Some(in_effect(order)).filter(|order| *order != Relaxed).into_iter().for_each(atomic::fence);
+    }
+
+    fn await_barrier() {
+        if let Some(barrier) = BARRIER.with_borrow(Clone::clone) {
+            barrier.fetch_add(1, Ordering::AcqRel);
+        }
     }
 }
 
@@ -75,6 +90,7 @@ fn has_key(key: u64) -> impl Fn(u64) -> bool + Copy {
 pub(super) struct Shards {
     marks: [SeqLock<Modelled>; 2],
     views: [Published<Modelled>; 2],
+    removals: [Modelled; 2],
     /// The last commit of which the journal knows.
     pub(super) journal: Modelled,
 }
@@ -82,19 +98,41 @@ pub(super) struct Shards {
 impl Shards {
     /// Reads a key as the store does, and asserts that its value is whole.
     pub(super) fn get(&self, key: u64) -> Option<u64> {
-        let shard = (&self.marks[key as usize % 2], &self.views[key as usize % 2]);
+        self.read(key).0.ok()
+    }
+
+    /// The value of a key, which is its version too, or else the number of removals in its shard.
+    fn read(&self, key: u64) -> (Result<u64, u64>, Sequence) {
+        let index = key as usize % 2;
+        let shard = (&self.marks[index], &self.views[index]);
         let copy = |met: Option<Met<'_, Modelled>>| {
-            let Met { word, saved, .. } = met?;
+            let Met { word, saved, .. } = met.ok_or_else(|| self.removals[index].0.load(Relaxed))?;
             let halves = if saved.is_empty() { &cell_of(word).halves } else { saved };
-            Some([halves[0].0.load(Relaxed), halves[1].0.load(Relaxed)])
+            Ok([halves[0].0.load(Relaxed), halves[1].0.load(Relaxed)])
+        };
+        let copy_first = |slot: Option<(&Modelled, u64)>| {
+            let met = slot.map(|(_, word)| Met { word, slot: None, saved: &[] });
+            met.is_none_or(|met| has_key(key)(met.word)).then(|| copy(met))
         };
         // SAFETY: they belong to one shard, and nothing is freed.
-        let read = unsafe {
-            read_quiet(shard, (key, has_key(key)), copy).or_else(|| read(shard, (key, has_key(key)), copy))
+        let read =
+            unsafe { read_quiet(shard, key, copy_first).or_else(|| read(shard, (key, has_key(key)), copy)) };
+        let (halves, sequence) = read.expect("the reader needs no lock");
+        let whole = |[value, other_half]: [u64; 2]| {
+            assert_eq!(value, other_half, "a value is torn");
+            value
         };
-        let [value, other_half] = read.expect("the reader needs no lock").0?;
-        assert_eq!(value, other_half, "a value is torn");
-        Some(value)
+        (halves.map(whole), sequence)
+    }
+
+    /// Reads two keys as MGET does. Returns `None` if its second look finds a change.
+    pub(super) fn get_both(&self, keys: [u64; 2]) -> Option<[Option<u64>; 2]> {
+        let first = keys.map(|key| self.read(key));
+        let is_unchanged = |(key, (state, sequence)): (u64, (Result<u64, u64>, Sequence))| {
+            self.marks[key as usize % 2].is_as_at(sequence) || self.read(key).0 == state
+        };
+        (is_weakened(CLAUSES[6]) || keys.into_iter().zip(first).all(is_unchanged))
+            .then(|| first.map(|it| it.0.ok()))
     }
 
     /// Stores the word of a key again, as an eviction does that lowers its count of uses.
@@ -109,19 +147,22 @@ impl Shards {
 /// Does what the store's writer and its commits do, unless one of the [`CLAUSES`] is weakened.
 pub(super) struct Writer<'s> {
     shards: &'s Arc<Shards>,
-    tables: [Settled<Modelled>; 2],
+    tables: [Owner<Modelled>; 2],
     undo: Undo<Modelled>,
     opened: Vec<usize>,
     kept: Vec<Box<dyn std::any::Any>>,
 }
 
-pub(super) const CLAUSES: [&str; 6] = [
+pub(super) const CLAUSES: [&str; 9] = [
     "an overwrite is saved",
     "a new key is saved",
     "a removal is saved",
     "a flush is saved",
     "marks are closed after the commit is shown",
     "the journal knows of a commit before it is shown",
+    "several keys get a second look",
+    "a removal is counted",
+    "a barrier comes between revoking a seat and trusting it",
 ];
 
 impl<'s> Writer<'s> {
@@ -129,7 +170,7 @@ impl<'s> Writer<'s> {
     pub(super) fn of(shards: &'s Arc<Shards>, keys: &[u64]) -> Self {
         let (tables, undo) = (Default::default(), Undo::new(7));
         let mut writer = Self { shards, tables, undo, opened: Vec::new(), kept: Vec::new() };
-        (0..2).for_each(|index| writer.publish(index, Some(OwnedView::of(Settled::with_capacity(3)))));
+        (0..2).for_each(|index| writer.publish(index, Some(OwnedView::of(table_of(4)))));
         keys.iter().for_each(|key| writer.replace(*key, 1));
         writer.commit(1);
         writer
@@ -176,6 +217,8 @@ impl<'s> Writer<'s> {
     pub(super) fn remove(&mut self, key: u64) {
         let (slot, word) = self.view(key).find(key, has_key(key)).expect("it exists");
         self.save(CLAUSES[2], key, &Before::Cell(word, &[]));
+        let removals = &self.shards.removals[key as usize % 2].0;
+        removals.store(removals.load(Relaxed) + u64::from(!is_weakened(CLAUSES[7])), Relaxed);
         self.view(key).clear(slot);
     }
 

@@ -119,11 +119,34 @@ fn a_flush_takes_effect_in_all_shards_at_once() {
     meet((&[2, 3], false), write, |shards| assert!(shards.get(2) == Some(1) || shards.get(3).is_none()));
 }
 
+#[test]
+fn two_keys_that_a_second_look_finds_unchanged_are_those_of_one_moment() {
+    let write = |writer: &mut Writer<'_>| {
+        writer.replace(2, 2);
+        writer.replace(3, 2);
+        writer.commit(2);
+    };
+    meet((&[2, 3], false), write, |shards| assert!(shards.get_both([2, 3]).is_none_or(|[a, b]| a == b)));
+}
+
+#[test]
+fn two_keys_of_which_one_always_exists_are_never_both_absent() {
+    let write = |writer: &mut Writer<'_>| {
+        for (number, from, to) in [(2, 3, 2), (3, 2, 3), (4, 3, 2)] {
+            writer.remove(from);
+            writer.replace(to, number);
+            writer.commit(number);
+        }
+    };
+    meet((&[3], false), write, |shards| assert_ne!(shards.get_both([2, 3]), Some([None, None])));
+}
+
 /// Each try is a process, because a reader without its orderings may follow any address.
 #[test]
 #[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn these_tests_fail_if_any_ordering_or_clause_is_weakened() {
     a_commit_takes_effect_in_all_its_shards_at_once();
+    super::freeing::all();
     let orderings: Vec<String> = ORDERINGS.lock().unwrap().iter().map(ToString::to_string).collect();
     assert!(orderings.len() >= 10, "{orderings:?}");
     let run = |weakened: &str, filter: &[&str]| {
@@ -132,7 +155,9 @@ fn these_tests_fail_if_any_ordering_or_clause_is_weakened() {
         tests.stdout(Stdio::null()).stderr(Stdio::null()).status().unwrap().success()
     };
     // The test of overwrites takes longer than all others together, and finds no further weakness.
-    let passes = |weakened: &&str| run(weakened, &["lock_free::orders", "--skip", "overwritten"]);
+    let passes = |weakened: &&str| {
+        run(weakened, &["lock_free::freeing", "lock_free::orders", "--skip", "overwritten"])
+    };
     let weaknesses = orderings.iter().map(String::as_str).chain(CLAUSES).chain(["nothing"]);
     assert_eq!(Vec::from_iter(weaknesses.filter(passes)), ["nothing"]);
 }

@@ -16,7 +16,7 @@ const FORBIDDEN_IN_COMMENTS: [&str; 2] = ["FIXME", "XXX"];
 const NEED_A_REASON: [&str; 2] = ["#[ignore", "thread::sleep"];
 
 /// Files that may hold `unsafe`. Each block in them has its `SAFETY:` comment, which clippy demands.
-const UNSAFE_FILES: [&str; 27] = [
+const UNSAFE_FILES: [&str; 32] = [
     "src/engine/clock.rs",
     "src/program/script/state.rs",
     "src/store/allocation/allocator.rs",
@@ -25,15 +25,19 @@ const UNSAFE_FILES: [&str; 27] = [
     "src/store/cell/in_place.rs",
     "src/store/cell/relocating.rs",
     "src/store/table/entry.rs",
+    "src/store/lock_free/grace.rs",
+    "src/store/lock_free/processor.rs",
     "src/store/lock_free/reader.rs",
     "src/store/lock_free/slots.rs",
     "src/store/lock_free/undo.rs",
+    "src/store/lock_free/word.rs",
     "src/store/allocation/mappings.rs",
     "src/store/table/shard.rs",
     "src/store/allocation/slabs.rs",
     "src/store/table.rs",
     "src/store/table/locks.rs",
     "src/store/table/several.rs",
+    "src/store/table/settling.rs",
     "src/store/table/spaces.rs",
     "src/store/table/unlocked.rs",
     "src/store/allocation/table_blocks.rs",
@@ -41,6 +45,7 @@ const UNSAFE_FILES: [&str; 27] = [
     "src/machine/huge_pages.rs",
     "src/machine/purge.rs",
     "src/machine/sockets.rs",
+    "tests/lock_free/freeing.rs",
     "tests/lock_free/model.rs",
     "tests/simulation/machines/system/threads.rs",
     "tests/support/stops.rs",

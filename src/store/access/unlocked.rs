@@ -43,7 +43,7 @@ impl ReadStamps {
         (now, need): (WallTime, Need),
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> Option<R> {
-        let (result, read_stamp) = store.read_stamped(key, now, need, || true, read)?;
+        let (result, read_stamp) = store.read_stamped(key, now, need, read)?;
         self.0.push(read_stamp);
         Some(result)
     }
@@ -131,7 +131,7 @@ impl Store {
     ) -> Result<R, E> {
         let mut space = CopySpace::uninit();
         let mut copy = CellCopy::new(&mut space);
-        match self.table.read_unlocked(key, &mut copy, need, || true) {
+        match self.table.read_unlocked(key, &mut copy, need) {
             Some((seen, _)) if self.is_live_or_absent(seen, now) => Ok(read(seen.ok().map(LiveCell))),
             _ => locked(read),
         }
@@ -163,20 +163,19 @@ impl Store {
     }
 
     /// Passes the key's live cell to `read`, which runs without a lock and without a pin. Returns `None` instead if
-    /// the read needs the lock, or if `accept` returns `false` at a moment at which the key is as it was found.
+    /// the read needs the lock.
     #[inline(always)]
     pub fn read_stamped<R>(
         &self,
         key: (KeyHash, &[u8]),
         now: WallTime,
         need: Need,
-        accept: impl Fn() -> bool,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> Option<(R, ReadStamp)> {
         self.table.let_others_run();
         let mut space = CopySpace::uninit();
         let mut copy = CellCopy::new(&mut space);
-        let (seen, sequence) = self.table.read_unlocked(key, &mut copy, need, accept)?;
+        let (seen, sequence) = self.table.read_unlocked(key, &mut copy, need)?;
         let read_stamp = ReadStamp { sequence, state: state_of(seen) };
         self.is_live_or_absent(seen, now).then(|| (read(seen.ok().map(LiveCell)), read_stamp))
     }
@@ -193,7 +192,7 @@ impl Store {
     fn has_state(&self, key: (KeyHash, &[u8]), state: Result<Version, u32>) -> bool {
         let mut space = CopySpace::uninit();
         let mut copy = CellCopy::new(&mut space);
-        let present = self.table.read_unlocked(key, &mut copy, Need::Head, || true).map(|it| state_of(it.0));
+        let present = self.table.read_unlocked(key, &mut copy, Need::Head).map(|it| state_of(it.0));
         seeded_bug!(AbsenceUncounted => return present.map(Result::ok) == Some(state.ok()));
         present == Some(state)
     }

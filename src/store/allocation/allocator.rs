@@ -1,8 +1,7 @@
-//! The process's allocator: the store's hash tables are allocated from the slabs of its cells, large blocks in
-//! [mappings](crate::allocation::mappings) of their own, and everything else by mimalloc.
+//! The process's allocator: large blocks are in [mappings](crate::allocation::mappings) of their own, and mimalloc has
+//! everything else.
 //!
-//! Invariant: the layout alone determines which of the three has an allocation. Growing tables leave holes, which cells
-//! fill, so that all memory of the store can be backed by huge pages.
+//! Invariant: the layout alone determines which of the two has an allocation.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout};
@@ -11,8 +10,6 @@ use std::ptr::{NonNull, null_mut};
 use mimalloc::MiMalloc;
 
 use crate::allocation::mappings::{GRAIN_BYTES, MAPPINGS, Mappings};
-use crate::allocation::slabs;
-use crate::allocation::table_blocks::{block_bytes, is_table};
 
 /// The global allocator of a node's process.
 pub struct Allocator;
@@ -26,14 +23,11 @@ const fn is_mapped(layout: Layout) -> bool {
     layout.size() >= GRAIN_BYTES && layout.align() <= MAPPING_ALIGNMENT
 }
 
-// SAFETY: all three allocators keep the promises, and what one has allocated is given back to it, because the layout is
+// SAFETY: both allocators keep the promises, and what one has allocated is given back to it, because the layout is
 // the same then. A reallocation that changes sides copies.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        if is_table(layout) {
-            return slabs::allocate(block_bytes(layout)).as_ptr();
-        }
         if is_mapped(layout) {
             return MAPPINGS.allocate(layout.size()).map_or(null_mut(), NonNull::as_ptr);
         }
@@ -47,13 +41,8 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        if is_table(layout)
-            && let Some(block) = NonNull::new(pointer)
-        {
+        if is_mapped(layout) {
             // SAFETY: `alloc` took it from there for this layout.
-            unsafe { slabs::free(block, block_bytes(layout)) }
-        } else if is_mapped(layout) {
-            // SAFETY: as above.
             unsafe { MAPPINGS.free(pointer, layout.size()) }
         } else {
             // SAFETY: the caller's promises are passed on.
@@ -66,15 +55,8 @@ unsafe impl GlobalAlloc for Allocator {
         if is_mapped(layout) {
             return Mappings::allocate_zeroed(layout.size()).map_or(null_mut(), NonNull::as_ptr);
         }
-        // SAFETY: the caller's promises are passed on, and a table's block is as long as its layout says.
-        unsafe {
-            if !is_table(layout) {
-                return MiMalloc.alloc_zeroed(layout);
-            }
-            let pointer = self.alloc(layout);
-            pointer.write_bytes(0, layout.size());
-            pointer
-        }
+        // SAFETY: the caller's promises are passed on.
+        unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     #[inline]
@@ -86,7 +68,7 @@ unsafe impl GlobalAlloc for Allocator {
             if let Some(resized) = unsafe { MAPPINGS.resize(pointer, layout.size(), new_size) } {
                 return resized.as_ptr();
             }
-        } else if !(is_table(layout) || is_table(new_layout) || is_mapped(layout) || is_mapped(new_layout)) {
+        } else if !is_mapped(layout) && !is_mapped(new_layout) {
             // SAFETY: the caller's promises are passed on.
             return unsafe { MiMalloc.realloc(pointer, layout, new_size) };
         }
@@ -105,15 +87,12 @@ unsafe impl GlobalAlloc for Allocator {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::allocation::table_blocks::TABLE_ALIGNMENT;
     use annulus_core::cell_size::SMALL_BLOCK_BYTES_MAX;
 
     #[test]
     #[cfg_attr(miri, ignore = "Miri calls no functions of mimalloc")]
     fn blocks_of_every_size_are_aligned_beside_each_other() {
-        for (bytes, align) in
-            (1..=SMALL_BLOCK_BYTES_MAX + 8).flat_map(|bytes| [(bytes, 8), (bytes, TABLE_ALIGNMENT)])
-        {
+        for (bytes, align) in (1..=SMALL_BLOCK_BYTES_MAX + 8).flat_map(|bytes| [(bytes, 8), (bytes, 16)]) {
             let layout = Layout::from_size_align(bytes, align).expect("a layout");
             // SAFETY: each block is given back once, with its layout.
             unsafe {
@@ -127,7 +106,7 @@ mod tests {
     #[test]
     #[cfg_attr(miri, ignore = "Miri calls no functions of mimalloc")]
     fn a_block_keeps_its_bytes_when_it_changes_sides() {
-        for align in [1, 8, TABLE_ALIGNMENT, 64] {
+        for align in [1, 8, 16, 64] {
             let layout = |bytes| Layout::from_size_align(bytes, align).expect("a layout");
             let mut bytes = 700;
             // SAFETY: each block is used within its length, and given back once, with its layout.

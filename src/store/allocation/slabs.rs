@@ -4,7 +4,7 @@
 //! Invariant: a slab has blocks of one size class, for one domain, and only the thread that holds the lock of that
 //! class and domain changes it. If a lock is taken, a thread allocates from another domain, and defers a block that it
 //! frees; it waits only if all domains are busy. The memory of empty slabs is returned to the system, their address
-//! space is not. If the process uses the store's allocator, hash tables are allocated here too.
+//! space is not. The hash tables of the shards are allocated here too.
 //!
 //! Allocations fill the first open slab of their class until it is full. So a block that is allocated anew leaves a
 //! sparse slab for one that becomes dense, and [`destination`] says where that is worthwhile.
@@ -358,7 +358,6 @@ impl Pool {
             &*record
         };
         if begins_region {
-            // The list does not have the alignment of a hash table, so its memory does not come from this pool.
             self.regions.push(slab);
         }
         slab
@@ -438,12 +437,6 @@ pub(crate) unsafe fn free(block: NonNull<u8>, bytes: usize) {
     }
 }
 
-/// Whether `address` lies in a slab of small blocks.
-pub(crate) fn contain_small(address: NonNull<u8>) -> bool {
-    let offset = |first: &Slab| address.addr().get().wrapping_sub(first.blocks.addr().get());
-    lock(&SMALL_POOL).regions.iter().any(|first| offset(first) < REGION_BYTES - RECORDS_BYTES)
-}
-
 /// Another thread holds a lock that a move needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct InUse;
@@ -511,11 +504,19 @@ impl SlabUsage {
     }
 }
 
-/// Has the kernel back the first dense span of small blocks from this number on by a huge page, which spares reads a
-/// miss of the TLB. Returns the number of the next span; `None` after the last one. Threads that touch the span wait
-/// for about a millisecond, unless it is such a page already.
+/// Has the kernel back the first dense span from this number on by a huge page, which spares reads a miss of the TLB.
+/// Returns the number of the next span; `None` after the last one. Threads that touch the span wait for about a
+/// millisecond, unless it is such a page already.
 pub fn collapse_next_span(from: usize) -> Option<usize> {
-    let pool = lock(&SMALL_POOL);
+    /// The numbers of the spans of large blocks begin here.
+    const LARGE: usize = 1 << 32;
+    let small = (from < LARGE).then(|| collapse_next_of(&SMALL_POOL, from)).flatten();
+    small.or_else(|| Some(LARGE + collapse_next_of(&LARGE_POOL, from.saturating_sub(LARGE))?))
+}
+
+fn collapse_next_of(pool: &Mutex<Pool>, from: usize) -> Option<usize> {
+    let pool = lock(pool);
+    let slab_bytes = pool.slab_bytes;
     let regions = pool.regions.clone();
     let carved_bytes = pool.regions.len() * REGION_BYTES - pool.region_bytes;
     drop(pool);
@@ -523,8 +524,8 @@ pub fn collapse_next_span(from: usize) -> Option<usize> {
     let block_at =
         |offset: usize| unsafe { regions[offset / REGION_BYTES].blocks.add(offset % REGION_BYTES) };
     let is_dense = |span: &usize| {
-        let slabs = (span * SPAN_BYTES..(span + 1) * SPAN_BYTES).step_by(SMALL_SLAB_BYTES);
-        let used: u32 = slabs.map(|offset| Slab::of(block_at(offset), SMALL_SLAB_BYTES).used.get()).sum();
+        let slabs = (span * SPAN_BYTES..(span + 1) * SPAN_BYTES).step_by(slab_bytes);
+        let used: u32 = slabs.map(|offset| Slab::of(block_at(offset), slab_bytes).used.get()).sum();
         used as usize >= SPAN_BYTES / 16 * 15
     };
     let span = (from..carved_bytes / SPAN_BYTES).find(is_dense)?;

@@ -1,37 +1,69 @@
-//! Which hash tables the allocator of a node takes from the slabs of the cells.
+//! Takes the hash tables of the shards from the slabs of the cells, whatever the allocator of the process is.
+//!
+//! Invariant: the layout alone determines where a table is. Growing tables leave holes, which cells fill, so that all
+//! memory of the store can be backed by huge pages.
 #![allow(unsafe_code)]
 
 use std::alloc::Layout;
+use std::ptr::NonNull;
 
+use allocator_api2::alloc::{AllocError, Allocator, Global};
 use hashbrown::raw::RawTable;
 
 use crate::allocation::slabs::{self, InUse};
-use annulus_core::cell_size::{SMALL_BLOCK_BYTES_MAX, size_class_bytes};
+use annulus_core::cell_size::{SLAB_BLOCK_BYTES_MAX, size_class_bytes};
 
-/// The alignment of hash tables, which hardly any other allocation has.
-pub(crate) const TABLE_ALIGNMENT: usize = 16;
-/// The tables of 32 slots and more.
+/// The alignment of hash tables is at most this.
+const TABLE_ALIGNMENT: usize = 16;
+/// The tables of 32 slots and more. Smaller ones would each begin a slab of their own class.
 const TABLE_BYTES_MIN: usize = 288;
 
-#[inline]
-pub(crate) const fn is_table(layout: Layout) -> bool {
-    layout.align() == TABLE_ALIGNMENT
-        && layout.size() >= TABLE_BYTES_MIN
-        && layout.size() <= SMALL_BLOCK_BYTES_MAX
+/// The size class of a table that is in a slab. It is a multiple of the alignment, so all its blocks are aligned. A
+/// memory checker sees the end of a table only if that has an allocation of its own.
+fn block_bytes(layout: Layout) -> Option<usize> {
+    let fits = (TABLE_BYTES_MIN..=SLAB_BLOCK_BYTES_MAX).contains(&layout.size());
+    (fits && layout.align() <= TABLE_ALIGNMENT && !cfg!(feature = "memory-checker"))
+        .then(|| size_class_bytes(layout.size().next_multiple_of(TABLE_ALIGNMENT)))
 }
 
-/// The size class of a table. It is a multiple of the alignment, so all its blocks are aligned.
-#[inline]
-pub(crate) const fn block_bytes(layout: Layout) -> usize {
-    size_class_bytes(layout.size().next_multiple_of(TABLE_ALIGNMENT))
-}
+/// The allocator of the tables.
+#[derive(Clone, Copy, Default)]
+pub struct TableAllocator;
 
-/// The [destination](slabs::destination) of a hash table. In a process with another allocator no table has one.
-pub(crate) fn table_destination<T>(table: &RawTable<T>) -> Result<Option<usize>, InUse> {
-    let (start, layout) = table.allocation_info();
-    if !is_table(layout) || !slabs::contain_small(start) {
-        return Ok(None);
+// SAFETY: both allocators keep the promises, and a block is given back to its own, because the layout is the same then.
+unsafe impl Allocator for TableAllocator {
+    fn allocate(&self, layout: Layout) -> Result<NonNull<[u8]>, AllocError> {
+        match block_bytes(layout) {
+            Some(bytes) => Ok(NonNull::slice_from_raw_parts(slabs::allocate(bytes), layout.size())),
+            None => Global.allocate(layout),
+        }
     }
+
+    unsafe fn deallocate(&self, block: NonNull<u8>, layout: Layout) {
+        // SAFETY: the caller's promises are passed on.
+        unsafe {
+            match block_bytes(layout) {
+                Some(bytes) => slabs::free(block, bytes),
+                None => Global.deallocate(block, layout),
+            }
+        }
+    }
+}
+
+/// The [destination](slabs::destination) of a hash table.
+pub(crate) fn table_destination<T>(table: &RawTable<T, TableAllocator>) -> Result<Option<usize>, InUse> {
+    let (start, layout) = table.allocation_info();
     // SAFETY: the allocator took it from there for this layout, and the table is borrowed.
-    unsafe { slabs::destination(start, block_bytes(layout)) }
+    block_bytes(layout).map_or(Ok(None), |bytes| unsafe { slabs::destination(start, bytes) })
+}
+
+#[test]
+fn tables_of_every_size_are_aligned_beside_each_other() {
+    for bytes in (1..SLAB_BLOCK_BYTES_MAX + 99).step_by(if cfg!(miri) { 9001 } else { 7 }) {
+        let layout = Layout::from_size_align(bytes, TABLE_ALIGNMENT).expect("a layout");
+        let blocks = [(); 3].map(|()| TableAllocator.allocate(layout).expect("there is memory").cast::<u8>());
+        assert!(blocks.iter().all(|block| block.addr().get().is_multiple_of(TABLE_ALIGNMENT)), "{bytes}");
+        // SAFETY: each block is given back once, with its layout.
+        blocks.into_iter().for_each(|block| unsafe { TableAllocator.deallocate(block, layout) });
+    }
 }

@@ -8,10 +8,10 @@ use std::mem::MaybeUninit;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use super::{Cell, CellRef, EDITED, EXPIRES, HEADER_BYTES, HELD, Shape, TAGS, WIDE, Wide};
+use crate::lock_free::processor::{WORD_BYTES, copy_words};
 use crate::lock_free::word::address;
 use annulus_core::cell_size::{INLINE_VALUE_BYTES_MAX, NARROW_KEY_BYTES_MAX, WIDE_BYTES, cell_bytes};
 
-pub(super) const WORD_BYTES: usize = size_of::<u64>();
 const NARROW_WORDS_MAX: usize = cell_bytes(NARROW_KEY_BYTES_MAX, INLINE_VALUE_BYTES_MAX, true) / WORD_BYTES;
 
 /// What a reader needs of a cell.
@@ -129,6 +129,20 @@ pub(crate) unsafe fn has_key(word: u64, key: &[u8]) -> bool {
         && (tail.is_empty() || has_tail())
 }
 
+/// The words that the cell with this word uses at present, if it is narrow.
+///
+/// # Safety
+/// The cell is not freed while they are used.
+#[inline(always)]
+pub(crate) unsafe fn narrow_words<'c>(word: u64) -> Option<&'c [AtomicU64]> {
+    // SAFETY: only atomic words are read through it.
+    let cell = unsafe { CellRef::of_word(word) };
+    let shape = Some(cell.details().shape()).filter(|shape| !shape.wide)?;
+    let count = (shape.value_offset() + shape.value_bytes).div_ceil(WORD_BYTES);
+    // SAFETY: each length that a narrow cell has ever had lies within its size class, whose words were all written.
+    Some(unsafe { std::slice::from_raw_parts(cell.base().cast().as_ptr(), count) })
+}
+
 /// Room for the copy of a narrow cell.
 pub(crate) type CopySpace = MaybeUninit<[u64; NARROW_WORDS_MAX]>;
 
@@ -149,38 +163,35 @@ impl<'s> CellCopy<'s> {
     ///
     /// # Safety
     /// The cell is not freed meanwhile, and `saved` has as many words as were saved of it.
-    #[inline(always)]
     pub(crate) unsafe fn take(&mut self, word: u64, saved: &[AtomicU64], need: Need) -> Option<u64> {
-        // SAFETY: only atomic words are read through it.
-        let cell = unsafe { CellRef::of_word(word) };
-        let shape = cell.details().shape();
-        if shape.wide {
-            // SAFETY: the caller's promises are passed on.
-            return unsafe { self.take_wide(cell, saved, need) };
+        // SAFETY: the caller's promises are passed on. Only atomic words are read through the reference.
+        unsafe {
+            let Some(present) = narrow_words(word) else {
+                return self.take_wide(CellRef::of_word(word), saved, need);
+            };
+            Some(self.keep(word, if saved.is_empty() { present } else { saved }))
         }
-        let count = (shape.value_offset() + shape.value_bytes).div_ceil(WORD_BYTES);
-        // SAFETY: each length that a narrow cell has ever had lies within its size class, whose words were all written.
-        let present = unsafe { std::slice::from_raw_parts(cell.base().cast().as_ptr(), count) };
-        let words: &[AtomicU64] = if saved.is_empty() { present } else { saved };
-        Some(self.keep(word, words.iter().map(|word| word.load(Ordering::Relaxed))))
     }
 
+    /// Copies the words of the cell with this word, and returns the word of the copy.
+    ///
+    /// # Safety
+    /// They are at least those of a header, and at most those of a narrow cell.
     #[inline(always)]
-    fn keep(&mut self, word: u64, words: impl ExactSizeIterator<Item = u64>) -> u64 {
-        assert!(words.len() <= NARROW_WORDS_MAX);
+    pub(crate) unsafe fn keep(&mut self, word: u64, words: &[AtomicU64]) -> u64 {
+        debug_assert!((HEADER_BYTES / WORD_BYTES..=NARROW_WORDS_MAX).contains(&words.len()));
         let copy = self.space.as_mut_ptr().cast::<u64>();
         // SAFETY: there is room for them.
-        words.enumerate().for_each(|(index, word)| unsafe { copy.add(index).write(word) });
+        unsafe { copy_words(words, copy) };
         address(copy) | word & TAGS as u64
     }
 
-    #[inline(never)]
     unsafe fn take_wide(&mut self, cell: CellRef<'_>, saved: &[AtomicU64], need: Need) -> Option<u64> {
         if need == Need::Head {
-            return Some(match saved.is_empty() {
-                // SAFETY: the cell is wide.
-                true => self.keep(cell.word(), unsafe { cell.head_of_wide() }.into_iter()),
-                false => self.keep(cell.word(), saved.iter().map(|word| word.load(Ordering::Relaxed))),
+            // SAFETY: the cell is wide, and only its head is ever saved.
+            return Some(unsafe {
+                let present = cell.head_of_wide().map(AtomicU64::new);
+                self.keep(cell.word(), if saved.is_empty() { &present } else { saved })
             });
         }
         // SAFETY: the cell is wide, and the reference of the table or of its retirement keeps it allocated.

@@ -7,9 +7,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::copying::{Details, WORD_BYTES};
+use super::copying::Details;
 use super::{Cell, EDITED, EXPIRES, HEADER_BYTES, Shape, TYPE_SHIFT, Wide};
 use crate::cell::segments::ExternalValue;
+use crate::lock_free::processor::{WORD_BYTES, store_bytes};
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::patch::Difference;
@@ -18,41 +19,6 @@ use annulus_value::hash::times;
 
 /// The new version and expiry time of a cell.
 pub(crate) type Renewal = (Version, Option<WallTime>);
-
-/// Replaces 1 to 7 bytes of a word, from the byte `first` on.
-#[inline(always)]
-fn merge(word: &AtomicU64, first: usize, part: &[u8]) {
-    let last = part.len() - 1;
-    let bytes = match (part.first_chunk(), part.last_chunk()) {
-        (Some(low), Some(high)) => {
-            u64::from(u32::from_le_bytes(*low)) | u64::from(u32::from_le_bytes(*high)) << (8 * (last - 3))
-        }
-        _ => {
-            let middle = last / 2;
-            u64::from(part[0]) | u64::from(part[middle]) << (8 * middle) | u64::from(part[last]) << (8 * last)
-        }
-    };
-    let mask = ((1 << (8 * part.len())) - 1) << (8 * first);
-    let kept = u64::from_le(word.load(Ordering::Relaxed)) & !mask;
-    word.store((kept | bytes << (8 * first)).to_le(), Ordering::Relaxed);
-}
-
-/// Writes bytes at any offset of these words.
-#[inline(always)]
-fn store_bytes(words: &[AtomicU64], offset: usize, bytes: &[u8]) {
-    let (head, rest) = bytes.split_at((offset.wrapping_neg() % WORD_BYTES).min(bytes.len()));
-    if !head.is_empty() {
-        merge(&words[offset / WORD_BYTES], offset % WORD_BYTES, head);
-    }
-    let (whole, tail) = rest.as_chunks();
-    let first = offset.div_ceil(WORD_BYTES);
-    for (word, bytes) in words[first..][..whole.len()].iter().zip(whole) {
-        word.store(u64::from_ne_bytes(*bytes), Ordering::Relaxed);
-    }
-    if !tail.is_empty() {
-        merge(&words[first + whole.len()], 0, tail);
-    }
-}
 
 impl Cell {
     /// Saves a narrow cell, and gives it the header of a shape with the same size and offsets. Returns its words.
@@ -225,21 +191,5 @@ impl Cell {
         }
         self.write_header(before, renewal, 0);
         Some(saved_bytes)
-    }
-}
-
-#[test]
-fn bytes_are_stored_at_any_offset_and_leave_their_neighbours() {
-    for (offset, length) in (0..17).flat_map(|offset| (0..23).map(move |length| (offset, length))) {
-        let words = [u64::MAX; 5].map(AtomicU64::new);
-        let mut model = [u8::MAX; 40];
-        let bytes: Vec<u8> = (1..=length).collect();
-        store_bytes(&words, offset, &bytes);
-        model[offset..][..bytes.len()].copy_from_slice(&bytes);
-        assert_eq!(
-            words.map(|word| word.into_inner().to_ne_bytes()).as_flattened(),
-            model,
-            "{offset} {length}"
-        );
     }
 }

@@ -25,3 +25,12 @@ pub const UNDO_PAGE_WORDS: usize = 2 << 10;
 
 /// A thread keeps room for so many retired items and changed names from one commit to the next.
 pub const KEPT_ITEMS_MAX: usize = 1 << 10;
+
+/// A thread that has fenced so many pins tries to go on without fences.
+pub const FENCED_PINS: u32 = 1 << 10;
+
+/// The least time between two barriers of the process, each of which interrupts its running threads.
+pub const BARRIER_PAUSE: Duration = Duration::from_millis(10);
+
+/// Writers make a barrier for a batch that has waited for so many later ones. Together they stay below [`BYTES_MIN`].
+pub const PERIODS_BEFORE_BARRIER: u64 = 16;

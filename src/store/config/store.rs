@@ -61,3 +61,8 @@ pub const IDLE_SLAB_BYTES_MAX: usize = 4 << 20;
 pub const LUMP_BYTES: i64 = 64 << 10;
 /// Number of such amounts that a domain may hold unused.
 pub const SPARE_LUMPS_MAX: i64 = 2;
+
+/// A step of the work that settles recent keys looks at so many shards, …
+pub const SETTLING_LOOKS: usize = 512;
+/// … and ends after tables with so many buckets, which takes about a tenth of a millisecond.
+pub const SETTLED_BUCKETS_MAX: usize = 16 << 10;

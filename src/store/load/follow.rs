@@ -5,7 +5,7 @@
 use crate::config::turn::SLOTS_AHEAD;
 use crate::load::Loading;
 use crate::load::{Followed, Loader, Purpose, RECORD_BYTES_USUAL};
-use crate::table::shard::prefetch;
+use crate::lock_free::processor::prefetch;
 use crate::{Garbage, Store};
 use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;

@@ -1,67 +1,210 @@
-//! Tells when no reader can still have what a writer has unlinked, by crossbeam's epochs.
+//! Tells when no reader can still have what a writer has unlinked, by the [seats](super::seat) of all threads.
 //!
 //! Invariant: a reader is [pinned](pin) while it has an address from a shard that it has not locked. A pin spans no
-//! script, no closure of a user and no wait. The epochs only pass [`Grace`] periods and free nothing themselves, so no
-//! reader runs a destructor of the store. They are the store's own, so other users of crossbeam cannot delay them.
+//! script, no closure of a user and no wait. This file only passes [`Grace`] periods and frees nothing, so no reader
+//! runs a destructor of the store.
+//!
+//! In a process that [allows](allow_light_pins) it, a thread that reads much gets a light seat. Periods pass for that
+//! as it pins again. If it has stopped reading, a barrier of the process makes all seats fence. None becomes light for
+//! [`BARRIER_PAUSE`] afterwards, so barriers are that far apart, and no writer ever waits for the right to make one.
+#![allow(unsafe_code)]
 
 use std::cell::Cell;
 use std::marker::PhantomData;
-use std::mem::{self, ManuallyDrop};
-use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering, fence};
+use std::time::Instant;
 
-use crossbeam::epoch::{Collector, Guard, LocalHandle};
 use crossbeam::utils::CachePadded;
 
-static COLLECTOR: LazyLock<Collector> = LazyLock::new(Collector::new);
+use super::seat::{Lag, PERIOD_STEP, Seat, VACANT};
+use crate::config::retired::{BARRIER_PAUSE, FENCED_PINS, PERIODS_BEFORE_BARRIER};
 
 /// The numbers of the last period that has begun, and of the last one that has passed.
 static BEGUN: CachePadded<AtomicU64> = CachePadded::new(AtomicU64::new(0));
 static PASSED: CachePadded<AtomicU64> = CachePadded::new(AtomicU64::new(0));
+/// The last period that a thread has tried to pass in vain.
+static TRIED: AtomicU64 = AtomicU64::new(0);
 
-/// A period passes when the epoch has advanced twice. A thread that is not pinned advances it once with each flush.
-const FLUSHES: usize = 3;
+static ALLOWS_LIGHT_PINS: AtomicBool = AtomicBool::new(false);
+static BARRIERS: AtomicU64 = AtomicU64::new(0);
+/// The time of the last barrier. Seats become light, and cease to be so, only under this lock, which nobody waits for.
+static LAST_BARRIER: Mutex<Option<Instant>> = Mutex::new(None);
 
-thread_local! {
-    static HANDLE: LocalHandle = COLLECTOR.register();
-    /// The number of this thread's pins, and their one guard. Without destructors, an access is a single instruction.
-    static PINS: Cell<usize> = const { Cell::new(0) };
-    static GUARD: ManuallyDrop<Cell<Option<Guard>>> = const { ManuallyDrop::new(Cell::new(None)) };
+/// The list of all seats, which are never freed. There are as many as threads have ever read at one time.
+static SEATS: AtomicPtr<Listed> = AtomicPtr::new(std::ptr::null_mut());
+
+#[repr(align(128))]
+struct Listed {
+    seat: Seat<AtomicU64>,
+    next: AtomicPtr<Listed>,
 }
 
-/// While a thread has this, it may read shards without their locks. Further pins of the thread are only counted.
-pub struct Pinned(PhantomData<*const ()>);
+fn seats() -> impl Iterator<Item = &'static Seat<AtomicU64>> {
+    // SAFETY: a link is null, or leads to a box that was leaked before the link was stored.
+    let follow = |link: &AtomicPtr<Listed>| unsafe { link.load(Ordering::Acquire).as_ref::<'static>() };
+    std::iter::successors(follow(&SEATS), move |listed| follow(&listed.next)).map(|listed| &listed.seat)
+}
+
+thread_local! {
+    /// The seat of this thread, and how often it has fenced. Without destructors, an access is a single instruction.
+    static OWN: Cell<Option<&'static Seat<AtomicU64>>> = const { Cell::new(None) };
+    static FENCES: Cell<u32> = const { Cell::new(0) };
+    static LEAVES: Leaves = const { Leaves };
+}
+
+/// Leaves the seat of a thread to others when it ends.
+struct Leaves;
+
+impl Drop for Leaves {
+    fn drop(&mut self) {
+        // A pin in another thread-local value may outlive this one, and then keeps the seat from other threads.
+        if let Some(seat) = OWN.take().filter(|seat| !seat.is_pinned()) {
+            seat.unpin(VACANT);
+        }
+    }
+}
+
+/// While a thread has this, it may read shards without their locks. Further pins of the thread do nothing. So no code
+/// of a caller, which could drop the first one, runs between a pin and the last use of what it protects.
+pub struct Pinned {
+    seat: Option<&'static Seat<AtomicU64>>,
+    period: u64,
+    thread: PhantomData<*const ()>,
+}
 
 #[inline(always)]
 pub(crate) fn pin() -> Pinned {
-    if PINS.replace(PINS.get() + 1) == 0 {
-        GUARD.with(|kept| mem::forget(kept.replace(Some(guard()))));
+    let Some(seat) = OWN.get() else { return pin_without_seat() };
+    if seat.is_pinned() {
+        return Pinned { seat: None, period: 0, thread: PhantomData };
     }
-    Pinned(PhantomData)
+    Pinned { seat: Some(seat), period: seat.pin(&BEGUN, fence_pin), thread: PhantomData }
 }
 
 impl Drop for Pinned {
     #[inline(always)]
     fn drop(&mut self) {
-        if PINS.replace(PINS.get() - 1) == 1 {
-            unpin();
+        if let Some(seat) = self.seat {
+            seat.unpin(self.period);
         }
     }
 }
 
-#[inline(never)]
-fn unpin() {
-    GUARD.with(|kept| drop(kept.take()));
-}
-
-#[inline(never)]
-fn guard() -> Guard {
-    HANDLE.try_with(LocalHandle::pin).unwrap_or_else(|_| pin_while_exiting())
-}
-
 #[cold]
-fn pin_while_exiting() -> Guard {
-    COLLECTOR.register().pin()
+#[inline(never)]
+fn pin_without_seat() -> Pinned {
+    let seat = seats().find(|seat| seat.take()).unwrap_or_else(add_seat);
+    fence(Ordering::SeqCst);
+    // The destructor of a user's thread-local value may read, and then has a seat for this pin only.
+    let stays = LEAVES.try_with(|_| ()).is_ok();
+    OWN.set(stays.then_some(seat));
+    let period = seat.pin(&BEGUN, fence_pin);
+    Pinned { seat: Some(seat), period: if stays { period } else { VACANT }, thread: PhantomData }
+}
+
+fn add_seat() -> &'static Seat<AtomicU64> {
+    let listed: &Listed = Box::leak(Box::new(Listed { seat: Seat::default(), next: AtomicPtr::default() }));
+    let _ = SEATS.fetch_update(Ordering::AcqRel, Ordering::Acquire, |first| {
+        listed.next.store(first, Ordering::Relaxed);
+        Some(std::ptr::from_ref(listed).cast_mut())
+    });
+    &listed.seat
+}
+
+#[inline(never)]
+fn fence_pin() {
+    if ALLOWS_LIGHT_PINS.load(Ordering::Relaxed) {
+        try_to_lighten();
+    }
+    Seat::<AtomicU64>::fence();
+}
+
+#[inline(never)]
+fn try_to_lighten() {
+    FENCES.set((FENCES.get() + 1) % FENCED_PINS);
+    if FENCES.get() == 0
+        && let Some(seat) = OWN.get()
+        && let Ok(last_barrier) = LAST_BARRIER.try_lock()
+        && ALLOWS_LIGHT_PINS.load(Ordering::Relaxed)
+        && last_barrier.is_none_or(|at| at.elapsed() >= BARRIER_PAUSE)
+    {
+        seat.lighten();
+    }
+}
+
+/// Lets threads that read much pin without a fence, if the system has a barrier for all threads of a process. That
+/// interrupts the running ones. The first call may take some milliseconds.
+pub fn allow_light_pins() {
+    static ASKED: std::sync::Once = std::sync::Once::new();
+    ASKED.call_once(|| ALLOWS_LIGHT_PINS.store(barrier::register(), Ordering::Relaxed));
+}
+
+/// The number of barriers that this process has made.
+#[must_use]
+pub fn barriers() -> u64 {
+    BARRIERS.load(Ordering::Relaxed)
+}
+
+/// Has all seats fence again, unless another thread is changing them.
+#[cold]
+fn revoke_light_pins() {
+    let Ok(mut last_barrier) = LAST_BARRIER.try_lock() else { return };
+    if seats().filter(|seat| seat.revoke()).count() == 0 {
+        return;
+    }
+    if !barrier::run() {
+        ALLOWS_LIGHT_PINS.store(false, Ordering::Relaxed);
+        // A filter of system calls was installed since. No processor keeps a store to itself for so long.
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "it happens once, and nothing else can replace the barrier"
+        )]
+        std::thread::sleep(BARRIER_PAUSE);
+    }
+    seats().for_each(Seat::trust);
+    BARRIERS.fetch_add(1, Ordering::Relaxed);
+    #[expect(clippy::disallowed_methods, reason = "no simulated process has light seats")]
+    let now = Instant::now();
+    *last_barrier = Some(now);
+}
+
+#[cfg(all(target_os = "linux", not(miri)))]
+mod barrier {
+    use rustix::thread::{MembarrierCommand, membarrier};
+
+    pub(super) fn register() -> bool {
+        membarrier(MembarrierCommand::RegisterPrivateExpedited).is_ok()
+    }
+
+    pub(super) fn run() -> bool {
+        membarrier(MembarrierCommand::PrivateExpedited).is_ok()
+    }
+}
+
+#[cfg(not(all(target_os = "linux", not(miri))))]
+mod barrier {
+    pub(super) const fn register() -> bool {
+        false
+    }
+
+    pub(super) const fn run() -> bool {
+        false
+    }
+}
+
+/// Passes the periods that all seats allow. Returns whether only idle ones keep `wanted` from passing.
+fn advance(wanted: u64) -> bool {
+    let begun = Seat::begin_look(&*BEGUN);
+    let is_own = |seat| OWN.get().is_some_and(|own| std::ptr::eq(own, seat));
+    let mut passed = begun;
+    let mut is_read = false;
+    for Lag { period, is_idle } in seats().filter_map(|seat| seat.lag(begun, is_own(seat))) {
+        passed = passed.min(period);
+        is_read |= period < wanted && !is_idle;
+    }
+    PASSED.fetch_max(passed, Ordering::Release);
+    passed < wanted && !is_read
 }
 
 /// Whether this thread runs the simulator, whose threads are never switched in the middle of a read.
@@ -86,10 +229,12 @@ impl Grace {
             return Self(0);
         }
         // What was unlinked before an earlier period began is thereby unlinked before this one too.
-        let number = BEGUN.fetch_add(1, Ordering::AcqRel) + 1;
-        let guard = guard();
-        guard.defer(move || PASSED.fetch_max(number, Ordering::Release));
-        guard.flush();
+        let number = BEGUN.fetch_add(PERIOD_STEP, Ordering::AcqRel) + PERIOD_STEP;
+        let overdue = number.saturating_sub(PERIODS_BEFORE_BARRIER * PERIOD_STEP);
+        if advance(overdue) {
+            revoke_light_pins();
+            advance(overdue);
+        }
         Self(number)
     }
 
@@ -98,9 +243,13 @@ impl Grace {
         PASSED.load(Ordering::Acquire) >= self.0
     }
 
-    /// Advances the epochs as far as the readers allow, and returns whether it has passed then. It never waits.
+    /// Passes the periods that the readers allow, and returns whether this one has passed then. It waits for no reader.
+    /// A light seat has until the second try to pin again.
     pub(crate) fn try_to_pass(self) -> bool {
-        (0..FLUSHES).take_while(|_| !self.has_passed()).for_each(|_| guard().flush());
+        if !self.has_passed() && advance(self.0) && TRIED.fetch_max(self.0, Ordering::Relaxed) >= self.0 {
+            revoke_light_pins();
+            advance(self.0);
+        }
         self.has_passed()
     }
 }

@@ -31,19 +31,20 @@ impl<W> Clone for Met<'_, W> {
 
 impl<W> Copy for Met<'_, W> {}
 
-/// Passes the key's cell to `copy` once. Returns `None` if the shard is being written.
+/// Passes the first cell with the key's fingerprint to `copy`, with its slot. That is nearly always the key's own.
+/// Returns `None` if the shard is being written, or if `copy` does.
 ///
 /// # Safety
 /// As for [`read`].
 #[inline(always)]
 pub unsafe fn read_quiet<W: Word, T>(
     (seq_lock, published): (&SeqLock<W>, &Published<W>),
-    key: (u64, impl Fn(u64) -> bool),
-    copy: impl FnOnce(Option<Met<'_, W>>) -> T,
+    hash: u64,
+    copy: impl FnOnce(Option<(&W, u64)>) -> Option<T>,
 ) -> Option<(T, Sequence)> {
     let sequence = seq_lock.quiet_sequence()?;
     // SAFETY: the caller's promise covers the view.
-    let copied = copy(find(unsafe { published.view() }, key));
+    let copied = copy(unsafe { published.find(hash, |_| true) })?;
     seq_lock.lasts(sequence).then_some((copied, sequence))
 }
 

@@ -5,6 +5,7 @@
 //! that is full, the writer *settles*: it builds a new table with all keys, and publishes it as a new view.
 #![allow(unsafe_code)]
 
+use std::marker::PhantomData;
 use std::mem::{self, ManuallyDrop};
 use std::ptr::NonNull;
 use std::sync::atomic::AtomicU32;
@@ -13,8 +14,11 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use dashmap::SharedValue;
 use hashbrown::raw::RawTable;
 
+use super::processor::{first_match, prefetch};
 use super::word::{Word, address, pointer, zeros};
+use crate::allocation::table_blocks::TableAllocator;
 use annulus_core::cell_size::SLOT_BYTES;
+use annulus_core::types::TAG_BITS;
 
 /// A recent slot that ends a search. No settled slot has this word.
 const EMPTY: u64 = 0;
@@ -40,8 +44,13 @@ pub(crate) const WINDOW_SLOTS: usize = 2 * WINDOW_PLACES;
 /// A slot of DashMap's table.
 pub struct Slot<W>(W);
 
-/// DashMap's table of a shard.
-pub type Settled<W> = RawTable<(Slot<W>, SharedValue<()>)>;
+type Bucket<W> = (Slot<W>, SharedValue<()>);
+
+/// The table of a shard. Its memory comes from the slabs.
+pub type Settled<W> = RawTable<Bucket<W>, TableAllocator>;
+
+/// That table as DashMap has it behind the shard's lock, while it is published.
+pub type Owner<W> = RawTable<Bucket<W>>;
 
 impl<W: Word> Slot<W> {
     fn of(word: u64) -> (Self, SharedValue<()>) {
@@ -106,8 +115,9 @@ pub(crate) const fn buckets_for(keys: usize) -> usize {
 }
 
 /// An empty table with so many buckets.
-fn table_of<W>(buckets: usize) -> Settled<W> {
-    let table = RawTable::with_capacity(if buckets < 8 { buckets - 1 } else { buckets / 8 * 7 });
+pub fn table_of<W>(buckets: usize) -> Settled<W> {
+    let capacity = if buckets < 8 { buckets - 1 } else { buckets / 8 * 7 };
+    let table = RawTable::with_capacity_in(capacity, TableAllocator);
     assert_eq!(table.buckets(), buckets, "a table is charged by its buckets");
     table
 }
@@ -115,13 +125,15 @@ fn table_of<W>(buckets: usize) -> Settled<W> {
 /// The slots of a shard between two times at which it settles. It does not own the cells, and fills one cache line.
 #[repr(align(64))]
 pub struct View<W> {
-    /// While the view is published, this is an alias of DashMap's table.
-    settled: ManuallyDrop<Settled<W>>,
+    /// While the view is published, DashMap has an alias of this.
+    settled: Settled<W>,
     /// Searched by linear probing.
     recent: Box<[W]>,
-    /// The numbers of keys, and of recent slots that are not empty. They are used under the shard's lock.
+    /// The numbers of keys, and of recent slots that are not empty. They are changed under the shard's lock.
     len: AtomicU32,
     recent_used: AtomicU32,
+    /// The second number, as the background work saw it last.
+    recent_seen: AtomicU32,
 }
 
 impl<W: Word> View<W> {
@@ -172,15 +184,10 @@ impl<W: Word> View<W> {
         words.take_while(|(_, word)| *word != EMPTY).find(|(_, word)| may_be(*word, hash) && is_key(*word))
     }
 
-    /// The word that a key probably has, or else the recent slot at which its search goes on.
+    /// The recent slot at which the search for a hash begins.
     #[inline(always)]
-    pub(crate) fn guess(&self, hash: u64) -> Result<u64, &W> {
-        let mut word = EMPTY;
-        let settled = self.settled.get(hash, |(slot, _)| {
-            word = slot.0.load(Relaxed);
-            may_be(word, hash)
-        });
-        settled.map(|_| word).ok_or_else(|| &self.recent[hash as usize & (self.recent.len() - 1)])
+    pub(crate) fn first_recent(&self, hash: u64) -> &W {
+        &self.recent[hash as usize & (self.recent.len() - 1)]
     }
 
     /// A slot in which a search would find a new key; `None` if the shard must settle first.
@@ -252,7 +259,7 @@ impl<W: Word> View<W> {
                 .filter(|_| place >> shift << shift == place)
                 .and_then(with_word);
         }
-        let table = &*self.settled;
+        let table = &self.settled;
         // SAFETY: the bucket exists and is full, and the table outlives the reference.
         with_word(unsafe {
             (place < table.buckets() && table.is_bucket_full(place))
@@ -264,7 +271,7 @@ impl<W: Word> View<W> {
     /// number. It has no branch that depends on a slot.
     #[inline]
     pub(crate) fn window<'v>(&'v self, first: usize, slots: &mut [&'v W; WINDOW_SLOTS]) -> usize {
-        let table = &*self.settled;
+        let table = &self.settled;
         let mut full = [0; WINDOW_PLACES];
         let mut count = 0;
         for place in first..table.buckets().min(first + WINDOW_PLACES) {
@@ -280,6 +287,16 @@ impl<W: Word> View<W> {
             slots[count % WINDOW_SLOTS] = slot;
             count + usize::from(slot.load(Relaxed) > REMOVED)
         })
+    }
+
+    /// Whether it has recent keys, as many as at the last call, and its table has room for them.
+    pub(crate) fn should_settle(&self) -> bool {
+        let used = self.recent_used.load(Relaxed);
+        let is_steady = self.recent_seen.load(Relaxed) == used;
+        if !is_steady {
+            self.recent_seen.store(used, Relaxed);
+        }
+        is_steady && used > 0 && buckets_for(self.len()) <= self.buckets()
     }
 
     /// The words of the recent keys.
@@ -299,7 +316,7 @@ impl<W: Word> View<W> {
             !keeps(word) || table.try_insert_no_grow(hash_of(word), Slot::of(word)).is_ok()
         };
         if buckets == self.buckets() {
-            let mut table = (*self.settled).clone();
+            let mut table = self.settled.clone();
             // SAFETY: the table is not shared, and erasing the bucket just yielded is allowed while iterating.
             unsafe {
                 for bucket in table.iter() {
@@ -342,13 +359,13 @@ impl<W: Word> OwnedView<W> {
     pub fn of(table: Settled<W>) -> Self {
         let recent = zeros(recent_slots(table.buckets()));
         let len = AtomicU32::new(table.len() as u32);
-        let view = View { settled: ManuallyDrop::new(table), recent, len, recent_used: AtomicU32::new(0) };
+        let view = View { settled: table, recent, len, recent_used: 0.into(), recent_seen: 0.into() };
         Self(NonNull::from(Box::leak(Box::new(view))))
     }
 
     /// The same slots in new memory.
     pub(crate) fn copy_of(view: &View<W>) -> Self {
-        let copy = Self::of((*view.settled).clone());
+        let copy = Self::of(view.settled.clone());
         copy.recent.iter().zip(&view.recent).for_each(|(new, old)| new.store(old.load(Relaxed), Relaxed));
         copy.len.store(view.len.load(Relaxed), Relaxed);
         copy.recent_used.store(view.recent_used.load(Relaxed), Relaxed);
@@ -367,20 +384,103 @@ impl<W> std::ops::Deref for OwnedView<W> {
 
 impl<W> Drop for OwnedView<W> {
     fn drop(&mut self) {
-        // SAFETY: it owns the view, which came from a box, and the table, which DashMap does not have.
-        unsafe { ManuallyDrop::drop(&mut Box::from_raw(self.0.as_ptr()).settled) }
+        // SAFETY: it owns the view, which came from a box.
+        drop(unsafe { Box::from_raw(self.0.as_ptr()) });
     }
 }
 
-/// The published view of a shard, if it has slots.
+/// Bits of a [table's word](Published::table) for the logarithm of its number of buckets.
+const LOG_BITS: u32 = 6;
+
+/// Where the slots of a shard are, if it has any. It changes only when the shard settles, and so stays in every core's
+/// cache.
 #[derive(Default)]
-pub struct Published<W>(W);
+#[repr(align(16))]
+pub struct Published<W> {
+    view: W,
+    /// The address of the control bytes of the view's table, with its number of buckets. It spares most searches the
+    /// cache line of the view.
+    table: W,
+}
+
+/// A published table as hashbrown lays it out: the control bytes follow the buckets, which count downwards from there.
+#[derive(Clone, Copy)]
+pub(crate) struct Layout<W> {
+    control: *const u8,
+    /// The number of buckets less one.
+    pub(crate) mask: usize,
+    slots: PhantomData<W>,
+}
+
+impl<W> Layout<W> {
+    #[inline(always)]
+    fn of(word: u64) -> Self {
+        let mask = (1 << (word & ((1 << LOG_BITS) - 1))) - 1;
+        Self { control: pointer(word >> LOG_BITS), mask, slots: PhantomData }
+    }
+
+    #[inline(always)]
+    pub(crate) fn control(&self, bucket: usize) -> *const u8 {
+        self.control.wrapping_add(bucket)
+    }
+
+    #[inline(always)]
+    pub(crate) fn slot(&self, bucket: usize) -> *const W {
+        const { assert!(size_of::<Bucket<W>>() == size_of::<W>()) };
+        self.control.cast::<W>().wrapping_sub(bucket + 1)
+    }
+}
 
 impl<W: Word> Published<W> {
     /// The address of the view, or 0.
     #[inline(always)]
     pub fn address(&self) -> u64 {
-        self.0.load(Acquire)
+        self.view.load(Acquire)
+    }
+
+    /// The number of buckets, unless it has no view.
+    pub(crate) fn buckets(&self) -> Option<usize> {
+        Some(self.table.load(Relaxed)).filter(|word| *word != 0).map(|word| Layout::<W>::of(word).mask + 1)
+    }
+
+    /// The addresses of the table, only to prefetch them.
+    #[inline(always)]
+    pub(crate) fn layout(&self) -> Layout<W> {
+        Layout::of(self.table.load(Relaxed))
+    }
+
+    /// The slot that a settled key with this hash nearly always has, with its word. `None` says nothing of the key.
+    ///
+    /// # Safety
+    /// As for [`view`](Self::view).
+    #[inline(always)]
+    pub unsafe fn guess<'v>(&self, hash: u64) -> Option<(&'v W, u64)> {
+        let table = Layout::<W>::of(Some(self.table.load(Acquire)).filter(|word| *word != 0)?);
+        let first = hash as usize & table.mask;
+        prefetch(table.slot(first).addr());
+        // SAFETY: a group of control bytes begins at each bucket, and those of a published table never change. The
+        // bytes behind the last bucket repeat the first ones or are empty, and only a full bucket has a tag.
+        let slot = unsafe {
+            let distance = first_match(table.control(first), (hash >> (u64::BITS - TAG_BITS)) as u8)?;
+            &*table.slot((first + distance) & table.mask)
+        };
+        Some((slot, slot.load(Acquire))).filter(|(_, word)| may_be(*word, hash))
+    }
+
+    /// The slot and the word of the key with this hash for which `is_key` holds.
+    ///
+    /// # Safety
+    /// As for [`view`](Self::view).
+    #[inline(always)]
+    pub unsafe fn find<'v>(&self, hash: u64, is_key: impl Fn(u64) -> bool + Copy) -> Option<(&'v W, u64)> {
+        // SAFETY: the caller's promise is passed on.
+        unsafe { self.guess(hash).filter(|(_, word)| is_key(*word)).or_else(|| self.search(hash, is_key)) }
+    }
+
+    #[inline(never)]
+    unsafe fn search<'v>(&self, hash: u64, is_key: impl Fn(u64) -> bool) -> Option<(&'v W, u64)> {
+        // SAFETY: the caller's promise is passed on.
+        unsafe { self.view() }?.find(hash, is_key)
     }
 
     /// The view.
@@ -398,13 +498,31 @@ impl<W: Word> Published<W> {
     /// # Safety
     /// `owner` is DashMap's table of this shard, which only this function changes. The former view is dropped only
     /// when no reader can have it.
-    pub unsafe fn publish(&self, owner: &mut Settled<W>, new: Option<OwnedView<W>>) -> Option<OwnedView<W>> {
-        let (new, former) = (new.map(ManuallyDrop::new), NonNull::new(pointer(self.0.load(Relaxed))));
-        // SAFETY: of the two aliases of a table only one is ever dropped: DashMap's while the view is published, and
-        // the view's afterwards. Neither changes the table's shape.
-        let table = new.as_ref().map_or_else(RawTable::new, |new| unsafe { std::ptr::read(&*new.settled) });
-        mem::forget(mem::replace(owner, table));
-        self.0.store(new.map_or(0, |new| address(new.0.as_ptr())), Release);
+    pub unsafe fn publish(&self, owner: &mut Owner<W>, new: Option<OwnedView<W>>) -> Option<OwnedView<W>> {
+        let new = new.map(ManuallyDrop::new);
+        let former = NonNull::new(pointer(self.view.load(Relaxed)));
+        // SAFETY: DashMap's alias of the table is never dropped, and neither alias changes the table's shape.
+        let alias = new.as_ref().map_or_else(RawTable::new, |new| unsafe { alias_of(&new.settled) });
+        mem::forget(mem::replace(owner, alias));
+        let table = |view: &View<W>| {
+            address(view.settled.data_end().as_ptr()) << LOG_BITS | u64::from(view.buckets().ilog2())
+        };
+        self.view.store(new.as_ref().map_or(0, |new| address(new.0.as_ptr())), Release);
+        self.table.store(new.as_ref().map_or(0, |new| table(new)), Release);
         former.map(OwnedView)
     }
+}
+
+/// The same table with the type that DashMap demands.
+///
+/// # Safety
+/// The result is neither dropped nor changed.
+unsafe fn alias_of<W>(table: &Settled<W>) -> Owner<W> {
+    const { assert!(size_of::<Settled<W>>() == size_of::<Owner<W>>()) };
+    // SAFETY: the two differ only in an allocator without bytes. That their fields agree is asserted before any use.
+    let alias = ManuallyDrop::new(unsafe { mem::transmute_copy::<_, Owner<W>>(table) });
+    assert!(
+        (alias.data_end(), alias.buckets(), alias.len()) == (table.data_end(), table.buckets(), table.len())
+    );
+    ManuallyDrop::into_inner(alias)
 }

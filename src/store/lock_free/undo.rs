@@ -125,6 +125,12 @@ impl<W: Word> SeqLock<W> {
         self.count.load(Relaxed) == sequence.count
     }
 
+    /// Whether the shard has surely not changed since a read with this sequence.
+    #[inline(always)]
+    pub fn is_as_at(&self, sequence: Sequence) -> bool {
+        sequence.is_quiet() && self.lasts(sequence)
+    }
+
     /// The first words of a record that the sequence has led to.
     unsafe fn head(&self, sequence: Sequence, record: u64) -> Result<[u64; HEAD_WORDS], Miss> {
         // SAFETY: the caller knows that its page exists. It may have other contents by now.
@@ -246,8 +252,8 @@ impl<W: Word> Undo<W> {
         for (index, word) in head.into_iter().enumerate() {
             record[index].store(word, Relaxed);
         }
-        for (to, word) in record[HEAD_WORDS..].iter().zip(words) {
-            to.store(word.load(Relaxed), Relaxed);
+        if !words.is_empty() {
+            W::copy(words, &record[HEAD_WORDS..]);
         }
         seq_lock.newest.store(address(record.as_ptr()), Release);
         seq_lock.raise(count | OPEN);

@@ -1,6 +1,9 @@
 //! The atomic number of which slots, seqlocks and undo records consist.
+#![allow(unsafe_code)]
 
 use std::sync::atomic::{self, AtomicU64, Ordering};
+
+use super::processor::copy_words;
 
 /// An atomic number, initially 0. The tests replace it by that of a model checker.
 pub trait Word: Default + 'static {
@@ -12,6 +15,15 @@ pub trait Word: Default + 'static {
 
     /// A fence between operations on such numbers.
     fn fence(order: Ordering);
+
+    /// A place that acts as a full fence if another thread makes a barrier of the process.
+    fn await_barrier();
+
+    /// Copies at least two such numbers, each by a relaxed load and a relaxed store.
+    #[inline]
+    fn copy(from: &[Self], to: &[Self]) {
+        from.iter().zip(to).for_each(|(from, to)| to.store(from.load(Ordering::Relaxed), Ordering::Relaxed));
+    }
 }
 
 impl Word for AtomicU64 {
@@ -28,6 +40,18 @@ impl Word for AtomicU64 {
     #[inline(always)]
     fn fence(order: Ordering) {
         atomic::fence(order);
+    }
+
+    #[inline(always)]
+    fn await_barrier() {
+        atomic::compiler_fence(Ordering::SeqCst);
+    }
+
+    #[inline(always)]
+    fn copy(from: &[Self], to: &[Self]) {
+        assert!(from.len() >= 2 && to.len() == from.len());
+        // SAFETY: there is room. If the two overlap, the result is a mixture, as it is beside a writer.
+        unsafe { copy_words(from, to.as_ptr().cast::<u64>().cast_mut()) }
     }
 }
 

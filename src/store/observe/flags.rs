@@ -30,9 +30,10 @@ impl Observers {
         Self(Self::JOURNAL.0 | Self::USES.0 | Self::READ_SETS.0 | Self::CAPTURES.0);
     /// A value that is overwritten in place creates no key, and neither gains nor loses its expiring fields.
     pub(crate) const OF_OVERWRITES: Self = Self(Self::OF_LOOKUPS.0 | Self::TRACKING.0);
-    /// Those that concern a read without a lock.
-    pub(crate) const OF_UNLOCKED_READS: Self =
-        Self(Self::USES.0 | Self::READ_SETS.0 | Self::NEW_LISTENER.0 | Self::KEY_LOCKS.0);
+    /// Those that may send a read without a lock to the lock.
+    pub(crate) const NEEDING_LOCKS: Self = Self(Self::READ_SETS.0 | Self::NEW_LISTENER.0 | Self::KEY_LOCKS.0);
+    /// Those that concern such a read.
+    pub(crate) const OF_UNLOCKED_READS: Self = Self(Self::NEEDING_LOCKS.0 | Self::USES.0);
     pub(crate) const ALL: Self = Self(!Self::KEY_LOCKS.0);
 }
 

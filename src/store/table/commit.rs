@@ -33,7 +33,7 @@ impl Outlets {
 /// The buffers of a commit. They serve the next commit of the thread, and later those of other threads.
 struct Buffers {
     undo: Undo<AtomicU64>,
-    /// The shards whose seqlocks are open.
+    /// The earlier shards whose seqlocks are open.
     opened: Vec<u32>,
     retirees: Vec<Retiree>,
     changes: Changes,
@@ -83,6 +83,8 @@ fn spare_or_new() -> Box<Buffers> {
 #[derive(Default)]
 pub(crate) struct Commit {
     buffers: Option<Box<Buffers>>,
+    /// The last shard whose seqlock was opened, which is mostly the only one.
+    opened: Option<u32>,
     /// The domain in which it is counted among those that change the numbers of keys.
     counted_in: Option<usize>,
 }
@@ -103,16 +105,23 @@ impl Commit {
         hash: KeyHash,
         before: &Before<'_, AtomicU64>,
     ) {
-        let buffers = self.buffers();
-        if buffers.undo.save(&outlets.seq_locks[shard], hash.0, before) {
-            buffers.opened.push(shard as u32);
+        if self.buffers().undo.save(&outlets.seq_locks[shard], hash.0, before) {
+            self.record_opened(shard);
+        }
+    }
+
+    #[inline(always)]
+    fn record_opened(&mut self, shard: usize) {
+        if let Some(earlier) = self.opened.replace(shard as u32) {
+            self.buffers().opened.push(earlier);
         }
     }
 
     /// Has the readers of a shard take its lock.
     pub(crate) fn bar_readers(&mut self, outlets: &Outlets, shard: usize) {
         if outlets.seq_locks[shard].bar() {
-            self.buffers().opened.push(shard as u32);
+            self.buffers();
+            self.record_opened(shard);
         }
     }
 
@@ -143,8 +152,9 @@ impl Commit {
         } else {
             show_with_changes(undo, changes, outlets);
         }
-        while let Some(shard) = opened.pop() {
+        while let Some(shard) = self.opened {
             outlets.seq_locks[shard as usize].close();
+            self.opened = opened.pop();
         }
         undo.reset(|page| retirees.push(Retiree::other(size_of_val(&page[..]), page)));
     }
@@ -167,7 +177,7 @@ impl Commit {
     pub(crate) fn end(&mut self, outlets: &Outlets) {
         let Some(mut buffers) = self.buffers.take() else { return };
         if !buffers.retirees.is_empty() {
-            assert!(buffers.opened.is_empty(), "a cell is retired only when no undo record leads to it");
+            assert!(self.opened.is_none(), "a cell is retired only when no undo record leads to it");
             outlets.retired.add(&mut buffers.retirees);
         }
         // An eviction is a commit within another one, and has left its own buffers there.

@@ -10,8 +10,8 @@ use crate::allocation::slabs::{self, IDLE_SLABS_MAX, InUse};
 use crate::allocation::table_blocks::table_destination;
 use crate::cell::relocating::Relocation;
 use crate::config::defragmentation::{STEP_BYTES, STEP_SLOTS, TRIES_MAX};
+use crate::lock_free::processor::prefetch;
 use crate::lock_free::slots::OwnedView;
-use crate::table::shard::prefetch;
 use crate::table::writer::{Exclusive, Writer};
 
 /// The state of one pass.

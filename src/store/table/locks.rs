@@ -15,7 +15,7 @@ use super::Table;
 use crate::config::retired::WRITER_PAUSE;
 use crate::shard_lock::mode::{LockMode, ShardWouldBlock};
 use crate::table::commit::Commit;
-use crate::table::shard::{Settled, Shard};
+use crate::table::shard::{Owner, Shard};
 use crate::table::writer::{Exclusive, Parts, Writer};
 
 /// The result of an operation that [sleeps](LockMode::Sleeps).
@@ -35,14 +35,14 @@ pub enum Access {
 
 /// The lock of a shard, of either kind.
 pub(super) enum Guard<'t> {
-    Shared(#[expect(dead_code, reason = "it is only held")] RwLockReadGuard<'t, Settled>),
-    Exclusive(RwLockWriteGuard<'t, Settled>),
+    Shared(#[expect(dead_code, reason = "it is only held")] RwLockReadGuard<'t, Owner>),
+    Exclusive(RwLockWriteGuard<'t, Owner>),
 }
 
 /// A shard under a shared lock.
 pub(crate) struct Reading<'t> {
     shard: &'t Shard,
-    _lock: RwLockReadGuard<'t, Settled>,
+    _lock: RwLockReadGuard<'t, Owner>,
 }
 
 impl Deref for Reading<'_> {
@@ -64,7 +64,7 @@ impl Committing<'_> {
     /// # Safety
     /// `owner` is locked, and is the table of the shard with this index.
     #[inline(always)]
-    pub(super) unsafe fn writer<'w>(&'w mut self, index: usize, owner: &'w mut Settled) -> Writer<'w> {
+    pub(super) unsafe fn writer<'w>(&'w mut self, index: usize, owner: &'w mut Owner) -> Writer<'w> {
         let Table { heads, outlets, notes, seed, .. } = self.table;
         // SAFETY: the holder of the locks keeps to the order that this type demands.
         unsafe {
@@ -93,7 +93,7 @@ impl Drop for Committing<'_> {
 /// A shard under its exclusive lock.
 pub(crate) struct Writing<'t> {
     index: usize,
-    lock: RwLockWriteGuard<'t, Settled>,
+    lock: RwLockWriteGuard<'t, Owner>,
     committing: Committing<'t>,
 }
 
@@ -142,13 +142,13 @@ impl Drop for Writing<'_> {
 
 impl Table {
     #[inline(always)]
-    fn reading_under<'t>(&'t self, index: usize, lock: RwLockReadGuard<'t, Settled>) -> Reading<'t> {
+    fn reading_under<'t>(&'t self, index: usize, lock: RwLockReadGuard<'t, Owner>) -> Reading<'t> {
         // SAFETY: callers pass the lock of this index.
         Reading { shard: unsafe { self.heads[index].locked() }, _lock: lock }
     }
 
     #[inline(always)]
-    fn writing_under<'t>(&'t self, index: usize, lock: RwLockWriteGuard<'t, Settled>) -> Writing<'t> {
+    fn writing_under<'t>(&'t self, index: usize, lock: RwLockWriteGuard<'t, Owner>) -> Writing<'t> {
         Writing { index, lock, committing: Committing { table: self, commit: Commit::default() } }
     }
 
@@ -182,7 +182,7 @@ impl Table {
         &self,
         index: usize,
         lock_mode: LockMode,
-    ) -> Result<RwLockReadGuard<'_, Settled>, ShardWouldBlock> {
+    ) -> Result<RwLockReadGuard<'_, Owner>, ShardWouldBlock> {
         self.contend(index, lock_mode, || self.lock(index).try_read(), || self.lock(index).read())
     }
 
@@ -192,7 +192,7 @@ impl Table {
         &self,
         index: usize,
         lock_mode: LockMode,
-    ) -> Result<RwLockWriteGuard<'_, Settled>, ShardWouldBlock> {
+    ) -> Result<RwLockWriteGuard<'_, Owner>, ShardWouldBlock> {
         self.contend(index, lock_mode, || self.lock(index).try_write(), || self.lock(index).write())
     }
 
@@ -243,7 +243,7 @@ impl Table {
     }
 
     #[inline(always)]
-    fn try_write_uncongested(&self, index: usize) -> Option<RwLockWriteGuard<'_, Settled>> {
+    fn try_write_uncongested(&self, index: usize) -> Option<RwLockWriteGuard<'_, Owner>> {
         if self.is_uncongested() { self.lock(index).try_write() } else { None }
     }
 
@@ -253,7 +253,7 @@ impl Table {
         &self,
         index: usize,
         lock_mode: LockMode,
-    ) -> Result<RwLockWriteGuard<'_, Settled>, ShardWouldBlock> {
+    ) -> Result<RwLockWriteGuard<'_, Owner>, ShardWouldBlock> {
         self.admit_writer(lock_mode)?;
         self.contend_to_write(index, lock_mode)
     }

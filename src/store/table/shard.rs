@@ -9,27 +9,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::cell::{Cell, CellRef, with_uses};
 use crate::config::store::SHRINK_BUCKETS_MIN;
+use crate::lock_free::processor::prefetch;
 use crate::lock_free::slots::{
-    self, OwnedView, Published, View, WINDOW_PLACES, WINDOW_SLOTS, buckets_for, bytes_of,
+    self, OwnedView, Published, View, WINDOW_PLACES, WINDOW_SLOTS, buckets_for, bytes_of, table_of,
 };
 use annulus_core::types::KeyHash;
 
 /// DashMap's table of a shard.
-pub(crate) type Settled = slots::Settled<AtomicU64>;
+pub(crate) type Owner = slots::Owner<AtomicU64>;
 
 /// Number of cells that a walk over a shard prefetches.
 const WALKED_AHEAD: usize = 8;
 
-/// Bits of a hint for the logarithm of the number of buckets.
-const HINT_LOG_BITS: u32 = 6;
-
-/// Where the slots of a shard are. It changes only when the shard settles, and so stays in every core's cache.
+/// Where the slots of a shard are.
 #[derive(Default)]
-#[repr(align(16))]
 pub(crate) struct Head {
     pub(crate) published: Published<AtomicU64>,
-    /// The address of the control bytes with the number of buckets, or 0 without a view. It is never dereferenced.
-    hint: AtomicU64,
 }
 
 impl Head {
@@ -51,60 +46,37 @@ impl Head {
 
     /// Bytes of the slots.
     pub(crate) fn bytes(&self) -> usize {
-        let hint = self.hint.load(Ordering::Relaxed);
-        if hint == 0 { 0 } else { bytes_of(buckets_of(hint)) }
+        self.published.buckets().map_or(0, bytes_of)
     }
 
-    /// Prefetches the view, and the slots in which a key probably is.
+    /// Prefetches the slots in which a key probably is.
     #[inline(always)]
     pub(crate) fn prefetch(&self, hash: KeyHash) {
-        let hint = self.hint.load(Ordering::Relaxed);
-        let control = (hint >> HINT_LOG_BITS) as usize;
-        let buckets = buckets_of(hint);
-        let bucket = hash.0 as usize & (buckets - 1);
-        prefetch(self.published.address() as usize);
-        prefetch(control.wrapping_add(bucket));
-        prefetch(control.wrapping_sub((bucket + 1) * size_of::<u64>()));
+        let table = self.published.layout();
+        let bucket = hash.0 as usize & table.mask;
+        prefetch(table.control(bucket).addr());
+        prefetch(table.slot(bucket).addr());
         // Few keys lie further from their first bucket.
-        prefetch(control.wrapping_sub((bucket + 4) * size_of::<u64>()));
+        prefetch(table.slot(bucket + 3).addr());
+    }
+
+    /// Prefetches the view, which a key needs that is absent, new or removed.
+    #[inline(always)]
+    pub(crate) fn prefetch_view(&self) {
+        prefetch(self.published.address() as usize);
     }
 
     /// Prefetches the view, and the slots of the next windows from a place on.
     #[inline]
     pub(crate) fn prefetch_windows(&self, place: usize) {
         let first = place & !(WINDOW_PLACES - 1);
-        let hint = self.hint.load(Ordering::Relaxed);
-        let control = (hint >> HINT_LOG_BITS) as usize;
-        let mask = buckets_of(hint) - 1;
-        prefetch(self.published.address() as usize);
-        prefetch(control.wrapping_add(first & mask));
-        for bucket in (first..first + (3 * WINDOW_PLACES).min(mask + 1)).step_by(8) {
-            prefetch(control.wrapping_sub(((bucket & mask) + 1) * size_of::<u64>()));
+        let table = self.published.layout();
+        self.prefetch_view();
+        prefetch(table.control(first & table.mask).addr());
+        for bucket in (first..first + (3 * WINDOW_PLACES).min(table.mask + 1)).step_by(8) {
+            prefetch(table.slot(bucket & table.mask).addr());
         }
     }
-
-    /// Publishes another view, and returns the former one.
-    ///
-    /// # Safety
-    /// As for [`Published::publish`].
-    pub(crate) unsafe fn publish(
-        &self,
-        owner: &mut Settled,
-        new: Option<OwnedView<AtomicU64>>,
-    ) -> Option<OwnedView<AtomicU64>> {
-        let hint = |view: &OwnedView<_>| {
-            (view.settled().data_end().addr().get() as u64) << HINT_LOG_BITS
-                | u64::from(view.buckets().ilog2())
-        };
-        self.hint.store(new.as_ref().map_or(0, hint), Ordering::Relaxed);
-        // SAFETY: the caller's promises are passed on.
-        unsafe { self.published.publish(owner, new) }
-    }
-}
-
-#[inline(always)]
-const fn buckets_of(hint: u64) -> usize {
-    1 << (hint & ((1 << HINT_LOG_BITS) - 1))
 }
 
 /// A slot with its cell.
@@ -162,13 +134,21 @@ impl Shard {
 
     /// The slot of the cell with this hash for which `is_wanted` holds.
     #[inline(always)]
-    pub(crate) fn find_by(&self, hash: KeyHash, is_wanted: impl Fn(&Cell) -> bool) -> Option<Found<'_>> {
-        self.view()?.find(hash.0, |word| is_wanted(&self.cell(word))).map(|slot| self.found(slot))
+    pub(crate) fn find_by(
+        &self,
+        hash: KeyHash,
+        is_wanted: impl Fn(&Cell) -> bool + Copy,
+    ) -> Option<Found<'_>> {
+        // SAFETY: the lock is held, and the words are those of this shard.
+        unsafe {
+            let is_key = move |word| is_wanted(&CellRef::of_word(word));
+            self.0.published.find(hash.0, is_key).map(|slot| Found::of(slot))
+        }
     }
 
     #[inline(always)]
     pub(crate) fn find(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
-        self.find_by(hash, |cell| cell.has_key(key))
+        self.find_by(hash, move |cell| cell.has_key(key))
     }
 
     #[inline(always)]
@@ -258,7 +238,7 @@ impl Shard {
         seed: u64,
         keeps: impl Fn(&Cell) -> bool,
     ) -> OwnedView<AtomicU64> {
-        let Some(view) = self.view() else { return OwnedView::of(Settled::new()) };
+        let Some(view) = self.view() else { return OwnedView::of(table_of(1)) };
         let kept = |cell: &CellRef<'_>| keeps(cell);
         match buckets == view.buckets() {
             true => view.recent_words().for_each(|word| prefetch(self.cell(word).address())),
@@ -303,22 +283,4 @@ impl Drop for Detached {
         // SAFETY: it owns them, and has each once.
         self.words().for_each(|word| drop(unsafe { Cell::of_word(word) }));
     }
-}
-
-/// Prefetches the cache line at `address`, which need not be valid.
-#[inline]
-pub(crate) fn prefetch(address: usize) {
-    #[cfg(all(target_arch = "x86_64", not(miri)))]
-    // SAFETY: a prefetch of any address, mapped or not, has no effect that a program can see.
-    unsafe {
-        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-        _mm_prefetch::<_MM_HINT_T0>(std::ptr::without_provenance(address));
-    }
-    #[cfg(all(target_arch = "aarch64", not(miri)))]
-    // SAFETY: as above.
-    unsafe {
-        std::arch::asm!("prfm pldl1keep, [{}]", in(reg) address, options(nostack, preserves_flags, readonly));
-    }
-    #[cfg(any(miri, not(any(target_arch = "x86_64", target_arch = "aarch64"))))]
-    let _ = address;
 }

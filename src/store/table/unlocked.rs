@@ -8,12 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Table;
 use crate::cell::CellRef;
-use crate::cell::copying::{CellCopy, Need, has_key};
+use crate::cell::copying::{CellCopy, Need, has_key, narrow_words};
 use crate::lock_free::grace::pin;
+use crate::lock_free::processor::prefetch;
 use crate::lock_free::reader::{self, Met};
 use crate::lock_free::undo::Sequence;
 use crate::observe::flags::Observers;
-use crate::table::shard::{Found, prefetch};
+use crate::table::shard::Found;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::KeyHash;
 
@@ -46,6 +47,7 @@ impl Table {
                 prefetch(keys.address_of(hash));
             }
         }
+        // The pins below cost nothing beside this one.
         let _pinned = pin();
         let fetch = |word| {
             // SAFETY: the cell is not read.
@@ -56,52 +58,62 @@ impl Table {
         let mut recent = [None; RECENT_KEYS_MAX];
         let mut count = 0;
         for hash in hashes {
+            let _pinned = pin();
+            let published = &self.parts_of(hash).2.published;
             // SAFETY: the thread is pinned.
-            let Some(view) = (unsafe { self.parts_of(hash).2.published.view() }) else { continue };
-            match view.guess(hash.0) {
-                Ok(word) => fetch(word),
-                Err(slot) => {
-                    prefetch(std::ptr::from_ref(slot).addr());
-                    recent[count % RECENT_KEYS_MAX] = Some((view, hash));
-                    count += 1;
-                }
+            if let Some((_, word)) = unsafe { published.guess(hash.0) } {
+                fetch(word);
+                continue;
+            }
+            // SAFETY: as above.
+            if let Some(view) = unsafe { published.view() } {
+                prefetch(std::ptr::from_ref(view.first_recent(hash.0)).addr());
+                recent[count % RECENT_KEYS_MAX] = Some(hash);
+                count += 1;
             }
         }
-        for (view, hash) in recent.into_iter().map_while(|key| key) {
-            if let Some((_, word)) = view.find_recent(hash.0, |_| true) {
+        for hash in recent.into_iter().map_while(|key| key) {
+            let _pinned = pin();
+            // SAFETY: the thread is pinned.
+            let view = unsafe { self.parts_of(hash).2.published.view() };
+            if let Some((_, word)) = view.and_then(|view| view.find_recent(hash.0, |_| true)) {
                 fetch(word);
             }
         }
     }
 
-    /// Reads a key for a client, which a cache counts as a use. Returns `None` if the caller must take the lock, also
-    /// if it does not `accept` the read, which it is asked at a moment at which the result is true.
+    /// Reads a key for a client, which a cache counts as a use. Returns `None` if the caller must take the lock.
     #[inline(always)]
     pub(crate) fn read_unlocked<'c>(
         &self,
         (hash, key): (KeyHash, &[u8]),
         copy: &'c mut CellCopy<'_>,
         need: Need,
-        accept: impl Fn() -> bool,
     ) -> Option<(Seen<'c>, Sequence)> {
         let _pinned = pin();
         let (index, seq_lock, head, _) = self.parts_of(hash);
         // SAFETY: the thread is pinned, and the reader passes only words of this shard, with the words that were saved.
         // The result is the copy of a cell that no writer has changed meanwhile.
         let (seen, sequence) = unsafe {
-            // The first cell with the key's fingerprint is nearly always its own.
             let first = reader::read_quiet(
                 (seq_lock, &head.published),
-                (hash.0, |_| true),
+                hash.0,
                 #[inline(always)]
-                |met| match met {
-                    Some(Met { word, .. }) if !has_key(fetching_rest(word), key) => None,
-                    _ => Some(self.take_met(index, hash, met, &mut *copy, need, &accept)),
+                |slot| {
+                    let Some((_, word)) = slot else {
+                        return self.admits_read(hash, None).then(|| Err(self.notes.removals(index)));
+                    };
+                    let words = narrow_words(fetching_rest(word))?;
+                    self.admits_read(hash, slot).then(|| Ok(copy.keep(word, words)))
                 },
             );
             let (seen, sequence) = match first {
-                Some((Some(seen), sequence)) => (seen, sequence),
-                _ => self.read_patiently((hash, key), copy, need, accept)?,
+                Some((seen, sequence))
+                    if seen.ok().is_none_or(|word| CellRef::of_word(word).has_key(key)) =>
+                {
+                    (Some(seen), sequence)
+                }
+                _ => self.read_patiently((hash, key), copy, need)?,
             };
             (seen?.map(|word| CellRef::of_word(word)), sequence)
         };
@@ -110,7 +122,7 @@ impl Table {
         Some((seen, sequence))
     }
 
-    /// Reads a key beside a writer, or behind another one with the same fingerprint.
+    /// Reads a key beside a writer, with a wide cell, or behind another one with the same fingerprint.
     ///
     /// # Safety
     /// The thread is pinned.
@@ -121,64 +133,54 @@ impl Table {
         (hash, key): (KeyHash, &[u8]),
         copy: &mut CellCopy<'_>,
         need: Need,
-        accept: impl Fn() -> bool,
     ) -> Option<(Copied, Sequence)> {
         let index = self.shard_of(hash.token());
         let shard = (&self.outlets.seq_locks[index], &self.heads[index].published);
-        // SAFETY: as in `read_unlocked`.
-        unsafe {
-            let take = |met: Option<Met<'_, _>>| self.take_met(index, hash, met, &mut *copy, need, &accept);
-            reader::read(shard, (hash.0, |word| has_key(word, key)), take)
-        }
-    }
-
-    /// # Safety
-    /// The thread is pinned, and has met this cell in the shard with this index.
-    #[inline(always)]
-    unsafe fn take_met(
-        &self,
-        index: usize,
-        hash: KeyHash,
-        met: Option<Met<'_, AtomicU64>>,
-        copy: &mut CellCopy<'_>,
-        need: Need,
-        accept: impl Fn() -> bool,
-    ) -> Copied {
-        if self.has(Observers::OF_UNLOCKED_READS) {
-            // SAFETY: the caller's promises are passed on.
-            unsafe { self.notify_of_unlocked_read(hash, met.and_then(|it| Some((it.slot?, it.word)))) }?;
-        }
-        accept().then_some(())?;
-        let Some(Met { word, saved, .. }) = met else { return Some(Err(self.notes.removals(index))) };
+        let take = |met: Option<Met<'_, _>>| {
+            // SAFETY: as in `read_unlocked`.
+            unsafe {
+                self.admits_read(hash, met.and_then(|it| Some((it.slot?, it.word)))).then_some(())?;
+                let Some(Met { word, saved, .. }) = met else { return Some(Err(self.notes.removals(index))) };
+                copy.take(word, saved, need).map(Ok)
+            }
+        };
         // SAFETY: as above.
-        unsafe { copy.take(word, saved, need) }.map(Ok)
+        unsafe { reader::read(shard, (hash.0, |word| has_key(word, key)), take) }
     }
 
-    /// Counts the use of a slot; `None` if an observer must learn of the read under the lock.
+    /// Whether the observers let a read go on without the lock. A cache counts the use of its slot.
     ///
     /// # Safety
     /// The thread is pinned, and has found the word in the slot.
+    #[inline(always)]
+    unsafe fn admits_read(&self, hash: KeyHash, slot: Option<(&AtomicU64, u64)>) -> bool {
+        if self.has(Observers::OF_UNLOCKED_READS) {
+            if self.has(Observers::NEEDING_LOCKS) && self.needs_lock(hash) {
+                return false;
+            }
+            if let Some(slot) = slot.filter(|_| self.has(Observers::USES)) {
+                // SAFETY: the caller's promises are passed on, and only the word is read.
+                self.uses.count(hash, unsafe { Found::of(slot) });
+            }
+        }
+        true
+    }
+
+    /// Whether an observer must learn of a read under the lock.
     #[inline(never)]
-    unsafe fn notify_of_unlocked_read(&self, hash: KeyHash, slot: Option<(&AtomicU64, u64)>) -> Option<()> {
+    fn needs_lock(&self, hash: KeyHash) -> bool {
         let is_covered =
             self.has(Observers::READ_SETS) && self.read_sets.exclusive.load(Ordering::SeqCst) > 0;
         if is_covered && self.read_sets.filter.may_have(hash) || self.has(Observers::NEW_LISTENER) {
-            return None;
+            return true;
         }
-        if self.has(Observers::KEY_LOCKS) && self.key_locks().is_woken(hash) {
-            seeded_bug!(ReadPassesKeyLock => return Some(()));
-            return None;
-        }
-        if let Some(slot) = slot.filter(|_| self.has(Observers::USES)) {
-            // SAFETY: the caller's promises are passed on, and only the word is read.
-            self.uses.count(hash, unsafe { Found::of(slot) });
-        }
-        Some(())
+        seeded_bug!(ReadPassesKeyLock => return false);
+        self.has(Observers::KEY_LOCKS) && self.key_locks().is_woken(hash)
     }
 
     /// Whether a shard surely is as it was at a sequence.
     #[inline]
     pub(crate) fn is_as_at(&self, hash: KeyHash, sequence: Sequence) -> bool {
-        sequence.is_quiet() && self.parts_of(hash).1.lasts(sequence)
+        self.parts_of(hash).1.is_as_at(sequence)
     }
 }

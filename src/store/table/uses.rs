@@ -15,7 +15,8 @@ use crate::config::cache::{
     AGED_SAMPLE_INTERVAL, CHOSEN_MAX, OBSERVED_EVENTS, OBSERVED_KEY_INTERVAL, SAMPLE_STEPS_MAX,
     SAMPLED_CELLS, SAMPLED_UNUSED_MIN, UNUSED_PER_CHOSEN,
 };
-use crate::table::shard::{Found, prefetch};
+use crate::lock_free::processor::prefetch;
+use crate::table::shard::Found;
 use annulus_core::types::{KeyHash, Version};
 
 /// A share of 1.

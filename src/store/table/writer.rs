@@ -11,7 +11,7 @@ use crate::lock_free::slots::{OwnedView, View, buckets_for, with_fingerprint};
 use crate::lock_free::undo::Before;
 use crate::memory::retired::Retiree;
 use crate::table::commit::{Commit, Outlets};
-use crate::table::shard::{Detached, Found, Head, Settled, Shard};
+use crate::table::shard::{Detached, Found, Head, Owner, Shard};
 use crate::table::shard_notes::ShardNotes;
 use annulus_core::types::KeyHash;
 
@@ -28,7 +28,7 @@ pub(crate) struct Parts<'w> {
 pub(crate) struct Writer<'w> {
     parts: Parts<'w>,
     pub(crate) index: usize,
-    owner: &'w mut Settled,
+    owner: &'w mut Owner,
     pub(crate) commit: &'w mut Commit,
 }
 
@@ -61,7 +61,7 @@ impl<'w> Writer<'w> {
     pub(crate) const unsafe fn new(
         parts: Parts<'w>,
         index: usize,
-        owner: &'w mut Settled,
+        owner: &'w mut Owner,
         commit: &'w mut Commit,
     ) -> Self {
         Self { parts, index, owner, commit }
@@ -166,7 +166,7 @@ impl<'w> Writer<'w> {
 
     /// Publishes a table with all keys and so many buckets; returns the growth in bytes.
     #[inline(never)]
-    fn settle(&mut self, buckets: usize) -> i64 {
+    pub(super) fn settle(&mut self, buckets: usize) -> i64 {
         let before = self.shard().bytes();
         self.renew(Some(self.shard().settled(buckets, self.parts.seed, |_| true)));
         signed(self.shard().bytes()) - signed(before)
@@ -175,7 +175,7 @@ impl<'w> Writer<'w> {
     /// Publishes a view with the same cells. No reader notices that, so it needs no undo record.
     pub(crate) fn renew(&mut self, view: Option<OwnedView<AtomicU64>>) {
         // SAFETY: the former view is retired.
-        let former = unsafe { self.parts.head.publish(self.owner, view) };
+        let former = unsafe { self.parts.head.published.publish(self.owner, view) };
         if let Some(former) = former {
             self.commit.retire(Retiree::View(former));
         }
@@ -205,6 +205,6 @@ impl<'w> Writer<'w> {
         self.commit.save(self.parts.outlets, self.index, KeyHash(0), &Before::View(head.published.address()));
         self.parts.notes.count_removal(self.index);
         // SAFETY: the new view lacks these cells, and the caller delays their end.
-        unsafe { head.publish(self.owner, new).map(|view| Detached::new(view, some)) }
+        unsafe { head.published.publish(self.owner, new).map(|view| Detached::new(view, some)) }
     }
 }

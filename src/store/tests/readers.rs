@@ -81,7 +81,7 @@ fn a_key_that_has_come_and_gone_does_not_count_as_unchanged() {
     let store = store(2, None);
     let mut writer = Writer::new(&store, 1);
     let key = (store.hash(b"key"), &b"key"[..]);
-    let read_stamped = || store.read_stamped(key, NOW, Need::Value, || true, |_| ()).unwrap().1;
+    let read_stamped = || store.read_stamped(key, NOW, Need::Value, |_| ()).unwrap().1;
     let absent = read_stamped();
     (0..20_u8).for_each(|other| _ = writer.put(&[other], b"v").unwrap());
     assert!(store.is_unchanged(key, absent));
@@ -174,7 +174,7 @@ fn keys_with_the_same_hash_are_told_apart() {
 fn an_exclusive_read_set_learns_of_the_reads_of_its_keys_and_leaves_others_without_locks() {
     let store = store(2, None);
     let is_unlocked =
-        |key: &[u8]| store.read_stamped((store.hash(key), key), NOW, Need::Value, || true, |_| ()).is_some();
+        |key: &[u8]| store.read_stamped((store.hash(key), key), NOW, Need::Value, |_| ()).is_some();
     let read_set = store.read_sets().begin();
     read_set.add(store.hash(b"claimed"));
     store.read_sets().exclude_readers(&read_set);

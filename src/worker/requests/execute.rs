@@ -124,9 +124,8 @@ impl Pipeline<'_> {
         let is_long = |view: Option<LiveCell<'_>>| view.is_some_and(|view| is_long(view.value()));
         let store = &worker.shared.store;
         let now = worker.clock.wall();
-        let read_stamped = |key| {
-            worker.has_all_keys.then(|| store.read_stamped((hash, key), now, Need::Value, || true, is_long))
-        };
+        let read_stamped =
+            |key| worker.has_all_keys.then(|| store.read_stamped((hash, key), now, Need::Value, is_long));
         let peek = |key| store.try_peek((hash, key), now, worker.lock_mode, is_long).unwrap_or(true);
         key.is_some_and(|key| read_stamped(key).flatten().map_or_else(|| peek(key), |(is_long, _)| is_long))
     }

@@ -24,7 +24,7 @@ use annulus_protocol::message::trace::Work;
 use annulus_reactor::config::turn;
 use annulus_store::config::store::SKIPS_MAX;
 use annulus_store::expiry::expired_fields::Expiring;
-use annulus_store::{LockMode, Store, Sweeper};
+use annulus_store::{LockMode, Settler, Store, Sweeper};
 
 /// The state of the periodic work.
 pub(super) struct Housekeeping {
@@ -38,6 +38,7 @@ pub(super) struct Housekeeping {
     sweeps_at: Timestamp,
     /// Drops dead cells that all replicas have agreed on.
     collector: Sweeper,
+    settler: Settler,
     pub(super) fields: FieldSweep,
     /// Announces expired keys whose cells stay for other nodes.
     keys: FieldSweep,
@@ -61,6 +62,7 @@ impl Housekeeping {
             next_at: Timestamp::default(),
             sweeper: Sweeper::new(index, workers),
             sweeps_at: Timestamp::default(),
+            settler: Settler::new(index, workers),
             collector: Sweeper::new(index, workers),
             fields: FieldSweep::new(Expiring::Fields, index, workers),
             keys: FieldSweep::new(Expiring::Keys, index, workers),
@@ -97,6 +99,7 @@ impl Housekeeping {
             worker.shared.freeing.step();
         }
         worker.shared.store.memory().free_retired();
+        self.settler.step(&worker.shared.store);
         let defragments = self.defragment(worker);
         worker.lap(Work::Defragmentation);
         let idle_until = worker.now.after(turn::HOUSEKEEPING_INTERVAL);

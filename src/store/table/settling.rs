@@ -1,0 +1,66 @@
+//! Moves the recent keys of quiet shards into their tables, where a search finds them with fewer cache misses.
+//!
+//! Invariant: no table grows for that, so no account changes, and no observer is told. A step never waits for a shard.
+#![allow(unsafe_code)]
+
+use super::{LockMode, Table};
+use crate::Store;
+use crate::config::store::{SETTLED_BUCKETS_MAX, SETTLING_LOOKS};
+use crate::lock_free::grace::pin;
+use crate::lock_free::slots::View;
+use crate::table::writer::Exclusive;
+
+/// One thread's way through its share of the shards.
+#[derive(Debug)]
+pub struct Settler {
+    next: usize,
+    stride: usize,
+}
+
+impl Settler {
+    /// Settler `index` of `settlers`, which share the shards.
+    #[must_use]
+    pub fn new(index: usize, settlers: usize) -> Self {
+        Self { next: index, stride: settlers.max(1) }
+    }
+
+    /// Takes a short step. Returns whether that was too short for the shards that it has met.
+    pub fn step(&mut self, store: &Store) -> bool {
+        let table = &store.table;
+        let mut looks = SETTLING_LOOKS.min(table.shards()).div_ceil(self.stride);
+        let mut buckets = 0;
+        while let Some(index) = self.next_due(table, &mut looks) {
+            buckets += table.settle_if_quiet(index).unwrap_or(0);
+            if buckets >= SETTLED_BUCKETS_MAX {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// The next shard whose recent keys have stayed since the last look, if so many `looks` find one.
+    fn next_due(&mut self, table: &Table, looks: &mut usize) -> Option<usize> {
+        let _pinned = pin();
+        loop {
+            *looks = looks.checked_sub(1)?;
+            let index = if self.next < table.shards() { self.next } else { self.next % self.stride };
+            self.next = index + self.stride;
+            // SAFETY: the thread is pinned.
+            let view = table.heads.get(index).and_then(|head| unsafe { head.published.view() });
+            if view.is_some_and(View::should_settle) {
+                return Some(index);
+            }
+        }
+    }
+}
+
+impl Table {
+    /// Settles a shard unless it is taken or has changed, and returns its number of buckets.
+    fn settle_if_quiet(&self, index: usize) -> Option<usize> {
+        let mut lock = self.is_uncongested().then(|| self.exclusive(index, LockMode::Skips))?.ok()?;
+        let mut writer = lock.writer();
+        let buckets = writer.shard().view().filter(|view| view.should_settle())?.buckets();
+        writer.settle(buckets);
+        Some(buckets)
+    }
+}
