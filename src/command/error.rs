@@ -396,8 +396,34 @@ const fn code_of(failure: Failure) -> &'static str {
 }
 
 /// The word in upper case, truncated to the length that is compared.
-pub fn capitals(word: &[u8]) -> Vec<u8> {
-    word[..word.len().min(WORD_BYTES_MAX)].to_ascii_uppercase()
+#[inline]
+pub fn capitals(word: &[u8]) -> Capitals {
+    let mut capitals = Capitals { bytes: [0; WORD_BYTES_MAX], length: word.len().min(WORD_BYTES_MAX) };
+    capitals.bytes.iter_mut().zip(word).for_each(|(capital, byte)| *capital = byte.to_ascii_uppercase());
+    capitals
+}
+
+/// The result of [`capitals`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Capitals {
+    bytes: [u8; WORD_BYTES_MAX],
+    length: usize,
+}
+
+impl Capitals {
+    #[inline]
+    pub fn as_slice(&self) -> &[u8] {
+        &self.bytes[..self.length]
+    }
+}
+
+impl std::ops::Deref for Capitals {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        self.as_slice()
+    }
 }
 
 /// The word in lower case, truncated to the length that is compared.

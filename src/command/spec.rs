@@ -432,6 +432,16 @@ impl Spec {
         self.keys.last < 0 || self.keys.first.is_none() && self.is_about_keys() || self.runs_program()
     }
 
+    /// Whether it is a command of collections that takes little time with so many words, unless one of them is long or
+    /// asks for many elements.
+    #[inline(always)]
+    pub const fn is_brief(&self, words: usize) -> bool {
+        self.flags.has(Flags::FAST)
+            && words <= work::BRIEF_WORDS_MAX
+            && matches!(self.subject, Subject::Collection(_))
+            && !matches!(self.role, Role::Blocks(_))
+    }
+
     /// Whether its first argument is its only key.
     #[inline]
     pub const fn names_one_key(&self) -> bool {

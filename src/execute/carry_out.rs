@@ -258,18 +258,17 @@ fn prefetch(store: &Store, hashes: &mut Vec<KeyHash>) {
     }
 }
 
-/// Does what [`carry_out`] does, for a program without watches that names only the keys with these hashes.
+/// Does what [`carry_out`] does, for a program without watches that names only the key with this hash.
 #[inline]
 pub fn carry_out_at(
     worker: &mut WorkerContext,
     program: &mut Program,
-    hashes: impl IntoIterator<Item = KeyHash>,
+    hash: KeyHash,
     access: Access,
     outcome: &mut Outcome,
 ) -> Result<(), Stop> {
     worker.workbench.hashes.clear();
-    worker.workbench.hashes.extend(hashes);
-    prefetch(&worker.shared.store, &mut worker.workbench.hashes);
+    worker.workbench.hashes.push(hash);
     run_passes(worker, Pass::new(program, access, false), outcome)
 }
 

@@ -30,6 +30,15 @@ struct Copied {
     need: Need,
 }
 
+/// Whether a command may use a value that was read without a lock. A long collection is edited in place, and a writer
+/// with an earlier time may be about to prolong the life of an expired field.
+#[inline(always)]
+pub(crate) fn needs_no_lock(cell: Current<'_>, now: WallTime) -> bool {
+    let Current { value, value_type, .. } = cell;
+    let has_expired_field = || times::are_in(value_type, value) && times::soonest(value) <= Some(now);
+    !value_type.is_collection() || value.len() <= INLINE_VALUE_BYTES_MAX && !has_expired_field()
+}
+
 /// The keys of one evaluation.
 #[derive(Default)]
 pub(super) struct Copies {
@@ -99,16 +108,12 @@ impl Copies {
             let cell = live.map(LiveCell::current);
             let mut value = cell.filter(|_| need == Need::Value).map_or(&[][..], |cell| cell.value);
             let mut shared = None;
-            if value.len() > INLINE_VALUE_BYTES_MAX {
-                shared = live.filter(|live| !live.value_type().is_collection()).map(LiveCell::share_whole);
-                shared.as_ref()?;
-                value = &[];
-            }
-            // A writer with an earlier time may be about to prolong the life of an expired field.
-            if cell.is_some_and(|cell| {
-                times::are_in(cell.value_type, value) && times::soonest(value) <= Some(now)
-            }) {
+            if need == Need::Value && cell.is_some_and(|cell| !needs_no_lock(cell, now)) {
                 return None;
+            }
+            if value.len() > INLINE_VALUE_BYTES_MAX {
+                shared = live.map(LiveCell::share_whole);
+                value = &[];
             }
             let start = bytes.len();
             bytes.extend_from_slice(key);

@@ -128,18 +128,28 @@ impl<'a> Node<'a> {
     }
 }
 
+/// The limit of a collection. The longest message between nodes must hold one with a lock.
+#[inline]
+pub(crate) fn collection_bytes_max(shared: &Shared) -> usize {
+    shared.settings.collection_bytes_max().min(VALUE_BYTES_MAX_BOUND - LOCK_BYTES)
+}
+
+/// The limit of the reply to a program.
+#[inline]
+pub(crate) fn reply_bytes_max(shared: &Shared) -> usize {
+    shared.settings.output_bytes_max().min(WRITTEN_BYTES_BOUND)
+}
+
 impl Environment for Node<'_> {
     fn begin(&mut self, commands: usize) -> ProgramLimits {
         self.account = None;
         let allowed = self.time_max.saturating_add(TIME_PER_COMMAND * commands as u32);
         self.timer = Timer { allowed, ..Timer::default() };
         let Shared { limits, settings, store, .. } = self.shared;
-        // The longest message between nodes must hold the collection with a lock.
-        let collection_bytes_max = settings.collection_bytes_max().min(VALUE_BYTES_MAX_BOUND - LOCK_BYTES);
         ProgramLimits {
             key_bytes_max: limits.key_bytes_max,
             value_bytes_max: settings.value_bytes_max(),
-            collection_bytes_max,
+            collection_bytes_max: collection_bytes_max(self.shared),
             writes: match self.request_bytes_max {
                 None => WriteLimit::Memory(settings.program_bytes_max()),
                 Some(bytes_max) => WriteLimit::Record {
@@ -148,7 +158,7 @@ impl Environment for Node<'_> {
                 },
             },
             memory_bytes_max: settings.program_bytes_max(),
-            reply_bytes_max: settings.output_bytes_max().min(WRITTEN_BYTES_BOUND),
+            reply_bytes_max: reply_bytes_max(self.shared),
             hash_seed: store.seed(),
             compaction: Compaction::at_fullness(store.memory().eighths_in_use()),
             steps_max: self.steps_max,

@@ -12,6 +12,7 @@ mod client_waits;
 pub mod config;
 mod copies;
 pub mod delegation;
+pub mod direct;
 pub mod environment;
 pub mod laps;
 pub mod preparation;

@@ -46,6 +46,16 @@ impl Rules for NodeRules<'_> {
     }
 }
 
+/// The rules for a command that tells the blocked clients of its writes by itself.
+pub(crate) struct WakeUps<'e>(pub(crate) &'e Shared);
+
+impl Rules for WakeUps<'_> {
+    #[inline(always)]
+    fn may_wake(&self, hash: KeyHash) -> bool {
+        self.0.waiters.may_wait_for(hash)
+    }
+}
+
 /// The running request's way to its keys, and the parts of its context that it needs at the same time.
 pub struct Keys<'e> {
     pub accessor: Accessor<'e, NodeRules<'e>>,

@@ -5,6 +5,9 @@
 //! Invariant: an estimate is returned only for the version of the key that it was computed from, so no reply depends on
 //! what is remembered.
 
+use crate::source::Found;
+use annulus_command::CommandError;
+use annulus_command::collections::Derive;
 use annulus_core::types::{KeyHash, Version};
 
 /// Keys share their places, and the later one stays.
@@ -22,13 +25,21 @@ struct Remembered {
 pub(crate) struct Estimates(Vec<Option<Remembered>>);
 
 impl Estimates {
-    pub(crate) fn get(&self, hash: KeyHash, version: Version) -> Option<i64> {
-        let found = (*self.0.get(hash.0 as usize % PLACES)?)?;
-        ((found.hash, found.version) == (hash, version)).then_some(found.estimate)
-    }
-
-    pub(crate) fn put(&mut self, hash: KeyHash, version: Version, estimate: i64) {
+    /// The estimate of a key as it was `found`, which `estimate` computes unless it is remembered.
+    pub(crate) fn of(
+        &mut self,
+        hash: KeyHash,
+        found: Found<'_>,
+        estimate: Derive,
+    ) -> Result<i64, CommandError> {
+        let version = found.cell.version;
         self.0.resize(PLACES, None);
-        self.0[hash.0 as usize % PLACES] = Some(Remembered { hash, version, estimate });
+        let place = &mut self.0[hash.0 as usize % PLACES];
+        if let Some(remembered) = place.filter(|it| (it.hash, it.version) == (hash, version)) {
+            return Ok(remembered.estimate);
+        }
+        let estimate = estimate(Some((found.cell.value_type, found.view())))?;
+        *place = Some(Remembered { hash, version, estimate });
+        Ok(estimate)
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::calls::Calls;
 use crate::config::program::COMMAND_BATCH_TIME_MAX;
 use crate::config::work::{STEPS_PER_ANSWER, STEPS_PER_KEY, STEPS_PER_WORD};
+use crate::direct::DirectWrites;
 use crate::estimates::Estimates;
 use crate::library::Edition;
 use crate::listings::Walk;
@@ -180,8 +181,10 @@ pub struct Evaluator {
     /// What the last program has written.
     pub writes: Writes,
     words: Words,
-    estimates: Estimates,
-    events: Events,
+    pub(crate) estimates: Estimates,
+    pub(crate) events: Events,
+    /// What the last [direct](crate::direct) command has written.
+    pub direct: DirectWrites,
 }
 
 impl Evaluator {
@@ -196,7 +199,7 @@ impl Evaluator {
         environment: &mut dyn Environment,
         outcome: &mut Outcome,
     ) -> Result<(), Unfinished> {
-        let Self { interpreter, writes, words, estimates, events } = self;
+        let Self { interpreter, writes, words, estimates, events, .. } = self;
         writes.clear();
         let setting = &program.setting;
         let limits = environment.begin(program.commands.len());
@@ -261,28 +264,28 @@ impl Evaluator {
     }
 }
 
-/// Counts a hit or a miss for each key that a command with several keys only reads.
+/// Counts a hit or a miss for each key that a command with several keys only reads. Its words have stored keys.
 #[inline(never)]
-fn count_sources(cells: &mut Overlay<'_>, bounds: &Bounds, spec: &Spec, arguments: &Arguments<'_>) {
-    if spec.counted_reads() == CountedReads::Nothing {
-        return;
-    }
-    let mut key = Vec::new();
+pub(crate) fn count_sources(cells: &mut impl Cells, bounds: &Bounds, spec: &Spec, stored: &Arguments<'_>) {
     let only_reads = spec.flags.has(Flags::READONLY);
-    for (_, name) in spec.accessed_keys(arguments).filter(|it| only_reads || it.0 == KeyAccess::READ) {
-        let stored = match bounds.space {
-            Space::DEFAULT => name,
-            space => {
-                key.clear();
-                space.put_key(name, &mut key);
-                &key
-            }
-        };
-        if bounds.check_key(stored).is_ok() {
-            cells.version(stored);
+    for (access, key) in spec.accessed_keys(stored) {
+        if (only_reads || access == KeyAccess::READ) && bounds.check_key(key).is_ok() {
+            cells.version(key);
             cells.count_lookup();
         }
     }
+}
+
+/// Checks what the function of a command of collections relies on.
+#[inline]
+pub(crate) fn check_words(
+    spec: &Spec,
+    stored: &Arguments<'_>,
+    bounds: &Bounds,
+    purpose: Purpose,
+) -> Result<(), CommandError> {
+    spec.key_places(stored).try_for_each(|place| bounds.check_key(&stored[place]))?;
+    if purpose == Purpose::Adds { check_elements(spec, stored, bounds.value_bytes_max) } else { Ok(()) }
 }
 
 /// Whether a command is evaluated as a part of its program. The connection runs the others after the commit.
@@ -692,13 +695,16 @@ impl Run<'_> {
             Subject::Program(_) | Subject::AtLevel => return Err(ProgramError::NotInScript.into()),
         };
         let bounds = self.bounds(self.space);
-        match parse(parser, &self.words.in_space(self.space, spec, arguments), &bounds)? {
+        let stored = self.words.in_space(self.space, spec, arguments);
+        match parse(parser, &stored, &bounds)? {
             Command::Scan(scan) => self.scan(*scan, resp, out),
             command if command.returns_version() => Err(ProgramError::NoVersion.into()),
             command => {
                 let start = out.len();
-                if let Command::MultiKey { .. } = command {
-                    count_sources(&mut self.cells, &bounds, spec, arguments);
+                if matches!(command, Command::MultiKey { .. })
+                    && spec.counted_reads() != CountedReads::Nothing
+                {
+                    count_sources(&mut self.cells, &bounds, spec, &stored);
                 }
                 write_resp(&command.evaluate(&mut self.cells, &bounds)?, resp, out);
                 // A spent meter ends the program after this command.
@@ -725,6 +731,7 @@ impl Run<'_> {
         let bounds = self.bounds(self.space);
         let start = out.len();
         let meter = self.cells.meter;
+        let arguments = self.words.in_space(self.space, spec, arguments);
         let counts_last_lookup = match spec.counted_reads() {
             CountedReads::Nothing => false,
             CountedReads::OnlyKey => {
@@ -732,15 +739,11 @@ impl Run<'_> {
                 true
             }
             CountedReads::Sources => {
-                count_sources(&mut self.cells, &bounds, spec, arguments);
+                count_sources(&mut self.cells, &bounds, spec, &arguments);
                 false
             }
         };
-        let arguments = self.words.in_space(self.space, spec, arguments);
-        spec.key_places(&arguments).try_for_each(|place| bounds.check_key(&arguments[place]))?;
-        if self.cells.purpose == Purpose::Adds {
-            check_elements(spec, &arguments, bounds.value_bytes_max)?;
-        }
+        check_words(spec, &arguments, &bounds, self.cells.purpose)?;
         let events = self.cells.events;
         let mut call = Call {
             arguments,

@@ -15,7 +15,7 @@ use annulus_command::CommandError;
 use annulus_command::cells::Cells;
 use annulus_command::config::script::FUNCTION_NAME_BYTES_MAX;
 use annulus_command::config::work::STEPS_PER_PAYLOAD_BYTE;
-use annulus_command::error::{capitals, name_pattern};
+use annulus_command::error::{Capitals, capitals, name_pattern};
 use annulus_command::functions::{
     Catalog, FUNCTION, FunctionCommand, FunctionError, Library, LibraryHeader, catalog_key, function_key,
     quote, source_key,
@@ -54,7 +54,7 @@ impl Loaded<'_> {
 }
 
 /// The only option of a subcommand, in capitals, which stands at this index if it is there.
-fn last_option(arguments: &Arguments<'_>, index: usize) -> Result<Option<Vec<u8>>, FunctionError> {
+fn last_option(arguments: &Arguments<'_>, index: usize) -> Result<Option<Capitals>, FunctionError> {
     if arguments.len() > index + 1 {
         return Err(FunctionError::Arguments(quote(&arguments[1])));
     }

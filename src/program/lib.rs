@@ -9,6 +9,7 @@
 
 pub mod calls;
 pub mod config;
+pub mod direct;
 mod estimates;
 pub mod evaluate;
 pub mod function_calls;
@@ -27,6 +28,7 @@ pub mod transaction;
 pub mod wait;
 pub mod waiter;
 pub mod watch;
+pub mod written;
 
 use std::num::NonZeroU32;
 

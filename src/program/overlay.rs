@@ -1,18 +1,17 @@
 //! The cells as a program sees them: its own writes, over the cells that are at hand.
 //!
-//! Invariant: nothing below the overlay changes. A write is kept as edits of the value below, so a small change of a
-//! long value is small. The keys and bytes in the overlay are bounded, and its buffers serve the next program too.
+//! Invariant: nothing below the overlay changes. The keys and bytes in the overlay are bounded, and its buffers serve
+//! the next program too.
 
 use std::cell::Cell;
 
 use hashbrown::HashTable;
 
 use crate::Lookups;
-use crate::config::program::{
-    ASSEMBLED_BYTES_MIN, ASSEMBLED_SHARE, STRING_BYTES_PER_PART_MIN, WRITTEN_BYTES_BOUND,
-};
+use crate::config::program::{ASSEMBLED_BYTES_MIN, ASSEMBLED_SHARE, WRITTEN_BYTES_BOUND};
 use crate::estimates::Estimates;
 use crate::source::{Found, Source};
+use crate::written::Written;
 use annulus_command::CommandError;
 use annulus_command::cells::Cells;
 use annulus_command::collections::{Change, CollectionCells, Derive};
@@ -25,57 +24,13 @@ use annulus_core::patch::{Draft, View};
 use annulus_core::types::{KeyHash, ValueType, Version, WallTime};
 use annulus_value::collection::{Compaction, Meter};
 use annulus_value::demand::{Demand, Portion, Purpose};
-use annulus_value::mutation::{Current, Edited, Mutation, NewValue};
+use annulus_value::mutation::{Current, Edited, Mutation};
 
 /// Number of entries whose buffers are kept.
 const KEPT_KEYS_MAX: usize = 64;
 
 /// The first of them keeps room for the pages that a command batch of changes of one collection touches.
-const FIRST_KEPT_BYTES_MAX: usize = 32 * KEPT_BYTES_MAX;
-
-/// A key that a program has written.
-#[derive(Default)]
-pub struct Written {
-    hash: u64,
-    pub key: Vec<u8>,
-    /// Its edits have the base that the source has for the key, unless they have their own.
-    new: Edited,
-    exists: bool,
-    /// Whether the key existed before the program.
-    pub existed: bool,
-    /// How often the program has overwritten a part of its string.
-    splices: u32,
-}
-
-impl Written {
-    #[inline]
-    pub const fn hash(&self) -> KeyHash {
-        KeyHash(self.hash)
-    }
-
-    /// The new value; `None` if the key is removed.
-    #[inline]
-    pub fn new_value(&self) -> Option<&Edited> {
-        self.exists.then_some(&self.new)
-    }
-
-    /// Whether it has edits of a base of its own, so that the commit must copy that.
-    fn edits_copy(&self) -> bool {
-        self.new.base.is_some() && self.new.shared_value().is_none()
-    }
-
-    /// Whether it changes a part of the value below it.
-    fn edits_below(&self) -> bool {
-        self.new.base.is_none() && self.new.edits.whole().is_none() && self.new.edits.allocated_bytes() > 0
-    }
-
-    /// The value below it, if its edits need that as their base.
-    fn below<'s>(&self, source: &'s dyn Source) -> &'s [u8] {
-        let needs_it = self.new.edits.whole().is_none() && self.new.base.is_none();
-        let below = needs_it.then(|| source.get_again(self.hash(), &self.key));
-        below.flatten().map_or(&[], |found| found.cell.value)
-    }
-}
+pub(crate) const FIRST_KEPT_BYTES_MAX: usize = 32 * KEPT_BYTES_MAX;
 
 /// The keys that a program has written.
 #[derive(Default)]
@@ -160,13 +115,8 @@ impl Writes {
         }
         let written = &mut self.entries[self.count];
         key.clone_into(&mut written.key);
-        written.splices = 0;
-        written.new.edits.start_from(found.map(Found::view).unwrap_or_default());
-        written.new.expires_at = found.and_then(|found| found.cell.expires_at);
-        written.new.value_type = found.map(|found| found.cell.value_type).unwrap_or_default();
         written.hash = hash.0;
-        written.existed = found.is_some();
-        written.exists = found.is_some();
+        written.begin(found);
         self.count
     }
 
@@ -416,23 +366,7 @@ impl Cells for Overlay<'_> {
     fn put(&mut self, key: &[u8], mutation: Mutation<'_>) -> Result<(), CommandError> {
         match mutation {
             Mutation::Keep => Ok(()),
-            Mutation::Remove => self.remove(key),
-            Mutation::Store { value, expires_at, value_type } => self.write(key, |written, base| {
-                let mut draft = Draft::new(base, &mut written.new.edits);
-                if let NewValue::Spliced { offset, .. } = value
-                    && offset < base.len()
-                {
-                    written.splices = written.splices.saturating_add(1);
-                    if written.splices as usize > base.len() / STRING_BYTES_PER_PART_MIN {
-                        draft.contiguous_mut();
-                    }
-                }
-                value.apply_to_draft(&mut draft);
-                written.exists = true;
-                written.new.expires_at = expires_at;
-                written.new.value_type = value_type;
-                Ok(true)
-            }),
+            _ => self.write(key, |written, base| Ok(written.put(base, mutation))),
         }
     }
 }
@@ -457,12 +391,7 @@ impl CollectionCells for Overlay<'_> {
             return estimate(self.open(key));
         }
         let Some(found) = self.source.get(hash, key) else { return estimate(None) };
-        if let Some(remembered) = self.estimates.get(hash, found.cell.version) {
-            return Ok(remembered);
-        }
-        let estimated = estimate(Some((found.cell.value_type, found.view())))?;
-        self.estimates.put(hash, found.cell.version, estimated);
-        Ok(estimated)
+        self.estimates.of(hash, found, estimate)
     }
 
     fn open(&mut self, key: &[u8]) -> Option<(ValueType, View<'_>)> {
@@ -480,23 +409,7 @@ impl CollectionCells for Overlay<'_> {
 
     fn change(&mut self, key: &[u8], value_type: ValueType, change: Change<'_>) -> Result<(), CommandError> {
         let bytes_max = self.collection_bytes_max;
-        let result = self.write(key, |Written { new, exists, .. }, base| {
-            if *exists && new.value_type != value_type {
-                return Err(CommandError::WrongType);
-            }
-            let before_bytes = new.edits.value_bytes();
-            if !change(Draft::new(base, &mut new.edits))? {
-                return Ok(false);
-            }
-            let bytes = new.edits.value_bytes();
-            if bytes > bytes_max.max(before_bytes) {
-                return Err(ProgramError::CollectionTooLarge(bytes_max).into());
-            }
-            let existed = std::mem::replace(exists, bytes > 0);
-            new.value_type = value_type;
-            new.expires_at = new.expires_at.filter(|_| existed);
-            Ok(existed || *exists)
-        });
+        let result = self.write(key, |written, base| written.change(base, value_type, bytes_max, change));
         // The edits cannot be undone, so the program ends.
         match &result {
             Err(CommandError::Damaged) => self.exceeded = Some(ProgramError::Damaged),
@@ -507,9 +420,6 @@ impl CollectionCells for Overlay<'_> {
     }
 
     fn remove(&mut self, key: &[u8]) -> Result<(), CommandError> {
-        self.write(key, |written, _| {
-            written.new.edits.reset(0);
-            Ok(std::mem::take(&mut written.exists))
-        })
+        self.write(key, |written, _| Ok(written.remove()))
     }
 }

@@ -61,6 +61,11 @@ impl Default for Waiters {
     }
 }
 
+/// Whether a program changes streams without giving any reader more to read.
+fn consumes(program: &Program) -> bool {
+    program.commands.iter().all(|command| command.get(0).is_none_or(only_consumes))
+}
+
 impl Waiters {
     /// The number of this node's clients that are blocked.
     pub fn blocked(&self) -> u64 {
@@ -139,26 +144,35 @@ impl Waiters {
         now: Timestamp,
         notices: &mut Notices,
     ) {
-        let mut has_begun = false;
-        for written in writes.as_slice().iter().filter(|written| self.may_wait_for(written.hash())) {
-            if !std::mem::replace(&mut has_begun, true) {
-                store.key_locks().begin_commit();
-            }
-            let value_type = written.new_value().map(|new| new.value_type);
-            self.on_change((written.hash(), &written.key), value_type, Some(program), notices);
-        }
+        let changed = writes.as_slice().iter();
+        let changed = changed.map(|it| ((it.hash(), &it.key[..]), it.new_value().map(|new| new.value_type)));
+        self.record_writes(store, changed, || consumes(program), notices);
         if let Some(blocking) = program.blocking.filter(|_| is_blocked) {
             self.add_at_keys(program, blocking.waiter, store, now);
+        }
+    }
+
+    /// Handles the writes of one commit, each with the type that its key has then. Their shards are locked.
+    #[inline]
+    pub fn record_writes<'k>(
+        &self,
+        store: &Store,
+        writes: impl Iterator<Item = (Key<'k>, Option<ValueType>)>,
+        only_consumes: impl Fn() -> bool,
+        notices: &mut Notices,
+    ) {
+        for (number, (key, value_type)) in writes.filter(|(key, _)| self.may_wait_for(key.0)).enumerate() {
+            if number == 0 {
+                store.key_locks().begin_commit();
+            }
+            self.on_change(key, value_type, &only_consumes, notices);
         }
     }
 
     /// Handles a command that removes a collection, or replaces it by a value of another type. Its shard is locked.
     #[cold]
     pub fn record_end(&self, store: &Store, key: Key<'_>, next: Option<ValueType>, notices: &mut Notices) {
-        if self.may_wait_for(key.0) {
-            store.key_locks().begin_commit();
-            self.on_change(key, next, None, notices);
-        }
+        self.record_writes(store, std::iter::once((key, next)), || false, notices);
     }
 
     /// Handles a flush of these spaces, while all shards are locked.
@@ -209,7 +223,7 @@ impl Waiters {
         }
         if let CellAction::Store(kind) = action {
             let value_type = if let Kind::Value { value_type, .. } = kind { Some(value_type) } else { None };
-            self.on_change(key, value_type, ran.map(|(program, _)| program), notices);
+            self.on_change(key, value_type, &|| ran.is_some_and(|(program, _)| consumes(program)), notices);
         }
     }
 
@@ -270,14 +284,11 @@ impl Waiters {
         &self,
         key: Key<'_>,
         value_type: Option<ValueType>,
-        program: Option<&Program>,
+        only_consumes: &dyn Fn() -> bool,
         notices: &mut Notices,
     ) {
         self.with(key, false, &mut |queue| {
-            let consumes = |program: &Program| {
-                program.commands.iter().all(|command| command.get(0).is_none_or(only_consumes))
-            };
-            queue.on_change(value_type, !program.is_some_and(consumes), &mut Waking { key: key.1, notices });
+            queue.on_change(value_type, !only_consumes(), &mut Waking { key: key.1, notices });
         });
     }
 

@@ -57,6 +57,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 
+pub use crate::access::locked_keys::{LockedKeys, Write};
 pub use crate::access::locked_shards::{Entitlement, LockedShards};
 pub use crate::access::scan::{Around, ScannedPage, Scanner};
 #[cfg(feature = "allocator")]
@@ -85,6 +86,7 @@ pub use cell::copying::Need;
 pub use load::{ExpiredValues, Followed, KeyFilter, Loader, Wanted};
 pub use memory::OutOfMemory;
 pub use table::defragmenting::{Defragmented, Defragmenter};
+pub use table::found_keys::FOUND_KEYS_MAX;
 pub use table::settling::Settler;
 pub use table::{Access, LockMode, ShardWouldBlock};
 

@@ -10,6 +10,7 @@ pub(crate) mod commit;
 pub(crate) mod defragmenting;
 pub(crate) mod entry;
 mod fields;
+pub(crate) mod found_keys;
 mod locks;
 pub(crate) mod on_change;
 mod sampling;

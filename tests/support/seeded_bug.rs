@@ -773,8 +773,6 @@ pub enum SeededBug {
     ChosenRoundStartsOver,
     /// Pipelined changes of a collection run as one program although a client is blocked on their key.
     BatchPassesBlockedClients,
-    /// The same, if a change of another collection comes first.
-    BatchLooksAtOneKey,
     /// A node that is no longer a home goes on with the programs that have come to it.
     FormerHomeCompetes,
     /// A waiter that was served keeps its place at a key if a renewal has crossed its last try.

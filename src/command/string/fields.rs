@@ -183,7 +183,7 @@ fn parse(arguments: &Arguments<'_>, value_bytes_max: usize) -> Result<Vec<Field>
                 let offset = next()?;
                 let number = next()?;
                 let field = Field::parse(kind, offset, value_bytes_max)?;
-                let action = if name == b"SET" { Action::Set } else { Action::Add };
+                let action = if name.as_slice() == b"SET" { Action::Set } else { Action::Add };
                 fields.push(Field { action: action(integer(number)?, overflow), ..field });
             }
             _ => return Err(CommandError::Syntax),

@@ -31,20 +31,44 @@ pub(crate) fn strlen<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
     read(arguments, Read::Length)
 }
 
-/// Parses an expiry option such as `EX 10`.
-fn expiry_of(unit: &[u8], amount: &[u8], now: WallTime) -> Result<ExpiryChange, CommandError> {
-    let amount = integer(amount)?;
-    if amount <= 0 {
-        return Err(CommandError::ExpireTime);
+/// How an option such as `EX` counts an expiry time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct TimeUnit {
+    is_seconds: bool,
+    is_absolute: bool,
+}
+
+impl TimeUnit {
+    const EX: Self = Self { is_seconds: true, is_absolute: false };
+    const PX: Self = Self { is_seconds: false, is_absolute: false };
+
+    #[inline(always)]
+    const fn of(option: &[u8]) -> Option<Self> {
+        let [first @ (b'E' | b'e' | b'P' | b'p'), b'X' | b'x', rest @ ..] = option else { return None };
+        match rest {
+            [] | [b'A' | b'a', b'T' | b't'] => {
+                Some(Self { is_seconds: matches!(first, b'E' | b'e'), is_absolute: !rest.is_empty() })
+            }
+            _ => None,
+        }
     }
-    let base = if unit.ends_with(b"AT") { WallTime(0) } else { now };
-    let unit_ms = if unit.starts_with(b"E") { 1000 } else { 1 };
-    moment(base, amount, unit_ms).map(|at| ExpiryChange::until(at, now)).ok_or(CommandError::ExpireTime)
+}
+
+/// Parses the amount of such an option.
+#[inline]
+fn expiry_of(unit: TimeUnit, amount: &[u8], now: WallTime) -> Result<ExpiryChange, CommandError> {
+    let amount = integer(amount)?;
+    let base = if unit.is_absolute { WallTime(0) } else { now };
+    match moment(base, amount, if unit.is_seconds { 1000 } else { 1 }) {
+        Some(at) if amount > 0 => Ok(ExpiryChange::until(at, now)),
+        _ => Err(CommandError::ExpireTime),
+    }
 }
 
 /// Parses the options from the argument `first` on, and returns the change of the expiry time that they ask for. The
 /// option `flag` stands for the change beside it, and excludes a time; `other` gets every other option, in capitals,
 /// and the arguments after it.
+#[inline(always)]
 fn expiry_options<'a>(
     arguments: &Arguments<'a>,
     first: usize,
@@ -53,18 +77,25 @@ fn expiry_options<'a>(
     mut other: impl FnMut(&[u8], &mut dyn Iterator<Item = &'a [u8]>) -> Option<()>,
 ) -> Result<Option<ExpiryChange>, CommandError> {
     let mut words = arguments.iter_from(first, 1);
-    let mut time = None::<(Vec<u8>, _)>;
+    let mut time = None::<(TimeUnit, _)>;
     let mut has_flag = false;
-    while let Some(name) = words.next().map(capitals) {
-        match name.as_slice() {
-            b"EX" | b"PX" | b"EXAT" | b"PXAT" if !has_flag && time.as_ref().is_none_or(|it| it.0 == name) => {
-                time = Some((name, words.next().ok_or(CommandError::Syntax)?));
+    while let Some(word) = words.next() {
+        let is_valid = match TimeUnit::of(word) {
+            Some(unit) if !has_flag && time.is_none_or(|(earlier, _)| earlier == unit) => {
+                time = words.next().map(|amount| (unit, amount));
+                time.is_some()
             }
-            name if name == flag && time.is_none() => has_flag = true,
-            name => other(name, &mut words).ok_or(CommandError::Syntax)?,
+            _ if time.is_none() && word.eq_ignore_ascii_case(flag) => {
+                has_flag = true;
+                true
+            }
+            _ => other(&capitals(word), &mut words).is_some(),
+        };
+        if !is_valid {
+            return Err(CommandError::Syntax);
         }
     }
-    time.map_or(Ok(has_flag.then_some(of_flag)), |(unit, amount)| expiry_of(&unit, amount, now).map(Some))
+    time.map_or(Ok(has_flag.then_some(of_flag)), |(unit, amount)| expiry_of(unit, amount, now).map(Some))
 }
 
 /// SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] \[GET\]
@@ -103,12 +134,12 @@ fn set_until(value: &[u8], expiry: ExpiryChange) -> Update<'_> {
 
 /// SETEX key seconds value
 pub(crate) fn setex<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    update(arguments, set_until(word(arguments, 3), expiry_of(b"EX", &arguments[2], bounds.now)?))
+    update(arguments, set_until(word(arguments, 3), expiry_of(TimeUnit::EX, &arguments[2], bounds.now)?))
 }
 
 /// PSETEX key ms value
 pub(crate) fn psetex<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    update(arguments, set_until(word(arguments, 3), expiry_of(b"PX", &arguments[2], bounds.now)?))
+    update(arguments, set_until(word(arguments, 3), expiry_of(TimeUnit::PX, &arguments[2], bounds.now)?))
 }
 
 /// SETNX key value

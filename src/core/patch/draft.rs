@@ -79,6 +79,14 @@ impl Edits {
         self.tail.shrink_to(bytes_max.max(2 * self.tail.len()));
     }
 
+    /// Forgets all edits and frees their memory, if a buffer has room for more than `bytes_max` bytes.
+    #[inline]
+    pub fn free_if_above(&mut self, bytes_max: usize) {
+        if self.buffer.capacity().max(self.tail.capacity()) > bytes_max {
+            *self = Self::default();
+        }
+    }
+
     /// Replaces the content of `out` by the patch that makes these edits in `base`.
     pub fn patch<'o>(&self, base: &[u8], out: &'o mut Vec<u8>) -> Patch<'o> {
         let mut encoder = Encoder::new(base, self.value_bytes(), out);

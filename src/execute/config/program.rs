@@ -9,6 +9,9 @@ pub const TIME_PER_COMMAND: Duration = Duration::from_micros(20);
 /// is *large*: it is evaluated again on a helper thread.
 pub const STEPS_ON_WORKER_MAX: u32 = 1_000_000;
 
+/// The work that a brief command may do without a reading of the clock. It is far below what the slow log records then.
+pub const STEPS_UNTIMED_MAX: u32 = 100_000;
+
 /// A program that names more keys than this is large, and only so many of its keys have a place in the queues of holds.
 pub const HELD_KEYS_MAX: usize = 8 << 10;
 

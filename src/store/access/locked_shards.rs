@@ -3,14 +3,11 @@
 //! Invariant: shards are locked in ascending order, so that there are no deadlocks. A caller that holds them waits for
 //! no other lock of the store, but may try further shards.
 
+use crate::access::edited::cell_growth;
 use crate::cache::evict::Unstored;
-use crate::cell::Cell;
-use crate::memory::Exchange;
 use crate::observe::flags::Observers;
-use crate::table::{Access, LockMode, Locked, ShardWouldBlock, slept};
-use crate::{HybridClock, LiveCell, OutOfMemory, Scanner, Store, Updated, is_long, live};
-use annulus_core::cell_size::cell_bytes;
-use annulus_core::patch::{Difference, View};
+use crate::table::{Access, LockMode, Locked, ShardGuards, ShardWouldBlock, slept};
+use crate::{HybridClock, LiveCell, OutOfMemory, Scanner, Store, Updated, live};
 use annulus_core::types::{KeyHash, WallTime};
 use annulus_value::demand::Portion;
 use annulus_value::mutation::{Edited, Mutation};
@@ -104,7 +101,7 @@ impl LockedShards<'_> {
     /// Whether no shard is locked.
     #[must_use]
     #[inline]
-    pub const fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.locked.is_empty()
     }
 
@@ -155,55 +152,11 @@ impl LockedShards<'_> {
     ) -> Result<(), (OutOfMemory, usize)> {
         let mut prepaid = self.growth(writes.clone()).max(0);
         if writes.clone().any(|(_, _, new)| new.is_some()) {
-            self.charge(prepaid, entitlement).map_err(|full| (full, prepaid as usize))?;
+            self.store.charge_writes(prepaid, entitlement).map_err(|full| (full, prepaid as usize))?;
         }
         let Self { store, locked, .. } = self;
         for (hash, key, new) in writes {
-            let mut entry = locked.entry(hash, key);
-            let version = clock.issue_above(entry.last_stamp());
-            let Some(new @ &Edited { ref edits, expires_at, value_type, .. }) = new else {
-                if store.table.has(Observers::ALL) {
-                    entry.notify_of_fleeting_key(key);
-                }
-                store.remove(entry, version.stamp);
-                continue;
-            };
-            store.table.record_issued(version.stamp);
-            if let Some(value) = edits.whole()
-                && entry.overwrite((version, expires_at), value_type, (0, value))
-            {
-                entry.record_fields(value_type, value);
-                entry.record_change();
-                continue;
-            }
-            let bytes = cell_bytes(key.len(), edits.value_bytes(), expires_at.is_some());
-            let grows = entry.growth_bytes();
-            prepaid -= Exchange::new(entry.cell(), bytes, false, grows).values_bytes();
-            if let Some(value) = new.shared_value() {
-                let cell = Cell::holding(version, expires_at, key, value.clone());
-                entry.record_fields(value_type, value);
-                store.put_cell(entry, cell.of_type(value_type), grows);
-                continue;
-            }
-            let base = entry.cell().filter(|cell| cell.value_type() == value_type && new.base.is_none());
-            let view = View::new(new.base.as_deref().or(base.map(Cell::value)).unwrap_or(&[]), Some(edits));
-            // Only the commit log gains by a short patch. If it begins just now, it takes the whole cell first.
-            let patch = match store.journal().is_on() && new.base.is_none() {
-                true => view.as_patch(buffer).map(Difference::Patch),
-                false => base.filter(|_| edits.whole().is_none()).map(|_| Difference::Edits(edits)),
-            };
-            if let Some(patch) = patch {
-                Store::patch(entry, version, expires_at, patch);
-                continue;
-            }
-            let cell = match view.whole() {
-                value if is_long(&value) => {
-                    Cell::holding(version, expires_at, key, value.into_owned().into())
-                }
-                value => Cell::new(version, expires_at, key, &[], &value),
-            };
-            entry.record_fields(value_type, cell.value());
-            store.put_cell(entry, cell.of_type(value_type), grows);
+            prepaid -= store.write_edited(locked.entry(hash, key), key, new, clock, buffer);
         }
         // The growth of tables was only estimated, and removed cells have released their memory by themselves.
         store.memory.charge_anyway(-prepaid);
@@ -211,17 +164,15 @@ impl LockedShards<'_> {
     }
 
     /// By how many bytes these writes change the cells and the tables.
-    fn growth<'w>(&mut self, writes: impl Iterator<Item = (KeyHash, &'w [u8], Option<&'w Edited>)>) -> i64 {
+    fn growth<'w>(&self, writes: impl Iterator<Item = (KeyHash, &'w [u8], Option<&'w Edited>)>) -> i64 {
         let mut growth = 0;
         let mut grown_shards = Vec::new();
         for (hash, key, new) in writes {
-            let size =
-                |new: &Edited| cell_bytes(key.len(), new.edits.value_bytes(), new.expires_at.is_some());
-            let before = self.locked.cell(hash, key).map(|cell| cell.charged_bytes());
-            growth += new.map_or(0, size) as i64 - before.unwrap_or(0) as i64;
+            let before = self.locked.cell(hash, key);
+            growth += cell_growth(key, before.as_deref(), new);
             if before.is_none() && new.is_some() {
-                let table = self.locked.entry(hash, key).growth_bytes();
                 let shard = self.store.shard_of(hash);
+                let table = self.locked.shard(shard).growth_bytes(hash);
                 if table > 0
                     && let Err(place) = grown_shards.binary_search(&shard)
                 {
@@ -231,39 +182,6 @@ impl LockedShards<'_> {
             }
         }
         growth
-    }
-
-    /// Charges the growth of writes that store something. A cache makes room in the shards that are free. If that
-    /// fails, its caller must unlock these and call `Cache::try_make_room`, which has the last word.
-    #[inline]
-    pub fn charge(&self, bytes: i64, entitlement: Entitlement) -> Result<(), OutOfMemory> {
-        let charged = self.store.journal().check_space().and_then(|()| self.store.memory.charge(bytes));
-        charged.or_else(|error| self.charge_when_full(bytes, entitlement, error))
-    }
-
-    #[cold]
-    fn charge_when_full(
-        &self,
-        bytes: i64,
-        entitlement: Entitlement,
-        error: OutOfMemory,
-    ) -> Result<(), OutOfMemory> {
-        let Store { evictor, table, memory, .. } = self.store;
-        if entitlement.has_made_room && error == OutOfMemory::Values {
-            memory.charge_anyway(bytes);
-            return Ok(());
-        }
-        // The caller unlocks its shards before it has many keys evicted.
-        if error == OutOfMemory::Values && self.store.cache().evicts_much_for(bytes as usize) {
-            return Err(error);
-        }
-        // The shard of an evicted key is unlocked at once, so its record must not wait for those of the writes.
-        table.journal.end_together();
-        let charged = evictor.make_room(table, memory, &Exchange::of_values(bytes), error);
-        table.journal.begin_together();
-        charged.or_else(|unstored| {
-            self.store.memory().charge_reserve(bytes, entitlement.share, unstored.limit())
-        })
     }
 
     /// Has the changes take effect before the shards are unlocked, so that messages can follow them and wait for their
@@ -281,7 +199,7 @@ impl LockedShards<'_> {
     ///
     /// # Errors
     /// [`OutOfMemory`] if the effect needs memory beyond the limit; then nothing was changed. For a cache that is no
-    /// more final than the error of [`charge`](Self::charge).
+    /// more final than the error of [`write_all`](Self::write_all).
     pub fn update<'v, R>(
         &mut self,
         hash: KeyHash,

@@ -1,11 +1,14 @@
 //! The ways of a command to its keys.
 //!
-//! A command begins at the [`accessor`]. `unlocked` is its read without a lock, and `read_shards` and `locked_shards`
-//! hold several keys at one moment. The other files are single operations.
+//! A command begins at the [`accessor`]. `unlocked` is its read without a lock, `locked_keys` holds the one or two keys
+//! of a single command, and `read_shards` and `locked_shards` hold any number at one moment. The other files are single
+//! operations.
 
 pub mod accessor;
+mod edited;
 pub(crate) mod large_reads;
 pub(crate) mod largest;
+pub(crate) mod locked_keys;
 pub(crate) mod locked_shards;
 pub(crate) mod patching;
 pub(crate) mod point_in_time;

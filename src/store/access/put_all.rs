@@ -36,7 +36,7 @@ impl<R: Rules> Accessor<'_, R> {
                 cell_bytes(key.len(), value.len(), false).saturating_sub(before)
             };
             let bytes: usize = store.prefetching(hashes).zip(pairs.clone()).map(growth).sum();
-            match shards.charge(bytes as i64, entitlement) {
+            match self.store.charge_writes(bytes as i64, entitlement) {
                 Ok(()) => break (shards, bytes as i64),
                 Err(OutOfMemory::Values) if store.evictor.evicts() => drop(shards),
                 Err(full) => return Ok(Err(full)),

@@ -10,7 +10,6 @@ use crate::cell::in_place::Renewal;
 use crate::cell::peer_cell::describe;
 use crate::cell::segments::ExternalValue;
 use crate::cell::{Cell, CellRef};
-use crate::lock_free::slots::bytes_of;
 use crate::observe::flags::{Fate, Observers};
 use crate::table::shard::{Found, Shard};
 use crate::table::writer::{Exclusive, Writer, signed};
@@ -66,6 +65,17 @@ impl<'t, G: Exclusive> Entry<'t, G> {
             table.notify_of_entry(shard, hash, key);
         }
         Self { table, lock, shard, found: shard.find(hash, key), index, hash }
+    }
+
+    /// # Safety
+    /// This is what a lookup of the key under this lock would find now.
+    #[inline(always)]
+    pub(super) unsafe fn of(table: &'t Table, mut lock: G, hash: KeyHash, found: Option<Found<'t>>) -> Self {
+        let writer = lock.writer();
+        // SAFETY: the shard belongs to the table, and the entry keeps its lock.
+        let shard = unsafe { &*std::ptr::from_ref(writer.shard()) };
+        let index = writer.index;
+        Self { table, lock, shard, found, index, hash }
     }
 
     #[inline(always)]
@@ -127,10 +137,7 @@ impl<'t, G: Exclusive> Entry<'t, G> {
     /// Bytes by which the table would grow if a cell were stored here.
     #[inline]
     pub(crate) fn growth_bytes(&self) -> i64 {
-        if self.found.is_some() || self.shard.view().is_some_and(|view| view.vacancy(self.hash.0).is_some()) {
-            return 0;
-        }
-        signed(bytes_of(self.shard.grown_buckets())) - signed(self.shard.bytes())
+        if self.found.is_some() { 0 } else { self.shard.growth_bytes(self.hash) }
     }
 
     /// Stores `cell`; returns the growth of the table in bytes.

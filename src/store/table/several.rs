@@ -6,6 +6,8 @@
 
 use std::sync::atomic::{Ordering, fence};
 
+use smallvec::SmallVec;
+
 use super::locks::{Committing, Guard};
 use super::{Access, LockMode, ShardWouldBlock, Table};
 use crate::cell::CellRef;
@@ -19,12 +21,14 @@ use annulus_core::types::KeyHash;
 /// Up to so many indexes are sorted in place even in a store with few shards, which spares an allocation.
 const SORTED_INDEXES_MAX: usize = 256;
 
+/// The indexes of shards. Those of a short command need no allocation.
+type Indexes = SmallVec<[usize; 16]>;
+
 /// Several locked shards.
 pub(crate) struct Locked<'t> {
     pub(crate) access: Access,
-    /// The shard and its index, which spares a single one an allocation. Otherwise they are in `several`, ascending.
-    only: Option<(usize, Guard<'t>)>,
-    several: Vec<(usize, Guard<'t>)>,
+    /// The shards with their indexes, ascending. Those of one or two keys need no allocation.
+    guards: SmallVec<[(usize, Guard<'t>); 2]>,
     /// Whether readers take the locks of its shards.
     bars_readers: bool,
     committing: Committing<'t>,
@@ -69,18 +73,15 @@ impl Table {
         let mut indexes = hashes.map(|hash| self.shard_of(hash.token()));
         let mut locked = Locked::none(self, access);
         let Some(first) = indexes.next() else { return Ok(locked) };
-        // Most programs have one key, and allocate nothing here.
-        let Some(second) = indexes.find(|index| *index != first) else {
-            let guard = match self.try_guard(first, access) {
-                Some(guard) => guard,
-                None => self.contend_for_guard(first, access, lock_mode)?,
-            };
-            locked.only = Some((first, guard));
-            return Ok(locked);
-        };
-        let mut all = Vec::with_capacity(2 + indexes.size_hint().0);
-        all.extend([first, second].into_iter().chain(indexes));
-        locked.lock_ascending(all, lock_mode, |index| self.try_guard(index, access))?;
+        let try_at_once = |index| self.try_guard(index, access);
+        match indexes.find(|index| *index != first) {
+            None => locked.lock_next(first, lock_mode, try_at_once)?,
+            Some(second) => {
+                let mut all = Indexes::from_slice(&[first.min(second), first.max(second)]);
+                all.extend(indexes);
+                locked.lock_ascending(&mut all, lock_mode, try_at_once)?;
+            }
+        }
         Ok(locked)
     }
 
@@ -96,15 +97,15 @@ impl Table {
             self.admit_writer(lock_mode)?;
         }
         let mut locked = Locked::none(self, access);
-        locked
-            .lock_ascending(hashes.map(|hash| self.shard_of(hash.token())).collect(), lock_mode, |_| None)?;
+        let mut indexes = hashes.map(|hash| self.shard_of(hash.token())).collect();
+        locked.lock_ascending(&mut indexes, lock_mode, |_| None)?;
         Ok(locked)
     }
 }
 
 /// Sorts the indexes of shards, and removes repeated ones. Many of them are sorted in linear time.
 #[inline]
-fn sort_distinct(indexes: &mut Vec<usize>, shards: usize) {
+fn sort_distinct(indexes: &mut Indexes, shards: usize) {
     if indexes.len() <= (shards / 4).max(SORTED_INDEXES_MAX) {
         indexes.sort_unstable();
         indexes.dedup();
@@ -121,25 +122,36 @@ impl<'t> Locked<'t> {
     #[inline(always)]
     fn none(table: &'t Table, access: Access) -> Self {
         let committing = Committing { table, commit: Commit::default() };
-        Self { access, only: None, several: Vec::new(), bars_readers: false, committing }
+        Self { access, guards: SmallVec::new(), bars_readers: false, committing }
     }
 
     /// Locks each shard by `try_at_once`, or else through its queue.
     fn lock_ascending(
         &mut self,
-        mut indexes: Vec<usize>,
+        indexes: &mut Indexes,
         lock_mode: LockMode,
         try_at_once: impl Fn(usize) -> Option<Guard<'t>>,
     ) -> Result<(), ShardWouldBlock> {
-        sort_distinct(&mut indexes, self.committing.table.shards());
-        self.several.reserve(indexes.len());
-        for index in indexes {
-            let guard = match try_at_once(index) {
-                Some(guard) => guard,
-                None => self.committing.table.contend_for_guard(index, self.access, lock_mode)?,
-            };
-            self.several.push((index, guard));
+        if !indexes.is_sorted_by(|lower, higher| lower < higher) {
+            sort_distinct(indexes, self.committing.table.shards());
         }
+        self.guards.reserve(indexes.len());
+        indexes.iter().try_for_each(|index| self.lock_next(*index, lock_mode, &try_at_once))
+    }
+
+    /// Does that for a shard above those that it has.
+    #[inline(always)]
+    fn lock_next(
+        &mut self,
+        index: usize,
+        lock_mode: LockMode,
+        try_at_once: impl Fn(usize) -> Option<Guard<'t>>,
+    ) -> Result<(), ShardWouldBlock> {
+        let guard = match try_at_once(index) {
+            Some(guard) => guard,
+            None => self.committing.table.contend_for_guard(index, self.access, lock_mode)?,
+        };
+        self.guards.push((index, guard));
         Ok(())
     }
 
@@ -156,12 +168,7 @@ impl<'t> Locked<'t> {
             Some(Some(guard)) => guard,
             _ => table.contend_for_guard(index, self.access, LockMode::Spins)?,
         };
-        if self.is_empty() {
-            self.only = Some((index, guard));
-        } else {
-            self.several.extend(self.only.take());
-            self.several.insert(self.several.partition_point(|(other, _)| *other < index), (index, guard));
-        }
+        self.guards.insert(self.guards.partition_point(|(other, _)| *other < index), (index, guard));
         if self.bars_readers {
             self.committing.commit.bar_readers(&self.committing.table.outlets, index);
             fence(Ordering::SeqCst);
@@ -176,10 +183,7 @@ impl<'t> Locked<'t> {
             return false;
         }
         let Committing { table, commit } = &mut self.committing;
-        self.only
-            .iter()
-            .chain(&self.several)
-            .for_each(|(index, _)| commit.bar_readers(&table.outlets, *index));
+        self.guards.iter().for_each(|(index, _)| commit.bar_readers(&table.outlets, *index));
         fence(Ordering::SeqCst);
         true
     }
@@ -197,10 +201,11 @@ impl<'t> Locked<'t> {
 
     #[inline(always)]
     fn place_of(&self, index: usize) -> Option<usize> {
-        match self.only {
-            Some((only, _)) => (only == index).then_some(0),
-            None if self.covers_all() => Some(index),
-            None => self.several.binary_search_by_key(&index, |(index, _)| *index).ok(),
+        match &self.guards[..] {
+            [(only, _)] => (*only == index).then_some(0),
+            [(first, _), (second, _)] => (*first == index).then_some(0).or((*second == index).then_some(1)),
+            guards if guards.len() == self.committing.table.shards() => Some(index),
+            guards => guards.binary_search_by_key(&index, |(index, _)| *index).ok(),
         }
     }
 
@@ -216,14 +221,14 @@ impl<'t> Locked<'t> {
     }
 
     #[inline]
-    pub(crate) const fn is_empty(&self) -> bool {
-        self.only.is_none() && self.several.is_empty()
+    pub(crate) fn is_empty(&self) -> bool {
+        self.guards.is_empty()
     }
 
     /// Whether every shard is locked.
     #[inline]
     pub(crate) fn covers_all(&self) -> bool {
-        self.several.len() == self.committing.table.shards()
+        self.guards.len() == self.committing.table.shards()
     }
 
     /// The cell of the key, whose shard must be locked.
@@ -238,11 +243,17 @@ impl<'t> Locked<'t> {
     #[inline]
     pub(super) fn writer(&mut self, index: usize) -> Writer<'_> {
         let place = self.place_of(index).expect("locked by the caller");
-        match self.only.as_mut().unwrap_or_else(|| &mut self.several[place]) {
+        match &mut self.guards[place] {
             // SAFETY: the lock is that of this index.
             (_, Guard::Exclusive(owner)) => unsafe { self.committing.writer(index, owner) },
             (_, Guard::Shared(_)) => unreachable!("only an exclusive lock allows a change"),
         }
+    }
+
+    /// The table that it belongs to.
+    #[inline(always)]
+    pub(super) const fn table(&self) -> &'t Table {
+        self.committing.table
     }
 
     /// Counts a use of the key with this hash, whose shard must be locked.
@@ -273,7 +284,7 @@ impl<'t> Locked<'t> {
 #[test]
 fn few_and_many_indexes_are_sorted_and_distinct() {
     for count in [2, 256, 257, 1024, 1025, 5000] {
-        let mut indexes = Vec::from_iter((0..count).map(|number| number * 7919 % 3000));
+        let mut indexes = Indexes::from_iter((0..count).map(|number| number * 7919 % 3000));
         let expected = std::collections::BTreeSet::from_iter(indexes.iter().copied());
         sort_distinct(&mut indexes, 4096);
         assert!(indexes.into_iter().eq(expected), "{count}");

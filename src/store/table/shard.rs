@@ -146,6 +146,13 @@ impl Shard {
         }
     }
 
+    /// Bytes by which its slots would grow if a new key with this hash were stored.
+    #[inline]
+    pub(crate) fn growth_bytes(&self, hash: KeyHash) -> i64 {
+        let has_room = self.view().is_some_and(|view| view.vacancy(hash.0).is_some());
+        if has_room { 0 } else { bytes_of(self.grown_buckets()) as i64 - self.bytes() as i64 }
+    }
+
     #[inline(always)]
     pub(crate) fn find(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
         self.find_by(hash, move |cell| cell.has_key(key))

@@ -109,8 +109,8 @@ pub(super) fn waitaof(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
 pub(super) fn shutdown(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     const OPTIONS: [&[u8]; 7] = [b"NOSAVE", b"SAVE", b"NOW", b"FORCE", b"SAFE", b"FAILOVER", b"ABORT"];
     let given: Vec<_> = arguments.iter_from(1, 1).map(capitals).collect();
-    let has = |option: &[u8]| given.iter().any(|word| word == option);
-    let is_alone = |option: &[u8]| given.iter().all(|word| word == option);
+    let has = |option: &[u8]| given.iter().any(|word| word.as_slice() == option);
+    let is_alone = |option: &[u8]| given.iter().all(|word| word.as_slice() == option);
     if given.iter().any(|word| !OPTIONS.contains(&&word[..]))
         || has(b"SAVE") && has(b"NOSAVE")
         || has(b"ABORT") && !is_alone(b"ABORT")

@@ -28,11 +28,8 @@ pub const DEADLINE_ROUNDS: usize = 8;
 const _: () = assert!(INPUT_BYTES >= 2 * READ_BYTES);
 const _: () = assert!(REQUESTS_MAX >= SLOTS_AHEAD && CELLS_AHEAD < SLOTS_AHEAD);
 
-/// Maximum number of pipelined commands on collections that run as one program.
+/// Maximum number of pipelined commands on one collection that run as one program.
 pub const BATCHED_COMMANDS_MAX: usize = 32;
-
-/// Such a command batch has so few keys that at most one in so many meets that of another worker in a shard.
-pub const COMMAND_BATCH_MEET_ONE_IN: usize = 16;
 
 /// Maximum length of their requests. The buffers of such a program are kept for the next one.
 pub const COMMAND_BATCH_BYTES_MAX: usize = 4000;

@@ -12,7 +12,7 @@ use annulus_command::error::capitals;
 use annulus_command::functions::concerns_libraries;
 use annulus_command::program_error::ProgramError;
 use annulus_command::saving_error::SavingError;
-use annulus_command::spec::{ProgramCommand, entry};
+use annulus_command::spec::{CommandId, ProgramCommand, entry};
 use annulus_command::words::Words;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::notification::EventList;
@@ -111,6 +111,30 @@ fn script(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Co
     Ok(())
 }
 
+/// Makes an empty program that of one admitted command.
+#[inline]
+fn fill(
+    program: &mut Program,
+    worker: &mut WorkerContext,
+    session: &Session,
+    id: CommandId,
+    arguments: &Arguments<'_>,
+) {
+    program.commands.push_request(arguments);
+    prepare_admitted(program, worker, session, false);
+    if entry(id).needs_rules() {
+        program.user = session.caller();
+    }
+}
+
+/// Makes a task of one command that has met an obstacle without being a program.
+#[cold]
+pub(crate) fn retry_as_program(context: &mut Context<'_>, arguments: &Arguments<'_>, obstacle: Obstacle) {
+    let mut program = Program::default();
+    fill(&mut program, context.worker, context.session, context.id, arguments);
+    retry(context, arguments, program, Watches::new(), obstacle);
+}
+
 /// Runs one command as a program, on a node with all keys.
 pub(crate) fn run_as_program(
     context: &mut Context<'_>,
@@ -119,13 +143,9 @@ pub(crate) fn run_as_program(
     let Context { worker, session, out, id, hash, .. } = context;
     let mut buffers = worker.workbench.take_buffers();
     let Buffers { program, outcome } = &mut *buffers;
-    program.commands.push_request(arguments);
-    prepare_admitted(program, worker, session, false);
-    if entry(*id).needs_rules() {
-        program.user = session.caller();
-    }
+    fill(program, worker, session, *id, arguments);
     let result = match entry(*id).names_one_key() {
-        true => carry_out_at(worker, program, [*hash], access_of(entry(*id)), outcome),
+        true => carry_out_at(worker, program, *hash, access_of(entry(*id)), outcome),
         false => carry_out(worker, program, None, ExecutionMode::Metered, outcome),
     };
     let result = match result {
@@ -148,14 +168,14 @@ pub(crate) fn run_as_program(
     Ok(())
 }
 
-/// Runs admitted requests about the stored keys with these hashes as one program.
+/// Runs admitted requests about the stored key with this hash as one program.
 /// `on_error` gets the number of each request that has failed, and the replies from its own on. After an error
 /// nothing was done, and it says why.
 #[inline]
 pub(crate) fn run_command_batch<'a>(
     worker: &mut WorkerContext,
     session: &Session,
-    hashes: impl Iterator<Item = KeyHash>,
+    hash: KeyHash,
     requests: impl Iterator<Item = Arguments<'a>>,
     access: Access,
     out: &mut Output,
@@ -166,7 +186,7 @@ pub(crate) fn run_command_batch<'a>(
     requests.for_each(|arguments| program.commands.push_request(&arguments));
     prepare_admitted(program, worker, session, false);
     program.setting.is_pipeline = true;
-    let result = carry_out_at(worker, program, hashes, access, outcome);
+    let result = carry_out_at(worker, program, hash, access, outcome);
     if result.is_ok() {
         outcome.errors.iter().for_each(|(number, at)| on_error(worker, *number, &outcome.reply[*at..]));
         reply_with(outcome, out);

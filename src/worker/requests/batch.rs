@@ -112,7 +112,8 @@ pub(crate) struct Request {
     pub(crate) hash: Option<KeyHash>,
     /// Whether it is a GET or SET without options.
     pub(crate) is_short: bool,
-    /// Whether its command may be a part of a command batch, and whether the next one may too of its connection.
+    /// Whether its command may be a part of a command batch, and whether the next one of its connection may too, with
+    /// the same key.
     pub(crate) may_join_command_batch: bool,
     pub(crate) begins_command_batch: bool,
 }
@@ -317,7 +318,7 @@ impl Batch {
                 _ if spec.may_join_command_batch() => {
                     let last = self.requests.last_mut().filter(|last| last.start < at);
                     if let Some(last) = last {
-                        last.begins_command_batch = last.may_join_command_batch;
+                        last.begins_command_batch = last.may_join_command_batch && last.hash == request.hash;
                     }
                     request.may_join_command_batch = true;
                 }

@@ -1,12 +1,12 @@
-//! Runs the commands on collections that a client has pipelined as one program. They share the setup of a program and
-//! the record in the commit log, and those of one key its lock and the copies of its pages.
+//! Runs the commands that a client has pipelined for one collection as one program. They share its lock, the copies of
+//! its pages, and the record in the commit log.
 //!
 //! Invariant: no client can tell that from running them one by one. So a command batch has no key on which a client is
 //! blocked, and one that meets a limit or a key lock has changed nothing, and leaves its requests to run alone. If
-//! only a shard is locked, it first tries again in a few later turns.
+//! only its shard is locked, it first tries again in a few later turns.
 
 use crate::config::program::TRIES_ON_WORKER_MAX;
-use crate::config::turn::{BATCHED_COMMANDS_MAX, COMMAND_BATCH_BYTES_MAX, COMMAND_BATCH_MEET_ONE_IN};
+use crate::config::turn::{BATCHED_COMMANDS_MAX, COMMAND_BATCH_BYTES_MAX};
 use crate::config::work::STEPS_PER_LOCKED_SHARD;
 use crate::local::programs::run_command_batch;
 use crate::push::channels::task::ChannelTask;
@@ -23,7 +23,6 @@ use annulus_protocol::message::trace::WaitReason;
 use annulus_protocol::metrics::ErrorKind;
 use annulus_reactor::net::output::Output;
 use annulus_reactor::task::{Poll, Task};
-use annulus_shared::Shared;
 use annulus_shared::session::Session;
 use annulus_shared::statistics::slow_log::excerpt;
 use annulus_store::Access;
@@ -66,13 +65,6 @@ fn command_of(request: &Request) -> Option<CommandId> {
     Some(id).filter(|id| request.may_join_command_batch && entry(*id).fits(words))
 }
 
-/// Whether a command batch may lock so many keys. Other workers must rarely meet them with their own.
-fn may_lock(shared: &Shared, keys: usize) -> bool {
-    keys == 1
-        || keys * keys * (shared.mailboxes.len() - 1) * COMMAND_BATCH_MEET_ONE_IN
-            <= shared.store.shard_count()
-}
-
 impl Pipeline<'_> {
     /// The command batch that begins with the admitted request at this index, if there is one. None of its commands
     /// changes the session, so all can be admitted before the first one runs.
@@ -86,21 +78,20 @@ impl Pipeline<'_> {
             return None;
         }
         let requests = &self.batch.requests[index..self.requests.end];
-        let shared = &*worker.shared;
+        let hash = requests[0].hash?;
+        let is_awaited = worker.shared.waiters.may_wait_for(hash);
+        seeded_bug!(BatchPassesBlockedClients => let is_awaited = false);
+        if is_awaited {
+            return None;
+        }
         let mut bytes = 0;
-        let mut keys = 0;
-        let mut last = None;
         let is_part = |request: &&Request| {
-            let (Some(hash), Some(_)) = (request.hash, command_of(request)) else { return false };
             let arguments = &self.batch.arguments[request.first_argument..request.end_argument];
             bytes += arguments.iter().map(|argument| argument.copied_bytes()).sum::<usize>();
-            keys += usize::from(last.replace(hash) != Some(hash));
-            let is_awaited = shared.waiters.may_wait_for(hash);
-            seeded_bug!(BatchPassesBlockedClients => let is_awaited = false);
-            seeded_bug!(BatchLooksAtOneKey => let is_awaited = is_awaited && keys == 1);
-            let is_admitted =
-                || request.start == requests[0].start || self.is_admitted_at_once(session, request);
-            bytes <= COMMAND_BATCH_BYTES_MAX && !is_awaited && may_lock(shared, keys) && is_admitted()
+            request.hash == Some(hash)
+                && command_of(request).is_some()
+                && bytes <= COMMAND_BATCH_BYTES_MAX
+                && (request.start == requests[0].start || self.is_admitted_at_once(session, request))
         };
         let count = requests.iter().take(BATCHED_COMMANDS_MAX).take_while(is_part).count();
         (count > 1).then(|| &requests[..count])
@@ -128,14 +119,20 @@ impl Pipeline<'_> {
         let first = &command_batch[0];
         let operation = |request: &Request| command_of(request).expect("it is a part of a command batch").0;
         let commands = command_batch.iter().map(|request| self.arguments(request));
-        let hashes = command_batch.iter().filter_map(|request| request.hash);
         let only_reads =
             command_batch.iter().filter_map(command_of).all(|id| access_of(entry(id)) == Access::Shared);
         let access = if only_reads { Access::Shared } else { Access::Exclusive };
-        let result =
-            run_command_batch(worker, session, hashes, commands, access, output, |worker, number, error| {
+        let result = run_command_batch(
+            worker,
+            session,
+            first.hash?,
+            commands,
+            access,
+            output,
+            |worker, number, error| {
                 worker.recorder.error_reply(ErrorKind::State, Some(operation(&command_batch[number])), error);
-            });
+            },
+        );
         // Alone, each request would meet the locked shard too, and make a commit of its own.
         let waits = matches!(result, Err(Stop::Retry(Obstacle::SHARD))) && may_wait;
         seeded_bug!(LockedShardEndsBatch => let waits = false);

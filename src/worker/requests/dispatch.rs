@@ -22,10 +22,13 @@ use annulus_command::{Command, CommandError, Dialect, Scan};
 use annulus_core::notification::{EventClasses, KeyEvent};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Level, Timestamp};
+use annulus_execute::config::program::{STEPS_ON_WORKER_MAX, STEPS_UNTIMED_MAX};
+use annulus_execute::direct::{self, Left, Request};
 use annulus_execute::reads;
 use annulus_execute::replies::{fail, log_if_slow};
-use annulus_execute::stop::Stop;
+use annulus_execute::stop::{Obstacle, Stop};
 use annulus_execute::worker_context::WorkerContext;
+use annulus_program::direct::Code;
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_reactor::config::buffers::KEPT_ARGUMENTS_MAX;
@@ -45,8 +48,8 @@ pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
     let mark = context.out.mark();
     let result = if !spec.fits(arguments.len()) {
         Err(CommandError::Arity)
-    } else if context.worker.times_all || spec.may_take_long() {
-        run_timed(context, arguments)
+    } else if is_timed(context, arguments) {
+        run_timed(context, arguments, run)
     } else {
         run(context, arguments)
     };
@@ -94,34 +97,91 @@ fn fail_short(
     matches!(stop, Stop::Failed(_))
 }
 
+/// Whether the clock is read before and after a command.
+#[inline(always)]
+fn is_timed(context: &Context<'_>, arguments: &Arguments<'_>) -> bool {
+    let spec = entry(context.id);
+    let is_brief = || spec.is_brief(arguments.len()) && context.worker.long_input.is_none();
+    context.worker.times_all || spec.may_take_long() && !is_brief()
+}
+
 fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let spec = entry(context.id);
     context.worker.catch_up();
     match spec.subject {
         Subject::Node(command) => admin::run(context, arguments, command),
         Subject::Program(command) => programs::run(context, arguments, command),
-        Subject::Collection(_) => match Shape::of(spec, arguments) {
+        Subject::Collection(run) => match Shape::of(spec, arguments) {
             Some(shape) => crate::blocking::execute::begin(context, arguments, shape),
-            None => programs::run_as_program(context, arguments),
+            None => with_stored_keys(context, arguments, |context, stored| {
+                run_directly(context, Code::Collection(run), arguments, stored)
+            }),
         },
         Subject::AtLevel => run_at_level(context, arguments),
-        Subject::Keys(parser) => {
-            let space = context.session.database();
-            let mut stored = arguments;
-            let (mut words, prefixed);
-            words =
-                (space != Space::DEFAULT).then(|| context.worker.workbench.words.take().unwrap_or_default());
-            if let Some(words) = &mut words {
-                prefixed = words.in_space(space, spec, arguments);
-                stored = &prefixed;
-            }
-            let result = run_on_keys(context, spec, parser, arguments, stored);
-            if let Some(words) = words.filter(|words| words.bytes() <= KEPT_ARGUMENTS_MAX) {
-                context.worker.workbench.words = Some(words);
-            }
-            result
-        }
+        Subject::Keys(parser) => with_stored_keys(context, arguments, |context, stored| {
+            run_on_keys(context, spec, parser, arguments, stored)
+        }),
     }
+}
+
+/// Passes the words of a command to `run`, with stored keys where the `arguments` have their names.
+#[inline(always)]
+fn with_stored_keys(
+    context: &mut Context<'_>,
+    arguments: &Arguments<'_>,
+    run: impl FnOnce(&mut Context<'_>, &Arguments<'_>) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
+    let space = context.session.database();
+    let mut stored = arguments;
+    let (mut words, prefixed);
+    words = (space != Space::DEFAULT).then(|| context.worker.workbench.words.take().unwrap_or_default());
+    if let Some(words) = &mut words {
+        prefixed = words.in_space(space, entry(context.id), arguments);
+        stored = &prefixed;
+    }
+    let result = run(context, stored);
+    if let Some(words) = words.filter(|words| words.bytes() <= KEPT_ARGUMENTS_MAX) {
+        context.worker.workbench.words = Some(words);
+    }
+    result
+}
+
+/// Runs a command that edits its values or has several keys. It becomes a program only where it must.
+#[inline(always)]
+fn run_directly(
+    context: &mut Context<'_>,
+    code: Code<'_>,
+    arguments: &Arguments<'_>,
+    stored: &Arguments<'_>,
+) -> Result<(), CommandError> {
+    let spec = entry(context.id);
+    let is_brief = spec.may_take_long() && !is_timed(context, arguments);
+    let Context { worker, session, out, id, hash, .. } = context;
+    let steps_max = if is_brief { STEPS_UNTIMED_MAX } else { STEPS_ON_WORKER_MAX };
+    let space = session.database();
+    let request =
+        Request { id: *id, code, arguments: stored, space, hash: *hash, resp: session.resp, steps_max };
+    let ran =
+        if spec.needs_rules() { Err(Left::ToProgram) } else { direct::run(worker, &request, out.bytes()) };
+    ran.or_else(|left| run_left(context, arguments, left, is_brief))
+}
+
+/// Makes a program of such a command. One that was taken for brief is timed from now on.
+#[inline(never)]
+fn run_left(
+    context: &mut Context<'_>,
+    arguments: &Arguments<'_>,
+    left: Left,
+    was_brief: bool,
+) -> Result<(), CommandError> {
+    let run = |context: &mut Context<'_>, arguments: &Arguments<'_>| match left {
+        Left::Stopped(obstacle) if !was_brief || obstacle != Obstacle::Large => {
+            programs::retry_as_program(context, arguments, obstacle);
+            Ok(())
+        }
+        _ => programs::run_as_program(context, arguments),
+    };
+    if was_brief { run_timed(context, arguments, run) } else { run(context, arguments) }
 }
 
 /// Runs a command about strings or keys. `stored` has stored keys where the `arguments` have their names.
@@ -135,9 +195,10 @@ fn run_on_keys(
 ) -> Result<(), CommandError> {
     let command = parse(parser, stored, &context.worker.bounds(context.session.database()))?;
     let announcements = context.worker.shared.store.listeners().announcements();
-    if matches!(command, Command::MultiKey { .. })
-        || announcements.are_on() && has_program_events(announcements.classes(), &command)
-    {
+    if matches!(command, Command::MultiKey { .. }) {
+        return run_directly(context, Code::Parsed(&command), arguments, stored);
+    }
+    if announcements.are_on() && has_program_events(announcements.classes(), &command) {
         return programs::run_as_program(context, arguments);
     }
     if let Command::Scan(scan) = &command
@@ -213,8 +274,8 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
         return programs::run_as_program(context, arguments);
     }
     // If every command is timed, this one already is.
-    let is_timed = spec.may_take_long() && !context.worker.times_all;
-    let result = if is_timed { run_timed(context, arguments) } else { run(context, arguments) };
+    let needs_timing = is_timed(context, arguments) && !context.worker.times_all;
+    let result = if needs_timing { run_timed(context, arguments, run) } else { run(context, arguments) };
     if matches!(spec.subject, Subject::Program(ProgramCommand::Multi)) {
         context.session.transaction.iter_mut().for_each(|transaction| transaction.raise_level(level));
     }
@@ -228,7 +289,12 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
 }
 
 /// Runs a command that may take long, and logs it if it did.
-fn run_timed(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
+#[inline(never)]
+fn run_timed(
+    context: &mut Context<'_>,
+    arguments: &Arguments<'_>,
+    run: impl FnOnce(&mut Context<'_>, &Arguments<'_>) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
     let started = context.worker.time.now();
     let result = run(context, arguments);
     let Context { worker, session, id, task, .. } = context;

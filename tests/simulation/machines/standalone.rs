@@ -457,7 +457,7 @@ fn a_pipeline_takes_nothing_from_a_blocked_client() {
     holds_and_finds(|cluster| pop_behind_a_push(cluster, &[]), SeededBug::BatchPassesBlockedClients, fault);
     let behind_a_hash =
         |cluster: &Rc<Cluster>| pop_behind_a_push(cluster, &[&["HSET", "job", "state", "new"]]);
-    holds_and_finds(behind_a_hash, SeededBug::BatchLooksAtOneKey, fault);
+    holds_and_finds(behind_a_hash, SeededBug::BatchPassesBlockedClients, fault);
 }
 
 #[test]

@@ -1,0 +1,232 @@
+//! Runs a single command on its one or two keys, on a node with all keys: looks each up once, evaluates the command
+//! [directly](annulus_program::direct) on their cells, and stores its writes.
+//!
+//! Invariant: the time is read after the cells. A command that only reads a short value takes no lock. One that is
+//! [left](Left) has changed nothing and has written no reply.
+
+use crate::config::program::STEPS_ON_WORKER_MAX;
+use crate::copies::needs_no_lock;
+use crate::environment::{collection_bytes_max, reply_bytes_max};
+use crate::rules::WakeUps;
+use crate::stop::Obstacle;
+use crate::workbench::Workbench;
+use crate::worker_context::WorkerContext;
+use annulus_command::blocking::only_consumes;
+use annulus_command::config::program::KEPT_BYTES_MAX;
+use annulus_command::config::work::{BYTES_PER_STEP, UNMETERED_BYTES_MAX};
+use annulus_command::spec::{CommandId, Flags, entry};
+use annulus_core::space::Space;
+use annulus_core::types::KeyHash;
+use annulus_program::config::work::STEPS_PER_KEY;
+use annulus_program::direct::{Code, DIRECT_KEYS_MAX, Direct, DirectWrites, Evaluated};
+use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::codec::resp::{RespVersion, reply};
+use annulus_protocol::metrics::ErrorKind;
+use annulus_store::key_locks::WouldBlock;
+use annulus_store::{Access, FOUND_KEYS_MAX, LiveCell, LockedKeys, Need, Write};
+use annulus_value::collection::{Compaction, Meter};
+use annulus_value::demand::Demand;
+
+const _: () = assert!(DIRECT_KEYS_MAX == FOUND_KEYS_MAX);
+
+/// A command of a client.
+pub struct Request<'a> {
+    pub id: CommandId,
+    pub code: Code<'a>,
+    /// Its words, with the stored keys of this database.
+    pub arguments: &'a Arguments<'a>,
+    pub space: Space,
+    /// The hash of its key, if it [names one](annulus_command::spec::Spec::names_one_key).
+    pub hash: KeyHash,
+    pub resp: RespVersion,
+    /// The work after which it is large.
+    pub steps_max: u32,
+}
+
+/// Why a command has not run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Left {
+    /// It needs what only a program has: more keys, events, key locks, or the last word at a limit.
+    ToProgram,
+    /// A program would meet this too. The workbench has the hashes of its keys.
+    Stopped(Obstacle),
+}
+
+/// Runs a command, and appends its reply to `out`.
+#[inline(never)]
+pub fn run(worker: &mut WorkerContext, request: &Request<'_>, out: &mut Vec<u8>) -> Result<(), Left> {
+    let &Request { id, code, arguments, space, resp, .. } = request;
+    let spec = entry(id);
+    let only_reads = spec.flags.has(Flags::READONLY);
+    let mut room = [(request.hash, &[][..]); DIRECT_KEYS_MAX];
+    let keys = keys_of(worker, request, &mut room).ok_or(Left::ToProgram)?;
+    // A program reads several keys without locks.
+    if only_reads && keys.len() > 1 || worker.shared.store.listeners().announcements().are_on() {
+        return Err(Left::ToProgram);
+    }
+    let shared = &*worker.shared;
+    let mut command = Direct {
+        spec,
+        code,
+        arguments,
+        keys,
+        purpose: spec.purpose(arguments),
+        resp,
+        bounds: worker.bounds(space),
+        collection_bytes_max: collection_bytes_max(shared),
+        reply_bytes_max: reply_bytes_max(shared),
+        compaction: Compaction::USUAL,
+        protocol: shared.programs.protocol.get(),
+        meter: &Meter::new(Some(request.steps_max)),
+    };
+    let start = out.len();
+    let unlocked = if only_reads { read_unlocked(worker, &mut command, out) } else { None };
+    let access = if only_reads { Access::Shared } else { Access::Exclusive };
+    let result = unlocked.unwrap_or_else(|| run_locked(worker, &mut command, access, out));
+    worker.budget.charge(keys.len() * STEPS_PER_KEY + (out.len() - start) / BYTES_PER_STEP);
+    let Evaluated { lookups, error, .. } = match result {
+        Ok(evaluated) => evaluated,
+        Err(left) => {
+            out.truncate(start);
+            return Err(leave(worker, &command, left));
+        }
+    };
+    worker.yields_connection |= worker.budget.is_spent();
+    worker.keys().accessor.count_lookups(lookups.hits.into(), lookups.misses.into());
+    if let Some(error) = error {
+        reply::error(out, error.text(spec.name));
+    }
+    if out.get(start) == Some(&b'-') {
+        worker.recorder.error_reply(ErrorKind::State, Some(id.0), &out[start..]);
+    }
+    Ok(())
+}
+
+/// The distinct keys of a command, in `room`; `None` if it has none, or too many.
+#[inline(always)]
+fn keys_of<'r, 'a>(
+    worker: &WorkerContext,
+    request: &Request<'a>,
+    room: &'r mut [(KeyHash, &'a [u8]); DIRECT_KEYS_MAX],
+) -> Option<&'r [(KeyHash, &'a [u8])]> {
+    let spec = entry(request.id);
+    if spec.names_one_key() {
+        room[0].1 = request.arguments.get(1)?;
+        return Some(&room[..1]);
+    }
+    let places =
+        Some(spec.key_places(request.arguments)).filter(|it| (1..=room.len()).contains(&it.len()))?;
+    let count = places.len();
+    for (own, place) in room.iter_mut().zip(places) {
+        let key = request.arguments.get(place)?;
+        *own = (worker.shared.store.hash(key), key);
+        worker.shared.store.prefetch_slot(own.0);
+    }
+    Some(&room[..if room[0] == room[1] { 1 } else { count }])
+}
+
+/// Evaluates a command on the copy of its key's cell. Returns `None` if it needs the lock.
+#[inline(always)]
+fn read_unlocked(
+    worker: &mut WorkerContext,
+    command: &mut Direct<'_>,
+    out: &mut Vec<u8>,
+) -> Option<Result<Evaluated, Left>> {
+    let WorkerContext { shared, clock, workbench, .. } = worker;
+    let store = &shared.store;
+    let key = command.keys[0];
+    let earlier = clock.wall();
+    let evaluate = |cell: Option<LiveCell<'_>>| {
+        let now = clock.catch_up(store.time());
+        let cell = cell.map(LiveCell::current);
+        if cell.is_some_and(|cell| cell.expires_at.is_some_and(|at| at <= now) || !needs_no_lock(cell, now)) {
+            return None;
+        }
+        command.bounds.now = now;
+        let evaluated = workbench.evaluator.evaluate_directly(command, [cell, None], out);
+        Some(evaluated.filter(|_| workbench.evaluator.direct.get(0).is_none()).ok_or(Left::ToProgram))
+    };
+    store.read_stamped(key, earlier, Need::Value, evaluate)?.0
+}
+
+/// Evaluates a command under the locks of its keys, and stores its writes.
+#[inline(never)]
+fn run_locked(
+    worker: &mut WorkerContext,
+    command: &mut Direct<'_>,
+    access: Access,
+    out: &mut Vec<u8>,
+) -> Result<Evaluated, Left> {
+    let keys = command.keys;
+    let WorkerContext { shared, clock, budget, workbench, notices, publishing, .. } = worker;
+    let Workbench { evaluator, key: buffer, .. } = &mut **workbench;
+    let store = &shared.store;
+    let accessor = store.accessor(worker.lock_mode, worker.precedence).with_rules(WakeUps(shared));
+    let result = accessor.with_locked(keys, access, |locked| {
+        let now = clock.catch_up(store.time());
+        command.bounds.now = now;
+        command.compaction = Compaction::at_fullness(store.memory().eighths_in_use());
+        let below = std::array::from_fn(|number| locked.cell(number, now).map(LiveCell::current));
+        let evaluated = evaluator.evaluate_directly(command, below, out).ok_or(Left::ToProgram)?;
+        let written = &evaluator.direct;
+        let bytes = measure(command, locked, written).ok_or(Left::ToProgram)?;
+        let writes = std::array::from_fn(|number| match written.get(number) {
+            Some(written) => written.new_value().map_or(Write::Remove, Write::Store),
+            None => Write::Keep,
+        });
+        if bytes > shared.settings.program_bytes_max() || access == Access::Shared && written.get(0).is_some()
+        {
+            return Err(Left::ToProgram);
+        }
+        budget.charge(bytes / BYTES_PER_STEP);
+        let mut demand = Demand::default();
+        demand.record(command.purpose);
+        locked.write(writes, demand.share(), clock, buffer).map_err(|_| Left::ToProgram)?;
+        if keys.iter().any(|(hash, _)| shared.waiters.may_wait_for(*hash)) {
+            let changed = keys.iter().zip(writes).filter_map(|(key, write)| Some((*key, write.new_value()?)));
+            let changed = changed.map(|(key, new)| (key, new.map(|new| new.value_type)));
+            shared.waiters.record_writes(store, changed, || only_consumes(&command.arguments[0]), notices);
+            publishing.set_due(publishing.is_due() || !notices.is_empty());
+        }
+        if evaluated.expired_fields > 0 {
+            store.expiry().count_expired_fields(evaluated.expired_fields);
+        }
+        Ok(evaluated)
+    });
+    evaluator.direct.shrink();
+    if buffer.capacity() > 4 * KEPT_BYTES_MAX {
+        *buffer = Vec::new();
+    }
+    result.unwrap_or_else(|cause| {
+        Err(if cause == WouldBlock::Shard { Left::Stopped(Obstacle::SHARD) } else { Left::ToProgram })
+    })
+}
+
+/// The bytes of a command's edits; `None` if the commit would have to copy more of shared values than the meter allows.
+#[inline(always)]
+fn measure(command: &Direct<'_>, locked: &LockedKeys<'_, '_>, writes: &DirectWrites) -> Option<usize> {
+    let mut bytes = 0;
+    for number in 0..command.keys.len() {
+        let Some((written, new)) = writes.get(number).and_then(|it| Some((it, it.new_value()?))) else {
+            continue;
+        };
+        bytes += new.edits.allocated_bytes();
+        let is_long = |cell: &LiveCell<'_>| cell.value().len() > UNMETERED_BYTES_MAX;
+        if written.edits_below()
+            && locked.cell(number, command.bounds.now).filter(is_long).is_some_and(LiveCell::is_shared)
+        {
+            command.meter.charge_copy(0, new.edits.value_bytes()).ok()?;
+        }
+    }
+    Some(bytes)
+}
+
+/// Charges the work of a command that is left, and tells a spent meter from the other reasons.
+#[cold]
+fn leave(worker: &mut WorkerContext, command: &Direct<'_>, left: Left) -> Left {
+    worker.budget.charge(command.meter.steps().min(STEPS_ON_WORKER_MAX as usize));
+    worker.yields_connection |= worker.budget.is_spent();
+    worker.workbench.hashes.clear();
+    worker.workbench.hashes.extend(command.keys.iter().map(|(hash, _)| *hash));
+    if command.meter.is_spent() { Left::Stopped(Obstacle::Large) } else { left }
+}
