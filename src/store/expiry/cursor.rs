@@ -10,6 +10,7 @@ use crate::shard_lock::mode::{LockMode, ShardWouldBlock};
 /// One thread's sweep over its share of the shards.
 #[derive(Debug)]
 pub struct Sweeper {
+    /// The number of the next shard within the share.
     next: usize,
     first: usize,
     stride: usize,
@@ -37,7 +38,7 @@ impl Sweeper {
     #[must_use]
     pub fn new(index: usize, sweepers: usize) -> Self {
         Self {
-            next: index,
+            next: 0,
             first: index,
             stride: sweepers.max(1),
             round: false,
@@ -71,45 +72,55 @@ impl Sweeper {
     }
 
     /// Passes its next ones of so many `shards` to `sweep`, until about `slots_max` slots were visited, or the whole
-    /// share. Returns the number of affected cells.
+    /// share. It leaves out those that are not `due`. Returns the number of affected cells.
+    #[inline]
     pub(crate) fn advance(
         &mut self,
         shards: usize,
         slots_max: usize,
+        is_due: impl Fn(usize) -> bool,
         mut sweep: impl FnMut(usize, LockMode) -> Result<Step, ShardWouldBlock>,
     ) -> u64 {
-        let share = shards.div_ceil(self.stride);
+        let share = shards.saturating_sub(self.first).div_ceil(self.stride);
         self.skips.resize(share, 0);
-        self.round = false;
+        self.round = share == 0;
         let mut slots = 0;
         let mut cells = 0;
-        for _ in 0..share {
-            if slots >= slots_max {
-                break;
+        let mut left = share;
+        while left > 0 && slots < slots_max {
+            let first = self.first + self.next * self.stride;
+            let ahead = &mut self.skips[self.next..share.min(self.next + left)];
+            let idle = (0..ahead.len()).take_while(|number| !is_due(first + number * self.stride)).count();
+            ahead[..idle].fill(0);
+            if idle == 0 {
+                let step = self.visit(first, &mut sweep);
+                slots += step.slots;
+                cells += u64::from(step.cells);
+                if step.stopped {
+                    break;
+                }
             }
-            let step = self.visit(&mut sweep);
-            slots += step.slots;
-            cells += u64::from(step.cells);
-            if step.stopped {
-                break;
-            }
-            self.next += self.stride;
-            if self.next >= shards {
-                self.next = self.first;
+            left -= idle.max(1);
+            self.next += idle.max(1);
+            if self.next == share {
+                self.next = 0;
                 self.round = true;
             }
         }
         cells
     }
 
-    fn visit(&mut self, sweep: impl FnOnce(usize, LockMode) -> Result<Step, ShardWouldBlock>) -> Step {
-        let skips = &mut self.skips[self.next / self.stride];
+    fn visit(
+        &mut self,
+        shard: usize,
+        sweep: impl FnOnce(usize, LockMode) -> Result<Step, ShardWouldBlock>,
+    ) -> Step {
+        let skips = &mut self.skips[self.next];
         let is_overdue = *skips == SKIPS_MAX;
         if self.visits_only_overdue && !is_overdue {
             return Step { slots: 0, cells: 0, stopped: false };
         }
-        match sweep(self.next, if is_overdue && self.may_sleep { LockMode::Sleeps } else { LockMode::Skips })
-        {
+        match sweep(shard, if is_overdue && self.may_sleep { LockMode::Sleeps } else { LockMode::Skips }) {
             Ok(step) => {
                 *skips = 0;
                 step

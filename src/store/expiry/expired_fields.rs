@@ -80,7 +80,12 @@ impl<'s> Expiry<'s> {
         wanted: impl Fn(KeyHash) -> bool,
     ) -> DueHashes {
         let mut due = DueHashes::default();
-        sweeper.advance(self.store.shard_count(), cells_max, |shard, lock_mode| {
+        let notes = &self.store.table.notes;
+        let is_due = |shard| match expiring {
+            Expiring::Fields => notes.soonest_field(shard) <= now,
+            Expiring::Keys => notes.soonest(shard) <= now,
+        };
+        sweeper.advance(self.store.shard_count(), cells_max, is_due, |shard, lock_mode| {
             let mut work = 0;
             let visit = |cell: &Cell, fields: usize| {
                 let hash = self.store.hash(cell.key());

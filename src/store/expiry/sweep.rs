@@ -168,7 +168,8 @@ impl Expiry<'_> {
     /// Removes expired cells from the next shards, until about `slots_max` slots were visited, or the whole share.
     /// Returns the number of removed cells. The last shard may exceed the limit.
     pub fn sweep(self, sweeper: &mut Sweeper, now: WallTime, slots_max: usize) -> u64 {
-        sweeper.advance(self.store.shard_count(), slots_max, |shard, lock_mode| {
+        let is_due = |shard| self.store.table.notes.may_have_expired(shard, now);
+        sweeper.advance(self.store.shard_count(), slots_max, is_due, |shard, lock_mode| {
             let swept = self.store.table.sweep(shard, now, lock_mode, |cell| {
                 self.record_expired(cell);
                 true
@@ -198,7 +199,8 @@ impl Expiry<'_> {
     /// other replicas as the values did.
     pub fn free_expired(self, sweeper: &mut Sweeper, before: WallTime, slots_max: usize) -> u64 {
         seeded_bug!(ExpiredForgotten => return self.sweep(sweeper, before, slots_max));
-        sweeper.advance(self.store.shard_count(), slots_max, |shard, lock_mode| {
+        let is_due = |shard| self.store.table.notes.may_have_expired(shard, before);
+        sweeper.advance(self.store.shard_count(), slots_max, is_due, |shard, lock_mode| {
             let (swept, stopped) = self.hollow_expired(shard, before, FREED_AT_ONCE_MAX, lock_mode)?;
             Ok(Step { slots: swept.slots, cells: swept.cells, stopped })
         })

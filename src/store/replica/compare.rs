@@ -158,7 +158,8 @@ impl<'s> Replica<'s> {
         let records = self.store.floors.collected_bytes() > part.min(UNRECORDED_BYTES_MAX)
             && self.store.journal().is_on()
             && self.store.journal().check_space().is_ok();
-        sweeper.advance(self.store.shard_count(), slots_max, |shard, lock_mode| {
+        let is_due = |shard| self.store.table.notes.dead(shard) > 0;
+        sweeper.advance(self.store.shard_count(), slots_max, is_due, |shard, lock_mode| {
             let (swept, table_bytes) = self.store.table.collect(shard, lock_mode, |token, cell| {
                 let is_gone = is_collected(cell, self.store.floors.of(token));
                 if is_gone && records {

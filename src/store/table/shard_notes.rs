@@ -71,8 +71,9 @@ impl ShardNotes {
     }
 
     /// Whether a value of the shard may have expired by this time.
+    #[inline]
     pub(crate) fn may_have_expired(&self, shard: usize, by: WallTime) -> bool {
-        self.expiring(shard) > 0 && self.soonest[shard].load(Ordering::Relaxed) <= by.0
+        self.soonest[shard].load(Ordering::Relaxed) <= by.0 && self.expiring(shard) > 0
     }
 
     /// A time that is not after the soonest expiry time of a value in the shard.

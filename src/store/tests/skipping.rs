@@ -31,10 +31,15 @@ fn with_an_expired_key() -> Store {
 #[test]
 fn a_step_tries_each_taken_shard_once_and_ends_after_a_bounded_number() {
     let mut tries = Vec::new();
-    Sweeper::new(0, 1).advance(4096, 10 * SLOTS_PER_SKIP, |shard, lock_mode| {
-        tries.push((shard, lock_mode));
-        Err(ShardWouldBlock)
-    });
+    Sweeper::new(0, 1).advance(
+        4096,
+        10 * SLOTS_PER_SKIP,
+        |_| true,
+        |shard, lock_mode| {
+            tries.push((shard, lock_mode));
+            Err(ShardWouldBlock)
+        },
+    );
     assert_eq!(tries, Vec::from_iter((0..10).map(|shard| (shard, LockMode::Skips))));
 }
 

@@ -36,9 +36,11 @@ pub(super) struct Housekeeping {
     sweeper: Sweeper,
     /// When it next looks for expired cells. Rounds that other work brings forward do not.
     sweeps_at: Timestamp,
+    settler: Settler,
+    /// The same for the steps of the settler.
+    settles_at: Timestamp,
     /// Drops dead cells that all replicas have agreed on.
     collector: Sweeper,
-    settler: Settler,
     pub(super) fields: FieldSweep,
     /// Announces expired keys whose cells stay for other nodes.
     keys: FieldSweep,
@@ -63,6 +65,7 @@ impl Housekeeping {
             sweeper: Sweeper::new(index, workers),
             sweeps_at: Timestamp::default(),
             settler: Settler::new(index, workers),
+            settles_at: Timestamp::default(),
             collector: Sweeper::new(index, workers),
             fields: FieldSweep::new(Expiring::Fields, index, workers),
             keys: FieldSweep::new(Expiring::Keys, index, workers),
@@ -99,7 +102,10 @@ impl Housekeeping {
             worker.shared.freeing.step();
         }
         worker.shared.store.memory().free_retired();
-        self.settler.step(&worker.shared.store);
+        if worker.now >= self.settles_at {
+            self.settler.step(&worker.shared.store);
+            self.settles_at = worker.now.after(turn::HOUSEKEEPING_INTERVAL / 2);
+        }
         let defragments = self.defragment(worker);
         worker.lap(Work::Defragmentation);
         let idle_until = worker.now.after(turn::HOUSEKEEPING_INTERVAL);
