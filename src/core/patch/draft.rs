@@ -112,7 +112,8 @@ impl Edits {
 
     #[inline(never)]
     fn borrow_other<'a>(&'a self, base: &'a [u8], range: Range<usize>) -> Option<&'a [u8]> {
-        let is_unchanged = range.end <= self.kept_bytes && self.parts.are_far_from(&range);
+        let is_unchanged =
+            range.end <= self.kept_bytes && (self.parts.is_empty() || self.parts.are_far_from(&range));
         if is_unchanged { base.get(range) } else { self.search(base, range) }
     }
 
@@ -273,7 +274,12 @@ impl<'a> View<'a> {
     #[must_use]
     #[inline]
     pub fn whole(self) -> Cow<'a, [u8]> {
-        self.get(0..self.len()).expect("edits are read with their own base")
+        match self.edits {
+            None => Cow::Borrowed(self.base),
+            Some(edits) if edits.kept_bytes == 0 => Cow::Borrowed(&edits.tail),
+            Some(edits) if edits.allocated_bytes() == 0 => Cow::Borrowed(&self.base[..edits.kept_bytes]),
+            Some(_) => self.get(0..self.len()).expect("edits are read with their own base"),
+        }
     }
 }
 
@@ -297,6 +303,17 @@ impl<'a> Draft<'a> {
     #[inline]
     pub const fn view(&self) -> View<'_> {
         View { base: self.base, edits: Some(self.edits) }
+    }
+
+    /// The same, without its edits if it has none yet, so that it is quicker to read.
+    #[must_use]
+    #[inline]
+    pub fn plain_view(&self) -> View<'_> {
+        if self.edits.allocated_bytes() == 0 {
+            self.base[..self.edits.kept_bytes].into()
+        } else {
+            self.view()
+        }
     }
 
     /// Whether it has so few edits that a read across the ends of one is still cheap.
@@ -395,7 +412,11 @@ impl<'a> Draft<'a> {
     #[inline]
     pub fn contiguous_mut(&mut self) -> &mut Vec<u8> {
         self.is_touched = true;
-        self.keep_at_most(0);
+        if self.edits.allocated_bytes() == 0 && self.edits.parts.is_empty() {
+            self.edits.tail.extend_from_slice(&self.base[..std::mem::take(&mut self.edits.kept_bytes)]);
+        } else {
+            self.keep_at_most(0);
+        }
         &mut self.edits.tail
     }
 

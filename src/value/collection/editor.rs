@@ -70,7 +70,7 @@ impl<'a> Editor<'a> {
     /// Checks only the head of the bytes.
     #[inline]
     pub fn new(draft: Draft<'a>) -> Result<Self, Damaged> {
-        Ok(Self { head: Head::read(draft.view())?, draft, meter: None, before_bytes: 0 })
+        Ok(Self { head: Head::read(draft.plain_view())?, draft, meter: None, before_bytes: 0 })
     }
 
     /// The same editor, which charges its work to `meter`.
@@ -100,7 +100,14 @@ impl<'a> Editor<'a> {
     pub fn put(&mut self, sequence: Sequence, key: &[u8], value: &[u8]) -> CollectionResult<bool> {
         assert!(sequence.order != Order::Position, "only entries with keys are put");
         if !self.head.is_large {
-            let (position, is_found) = self.read().packed(sequence)?.find(key)?;
+            let packed = self.read().packed(sequence)?;
+            let (position, is_found) = packed.find(key)?;
+            let old = if is_found { Some(packed.value_range(position)?) } else { None };
+            // Nothing moves for a value of the same length, such as most counters and times have.
+            if let Some(old) = old.filter(|old| old.len() == value.len()) {
+                self.draft.contiguous_mut()[old].copy_from_slice(value);
+                return Ok(false);
+            }
             if self.store_packed(sequence, position..position + usize::from(is_found), key, value)? {
                 return Ok(!is_found);
             }

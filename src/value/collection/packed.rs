@@ -113,6 +113,12 @@ impl<'a> Packed<'a> {
         )
     }
 
+    /// Where the value at a position lies in the collection.
+    #[inline]
+    pub(super) fn value_range(&self, position: usize) -> Result<Range<usize>, Damaged> {
+        Ok(self.ranges(position)?.1)
+    }
+
     #[inline]
     fn key(&self, position: usize) -> Result<&[u8], Damaged> {
         Ok(&self.bytes[self.ranges(position)?.0])
