@@ -15,7 +15,7 @@ pub fn check_elements(
     value_bytes_max: usize,
 ) -> Result<(), CommandError> {
     let bytes_max = value_bytes_max.max(OPTION_BYTES_MAX);
-    if arguments.iter_from(1, 1).all(|word| word.len() <= bytes_max) {
+    if !arguments.any_longer_than(bytes_max) {
         return Ok(());
     }
     let mut keys = spec.key_places(arguments).peekable();

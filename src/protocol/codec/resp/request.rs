@@ -151,13 +151,17 @@ impl<'a> Arguments<'a> {
     #[must_use]
     pub fn get(&self, index: usize) -> Option<&'a [u8]> {
         self.list.get(index).map(|argument| {
-            let length = argument.length as usize;
-            if argument.start & SCRATCH == 0 {
-                &self.input[argument.start as usize..][..length]
-            } else {
-                &self.scratch[(argument.start & !SCRATCH) as usize..][..length]
-            }
+            let bytes = if argument.start & SCRATCH == 0 { self.input } else { self.scratch };
+            let start = (argument.start & !SCRATCH) as usize;
+            &bytes[start..start + argument.length as usize]
         })
+    }
+
+    /// Whether any argument has more than so many bytes.
+    #[inline]
+    #[must_use]
+    pub fn any_longer_than(&self, bytes: usize) -> bool {
+        self.list.iter().any(|argument| argument.length as usize > bytes)
     }
 
     /// The parameters for [`Self::new`] that create the same arguments, with only the part of the input that they use.
@@ -323,7 +327,36 @@ fn parse_array(
             }
         },
     };
-    look(input, bound, ParseProgress { at, left }, |argument| list.push(argument))
+    let progress = take_short(&input[..input.len().min(bound)], ParseProgress { at, left }, list);
+    if progress.left == 0 {
+        return Ok(Parsed::Complete { consumed: progress.at });
+    }
+    look_further(input, bound, progress, list)
+}
+
+/// Adds the next arguments as long as they are complete, valid and [short](short_line).
+#[inline(always)]
+fn take_short(input: &[u8], progress: ParseProgress, list: &mut Vec<Argument>) -> ParseProgress {
+    let ParseProgress { mut at, mut left } = progress;
+    while left > 0
+        && let Some((argument, _, end)) = short_argument(input, at)
+    {
+        list.push(argument);
+        at = end;
+        left -= 1;
+    }
+    ParseProgress { at, left }
+}
+
+/// Adds the other arguments. It is apart, so that the loop over the short ones keeps its state in registers.
+#[inline(never)]
+fn look_further(
+    input: &[u8],
+    bound: usize,
+    progress: ParseProgress,
+    list: &mut Vec<Argument>,
+) -> Result<Parsed, RequestError> {
+    look(input, bound, progress, |argument| list.push(argument))
 }
 
 /// Parses the arguments from `progress` on.
