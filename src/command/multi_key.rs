@@ -1,7 +1,7 @@
 //! Commands that are atomic across several keys: BITOP, COPY, LCS, MOVE, MSETEX, MSETNX, RENAME, RENAMENX. BITFIELD has
 //! one key, and belongs here because its arguments and its reply are lists.
 //!
-//! Invariant: each runs as a program, so no other command sees a part of its effect.
+//! Invariant: the writes of each are one commit, so no other command sees a part of its effect.
 //! BITFIELD, BITOP and LCS have their own files in `string`.
 
 use crate::cells::Cells;

@@ -31,7 +31,7 @@ pub enum Subject {
     Node(NodeCommand),
     /// Keys; this function parses its arguments.
     Keys(Parser),
-    /// Collections or HyperLogLogs; this function runs it, as a part of a program.
+    /// Collections or HyperLogLogs; this function runs it.
     Collection(Run),
     /// A transaction or a script.
     Program(ProgramCommand),
@@ -355,6 +355,8 @@ pub struct Spec {
     pub group: Categories,
     pub keys: KeyPositions,
     names_one_key: bool,
+    /// With more words than these it may take long.
+    brief_words_max: usize,
     /// Whether it has subcommands with permissions of their own.
     pub has_subcommands: bool,
     pub(crate) accesses: Accesses,
@@ -396,17 +398,26 @@ const fn command(
             keys,
             KeyPositions { first: Some(NonZeroUsize::MIN), last: 1, count_at: None, marked: None, .. }
         ),
+        brief_words_max: 0,
         has_subcommands: has_subcommands(name),
         accesses,
         subject,
         role: Role::Ordinary,
         needs_protocol: 0,
     }
+    .with(Role::Ordinary)
 }
 
 impl Spec {
     const fn with(self, role: Role) -> Self {
-        Self { role, ..self }
+        let brief_words_max = match (role, self.subject) {
+            _ if !self.may_take_long() => usize::MAX,
+            (Role::KeyByKey, _) => 2,
+            (Role::Blocks(_), _) => 0,
+            (_, Subject::Collection(_)) if self.flags.has(Flags::FAST) => work::BRIEF_WORDS_MAX,
+            _ => 0,
+        };
+        Self { role, brief_words_max, ..self }
     }
 
     const fn since(self, needs_protocol: u8) -> Self {
@@ -432,14 +443,11 @@ impl Spec {
         self.keys.last < 0 || self.keys.first.is_none() && self.is_about_keys() || self.runs_program()
     }
 
-    /// Whether it is a command of collections that takes little time with so many words, unless one of them is long or
-    /// asks for many elements.
+    /// Whether it [may take long](Self::may_take_long) with so many words, which are not long themselves. A command of
+    /// collections that is fast in Redis must then still stop if it is asked for many elements.
     #[inline(always)]
-    pub const fn is_brief(&self, words: usize) -> bool {
-        self.flags.has(Flags::FAST)
-            && words <= work::BRIEF_WORDS_MAX
-            && matches!(self.subject, Subject::Collection(_))
-            && !matches!(self.role, Role::Blocks(_))
+    pub const fn may_take_long_with(&self, words: usize) -> bool {
+        words > self.brief_words_max
     }
 
     /// Whether its first argument is its only key.

@@ -27,7 +27,7 @@ impl Engine {
         for keys in keys.chunks(WINDOW_KEYS) {
             let window = Window::fetch(state, keys.iter().map(K::as_ref), Access::Shared)?;
             for key in window.keys() {
-                state.read_prefetched(key, |found| read(found.map(|(_, value)| value)))?;
+                state.read(key, |found| read(found.map(|(_, value)| value)))?;
             }
         }
         Ok(())
@@ -104,7 +104,7 @@ struct Progress {
 
 impl Progress {
     fn put(&mut self, state: &State, key: (KeyHash, &[u8]), value: &[u8]) -> Result<(), EngineError> {
-        let written = state.put_unsaved(key, value);
+        let written = state.put_unsaved(key, value, None).map_err(|full| state.refusal(full));
         self.awaited = self.awaited.max(state.take_awaited());
         written?;
         self.stored += 1;

@@ -13,7 +13,7 @@ use annulus_core::config::retired::UNLOCKED_TRIES;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Version, WallTime};
 use annulus_store::access::accessor::{Precedence, Reader};
-use annulus_store::access::unlocked::ReadStamps;
+use annulus_store::access::unlocked::{ReadStamps, ShortCopy};
 use annulus_store::{LiveCell, LockMode, Need};
 
 /// The version of a string, and its value.
@@ -81,20 +81,28 @@ impl State {
     #[inline(always)]
     pub(crate) fn read<R>(
         &self,
-        key: (KeyHash, &[u8]),
+        (hash, key): (KeyHash, &[u8]),
         read: impl FnOnce(Versioned<'_>) -> R,
     ) -> Result<R, EngineError> {
-        self.store.prefetch_slot_to_read(key.0);
-        self.read_prefetched(key, read)
+        let is_plain = |cell: LiveCell<'_>| !cell.value_type().is_collection() && self.lasts(cell);
+        match self.store.read_short(hash, key, WallTime(0), &mut ShortCopy::default()) {
+            Some((cell, _)) if cell.is_none_or(is_plain) && self.awaits_nothing() => {
+                Ok(read(cell.map(|cell| (cell.version(), cell.value()))))
+            }
+            _ => self.read_any(hash, key, read),
+        }
     }
 
-    /// Does what [`read`](Self::read) does, for a key whose slot was prefetched.
-    #[inline(always)]
-    pub(crate) fn read_prefetched<R>(
+    /// The same for what is rare: a long value, one that has expired or is not saved yet, or a writer at work.
+    #[cold]
+    #[inline(never)]
+    fn read_any<R>(
         &self,
-        key: (KeyHash, &[u8]),
+        hash: KeyHash,
+        key: &[u8],
         read: impl FnOnce(Versioned<'_>) -> R,
     ) -> Result<R, EngineError> {
+        let key = (hash, key);
         let mut read = Some(read);
         let pass = |cell: Option<LiveCell<'_>>| {
             let read = read.take_if(|_| cell.is_none_or(|cell| self.lasts(cell)))?;

@@ -66,6 +66,12 @@ impl State {
         self.save(self.take_awaited())
     }
 
+    /// Whether all that this thread has seen or changed is saved.
+    #[inline(always)]
+    pub(crate) fn awaits_nothing(&self) -> bool {
+        self.store.journal().awaits_nothing()
+    }
+
     /// The last unsaved group that this thread has written or read since the last call.
     #[inline(always)]
     pub(crate) fn take_awaited(&self) -> Option<u64> {

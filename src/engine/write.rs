@@ -14,7 +14,7 @@ use crate::config::engine::UPDATE_TRIES;
 use crate::error::EngineError;
 use crate::state::{State, check_value, clock, expiry_after, string_of};
 use annulus_core::types::{KeyHash, WallTime};
-use annulus_store::{LiveCell, is_long};
+use annulus_store::{LiveCell, OutOfMemory, is_long};
 use annulus_value::mutation::{Mutation, NewValue};
 
 /// What an [update](Engine::update) does with its key.
@@ -34,7 +34,6 @@ pub enum Change {
 /// When a written key expires.
 #[derive(Clone, Copy)]
 enum Expiry {
-    Never,
     Kept,
     At(WallTime),
 }
@@ -69,7 +68,7 @@ impl Engine {
     /// [`EngineError`], here and below: the key or the value is invalid, there is no room, or it cannot be saved.
     #[inline]
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), EngineError> {
-        self.state.put(key.as_ref(), value.as_ref(), Expiry::Never)
+        self.state.put(key.as_ref(), value.as_ref(), None)
     }
 
     /// Stores a value that expires after `lifetime`, which is rounded up to milliseconds.
@@ -80,14 +79,14 @@ impl Engine {
         value: impl AsRef<[u8]>,
         lifetime: Duration,
     ) -> Result<(), EngineError> {
-        self.state.put(key.as_ref(), value.as_ref(), Expiry::At(expiry_after(self.state.now(), lifetime)))
+        self.state.put(key.as_ref(), value.as_ref(), Some(expiry_after(self.state.now(), lifetime)))
     }
 
     /// Removes a key, and returns whether it existed.
     pub fn remove(&self, key: impl AsRef<[u8]>) -> Result<bool, EngineError> {
         let state = &self.state;
         let key = key.as_ref();
-        state.write_if((state.hash(key)?, key), None, Some(|cell: Option<LiveCell<'_>>| Ok(cell.is_some())))
+        state.write_if((state.hash(key)?, key), None, |cell| Ok(cell.is_some()))
     }
 
     /// Gives the key the `new` value if it has the `expected` one, and returns whether it had. `None` stands for an
@@ -101,7 +100,7 @@ impl Engine {
         let state = &self.state;
         let key = key.as_ref();
         let is_expected = |cell: Option<LiveCell<'_>>| Ok(cell.map(string_of).transpose()? == expected);
-        state.write_if((state.hash(key)?, key), new.map(|value| (value, Expiry::Kept)), Some(is_expected))
+        state.write_if((state.hash(key)?, key), new.map(|value| (value, Expiry::Kept)), is_expected)
     }
 
     /// Passes the key's value to `decide`, and makes the change that it returns, with no other write of the key in
@@ -134,7 +133,7 @@ impl Engine {
                 Change::Remove => None,
             };
             let is_unchanged = |cell: Option<LiveCell<'_>>| Ok(cell.map(LiveCell::version) == version);
-            if state.write_if(key, new, Some(is_unchanged))? {
+            if state.write_if(key, new, is_unchanged)? {
                 return Ok(change);
             }
             backoff.snooze();
@@ -144,52 +143,75 @@ impl Engine {
 }
 
 impl State {
-    fn put(&self, key: &[u8], value: &[u8], expiry: Expiry) -> Result<(), EngineError> {
-        self.write_if((self.hash(key)?, key), Some((value, expiry)), None::<fn(Option<LiveCell<'_>>) -> _>)
-            .map(drop)
+    fn put(&self, key: &[u8], value: &[u8], expires_at: Option<WallTime>) -> Result<(), EngineError> {
+        let hash = self.hash(key)?;
+        check_not_nested()?;
+        check_value(value)?;
+        self.store.prefetch_slot(hash);
+        match self.put_unsaved((hash, key), value, expires_at) {
+            Ok(()) if self.awaits_nothing() => Ok(()),
+            written => self.end_write(written),
+        }
     }
 
-    /// Stores a valid value that never expires, under a key whose slot was prefetched. It does not wait for the log.
-    #[inline]
-    pub(crate) fn put_unsaved(&self, key: (KeyHash, &[u8]), value: &[u8]) -> Result<(), EngineError> {
-        self.write_unsaved(key, Some((value, Expiry::Never)), None::<fn(Option<LiveCell<'_>>) -> _>).map(drop)
+    /// Stores a value that was checked. The caller waits until it is saved.
+    #[inline(always)]
+    pub(crate) fn put_unsaved(
+        &self,
+        (hash, key): (KeyHash, &[u8]),
+        value: &[u8],
+        expires_at: Option<WallTime>,
+    ) -> Result<(), OutOfMemory> {
+        if is_long(value) {
+            return self.put_long(hash, key, value, expires_at);
+        }
+        let mutation = Mutation::string(NewValue::Bytes(value), expires_at);
+        self.store.update(hash, key, &mut clock(), |_| (mutation, ())).map(drop)
     }
 
-    /// Stores the `new` value or removes the key, unless there is a `condition` that does not hold. Returns whether it
-    /// has done so.
+    /// A long value is copied before the shard is locked.
+    #[inline(never)]
+    fn put_long(
+        &self,
+        hash: KeyHash,
+        key: &[u8],
+        value: &[u8],
+        expires_at: Option<WallTime>,
+    ) -> Result<(), OutOfMemory> {
+        let long = Bytes::copy_from_slice(value);
+        let mutation = Mutation::string(NewValue::Shared(&long), expires_at);
+        self.store.update(hash, key, &mut clock(), |_| (mutation, ())).map(drop)
+    }
+
+    /// Waits until a write, or what it has seen, is saved.
+    #[inline(never)]
+    fn end_write<T>(&self, written: Result<T, OutOfMemory>) -> Result<T, EngineError> {
+        let written = written.map_err(|full| self.refusal(full));
+        let saved = self.await_saved();
+        written.and_then(|answer| saved.map(|()| answer))
+    }
+
+    /// Stores the `new` value or removes the key, if the condition holds for its live cell. Returns whether it did.
     #[inline(always)]
     fn write_if(
         &self,
         (hash, key): (KeyHash, &[u8]),
         new: Option<(&[u8], Expiry)>,
-        condition: Option<impl Fn(Option<LiveCell<'_>>) -> Result<bool, EngineError> + Copy>,
+        holds: impl Fn(Option<LiveCell<'_>>) -> Result<bool, EngineError>,
     ) -> Result<bool, EngineError> {
         check_not_nested()?;
         self.store.prefetch_slot(hash);
         new.map_or(Ok(()), |(value, _)| check_value(value))?;
-        let written = self.write_unsaved((hash, key), new, condition);
-        let saved = self.await_saved();
-        let answer = written?;
-        saved.map(|()| answer)
-    }
-
-    #[inline(always)]
-    fn write_unsaved(
-        &self,
-        (hash, key): (KeyHash, &[u8]),
-        new: Option<(&[u8], Expiry)>,
-        condition: Option<impl Fn(Option<LiveCell<'_>>) -> Result<bool, EngineError> + Copy>,
-    ) -> Result<bool, EngineError> {
-        // A long value is copied before the shard is locked.
         let long = new.filter(|(value, _)| is_long(value)).map(|(value, _)| Bytes::copy_from_slice(value));
+        let mut failure = None;
         let updated = self.store.update(hash, key, &mut clock(), |cell| {
-            let cell = cell.filter(|cell| condition.is_some() && self.lasts(*cell));
-            let answer = condition.map_or(Ok(true), |holds| holds(cell));
-            let mutation = match (&answer, new) {
-                (Ok(true), None) => Mutation::Remove,
-                (Ok(true), Some((value, expiry))) => {
+            let cell = cell.filter(|cell| self.lasts(*cell));
+            let is_met = holds(cell).map_err(|error| failure = Some(error)) == Ok(true);
+            let mutation = match new {
+                _ if !is_met => Mutation::Keep,
+                None => Mutation::Remove,
+                Some((value, expiry)) => {
                     let expires_at = match expiry {
-                        Expiry::Never => None,
                         Expiry::Kept => cell.and_then(LiveCell::expires_at),
                         Expiry::At(at) => Some(at),
                     };
@@ -198,10 +220,15 @@ impl State {
                         expires_at,
                     )
                 }
-                _ => Mutation::Keep,
             };
-            (mutation, answer)
+            (mutation, is_met)
         });
-        updated.map_err(|full| self.refusal(full))?.answer
+        match updated.map(|updated| updated.answer) {
+            Ok(is_met) if failure.is_none() && self.awaits_nothing() => Ok(is_met),
+            written => {
+                let ended = self.end_write(written);
+                failure.map_or(ended, Err)
+            }
+        }
     }
 }

@@ -15,6 +15,7 @@ use annulus_command::blocking::only_consumes;
 use annulus_command::config::program::KEPT_BYTES_MAX;
 use annulus_command::config::work::{BYTES_PER_STEP, UNMETERED_BYTES_MAX};
 use annulus_command::spec::{CommandId, Flags, entry};
+use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::space::Space;
 use annulus_core::types::KeyHash;
 use annulus_program::config::work::STEPS_PER_KEY;
@@ -23,11 +24,9 @@ use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::metrics::ErrorKind;
 use annulus_store::key_locks::WouldBlock;
-use annulus_store::{Access, FOUND_KEYS_MAX, LiveCell, LockedKeys, Need, Write};
+use annulus_store::{Access, LiveCell, LockedKeys, Need, Write};
 use annulus_value::collection::{Compaction, Meter};
 use annulus_value::demand::Demand;
-
-const _: () = assert!(DIRECT_KEYS_MAX == FOUND_KEYS_MAX);
 
 /// A command of a client.
 pub struct Request<'a> {
@@ -82,7 +81,10 @@ pub fn run(worker: &mut WorkerContext, request: &Request<'_>, out: &mut Vec<u8>)
     let start = out.len();
     let unlocked = if only_reads { read_unlocked(worker, &mut command, out) } else { None };
     let access = if only_reads { Access::Shared } else { Access::Exclusive };
-    let result = unlocked.unwrap_or_else(|| run_locked(worker, &mut command, access, out));
+    let result = unlocked.unwrap_or_else(|| match keys.first_chunk::<2>() {
+        Some(both) => run_locked(worker, &mut command, both, access, out),
+        None => run_locked(worker, &mut command, &[keys[0]], access, out),
+    });
     worker.budget.charge(keys.len() * STEPS_PER_KEY + (out.len() - start) / BYTES_PER_STEP);
     let Evaluated { lookups, error, .. } = match result {
         Ok(evaluated) => evaluated,
@@ -143,7 +145,7 @@ fn read_unlocked(
             return None;
         }
         command.bounds.now = now;
-        let evaluated = workbench.evaluator.evaluate_directly(command, [cell, None], out);
+        let evaluated = workbench.evaluator.evaluate_directly(command, &[cell, None], out);
         Some(evaluated.filter(|_| workbench.evaluator.direct.get(0).is_none()).ok_or(Left::ToProgram))
     };
     store.read_stamped(key, earlier, Need::Value, evaluate)?.0
@@ -151,13 +153,13 @@ fn read_unlocked(
 
 /// Evaluates a command under the locks of its keys, and stores its writes.
 #[inline(never)]
-fn run_locked(
+fn run_locked<const N: usize>(
     worker: &mut WorkerContext,
     command: &mut Direct<'_>,
+    keys: &[(KeyHash, &[u8]); N],
     access: Access,
     out: &mut Vec<u8>,
 ) -> Result<Evaluated, Left> {
-    let keys = command.keys;
     let WorkerContext { shared, clock, budget, workbench, notices, publishing, .. } = worker;
     let Workbench { evaluator, key: buffer, .. } = &mut **workbench;
     let store = &shared.store;
@@ -165,9 +167,15 @@ fn run_locked(
     let result = accessor.with_locked(keys, access, |locked| {
         let now = clock.catch_up(store.time());
         command.bounds.now = now;
-        command.compaction = Compaction::at_fullness(store.memory().eighths_in_use());
-        let below = std::array::from_fn(|number| locked.cell(number, now).map(LiveCell::current));
-        let evaluated = evaluator.evaluate_directly(command, below, out).ok_or(Left::ToProgram)?;
+        let mut below = [None; DIRECT_KEYS_MAX];
+        for (number, cell) in below[..N].iter_mut().enumerate() {
+            *cell = locked.cell(number, now).map(LiveCell::current);
+            // A short value has no free bytes.
+            if cell.is_some_and(|cell| cell.value.len() > INLINE_VALUE_BYTES_MAX) {
+                command.compaction = Compaction::at_fullness(store.memory().eighths_in_use());
+            }
+        }
+        let evaluated = evaluator.evaluate_directly(command, &below, out).ok_or(Left::ToProgram)?;
         let written = &evaluator.direct;
         let bytes = measure(command, locked, written).ok_or(Left::ToProgram)?;
         let writes = std::array::from_fn(|number| match written.get(number) {
@@ -204,9 +212,13 @@ fn run_locked(
 
 /// The bytes of a command's edits; `None` if the commit would have to copy more of shared values than the meter allows.
 #[inline(always)]
-fn measure(command: &Direct<'_>, locked: &LockedKeys<'_, '_>, writes: &DirectWrites) -> Option<usize> {
+fn measure<const N: usize>(
+    command: &Direct<'_>,
+    locked: &LockedKeys<'_, '_, N>,
+    writes: &DirectWrites,
+) -> Option<usize> {
     let mut bytes = 0;
-    for number in 0..command.keys.len() {
+    for number in 0..N {
         let Some((written, new)) = writes.get(number).and_then(|it| Some((it, it.new_value()?))) else {
             continue;
         };

@@ -6,12 +6,13 @@
 use crate::Lookups;
 use crate::config::work::{STEPS_PER_KEY, STEPS_PER_WORD};
 use crate::estimates::Estimates;
-use crate::evaluate::{Evaluator, check_words, count_sources};
+use crate::evaluate::{Evaluator, count_sources};
 use crate::overlay::FIRST_KEPT_BYTES_MAX;
 use crate::source::Found;
 use crate::written::Written;
 use annulus_command::cells::Cells;
 use annulus_command::collections::{self, Call, Change, CollectionCells, Derive, Keys, Replies};
+use annulus_command::elements::check_elements;
 use annulus_command::events::Events;
 use annulus_command::keyspace::held::names_position;
 use annulus_command::parse::Bounds;
@@ -96,7 +97,7 @@ impl Evaluator {
     pub fn evaluate_directly(
         &mut self,
         command: &Direct<'_>,
-        below: [Option<Current<'_>>; DIRECT_KEYS_MAX],
+        below: &[Option<Current<'_>>; DIRECT_KEYS_MAX],
         out: &mut Vec<u8>,
     ) -> Option<Evaluated> {
         let Self { direct: writes, estimates, events, .. } = self;
@@ -140,7 +141,7 @@ impl Evaluator {
 /// The cells of such a command.
 struct DirectCells<'a> {
     command: &'a Direct<'a>,
-    below: [Option<Current<'a>>; DIRECT_KEYS_MAX],
+    below: &'a [Option<Current<'a>>; DIRECT_KEYS_MAX],
     writes: &'a mut DirectWrites,
     estimates: &'a mut Estimates,
     events: &'a Events,
@@ -160,7 +161,10 @@ impl DirectCells<'_> {
         if counted == CountedReads::Sources {
             count_sources(self, bounds, spec, arguments);
         }
-        check_words(spec, arguments, bounds, purpose)?;
+        self.command.keys.iter().try_for_each(|(_, key)| bounds.check_key(key))?;
+        if purpose == Purpose::Adds {
+            check_elements(spec, arguments, bounds.value_bytes_max)?;
+        }
         let events = self.events;
         let mut call = Call {
             arguments: *arguments,

@@ -276,18 +276,6 @@ pub(crate) fn count_sources(cells: &mut impl Cells, bounds: &Bounds, spec: &Spec
     }
 }
 
-/// Checks what the function of a command of collections relies on.
-#[inline]
-pub(crate) fn check_words(
-    spec: &Spec,
-    stored: &Arguments<'_>,
-    bounds: &Bounds,
-    purpose: Purpose,
-) -> Result<(), CommandError> {
-    spec.key_places(stored).try_for_each(|place| bounds.check_key(&stored[place]))?;
-    if purpose == Purpose::Adds { check_elements(spec, stored, bounds.value_bytes_max) } else { Ok(()) }
-}
-
 /// Whether a command is evaluated as a part of its program. The connection runs the others after the commit.
 pub fn is_evaluated(spec: &Spec, arguments: &Arguments<'_>) -> bool {
     match spec.subject {
@@ -743,7 +731,10 @@ impl Run<'_> {
                 false
             }
         };
-        check_words(spec, &arguments, &bounds, self.cells.purpose)?;
+        spec.key_places(&arguments).try_for_each(|place| bounds.check_key(&arguments[place]))?;
+        if self.cells.purpose == Purpose::Adds {
+            check_elements(spec, &arguments, bounds.value_bytes_max)?;
+        }
         let events = self.cells.events;
         let mut call = Call {
             arguments,

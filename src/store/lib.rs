@@ -86,7 +86,6 @@ pub use cell::copying::Need;
 pub use load::{ExpiredValues, Followed, KeyFilter, Loader, Wanted};
 pub use memory::OutOfMemory;
 pub use table::defragmenting::{Defragmented, Defragmenter};
-pub use table::found_keys::FOUND_KEYS_MAX;
 pub use table::settling::Settler;
 pub use table::{Access, LockMode, ShardWouldBlock};
 

@@ -11,6 +11,7 @@ mod expiry;
 mod fairness;
 mod key_locks;
 mod limit;
+mod locked_keys;
 mod locked_shards;
 mod long_values;
 mod model;
@@ -42,7 +43,7 @@ pub(crate) fn store(shards: usize, memory_bytes_max: Option<u64>) -> Store {
     Store::new(&StoreConfig { shards, memory_bytes_max, ..StoreConfig::default() })
 }
 
-/// Frees what writers have retired. The epochs belong to the process, so readers of other tests may delay that.
+/// Frees what writers have retired. Grace periods belong to the process, so readers of other tests may delay that.
 fn free_retired(store: &Store) {
     while store.memory().free_retired() || store.memory().retired_bytes() > 0 {
         std::thread::yield_now();

@@ -16,7 +16,7 @@ const FORBIDDEN_IN_COMMENTS: [&str; 2] = ["FIXME", "XXX"];
 const NEED_A_REASON: [&str; 2] = ["#[ignore", "thread::sleep"];
 
 /// Files that may hold `unsafe`. Each block in them has its `SAFETY:` comment, which clippy demands.
-const UNSAFE_FILES: [&str; 32] = [
+const UNSAFE_FILES: [&str; 33] = [
     "src/engine/clock.rs",
     "src/program/script/state.rs",
     "src/store/allocation/allocator.rs",
@@ -25,6 +25,7 @@ const UNSAFE_FILES: [&str; 32] = [
     "src/store/cell/in_place.rs",
     "src/store/cell/relocating.rs",
     "src/store/table/entry.rs",
+    "src/store/table/found_keys.rs",
     "src/store/lock_free/grace.rs",
     "src/store/lock_free/processor.rs",
     "src/store/lock_free/reader.rs",

@@ -1,8 +1,8 @@
 //! What the commands of hashes, sets, sorted sets, lists and streams share. Each type has its own folder.
 //!
-//! Invariant: such a command is one function, which always runs as a part of a program. It checks its arguments and the
-//! types of its keys before it changes anything, because an error does not undo changes. What it has written of its
-//! reply is dropped after an error.
+//! Invariant: such a command is one function, which runs directly or as a part of a program. It checks its arguments
+//! and the types of its keys before it changes anything, because an error does not undo changes. What it has written of
+//! its reply is dropped after an error.
 
 pub(crate) mod algebra;
 pub(crate) mod arguments;

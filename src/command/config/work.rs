@@ -69,5 +69,5 @@ pub const QUOTED_OPTION_BYTES_MAX: usize = 4096;
 /// Maximum number of bytes that are compared of an option, subcommand, section or setting. All known ones are shorter.
 pub const WORD_BYTES_MAX: usize = 64;
 
-/// A command with more words is never [brief](crate::spec::Spec::is_brief).
+/// A command of collections with more words may take long, however fast it is for each.
 pub const BRIEF_WORDS_MAX: usize = 16;

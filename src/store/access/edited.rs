@@ -102,9 +102,11 @@ impl Store {
             return Err(error);
         }
         // The shard of an evicted key is unlocked at once, so its record must not wait for those of the writes.
-        table.journal.end_together();
+        let was_together = table.journal.end_together();
         let charged = evictor.make_room(table, memory, &Exchange::of_values(bytes), error);
-        table.journal.begin_together();
+        if was_together {
+            table.journal.begin_together();
+        }
         charged.or_else(|unstored| self.memory().charge_reserve(bytes, entitlement.share, unstored.limit()))
     }
 }

@@ -5,8 +5,8 @@
 use crate::access::accessor::{Accessor, Rules};
 use crate::access::edited::cell_growth;
 use crate::key_locks::WouldBlock;
-use crate::table::found_keys::{FOUND_KEYS_MAX, FoundKeys};
-use crate::{Access, Entitlement, LiveCell, LockedShards, OutOfMemory, Store, live};
+use crate::table::found_keys::{FoundKeys, KeyShards};
+use crate::{Access, Entitlement, LiveCell, OutOfMemory, Store, live};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
@@ -38,39 +38,40 @@ impl<'e> Write<'e> {
 }
 
 /// The keys of a command under their locks. Their numbers name them.
-pub struct LockedKeys<'l, 's> {
+pub struct LockedKeys<'l, 's, const N: usize> {
     store: &'s Store,
-    found: FoundKeys<'l, 's>,
+    found: FoundKeys<'l, 's, N>,
 }
 
 impl<'s, R: Rules> Accessor<'s, R> {
-    /// Locks up to [`FOUND_KEYS_MAX`] distinct keys, and passes them to `command`.
+    /// Locks one key or two distinct ones, and passes them to `command`.
     ///
     /// # Errors
     /// [`WouldBlock`]; `command` has not run then.
     #[inline(always)]
-    pub fn with_locked<T>(
+    pub fn with_locked<const N: usize, T>(
         &self,
-        keys: &[(KeyHash, &[u8])],
+        keys: &[(KeyHash, &[u8]); N],
         access: Access,
-        command: impl FnOnce(&mut LockedKeys<'_, 's>) -> T,
+        command: impl FnOnce(&mut LockedKeys<'_, 's, N>) -> T,
     ) -> Result<T, WouldBlock> {
         let store = self.store;
-        let locked = store.table.lock_all(keys.iter().map(|(hash, _)| *hash), access, self.lock_mode)?;
-        let mut shards = LockedShards { store, locked };
+        let mut shards = KeyShards::lock(&store.table, keys.map(|(hash, _)| hash), access, self.lock_mode)?;
         if self.without_rules().may_block() {
             let checked = keys.iter().try_for_each(|key| match access {
                 Access::Shared => self.without_rules().check(*key, access),
                 Access::Exclusive => self.check_write(*key),
             });
-            seeded_bug!(WritePassesKeyLock => let checked = checked.or(Ok::<_, WouldBlock>(())));
+            seeded_bug!(WritePassesKeyLock => let checked = Ok(()));
             checked?;
         }
-        Ok(command(&mut LockedKeys { store, found: FoundKeys::find(&mut shards.locked, keys) }))
+        let result = command(&mut LockedKeys { store, found: FoundKeys::find(&mut shards, keys) });
+        shards.unlock();
+        Ok(result)
     }
 }
 
-impl LockedKeys<'_, '_> {
+impl<const N: usize> LockedKeys<'_, '_, N> {
     /// The live cell of a key.
     #[inline(always)]
     #[must_use]
@@ -86,37 +87,41 @@ impl LockedKeys<'_, '_> {
     #[inline(always)]
     pub fn write(
         &mut self,
-        writes: [Write<'_>; FOUND_KEYS_MAX],
+        writes: [Write<'_>; N],
         share: Portion,
         clock: &mut HybridClock,
         buffer: &mut Vec<u8>,
     ) -> Result<(), OutOfMemory> {
         let Self { store, found } = self;
-        let keys = found.keys();
         let mut growth = 0;
-        let mut count = 0;
         let mut stores = false;
-        for (number, ((_, key), write)) in keys.iter().zip(writes).enumerate() {
+        for (number, write) in writes.into_iter().enumerate() {
             let Some(new) = write.new_value() else {
                 found.count_use(number);
                 continue;
             };
-            growth += cell_growth(key, found.cell(number).as_deref(), new);
-            growth += new.map_or(0, |_| found.growth_bytes(number));
-            count += 1;
+            let before = found.cell(number);
+            growth += cell_growth(found.key(number), before.as_deref(), new);
+            if before.is_none() && new.is_some() {
+                growth += found.growth_bytes(number);
+            }
             stores |= new.is_some();
         }
         let mut prepaid = growth.max(0);
         if stores {
             store.charge_writes(prepaid, Entitlement { share, has_made_room: false })?;
         }
-        if count > 1 {
+        if N > 1 {
             store.journal().begin_together();
         }
-        for (number, ((_, key), write)) in keys.iter().zip(writes).enumerate() {
+        for (number, write) in writes.into_iter().enumerate() {
             if let Some(new) = write.new_value() {
+                let key = found.key(number);
                 prepaid -= store.write_edited(found.entry(number), key, new, clock, buffer);
             }
+        }
+        if N > 1 {
+            store.journal().end_together();
         }
         // The growth of tables was only estimated, and removed cells have released their memory by themselves.
         if prepaid != 0 {

@@ -23,6 +23,16 @@ pub struct ReadStamp {
     state: Result<Version, u32>,
 }
 
+/// Room for the copy of a short value with its key.
+pub struct ShortCopy(CopySpace);
+
+impl Default for ShortCopy {
+    #[inline(always)]
+    fn default() -> Self {
+        Self(CopySpace::uninit())
+    }
+}
+
 /// The keys that a command has read without locks.
 #[derive(Default)]
 pub struct ReadStamps(Vec<ReadStamp>);
@@ -129,11 +139,43 @@ impl Store {
         read: F,
         locked: impl FnOnce(F) -> Result<R, E>,
     ) -> Result<R, E> {
+        match self.read_short(key.0, key.1, now, &mut ShortCopy::default()) {
+            Some((cell, _)) => Ok(read(cell)),
+            None => self.read_patiently(key, now, need, read).map_or_else(locked, |(result, _)| Ok(result)),
+        }
+    }
+
+    /// The live cell of a key, in `copy`. This is the short path of every read without a lock. Returns `None` for what
+    /// is rare, such as a long value or a writer at work, and the caller then takes [another](Self::read_stamped).
+    #[inline(always)]
+    pub fn read_short<'c>(
+        &self,
+        hash: KeyHash,
+        key: &[u8],
+        now: WallTime,
+        copy: &'c mut ShortCopy,
+    ) -> Option<(Option<LiveCell<'c>>, ReadStamp)> {
+        let (seen, sequence) = self.table.read_unlocked(hash, key, &mut copy.0)?;
+        let read_stamp = ReadStamp { sequence, state: state_of(seen) };
+        self.is_live_or_absent(seen, now).then(|| (seen.ok().map(LiveCell), read_stamp))
+    }
+
+    /// Passes any live cell to `read`, or gives that back if the read needs the lock.
+    #[inline(never)]
+    fn read_patiently<R, F: FnOnce(Option<LiveCell<'_>>) -> R>(
+        &self,
+        key: (KeyHash, &[u8]),
+        now: WallTime,
+        need: Need,
+        read: F,
+    ) -> Result<(R, ReadStamp), F> {
         let mut space = CopySpace::uninit();
-        let mut copy = CellCopy::new(&mut space);
-        match self.table.read_unlocked(key, &mut copy, need) {
-            Some((seen, _)) if self.is_live_or_absent(seen, now) => Ok(read(seen.ok().map(LiveCell))),
-            _ => locked(read),
+        match self.table.read_patiently(key, &mut CellCopy::new(&mut space), need) {
+            Some((seen, sequence)) if self.is_live_or_absent(seen, now) => {
+                let read_stamp = ReadStamp { sequence, state: state_of(seen) };
+                Ok((read(seen.ok().map(LiveCell)), read_stamp))
+            }
+            _ => Err(read),
         }
     }
 
@@ -173,11 +215,10 @@ impl Store {
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> Option<(R, ReadStamp)> {
         self.table.let_others_run();
-        let mut space = CopySpace::uninit();
-        let mut copy = CellCopy::new(&mut space);
-        let (seen, sequence) = self.table.read_unlocked(key, &mut copy, need)?;
-        let read_stamp = ReadStamp { sequence, state: state_of(seen) };
-        self.is_live_or_absent(seen, now).then(|| (read(seen.ok().map(LiveCell)), read_stamp))
+        match self.read_short(key.0, key.1, now, &mut ShortCopy::default()) {
+            Some((cell, read_stamp)) => Some((read(cell), read_stamp)),
+            None => self.read_patiently(key, now, need, read).ok(),
+        }
     }
 
     /// Whether a key has surely been as it was at its read stamp ever since, apart from its expiry.
@@ -192,7 +233,7 @@ impl Store {
     fn has_state(&self, key: (KeyHash, &[u8]), state: Result<Version, u32>) -> bool {
         let mut space = CopySpace::uninit();
         let mut copy = CellCopy::new(&mut space);
-        let present = self.table.read_unlocked(key, &mut copy, Need::Head).map(|it| state_of(it.0));
+        let present = self.table.read_patiently(key, &mut copy, Need::Head).map(|it| state_of(it.0));
         seeded_bug!(AbsenceUncounted => return present.map(Result::ok) == Some(state.ok()));
         present == Some(state)
     }

@@ -17,7 +17,7 @@
 use std::alloc::{GlobalAlloc, Layout, System, handle_alloc_error};
 use std::cell::Cell;
 use std::ptr::{NonNull, null_mut};
-use std::sync::atomic::{AtomicPtr, AtomicU8, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicPtr, AtomicU8, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crossbeam::utils::CachePadded;
@@ -504,6 +504,9 @@ impl SlabUsage {
     }
 }
 
+/// The bytes of the hash tables among the large blocks.
+pub(super) static LARGE_TABLE_BYTES: AtomicUsize = AtomicUsize::new(0);
+
 /// Has the kernel back the first dense span from this number on by a huge page, which spares reads a miss of the TLB.
 /// Returns the number of the next span; `None` after the last one. Threads that touch the span wait for about a
 /// millisecond, unless it is such a page already.
@@ -511,7 +514,10 @@ pub fn collapse_next_span(from: usize) -> Option<usize> {
     /// The numbers of the spans of large blocks begin here.
     const LARGE: usize = 1 << 32;
     let small = (from < LARGE).then(|| collapse_next_of(&SMALL_POOL, from)).flatten();
-    small.or_else(|| Some(LARGE + collapse_next_of(&LARGE_POOL, from.saturating_sub(LARGE))?))
+    // To copy a long value takes much longer than such a miss, so only tables make large blocks worth the effort.
+    let has_tables = LARGE_TABLE_BYTES.load(Ordering::Relaxed) >= 4 * SPAN_BYTES;
+    let large = || collapse_next_of(&LARGE_POOL, from.saturating_sub(LARGE));
+    small.or_else(|| Some(LARGE + has_tables.then(large)??))
 }
 
 fn collapse_next_of(pool: &Mutex<Pool>, from: usize) -> Option<usize> {

@@ -6,12 +6,13 @@
 
 use std::alloc::Layout;
 use std::ptr::NonNull;
+use std::sync::atomic::Ordering;
 
 use allocator_api2::alloc::{AllocError, Allocator, Global};
 use hashbrown::raw::RawTable;
 
-use crate::allocation::slabs::{self, InUse};
-use annulus_core::cell_size::{SLAB_BLOCK_BYTES_MAX, size_class_bytes};
+use crate::allocation::slabs::{self, InUse, LARGE_TABLE_BYTES};
+use annulus_core::cell_size::{SLAB_BLOCK_BYTES_MAX, SMALL_BLOCK_BYTES_MAX, size_class_bytes};
 
 /// The alignment of hash tables is at most this.
 const TABLE_ALIGNMENT: usize = 16;
@@ -34,19 +35,24 @@ pub struct TableAllocator;
 unsafe impl Allocator for TableAllocator {
     fn allocate(&self, layout: Layout) -> Result<NonNull<[u8]>, AllocError> {
         match block_bytes(layout) {
-            Some(bytes) => Ok(NonNull::slice_from_raw_parts(slabs::allocate(bytes), layout.size())),
+            Some(bytes) => {
+                if bytes > SMALL_BLOCK_BYTES_MAX {
+                    LARGE_TABLE_BYTES.fetch_add(bytes, Ordering::Relaxed);
+                }
+                Ok(NonNull::slice_from_raw_parts(slabs::allocate(bytes), layout.size()))
+            }
             None => Global.allocate(layout),
         }
     }
 
     unsafe fn deallocate(&self, block: NonNull<u8>, layout: Layout) {
         // SAFETY: the caller's promises are passed on.
-        unsafe {
-            match block_bytes(layout) {
-                Some(bytes) => slabs::free(block, bytes),
-                None => Global.deallocate(block, layout),
-            }
+        let Some(bytes) = block_bytes(layout) else { return unsafe { Global.deallocate(block, layout) } };
+        if bytes > SMALL_BLOCK_BYTES_MAX {
+            LARGE_TABLE_BYTES.fetch_sub(bytes, Ordering::Relaxed);
         }
+        // SAFETY: as above.
+        unsafe { slabs::free(block, bytes) }
     }
 }
 

@@ -146,6 +146,19 @@ pub(crate) unsafe fn narrow_words<'c>(word: u64) -> Option<&'c [AtomicU64]> {
 /// Room for the copy of a narrow cell.
 pub(crate) type CopySpace = MaybeUninit<[u64; NARROW_WORDS_MAX]>;
 
+/// Copies the words of the cell with this word, and returns the word of the copy.
+///
+/// # Safety
+/// They are at least those of a header, and at most those of a narrow cell.
+#[inline(always)]
+pub(crate) unsafe fn keep(space: &mut CopySpace, word: u64, words: &[AtomicU64]) -> u64 {
+    debug_assert!((HEADER_BYTES / WORD_BYTES..=NARROW_WORDS_MAX).contains(&words.len()));
+    let copy = space.as_mut_ptr().cast::<u64>();
+    // SAFETY: there is room for them.
+    unsafe { copy_words(words, copy) };
+    address(copy) | word & TAGS as u64
+}
+
 /// A reader's own copy of a cell, or its reference to a wide one.
 pub(crate) struct CellCopy<'s> {
     space: &'s mut CopySpace,
@@ -169,21 +182,8 @@ impl<'s> CellCopy<'s> {
             let Some(present) = narrow_words(word) else {
                 return self.take_wide(CellRef::of_word(word), saved, need);
             };
-            Some(self.keep(word, if saved.is_empty() { present } else { saved }))
+            Some(keep(self.space, word, if saved.is_empty() { present } else { saved }))
         }
-    }
-
-    /// Copies the words of the cell with this word, and returns the word of the copy.
-    ///
-    /// # Safety
-    /// They are at least those of a header, and at most those of a narrow cell.
-    #[inline(always)]
-    pub(crate) unsafe fn keep(&mut self, word: u64, words: &[AtomicU64]) -> u64 {
-        debug_assert!((HEADER_BYTES / WORD_BYTES..=NARROW_WORDS_MAX).contains(&words.len()));
-        let copy = self.space.as_mut_ptr().cast::<u64>();
-        // SAFETY: there is room for them.
-        unsafe { copy_words(words, copy) };
-        address(copy) | word & TAGS as u64
     }
 
     unsafe fn take_wide(&mut self, cell: CellRef<'_>, saved: &[AtomicU64], need: Need) -> Option<u64> {
@@ -191,7 +191,7 @@ impl<'s> CellCopy<'s> {
             // SAFETY: the cell is wide, and only its head is ever saved.
             return Some(unsafe {
                 let present = cell.head_of_wide().map(AtomicU64::new);
-                self.keep(cell.word(), if saved.is_empty() { &present } else { saved })
+                keep(self.space, cell.word(), if saved.is_empty() { &present } else { saved })
             });
         }
         // SAFETY: the cell is wide, and the reference of the table or of its retirement keeps it allocated.

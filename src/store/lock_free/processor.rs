@@ -112,7 +112,7 @@ mod portable {
 mod x86_64 {
     use std::arch::asm;
     use std::arch::x86_64::{_mm_cmpeq_epi8, _mm_loadu_si128, _mm_movemask_epi8, _mm_set1_epi8};
-    use std::sync::atomic::AtomicU64;
+    use std::sync::atomic::{AtomicU64, Ordering};
 
     /// # Safety
     /// As for the portable twin. A group has 16 bytes on this processor.
@@ -125,47 +125,80 @@ mod x86_64 {
         (matches != 0).then(|| matches.trailing_zeros() as usize)
     }
 
-    /// Copies 16 bytes at a time from the end, and last the first 16, which may overlap the step before.
+    /// Copies 16 bytes.
+    ///
+    /// # Safety
+    /// Both ranges have them.
+    #[inline(always)]
+    unsafe fn copy_part(from: *const u8, to: *mut u8) {
+        // SAFETY: the caller's promise.
+        unsafe {
+            asm!(
+                "movups {part}, [{from}]",
+                "movups [{to}], {part}",
+                from = in(reg) from,
+                to = in(reg) to,
+                part = out(xmm_reg) _,
+                options(nostack, preserves_flags),
+            );
+        }
+    }
+
+    /// Copies whole parts of 16 bytes from the front, and returns how many bytes that were. The length mostly comes
+    /// from a cache miss, and decides only a branch here. If an address depended on it, the processor would fetch
+    /// neither the rest of the cell nor the next key meanwhile.
     ///
     /// # Safety
     /// Both ranges have these `bytes`, which are at least 16.
     #[inline(always)]
-    unsafe fn copy(from: *const u8, to: *mut u8, bytes: usize) {
-        // SAFETY: all offsets are from 0 to `bytes - 16`.
+    unsafe fn copy_parts(from: *const u8, to: *mut u8, bytes: usize) -> usize {
+        let copied;
+        // SAFETY: no part begins behind `bytes - 16`.
         unsafe {
             asm!(
                 "2:",
                 "movups {part}, [{from} + {at}]",
                 "movups [{to} + {at}], {part}",
-                "sub {at}, 16",
-                "ja 2b",
-                "movups {part}, [{from}]",
-                "movups [{to}], {part}",
+                "add {at}, 16",
+                "cmp {at}, {last}",
+                "jbe 2b",
                 from = in(reg) from,
                 to = in(reg) to,
-                at = inout(reg) bytes.unchecked_sub(16) => _,
+                last = in(reg) bytes.unchecked_sub(16),
+                at = inout(reg) 0_usize => copied,
                 part = out(xmm_reg) _,
                 options(nostack),
             );
         }
+        copied
     }
 
     /// # Safety
     /// As for the portable twin.
     #[inline(always)]
     pub(crate) unsafe fn copy_words(from: &[AtomicU64], to: *mut u64) {
-        // SAFETY: the caller's promises are passed on.
-        unsafe { copy(from.as_ptr().cast(), to.cast(), size_of_val(from)) }
+        // SAFETY: the caller's promises are passed on. At most one word is left.
+        unsafe {
+            let copied = copy_parts(from.as_ptr().cast(), to.cast(), size_of_val(from));
+            if copied < size_of_val(from) {
+                let last = (*from.as_ptr().byte_add(copied)).load(Ordering::Relaxed);
+                AtomicU64::from_ptr(to.byte_add(copied)).store(last, Ordering::Relaxed);
+            }
+        }
     }
 
     #[inline(always)]
     pub(crate) fn store_bytes(words: &[AtomicU64], offset: usize, bytes: &[u8]) {
-        if bytes.len() < 16 {
+        let Some(last) = bytes.len().checked_sub(16) else {
             return super::portable::store_bytes(words, offset, bytes);
-        }
+        };
         assert!(offset <= size_of_val(words) && bytes.len() <= size_of_val(words) - offset);
         // SAFETY: the range lies within the words, which are atomic, and so are no part of `bytes`.
-        unsafe { copy(bytes.as_ptr(), words.as_ptr().cast::<u8>().cast_mut().add(offset), bytes.len()) }
+        unsafe {
+            let to = words.as_ptr().cast::<u8>().cast_mut().add(offset);
+            copy_parts(bytes.as_ptr(), to, bytes.len());
+            copy_part(bytes.as_ptr().add(last), to.add(last));
+        }
     }
 }
 

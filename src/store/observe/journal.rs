@@ -596,6 +596,13 @@ impl Journal {
         Some(AWAITED.get()).filter(|awaited| self.is_on() && *awaited > self.saved())
     }
 
+    /// Whether this thread has no group to [take](Self::take_awaited).
+    #[inline(always)]
+    #[must_use]
+    pub fn awaits_nothing(&self) -> bool {
+        !self.is_on() || AWAITED.get() == 0
+    }
+
     /// The last group with any change so far.
     #[must_use]
     pub fn last(&self) -> u64 {
@@ -665,16 +672,18 @@ impl Journal {
         }
     }
 
-    /// Ends it, before the shards are unlocked.
+    /// Ends it, before the shards are unlocked. Returns whether one had begun.
     #[inline]
-    pub(crate) fn end_together(&self) {
-        if RECORDING.replace(Recording::Alone) == Recording::Together {
+    pub(crate) fn end_together(&self) -> bool {
+        let was_together = RECORDING.replace(Recording::Alone) == Recording::Together;
+        if was_together {
             TOGETHER.with(|together| {
                 let (records, hashes) = &mut *together.borrow_mut();
                 self.record_together(records, hashes);
             });
             FREES_TOGETHER.try_with(|_| ()).unwrap_or_else(|_| drop(FreesTogether));
         }
+        was_together
     }
 
     /// Returns what `change` records, for a follower, whose replies wait for no group. The journal must

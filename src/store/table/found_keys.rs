@@ -1,72 +1,119 @@
 //! The one or two keys of a command, under the locks of their shards, each looked up once.
 //!
-//! Invariant: the slots stay with the locks under which they were found. A slot serves one change, and only as the
-//! first one in its shard, because a change may move the others.
+//! Invariant: as in [`several`](super::several), the lower shard is locked first. A slot serves one change, and only as
+//! the first one in its shard, because a change may move the others.
 #![allow(unsafe_code)]
 
 use super::entry::Entry;
-use super::shard::Found;
+use super::locks::{Committing, Guard};
+use super::shard::{Found, Shard};
 use super::writer::Writer;
-use super::{Access, Locked, ShardGuards};
+use super::{Access, LockMode, ShardWouldBlock, Table};
 use crate::cell::CellRef;
 use crate::observe::flags::Observers;
+use crate::table::commit::Commit;
 use annulus_core::types::KeyHash;
 
-/// The most keys that they can be.
-pub const FOUND_KEYS_MAX: usize = 2;
+/// The locks of the shards of so many keys.
+pub(crate) struct KeyShards<'t, const N: usize> {
+    access: Access,
+    indexes: [usize; N],
+    /// A second key in the shard of the first one has none.
+    guards: [Option<Guard<'t>>; N],
+    committing: Committing<'t>,
+}
 
-/// What is known of a key.
-#[derive(Clone, Copy, Default)]
-struct Place<'t> {
-    shard: usize,
-    found: Option<Found<'t>>,
-    /// Whether its shard was changed since the lookup.
-    is_outdated: bool,
+impl<'t, const N: usize> KeyShards<'t, N> {
+    #[inline(always)]
+    pub(crate) fn lock(
+        table: &'t Table,
+        hashes: [KeyHash; N],
+        access: Access,
+        lock_mode: LockMode,
+    ) -> Result<Self, ShardWouldBlock> {
+        const { assert!(N == 1 || N == 2) };
+        table.simulate_contention(lock_mode)?;
+        let is_uncongested = table.is_uncongested();
+        if !is_uncongested && access == Access::Exclusive {
+            table.admit_writer(lock_mode)?;
+        }
+        let lock = |index| match is_uncongested.then(|| table.try_guard(index, access)) {
+            Some(Some(guard)) => Ok(guard),
+            _ => table.contend_for_guard(index, access, lock_mode),
+        };
+        let indexes = hashes.map(|hash| table.shard_of(hash.token()));
+        let mut guards = [const { None }; N];
+        let lower = usize::from(indexes[N - 1] < indexes[0]);
+        guards[lower] = Some(lock(indexes[lower])?);
+        if indexes[N - 1] != indexes[0] {
+            guards[1 - lower] = Some(lock(indexes[1 - lower])?);
+        }
+        Ok(Self { access, indexes, guards, committing: Committing { table, commit: Commit::default() } })
+    }
+
+    #[inline(always)]
+    fn shard(&self, number: usize) -> &'t Shard {
+        // SAFETY: its lock is held, and callers in this file keep the result no longer than that.
+        unsafe { self.committing.table.heads[self.indexes[number]].locked() }
+    }
+
+    /// Does what dropping it does, but inlined.
+    #[inline(always)]
+    pub(crate) fn unlock(self) {
+        let mut all = std::mem::ManuallyDrop::new(self);
+        all.committing.finish();
+        all.guards.iter_mut().for_each(|guard| *guard = None);
+        let Committing { table, commit } = &mut all.committing;
+        commit.end(&table.outlets);
+    }
+}
+
+impl<const N: usize> Drop for KeyShards<'_, N> {
+    fn drop(&mut self) {
+        self.committing.finish();
+    }
 }
 
 /// The keys, which their numbers name.
-pub(crate) struct FoundKeys<'l, 't> {
-    locked: &'l mut Locked<'t>,
-    keys: &'l [(KeyHash, &'l [u8])],
-    places: [Place<'l>; FOUND_KEYS_MAX],
+pub(crate) struct FoundKeys<'l, 't, const N: usize> {
+    shards: &'l mut KeyShards<'t, N>,
+    keys: &'l [(KeyHash, &'l [u8]); N],
+    found: [Option<Found<'l>>; N],
+    /// Whether the shard of a key was changed since its lookup.
+    is_outdated: [bool; N],
 }
 
-impl<'l, 't> FoundKeys<'l, 't> {
-    /// Looks up keys whose shards are locked, and tells the observers.
+impl<'l, 't, const N: usize> FoundKeys<'l, 't, N> {
+    /// Looks up the keys whose shards these are, and tells the observers.
     #[inline(always)]
-    pub(crate) fn find(locked: &'l mut Locked<'t>, keys: &'l [(KeyHash, &'l [u8])]) -> Self {
-        let table = locked.table();
-        let mut places = [Place::default(); FOUND_KEYS_MAX];
-        for (place, &(hash, key)) in places[..keys.len()].iter_mut().zip(keys) {
-            let index = table.shard_of(hash.token());
-            // SAFETY: the shard belongs to the table, and its lock is borrowed for as long.
-            let shard = unsafe { &*std::ptr::from_ref(locked.shard(index)) };
+    pub(crate) fn find(shards: &'l mut KeyShards<'t, N>, keys: &'l [(KeyHash, &'l [u8]); N]) -> Self {
+        let table = shards.committing.table;
+        let mut found = [None; N];
+        for (number, &(hash, key)) in keys.iter().enumerate() {
+            let shard = shards.shard(number);
             if table.has(Observers::OF_LOOKUPS) {
-                match locked.access {
+                match shards.access {
                     Access::Shared => table.notify_of_read(hash, key),
                     Access::Exclusive => table.notify_of_entry(shard, hash, key),
                 }
             }
-            *place = Place { shard: index, found: shard.find(hash, key), is_outdated: false };
+            found[number] = shard.find(hash, key);
         }
-        Self { locked, keys, places }
+        Self { shards, keys, found, is_outdated: [false; N] }
     }
 
     #[inline(always)]
-    pub(crate) const fn keys(&self) -> &'l [(KeyHash, &'l [u8])] {
-        self.keys
+    pub(crate) const fn key(&self, number: usize) -> &'l [u8] {
+        self.keys[number].1
     }
 
     #[inline(always)]
-    fn found(&self, number: usize) -> Option<Found<'_>> {
-        let Place { shard, found, is_outdated } = self.places[number];
-        if is_outdated { self.find_again(shard, number) } else { found }
-    }
-
-    #[cold]
-    fn find_again(&self, shard: usize, number: usize) -> Option<Found<'_>> {
-        let (hash, key) = self.keys[number];
-        self.locked.shard(shard).find(hash, key)
+    fn found(&self, number: usize) -> Option<Found<'l>> {
+        if self.is_outdated[number] {
+            find_again(self.shards.shard(number), self.keys[number])
+        } else {
+            self.found[number]
+        }
     }
 
     #[inline(always)]
@@ -74,19 +121,16 @@ impl<'l, 't> FoundKeys<'l, 't> {
         self.found(number).map(|found| found.cell)
     }
 
-    /// Bytes by which a table would grow if this key got a cell.
+    /// Bytes by which a table would grow if this absent key got a cell.
     #[inline(always)]
     pub(crate) fn growth_bytes(&self, number: usize) -> i64 {
-        match self.found(number) {
-            Some(_) => 0,
-            None => self.locked.shard(self.places[number].shard).growth_bytes(self.keys[number].0),
-        }
+        self.shards.shard(number).growth_bytes(self.keys[number].0)
     }
 
     /// Has a cache count a use of a key that is not changed.
     #[inline(always)]
     pub(crate) fn count_use(&self, number: usize) {
-        let table = self.locked.table();
+        let table = self.shards.committing.table;
         if table.has(Observers::USES)
             && let Some(found) = self.found(number)
         {
@@ -94,16 +138,24 @@ impl<'l, 't> FoundKeys<'l, 't> {
         }
     }
 
-    /// The slot of a key for a change. The locks must be exclusive.
+    /// The slot of a key for a change.
     #[inline(always)]
     pub(crate) fn entry(&mut self, number: usize) -> Entry<'_, Writer<'_>> {
-        let Place { shard, found, is_outdated } = self.places[number];
-        let (hash, key) = self.keys[number];
-        self.places.iter_mut().for_each(|place| place.is_outdated |= place.shard == shard);
-        let table = self.locked.table();
-        let writer = self.locked.writer(shard);
-        let found = if is_outdated { writer.shard().find(hash, key) } else { found };
-        // SAFETY: it was found under this lock, and the shard has not changed since.
-        unsafe { Entry::of(table, writer, hash, found) }
+        let found = self.found(number);
+        let KeyShards { indexes, guards, committing, .. } = &mut *self.shards;
+        let index = indexes[number];
+        for (is_outdated, other) in self.is_outdated.iter_mut().zip(&*indexes) {
+            *is_outdated |= *other == index;
+        }
+        let Some(Guard::Exclusive(owner)) = &mut guards[if index == indexes[0] { 0 } else { number }] else {
+            unreachable!("only an exclusive lock allows a change")
+        };
+        // SAFETY: the lock is that of this index, and the shard has not changed since the key was found in it.
+        unsafe { Entry::of(committing.table, committing.writer(index, owner), self.keys[number].0, found) }
     }
+}
+
+#[cold]
+fn find_again<'s>(shard: &'s Shard, (hash, key): (KeyHash, &[u8])) -> Option<Found<'s>> {
+    shard.find(hash, key)
 }

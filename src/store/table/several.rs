@@ -1,7 +1,7 @@
 //! The locks of several shards, which one thread holds together.
 //!
 //! Invariant: a thread sleeps on a shard only while all that it holds are lower ones, so there are no deadlocks. It may
-//! try any further shard. This is the only way to hold more than one.
+//! try any further shard. Only this and [`found_keys`](super::found_keys) hold more than one.
 #![allow(unsafe_code)]
 
 use std::sync::atomic::{Ordering, fence};
@@ -248,12 +248,6 @@ impl<'t> Locked<'t> {
             (_, Guard::Exclusive(owner)) => unsafe { self.committing.writer(index, owner) },
             (_, Guard::Shared(_)) => unreachable!("only an exclusive lock allows a change"),
         }
-    }
-
-    /// The table that it belongs to.
-    #[inline(always)]
-    pub(super) const fn table(&self) -> &'t Table {
-        self.committing.table
     }
 
     /// Counts a use of the key with this hash, whose shard must be locked.

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Table;
 use crate::cell::CellRef;
-use crate::cell::copying::{CellCopy, Need, has_key, narrow_words};
+use crate::cell::copying::{CellCopy, CopySpace, Need, has_key, keep, narrow_words};
 use crate::lock_free::grace::pin;
 use crate::lock_free::processor::prefetch;
 use crate::lock_free::reader::{self, Met};
@@ -25,9 +25,6 @@ const RECENT_KEYS_MAX: usize = 4;
 
 /// A cell, or else the number of removals in the shard of an absent key.
 pub(crate) type Seen<'c> = Result<CellRef<'c>, u32>;
-
-/// The same with the word of the cell; `None` if the reader needs the lock.
-type Copied = Option<Result<u64, u32>>;
 
 /// Returns the word of a cell, whose second cache line is then fetched together with its first.
 #[inline(always)]
@@ -82,20 +79,20 @@ impl Table {
         }
     }
 
-    /// Reads a key for a client, which a cache counts as a use. Returns `None` if the caller must take the lock.
+    /// Reads a key for a client, which a cache counts as a use. Returns `None` unless its cell is narrow, and is the
+    /// first with its fingerprint in a shard that nobody writes. The caller then reads [patiently](Self::read_patiently).
     #[inline(always)]
     pub(crate) fn read_unlocked<'c>(
         &self,
-        (hash, key): (KeyHash, &[u8]),
-        copy: &'c mut CellCopy<'_>,
-        need: Need,
+        hash: KeyHash,
+        key: &[u8],
+        space: &'c mut CopySpace,
     ) -> Option<(Seen<'c>, Sequence)> {
-        let _pinned = pin();
         let (index, seq_lock, head, _) = self.parts_of(hash);
-        // SAFETY: the thread is pinned, and the reader passes only words of this shard, with the words that were saved.
-        // The result is the copy of a cell that no writer has changed meanwhile.
-        let (seen, sequence) = unsafe {
-            let first = reader::read_quiet(
+        let pinned = pin();
+        // SAFETY: the thread is pinned, and the reader passes only words of this shard.
+        let copied = unsafe {
+            reader::read_quiet(
                 (seq_lock, &head.published),
                 hash.0,
                 #[inline(always)]
@@ -104,48 +101,51 @@ impl Table {
                         return self.admits_read(hash, None).then(|| Err(self.notes.removals(index)));
                     };
                     let words = narrow_words(fetching_rest(word))?;
-                    self.admits_read(hash, slot).then(|| Ok(copy.keep(word, words)))
+                    self.admits_read(hash, slot).then(|| Ok(keep(space, word, words)))
                 },
-            );
-            let (seen, sequence) = match first {
-                Some((seen, sequence))
-                    if seen.ok().is_none_or(|word| CellRef::of_word(word).has_key(key)) =>
-                {
-                    (Some(seen), sequence)
-                }
-                _ => self.read_patiently((hash, key), copy, need)?,
-            };
-            (seen?.map(|word| CellRef::of_word(word)), sequence)
+            )
         };
-        self.journal.record_seen(hash);
-        seeded_bug!(UnsavedCellReturned => self.journal.take_awaited());
+        drop(pinned);
+        let (seen, sequence) = copied?;
+        // SAFETY: it is the copy of a cell that no writer has changed meanwhile.
+        let seen = seen.map(|word| unsafe { CellRef::of_word(word) });
+        if seen.is_ok_and(|cell| !cell.has_key(key)) {
+            return None;
+        }
+        self.record_read(hash);
         Some((seen, sequence))
     }
 
-    /// Reads a key beside a writer, with a wide cell, or behind another one with the same fingerprint.
-    ///
-    /// # Safety
-    /// The thread is pinned.
-    #[cold]
+    /// Does the same for any key, also beside a writer. Returns `None` if the caller must take the lock.
     #[inline(never)]
-    unsafe fn read_patiently(
+    pub(crate) fn read_patiently<'c>(
         &self,
         (hash, key): (KeyHash, &[u8]),
-        copy: &mut CellCopy<'_>,
+        copy: &'c mut CellCopy<'_>,
         need: Need,
-    ) -> Option<(Copied, Sequence)> {
-        let index = self.shard_of(hash.token());
-        let shard = (&self.outlets.seq_locks[index], &self.heads[index].published);
-        let take = |met: Option<Met<'_, _>>| {
-            // SAFETY: as in `read_unlocked`.
-            unsafe {
+    ) -> Option<(Seen<'c>, Sequence)> {
+        let (index, seq_lock, head, _) = self.parts_of(hash);
+        let _pinned = pin();
+        // SAFETY: the thread is pinned, and the reader passes only words of this shard, with the words that were saved.
+        // The result is the copy of a cell that no writer has changed meanwhile, or a reference to a wide one.
+        let (seen, sequence) = unsafe {
+            let take = |met: Option<Met<'_, _>>| {
                 self.admits_read(hash, met.and_then(|it| Some((it.slot?, it.word)))).then_some(())?;
                 let Some(Met { word, saved, .. }) = met else { return Some(Err(self.notes.removals(index))) };
                 copy.take(word, saved, need).map(Ok)
-            }
+            };
+            let (seen, sequence) =
+                reader::read((seq_lock, &head.published), (hash.0, |word| has_key(word, key)), take)?;
+            (seen?.map(|word| CellRef::of_word(word)), sequence)
         };
-        // SAFETY: as above.
-        unsafe { reader::read(shard, (hash.0, |word| has_key(word, key)), take) }
+        self.record_read(hash);
+        Some((seen, sequence))
+    }
+
+    #[inline(always)]
+    fn record_read(&self, hash: KeyHash) {
+        self.journal.record_seen(hash);
+        seeded_bug!(UnsavedCellReturned => self.journal.take_awaited());
     }
 
     /// Whether the observers let a read go on without the lock. A cache counts the use of its slot.

@@ -117,6 +117,61 @@ fn writers_wait_at_the_bound_while_a_reader_stands_still() {
     assert!(put(&values[0]));
 }
 
+#[test]
+fn recent_keys_settle_once_their_shard_is_quiet() {
+    let store = store(16, None);
+    let mut writer = Writer::new(&store, 1);
+    let keys = if cfg!(miri) { 200 } else { 2400_u32 };
+    (0..keys).for_each(|key| _ = writer.put(&key.to_le_bytes(), b"value").unwrap());
+    let recent = || -> usize {
+        let of_shard = |index| Some(store.table.try_reading(index)?.view()?.recent_words().count());
+        (0..store.shard_count()).filter_map(of_shard).sum()
+    };
+    let before = (recent(), store.memory().used_bytes());
+    let mut settler = crate::Settler::new(0, 1);
+    settler.step(&store);
+    assert!(before.0 > 0 && recent() == before.0, "a shard that has just changed is left alone");
+    settler.step(&store);
+    assert!(recent() < before.0.div_ceil(4), "only a table that would have to grow keeps them: {}", recent());
+    assert_eq!(store.memory().used_bytes(), before.1);
+    assert!((0..keys).all(|key| get(&store, &key.to_le_bytes(), NOW).is_some()));
+}
+
+/// Two readers take turns at reading much and standing idle, which is what makes a writer need barriers.
+#[test]
+#[cfg(all(target_os = "linux", not(miri)))]
+#[expect(clippy::disallowed_methods, reason = "the rate of barriers is one of real time")]
+fn memory_is_freed_beside_idle_readers_with_at_most_a_hundred_barriers_a_second() {
+    use crate::config::retired::{BARRIER_PAUSE, FENCED_PINS};
+    crate::allow_light_pins();
+    let store = store(2, None);
+    let (started, before) = (std::time::Instant::now(), crate::barriers());
+    let turn = std::sync::Barrier::new(2);
+    let ends = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !ends.load(Ordering::Relaxed) {
+                (0..2 * FENCED_PINS).for_each(|_| _ = get(&store, b"key", NOW));
+                (0..2).for_each(|_| _ = turn.wait());
+            }
+        });
+        let mut writer = Writer::new(&store, 1);
+        while !ends.load(Ordering::Relaxed) {
+            turn.wait();
+            writer.put(b"key", &[1; 3000]).unwrap();
+            super::free_retired(&store);
+            // A system without the barrier makes none.
+            ends.store(
+                crate::barriers() - before >= 10 || started.elapsed().as_secs() > 5,
+                Ordering::Relaxed,
+            );
+            turn.wait();
+        }
+    });
+    let barriers = u32::try_from(crate::barriers() - before).unwrap();
+    assert!(BARRIER_PAUSE * barriers.saturating_sub(2) <= started.elapsed(), "{barriers} barriers");
+}
+
 /// `.ci/deep memory-checker` runs it under Valgrind.
 #[test]
 fn readers_find_whole_values_while_cells_and_tables_are_replaced_and_freed() {

@@ -135,6 +135,8 @@ pub(crate) struct Batch {
     pub(crate) keys: Vec<u8>,
     /// The cells of the requests before this index were prefetched.
     pub(super) prefetched: Cell<usize>,
+    /// Whether any of them is a command of collections, whose cells are longer than most strings.
+    pub(super) has_collections: bool,
     /// The database of the request that is parsed next.
     space: Space,
     pub(crate) frame_limits: FrameLimits,
@@ -184,6 +186,7 @@ impl Batch {
 
     pub(crate) fn clear(&mut self) {
         self.prefetched.set(0);
+        self.has_collections = false;
         self.spans.clear();
         self.requests.clear();
         self.arguments.clear();
@@ -321,6 +324,7 @@ impl Batch {
                         last.begins_command_batch = last.may_join_command_batch && last.hash == request.hash;
                     }
                     request.may_join_command_batch = true;
+                    self.has_collections = true;
                 }
                 (GET, 2) | (SET, 3) => request.is_short = true,
                 (SELECT, 2) => self.space = database(&arguments[1]).unwrap_or(self.space),

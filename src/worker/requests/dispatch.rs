@@ -18,7 +18,7 @@ use annulus_command::level::Leveled;
 use annulus_command::parse::{Parser, parse};
 use annulus_command::spec::{CommandId, GET, ProgramCommand, SET, Spec, Subject, entry, named};
 use annulus_command::words::Words;
-use annulus_command::{Command, CommandError, Dialect, Scan};
+use annulus_command::{Command, CommandError, Dialect, PerKey, Scan, Update};
 use annulus_core::notification::{EventClasses, KeyEvent};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Level, Timestamp};
@@ -100,9 +100,9 @@ fn fail_short(
 /// Whether the clock is read before and after a command.
 #[inline(always)]
 fn is_timed(context: &Context<'_>, arguments: &Arguments<'_>) -> bool {
-    let spec = entry(context.id);
-    let is_brief = || spec.is_brief(arguments.len()) && context.worker.long_input.is_none();
-    context.worker.times_all || spec.may_take_long() && !is_brief()
+    let Context { worker, id, .. } = context;
+    let words = if worker.long_input.is_some() { usize::MAX } else { arguments.len() };
+    worker.times_all || entry(*id).may_take_long_with(words)
 }
 
 fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
@@ -155,7 +155,7 @@ fn run_directly(
     stored: &Arguments<'_>,
 ) -> Result<(), CommandError> {
     let spec = entry(context.id);
-    let is_brief = spec.may_take_long() && !is_timed(context, arguments);
+    let is_brief = matches!(code, Code::Collection(_)) && !is_timed(context, arguments);
     let Context { worker, session, out, id, hash, .. } = context;
     let steps_max = if is_brief { STEPS_UNTIMED_MAX } else { STEPS_ON_WORKER_MAX };
     let space = session.database();
@@ -232,8 +232,12 @@ fn has_program_events(classes: EventClasses, command: &Command<'_>) -> bool {
 /// Runs a command about strings or keys that was parsed just now.
 #[inline(always)]
 fn run_parsed(local: &mut LocalContext<'_>, command: Command<'_>) -> Result<Change, Stop> {
-    let Command::Update { key, update } = command else { return local.run(command).map(|()| Change::Made) };
-    updates::run(local, key, &update, Some(local.worker.clock.wall()))
+    let (key, update) = match &command {
+        Command::Update { key, update } => (*key, update),
+        Command::PerKey { each: PerKey::Remove, keys: 1, arguments } => (&arguments[1], &Update::REMOVE),
+        _ => return local.run(command).map(|()| Change::Made),
+    };
+    updates::run(local, key, update, Some(local.worker.clock.wall()))
 }
 
 /// Makes a task of such a command. It is parsed again for each try.

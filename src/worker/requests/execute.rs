@@ -49,7 +49,7 @@ fn looks_here(worker: &WorkerContext, session: &Session) -> bool {
 
 impl Batch {
     /// Prefetches the cells of the requests from this index on, and the slots of those behind them, as far as that has
-    /// not been done. A command batch prefetches its own, and so do replicas.
+    /// not been done. A command batch needs its key only once, and replicas prefetch their own.
     #[inline(never)]
     fn prefetch(&self, worker: &WorkerContext, session: &Session, index: usize) {
         let store = &worker.shared.store;
@@ -74,8 +74,11 @@ impl Batch {
                 }
             }
             // A single request would wait for its cell just as long.
-            if self.requests.len() > 1 {
-                store.prefetch_cells(some(first, end).map(|(hash, _)| hash));
+            let hashes = some(first, end).map(|(hash, _)| hash);
+            match self.requests.len() {
+                ..=1 => {}
+                _ if self.has_collections => store.prefetch_small_collections(hashes),
+                _ => store.prefetch_cells(hashes),
             }
         }
     }
