@@ -145,10 +145,11 @@ fn memory_is_freed_beside_idle_readers_with_at_most_a_hundred_barriers_a_second(
     use crate::config::retired::{BARRIER_PAUSE, FENCED_PINS};
     crate::allow_light_pins();
     let store = store(2, None);
-    let (started, before) = (std::time::Instant::now(), crate::barriers());
+    let started = std::time::Instant::now();
+    let before = crate::barriers();
     let turn = std::sync::Barrier::new(2);
     let ends = AtomicBool::new(false);
-    std::thread::scope(|scope| {
+    thread::scope(|scope| {
         scope.spawn(|| {
             while !ends.load(Ordering::Relaxed) {
                 (0..2 * FENCED_PINS).for_each(|_| _ = get(&store, b"key", NOW));
