@@ -13,6 +13,7 @@ mod arguments;
 mod load {
     pub(crate) mod cases;
     pub(crate) mod server_cpu;
+    pub(crate) mod standings;
     pub(crate) mod testbed;
 }
 
@@ -24,6 +25,7 @@ use criterion::{Bencher, BenchmarkId, Criterion, SamplingMode};
 
 use load::cases::{self, Case};
 use load::server_cpu::ServerCpu;
+use load::standings::Standings;
 use load::testbed::{Cost, Testbed};
 
 #[global_allocator]
@@ -41,6 +43,7 @@ fn main() -> ExitCode {
     let mut wall = configured(Criterion::default());
     let mut cpu = configured(Criterion::default().with_measurement(ServerCpu));
     let testbed = &mut Testbed::new();
+    let mut standings = Standings::default();
     for (name, cases) in cases::groups() {
         let mut throughput = wall.benchmark_group(format!("throughput/{name}"));
         let mut server_cpu = cpu.benchmark_group(format!("server_cpu/{name}"));
@@ -48,13 +51,14 @@ fn main() -> ExitCode {
         server_cpu.sampling_mode(SamplingMode::Flat);
         for case in &cases {
             let id = BenchmarkId::new(&case.line, &case.parameter);
-            let last = &mut None;
+            let mut costs = Vec::new();
             throughput.throughput(case.iteration.clone()).bench_function(id.clone(), |bencher| {
-                sample(bencher, testbed, case, last, |cost| cost.wall_ns * case.operations() as f64);
+                sample(bencher, testbed, case, &mut costs, |cost| cost.wall_ns * case.operations() as f64);
             });
             server_cpu.bench_function(id, |bencher| {
-                sample(bencher, testbed, case, last, |cost| cost.server_cpu_ns);
+                sample(bencher, testbed, case, &mut costs, |cost| cost.server_cpu_ns);
             });
+            standings.add(name, case, costs);
         }
     }
     let mut tails = wall.benchmark_group("p99");
@@ -67,6 +71,9 @@ fn main() -> ExitCode {
     }
     tails.finish();
     wall.final_summary();
+    if arguments::measures() && !arguments::has("--list") {
+        standings.print();
+    }
     ExitCode::SUCCESS
 }
 
@@ -81,23 +88,24 @@ fn configured<M: Measurement>(criterion: Criterion<M>) -> Criterion<M> {
         .configure_from_args()
 }
 
-/// Takes one sample of a case, whose `last` cost says how many operations fill the time. `nanoseconds` is the value of
-/// an iteration.
+/// Takes one sample of a case, and adds its cost to those of the earlier ones, of which the last says how many
+/// operations fill the time. `nanoseconds` is the value of an iteration.
 fn sample<M: Measurement<Value = Duration>>(
     bencher: &mut Bencher<'_, M>,
     testbed: &mut Testbed,
     case: &Case,
-    last: &mut Option<Cost>,
+    costs: &mut Vec<Cost>,
     nanoseconds: impl Fn(Cost) -> f64,
 ) {
-    let cost = last.get_or_insert_with(|| {
+    let mut cost = costs.last().copied().unwrap_or_else(|| {
         testbed.prepare(case);
         testbed.run(case, 0)
     });
     bencher.iter_custom(|slices| {
         if arguments::measures() {
-            *cost = testbed.run_for(case, SLICE.mul_f64(slices as f64), *cost);
+            cost = testbed.run_for(case, SLICE.mul_f64(slices as f64), cost);
         }
-        Duration::from_secs_f64(nanoseconds(*cost) * slices as f64 / 1e9)
+        costs.push(cost);
+        Duration::from_secs_f64(nanoseconds(cost) * slices as f64 / 1e9)
     });
 }
