@@ -85,13 +85,13 @@ fn has_huge_pages() -> bool {
 impl Rounds {
     fn run(mut self, stopped: &Receiver<()>) {
         let mut pause = SYNC_INTERVAL;
-        allow_light_pins();
+        allow_light_pins(Instant::now);
         while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             self.advance_time();
             let store = &self.state.store;
             let frees = store.memory().free_retired()
                 | step(|| store.cache().evict_excess(LockMode::Sleeps) == Ok(true));
-            step(|| self.settler.step(store));
+            step(|| store.settle(&mut self.settler));
             let is_busy = frees | self.sweep() | self.defragment() | self.save();
             let pause_max = if self.collapse() { huge_pages::PAUSE } else { SYNC_INTERVAL };
             let until_sync = match (&self.snapshots, &self.state.log) {

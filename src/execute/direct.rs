@@ -19,12 +19,14 @@ use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::space::Space;
 use annulus_core::types::KeyHash;
 use annulus_program::config::work::STEPS_PER_KEY;
-use annulus_program::direct::{Code, DIRECT_KEYS_MAX, Direct, DirectWrites, Evaluated};
+use annulus_program::direct::{Code, Direct, Evaluated};
+use annulus_program::written::{DIRECT_KEYS_MAX, DirectWrites};
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::metrics::ErrorKind;
+use annulus_store::access::locked_keys::{LockedKeys, Write};
 use annulus_store::key_locks::WouldBlock;
-use annulus_store::{Access, LiveCell, LockedKeys, Need, Write};
+use annulus_store::{Access, LiveCell, Need};
 use annulus_value::collection::{Compaction, Meter};
 use annulus_value::demand::Demand;
 

@@ -7,9 +7,8 @@ use crate::Lookups;
 use crate::config::work::{STEPS_PER_KEY, STEPS_PER_WORD};
 use crate::estimates::Estimates;
 use crate::evaluate::{Evaluator, count_sources};
-use crate::overlay::FIRST_KEPT_BYTES_MAX;
 use crate::source::Found;
-use crate::written::Written;
+use crate::written::{DIRECT_KEYS_MAX, DirectWrites, Written};
 use annulus_command::cells::Cells;
 use annulus_command::collections::{self, Call, Change, CollectionCells, Derive, Keys, Replies};
 use annulus_command::elements::check_elements;
@@ -27,9 +26,6 @@ use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::collection::{Compaction, Meter};
 use annulus_value::demand::Purpose;
 use annulus_value::mutation::{Current, Mutation, NewValue};
-
-/// The most keys that such a command has.
-pub const DIRECT_KEYS_MAX: usize = 2;
 
 /// The code of a command.
 #[derive(Clone, Copy)]
@@ -56,29 +52,6 @@ pub struct Direct<'a> {
     /// The version of the protocol that all nodes speak.
     pub protocol: u8,
     pub meter: &'a Meter,
-}
-
-/// What a command has written to each of its keys. The buffers serve one command after the other.
-#[derive(Default)]
-pub struct DirectWrites {
-    written: [Written; DIRECT_KEYS_MAX],
-    is_changed: [bool; DIRECT_KEYS_MAX],
-}
-
-impl DirectWrites {
-    /// What the key with this number has become, if it was changed.
-    #[inline(always)]
-    pub fn get(&self, number: usize) -> Option<&Written> {
-        self.is_changed[number].then_some(&self.written[number])
-    }
-
-    /// Frees the buffers that have grown large.
-    #[inline]
-    pub fn shrink(&mut self) {
-        for written in &mut self.written {
-            written.new.edits.free_if_above(FIRST_KEPT_BYTES_MAX);
-        }
-    }
 }
 
 /// What an evaluation has found, apart from its reply and its writes.

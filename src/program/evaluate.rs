@@ -9,7 +9,6 @@ use std::time::Duration;
 use crate::calls::Calls;
 use crate::config::program::COMMAND_BATCH_TIME_MAX;
 use crate::config::work::{STEPS_PER_ANSWER, STEPS_PER_KEY, STEPS_PER_WORD};
-use crate::direct::DirectWrites;
 use crate::estimates::Estimates;
 use crate::library::Edition;
 use crate::listings::Walk;
@@ -18,6 +17,7 @@ use crate::rights::{Caller, Origin, Refused, add_refusal};
 use crate::script::{Interpreter, Script, Sha};
 use crate::source::Source;
 use crate::spare_libraries::SpareLibraries;
+use crate::written::DirectWrites;
 use crate::{Effect, Lookups, Outcome, Program, Setting};
 use annulus_command::cells::Cells;
 use annulus_command::channels::check_name;
@@ -183,7 +183,7 @@ pub struct Evaluator {
     words: Words,
     pub(crate) estimates: Estimates,
     pub(crate) events: Events,
-    /// What the last [direct](crate::direct) command has written.
+    /// What the last direct command has written.
     pub direct: DirectWrites,
 }
 

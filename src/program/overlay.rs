@@ -11,7 +11,7 @@ use crate::Lookups;
 use crate::config::program::{ASSEMBLED_BYTES_MIN, ASSEMBLED_SHARE, WRITTEN_BYTES_BOUND};
 use crate::estimates::Estimates;
 use crate::source::{Found, Source};
-use crate::written::Written;
+use crate::written::{FIRST_KEPT_BYTES_MAX, Written};
 use annulus_command::CommandError;
 use annulus_command::cells::Cells;
 use annulus_command::collections::{Change, CollectionCells, Derive};
@@ -28,9 +28,6 @@ use annulus_value::mutation::{Current, Edited, Mutation};
 
 /// Number of entries whose buffers are kept.
 const KEPT_KEYS_MAX: usize = 64;
-
-/// The first of them keeps room for the pages that a command batch of changes of one collection touches.
-pub(crate) const FIRST_KEPT_BYTES_MAX: usize = 32 * KEPT_BYTES_MAX;
 
 /// The keys that a program has written.
 #[derive(Default)]

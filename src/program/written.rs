@@ -7,10 +7,18 @@ use crate::config::program::STRING_BYTES_PER_PART_MIN;
 use crate::source::{Found, Source};
 use annulus_command::CommandError;
 use annulus_command::collections::Change;
+use annulus_command::config::program::KEPT_BYTES_MAX;
 use annulus_command::program_error::ProgramError;
 use annulus_core::patch::Draft;
 use annulus_core::types::{KeyHash, ValueType};
 use annulus_value::mutation::{Edited, Mutation, NewValue};
+
+/// The first key of a program keeps room for the pages that a command batch of changes of one collection touches. So do
+/// the keys of a direct command.
+pub(crate) const FIRST_KEPT_BYTES_MAX: usize = 32 * KEPT_BYTES_MAX;
+
+/// The most keys that a direct command has.
+pub const DIRECT_KEYS_MAX: usize = 2;
 
 /// A key that a program has written.
 #[derive(Default)]
@@ -121,5 +129,28 @@ impl Written {
     pub(crate) fn remove(&mut self) -> bool {
         self.new.edits.reset(0);
         std::mem::take(&mut self.exists)
+    }
+}
+
+/// What a direct command has written to each of its keys. The buffers serve one command after the other.
+#[derive(Default)]
+pub struct DirectWrites {
+    pub(crate) written: [Written; DIRECT_KEYS_MAX],
+    pub(crate) is_changed: [bool; DIRECT_KEYS_MAX],
+}
+
+impl DirectWrites {
+    /// What the key with this number has become, if it was changed.
+    #[inline(always)]
+    pub fn get(&self, number: usize) -> Option<&Written> {
+        self.is_changed[number].then_some(&self.written[number])
+    }
+
+    /// Frees the buffers that have grown large.
+    #[inline]
+    pub fn shrink(&mut self) {
+        for written in &mut self.written {
+            written.new.edits.free_if_above(FIRST_KEPT_BYTES_MAX);
+        }
     }
 }

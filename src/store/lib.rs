@@ -57,7 +57,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 
-pub use crate::access::locked_keys::{LockedKeys, Write};
 pub use crate::access::locked_shards::{Entitlement, LockedShards};
 pub use crate::access::scan::{Around, ScannedPage, Scanner};
 #[cfg(feature = "allocator")]
@@ -334,6 +333,11 @@ impl Store {
     /// Takes the next step of a pass that empties sparse slabs. It never waits for a shard.
     pub fn defragment(&self, pass: &mut Defragmenter) -> Defragmented {
         self.table.defragment(pass)
+    }
+
+    /// Takes a short step that moves the recent keys of quiet shards into their tables. Returns whether more are due.
+    pub fn settle(&self, settler: &mut Settler) -> bool {
+        settler.step(&self.table)
     }
 
     /// Number of cells, including expired ones that were not swept yet.

@@ -32,6 +32,7 @@ use annulus_core::config::{
     RESIDENT_PERCENT_MAX,
 };
 pub use annulus_value::demand::OutOfMemory;
+use annulus_value::mutation::Edited;
 
 /// Marks a limit of dead cells that follows the limit of values.
 const FOLLOWS: i64 = -1;
@@ -106,6 +107,13 @@ impl From<Source> for Allowance {
     fn from(source: Source) -> Self {
         if source == Source::Client { Self::Client } else { Self::Repair }
     }
+}
+
+/// By how many bytes a write changes the cell of its key. `None` removes that.
+#[inline(always)]
+pub(crate) fn cell_growth(key: &[u8], before: Option<&Cell>, new: Option<&Edited>) -> i64 {
+    let size = |new: &Edited| cell_bytes(key.len(), new.edits.value_bytes(), new.expires_at.is_some());
+    new.map_or(0, size) as i64 - before.map_or(0, Cell::charged_bytes) as i64
 }
 
 /// The change of the accounts when one cell replaces another.

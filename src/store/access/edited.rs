@@ -13,13 +13,6 @@ use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::patch::{Difference, View};
 use annulus_value::mutation::Edited;
 
-/// By how many bytes a write changes the cell of its key. `None` removes that.
-#[inline(always)]
-pub(super) fn cell_growth(key: &[u8], before: Option<&Cell>, new: Option<&Edited>) -> i64 {
-    let size = |new: &Edited| cell_bytes(key.len(), new.edits.value_bytes(), new.expires_at.is_some());
-    new.map_or(0, size) as i64 - before.map_or(0, Cell::charged_bytes) as i64
-}
-
 impl Store {
     /// Stores or removes a key, and returns how many of the charged bytes that has used. `buffer` is for a patch.
     #[inline]

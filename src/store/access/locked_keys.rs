@@ -3,8 +3,8 @@
 //! Invariant: nothing changes before the whole growth is charged. The writes are one commit, and one group of the log.
 
 use crate::access::accessor::{Accessor, Rules};
-use crate::access::edited::cell_growth;
 use crate::key_locks::WouldBlock;
+use crate::memory::cell_growth;
 use crate::table::found_keys::{FoundKeys, KeyShards};
 use crate::{Access, Entitlement, LiveCell, OutOfMemory, Store, live};
 use annulus_core::hybrid_clock::HybridClock;

@@ -3,8 +3,8 @@
 //! Invariant: shards are locked in ascending order, so that there are no deadlocks. A caller that holds them waits for
 //! no other lock of the store, but may try further shards.
 
-use crate::access::edited::cell_growth;
 use crate::cache::evict::Unstored;
+use crate::memory::cell_growth;
 use crate::observe::flags::Observers;
 use crate::table::{Access, LockMode, Locked, ShardGuards, ShardWouldBlock, slept};
 use crate::{HybridClock, LiveCell, OutOfMemory, Scanner, Store, Updated, live};

@@ -8,7 +8,7 @@ pub mod accessor;
 mod edited;
 pub(crate) mod large_reads;
 pub(crate) mod largest;
-pub(crate) mod locked_keys;
+pub mod locked_keys;
 pub(crate) mod locked_shards;
 pub(crate) mod patching;
 pub(crate) mod point_in_time;

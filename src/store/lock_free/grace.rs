@@ -11,8 +11,8 @@
 
 use std::cell::Cell;
 use std::marker::PhantomData;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering, fence};
+use std::sync::{Mutex, OnceLock};
 use std::time::Instant;
 
 use crossbeam::utils::CachePadded;
@@ -27,6 +27,7 @@ static PASSED: CachePadded<AtomicU64> = CachePadded::new(AtomicU64::new(0));
 static TRIED: AtomicU64 = AtomicU64::new(0);
 
 static ALLOWS_LIGHT_PINS: AtomicBool = AtomicBool::new(false);
+static CLOCK: OnceLock<fn() -> Instant> = OnceLock::new();
 static BARRIERS: AtomicU64 = AtomicU64::new(0);
 /// The time of the last barrier. Seats become light, and cease to be so, only under this lock, which nobody waits for.
 static LAST_BARRIER: Mutex<Option<Instant>> = Mutex::new(None);
@@ -127,17 +128,19 @@ fn try_to_lighten() {
         && let Some(seat) = OWN.get()
         && let Ok(last_barrier) = LAST_BARRIER.try_lock()
         && ALLOWS_LIGHT_PINS.load(Ordering::Relaxed)
-        && last_barrier.is_none_or(|at| at.elapsed() >= BARRIER_PAUSE)
+        && let Some(now) = CLOCK.get()
+        && last_barrier.is_none_or(|at| now() >= at + BARRIER_PAUSE)
     {
         seat.lighten();
     }
 }
 
 /// Lets threads that read much pin without a fence, if the system has a barrier for all threads of a process. That
-/// interrupts the running ones. The first call may take some milliseconds.
-pub fn allow_light_pins() {
-    static ASKED: std::sync::Once = std::sync::Once::new();
-    ASKED.call_once(|| ALLOWS_LIGHT_PINS.store(barrier::register(), Ordering::Relaxed));
+/// interrupts the running ones, so `clock` keeps barriers apart. The first call may take some milliseconds.
+pub fn allow_light_pins(clock: fn() -> Instant) {
+    if CLOCK.set(clock).is_ok() {
+        ALLOWS_LIGHT_PINS.store(barrier::register(), Ordering::Relaxed);
+    }
 }
 
 /// The number of barriers that this process has made.
@@ -155,18 +158,16 @@ fn revoke_light_pins() {
     }
     if !barrier::run() {
         ALLOWS_LIGHT_PINS.store(false, Ordering::Relaxed);
-        // A filter of system calls was installed since. No processor keeps a store to itself for so long.
         #[expect(
             clippy::disallowed_methods,
-            reason = "it happens once, and nothing else can replace the barrier"
+            reason = "it happens once, and nothing else replaces the barrier"
         )]
+        // A filter of system calls was installed since. No processor keeps a store to itself for so long.
         std::thread::sleep(BARRIER_PAUSE);
     }
     seats().for_each(Seat::trust);
     BARRIERS.fetch_add(1, Ordering::Relaxed);
-    #[expect(clippy::disallowed_methods, reason = "no simulated process has light seats")]
-    let now = Instant::now();
-    *last_barrier = Some(now);
+    *last_barrier = CLOCK.get().map(|now| now());
 }
 
 #[cfg(all(target_os = "linux", not(miri)))]

@@ -4,7 +4,6 @@
 #![allow(unsafe_code)]
 
 use super::{LockMode, Table};
-use crate::Store;
 use crate::config::store::{SETTLED_BUCKETS_MAX, SETTLING_LOOKS};
 use crate::lock_free::grace::pin;
 use crate::lock_free::slots::View;
@@ -25,8 +24,7 @@ impl Settler {
     }
 
     /// Takes a short step. Returns whether that was too short for the shards that it has met.
-    pub fn step(&mut self, store: &Store) -> bool {
-        let table = &store.table;
+    pub(crate) fn step(&mut self, table: &Table) -> bool {
         let mut looks = SETTLING_LOOKS.min(table.shards()).div_ceil(self.stride);
         let mut buckets = 0;
         while let Some(index) = self.next_due(table, &mut looks) {

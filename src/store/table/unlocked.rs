@@ -80,7 +80,7 @@ impl Table {
     }
 
     /// Reads a key for a client, which a cache counts as a use. Returns `None` unless its cell is narrow, and is the
-    /// first with its fingerprint in a shard that nobody writes. The caller then reads [patiently](Self::read_patiently).
+    /// first with its fingerprint in a shard that nobody writes. The caller then reads patiently.
     #[inline(always)]
     pub(crate) fn read_unlocked<'c>(
         &self,

@@ -1,5 +1,5 @@
-//! Runs programs on this node: transactions, scripts, and the commands that cannot run directly. In a ring, it runs only
-//! those that need no replicas.
+//! Runs programs on this node: transactions, scripts, and the commands that cannot run directly. In a ring, it runs
+//! only those that need no replicas.
 
 use std::mem;
 

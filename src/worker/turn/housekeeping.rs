@@ -103,7 +103,7 @@ impl Housekeeping {
         }
         worker.shared.store.memory().free_retired();
         if worker.now >= self.settles_at {
-            self.settler.step(&worker.shared.store);
+            worker.shared.store.settle(&mut self.settler);
             self.settles_at = worker.now.after(turn::HOUSEKEEPING_INTERVAL / 2);
         }
         let defragments = self.defragment(worker);
