@@ -182,9 +182,20 @@ fn is_done(dialect: Dialect, kind: Kind, answers: &[u8]) -> bool {
     }
 }
 
-/// Bytes of a table of `buckets` buckets: slots, control bytes, and a group of those that wraps around.
-fn table_bytes(buckets: usize) -> usize {
-    buckets * 8 + buckets + 16
+/// A shard that settles allocates a view of this size, and its recent slots. Its table comes from the slabs.
+const VIEW_BYTES: usize = 64;
+
+/// Takes what settling has allocated out of the counts, and returns how often a shard has settled. Each worker may be
+/// in the middle of that when they are read.
+fn take_settled(counts: &mut Counts, workers: usize) -> u64 {
+    let views = std::mem::take(&mut counts.aligned[VIEW_BYTES]);
+    let mut left = views + workers as u64;
+    for bytes in (7..).map(|power| 1 << power).take_while(|bytes| *bytes < SIZES - 1) {
+        let recent = counts.narrow[bytes].min(left);
+        counts.narrow[bytes] -= recent;
+        left -= recent;
+    }
+    views
 }
 
 /// What was counted since `before`, but for the table of waiting threads that the locks' library makes when a thread
@@ -192,14 +203,9 @@ fn table_bytes(buckets: usize) -> usize {
 fn since(before: &Counts) -> Counts {
     const QUEUES_BYTES: usize = 1024;
     const TABLE_BYTES: usize = 32;
-    const EPOCH_BAG_BYTES: usize = 2072;
     let mut counts = before.since();
     if let (1, 1) | (2, 2) = (counts.aligned[QUEUES_BYTES], counts.narrow[TABLE_BYTES]) {
         (counts.aligned[QUEUES_BYTES], counts.narrow[TABLE_BYTES]) = (0, 0);
-    }
-    // INFO does not count the last few former tables. The periodic work frees them later, through a few epochs.
-    if counts.narrow[EPOCH_BAG_BYTES] <= 16 {
-        counts.narrow[EPOCH_BAG_BYTES] = 0;
     }
     // A buffer of a worker doubles when more connections than ever before have a turn together, whenever that is.
     if counts.narrow[SIZES - 1] <= 2 {
@@ -223,15 +229,22 @@ pub(crate) fn workers_allocate_only_tables(workers: usize, dialect: Dialect) {
     await_freeing();
     let what = |counts: &Counts| format!("{workers} workers, {dialect:?}: {}", counts.describe());
 
+    // After its last new key, the periodic work settles a shard once more.
+    let without_new_keys = |before: &Counts| {
+        let mut counts = since(before);
+        assert!(take_settled(&mut counts, workers) <= SHARDS);
+        counts
+    };
+
     let before = Counts::now();
     clients.run(Kind::Get, 0, GETS, KEYS);
-    let gets = since(&before);
+    let gets = without_new_keys(&before);
     println!("{GETS} GETs, {}", what(&gets));
     assert_eq!(gets.total(), 0, "{}", what(&gets));
 
     let before = Counts::now();
     clients.run(Kind::Set, 0, SETS, KEYS);
-    let sets = since(&before);
+    let sets = without_new_keys(&before);
     println!("{SETS} SETs of keys that are there, {}", what(&sets));
     assert_eq!(sets.total(), 0, "values of the same length lie where they lay: {}", what(&sets));
 
@@ -240,19 +253,16 @@ pub(crate) fn workers_allocate_only_tables(workers: usize, dialect: Dialect) {
     let mut news = since(&before);
     println!("{SETS} SETs of new keys, {}", what(&news));
     // A shard settles when 3/32 as many keys are new as it has buckets, which is about six times while its keys double.
-    let mut tables = 0;
-    for buckets in (2..).map(|power| 1 << power).take_while(|&buckets| table_bytes(buckets) < SIZES - 1) {
-        tables += std::mem::take(&mut news.aligned[table_bytes(buckets)]);
-    }
+    let tables = take_settled(&mut news, workers);
     assert!((1..=8 * SHARDS).contains(&tables), "{tables} tables of {SHARDS} shards");
-    // The epochs allocate for each batch of former tables.
-    assert!(news.total() <= 2 * tables + tables / 8, "beside {tables} tables: {}", what(&news));
+    // Each batch of former tables has a list.
+    assert!(news.total() <= tables / 8, "beside {tables} tables: {}", what(&news));
     await_freeing();
 
     let before = Counts::now();
     clients.stride = 7919;
     clients.run(Kind::Set, 0, SETS, KEYS);
-    let shared = since(&before);
+    let shared = without_new_keys(&before);
     println!("{SETS} SETs in the same shards, {}", what(&shared));
     assert!(shared.total() <= if workers == 1 { 0 } else { SETS / 20 }, "{}", what(&shared));
     drop(clients);

@@ -126,9 +126,13 @@ impl Shards {
     }
 
     /// Reads two keys as MGET does. Returns `None` if its second look finds a change.
-    pub(super) fn get_both(&self, keys: [u64; 2]) -> Option<[Option<u64>; 2]> {
-        let first = keys.map(|key| self.read(key));
+    pub(super) fn get_both(&self, keys: [u64; 2], mut before_look: impl FnMut()) -> Option<[Option<u64>; 2]> {
+        let first = keys.map(|key| {
+            before_look();
+            self.read(key)
+        });
         let is_unchanged = |(key, (state, sequence)): (u64, (Result<u64, u64>, Sequence))| {
+            before_look();
             self.marks[key as usize % 2].is_as_at(sequence) || self.read(key).0 == state
         };
         (is_weakened(CLAUSES[6]) || keys.into_iter().zip(first).all(is_unchanged))

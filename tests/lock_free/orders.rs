@@ -126,19 +126,31 @@ fn two_keys_that_a_second_look_finds_unchanged_are_those_of_one_moment() {
         writer.replace(3, 2);
         writer.commit(2);
     };
-    meet((&[2, 3], false), write, |shards| assert!(shards.get_both([2, 3]).is_none_or(|[a, b]| a == b)));
+    meet((&[2, 3], false), write, |shards| {
+        assert!(shards.get_both([2, 3], || ()).is_none_or(|[a, b]| a == b))
+    });
 }
 
+/// Three commits beside a reader are too many for loom, so they come between its looks, in each possible way.
 #[test]
 fn two_keys_of_which_one_always_exists_are_never_both_absent() {
-    let write = |writer: &mut Writer<'_>| {
-        for (number, from, to) in [(2, 3, 2), (3, 2, 3), (4, 3, 2)] {
-            writer.remove(from);
-            writer.replace(to, number);
-            writer.commit(number);
-        }
-    };
-    meet((&[3], false), write, |shards| assert_ne!(shards.get_both([2, 3]), Some([None, None])));
+    for moves in 0..16_u64 {
+        loom::model(move || {
+            let shards = Arc::new(Shards::default());
+            let mut writer = Writer::of(&shards, &[3]);
+            let mut present = 3;
+            let mut looks = 0..;
+            let before_look = || {
+                if let Some(look) = looks.next().filter(|look| moves >> look & 1 == 1) {
+                    writer.remove(present);
+                    present ^= 1;
+                    writer.replace(present, 2 + look);
+                    writer.commit(2 + look);
+                }
+            };
+            assert_ne!(shards.get_both([2, 3], before_look), Some([None, None]), "{moves:04b}");
+        });
+    }
 }
 
 /// Each try is a process, because a reader without its orderings may follow any address.

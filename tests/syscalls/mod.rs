@@ -101,6 +101,8 @@ fn a_readable_batch_costs_three_system_calls() {
     let gets: Vec<u8> = (0..PIPELINE)
         .flat_map(|number| format!("*2\r\n$3\r\nGET\r\n$5\r\nkey{number:02}\r\n").into_bytes())
         .collect();
+    // The first key of a node maps the memory of the store.
+    exchange(&mut stream, b"SET earlier v\r\n", b"+OK\r\n".len());
     exchange(&mut stream, FIRST, b"$5\r\nFIRST\r\n".len());
     for batch in 0..BATCHES {
         if batch % 10 == 0 {

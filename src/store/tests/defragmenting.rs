@@ -73,11 +73,12 @@ fn a_shared_cell_stays_until_its_reply_is_sent() {
     let share =
         |key: &Vec<u8>| store.get(store.hash(key), key, WallTime(0), |cell| cell.unwrap().share_cell());
     let shared: Vec<_> = keys.iter().map(|key| share(key).unwrap()).collect();
-    let (first, _) = pass(&store);
-    assert!(first.moved == 0 && first.has_skipped);
+    let addresses = || Vec::from_iter(keys.iter().map(|key| address(&store, key)));
+    let before = addresses();
+    assert!(pass(&store).0.has_skipped && addresses() == before);
     assert!(shared.iter().enumerate().all(|(at, cell)| cell.value() == vec![at as u8 * 10; 6900]));
     drop(shared);
-    assert!((0..3).any(|_| pass(&store).0.moved > 0));
+    assert!((0..3).any(|_| pass(&store).0.moved > 0 && addresses() != before));
 }
 
 #[test]

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{Writer, get, store};
 use crate::access::accessor::Precedence;
-use crate::{Access, LockMode, OutOfMemory, Write};
+use crate::access::locked_keys::Write;
+use crate::{Access, LockMode, OutOfMemory};
 use annulus_core::types::WallTime;
 use annulus_value::demand::Portion;
 use annulus_value::mutation::Edited;
@@ -35,7 +36,6 @@ fn write(
 #[test]
 fn two_keys_of_one_shard_are_written_and_charged_as_if_one_by_one() {
     let store = store(2, None);
-    let empty_bytes = store.memory().used_bytes();
     let mut writer = Writer::new(&store, 1);
     let mut random = fastrand::Rng::with_seed(7);
     let mut model = BTreeMap::new();
@@ -53,7 +53,7 @@ fn two_keys_of_one_shard_are_written_and_charged_as_if_one_by_one() {
     }
     assert_eq!(store.len(), model.values().flatten().count());
     model.keys().for_each(|key| _ = writer.remove(key));
-    assert_eq!(store.memory().used_bytes(), empty_bytes);
+    assert_eq!(store.memory().used_bytes(), store.table.bytes() as u64, "only tables are left");
 }
 
 #[test]

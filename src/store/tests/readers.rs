@@ -129,9 +129,9 @@ fn recent_keys_settle_once_their_shard_is_quiet() {
     };
     let before = (recent(), store.memory().used_bytes());
     let mut settler = crate::Settler::new(0, 1);
-    settler.step(&store);
+    store.settle(&mut settler);
     assert!(before.0 > 0 && recent() == before.0, "a shard that has just changed is left alone");
-    settler.step(&store);
+    store.settle(&mut settler);
     assert!(recent() < before.0.div_ceil(4), "only a table that would have to grow keeps them: {}", recent());
     assert_eq!(store.memory().used_bytes(), before.1);
     assert!((0..keys).all(|key| get(&store, &key.to_le_bytes(), NOW).is_some()));
@@ -143,7 +143,7 @@ fn recent_keys_settle_once_their_shard_is_quiet() {
 #[expect(clippy::disallowed_methods, reason = "the rate of barriers is one of real time")]
 fn memory_is_freed_beside_idle_readers_with_at_most_a_hundred_barriers_a_second() {
     use crate::config::retired::{BARRIER_PAUSE, FENCED_PINS};
-    crate::allow_light_pins();
+    crate::allow_light_pins(std::time::Instant::now);
     let store = store(2, None);
     let started = std::time::Instant::now();
     let before = crate::barriers();

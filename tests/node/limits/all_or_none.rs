@@ -1,4 +1,4 @@
-//! At the memory limit of a standalone node, `MSETNX` and `MSETEX` store all their keys or none.
+//! At the memory limit of a standalone node, a command with several keys changes all of them or none.
 
 use std::collections::BTreeMap;
 
@@ -66,4 +66,54 @@ fn msetnx_and_msetex_store_all_keys_or_none_at_the_limit() {
     (0..KEYS).for_each(|key| assert_holds(&mut client, &model, &format!("key{key}"), 2_000));
     println!("{counts:?}");
     assert!(counts.len() == 5 && counts.values().flatten().all(|&count| count >= 5), "{counts:?}");
+}
+
+#[test]
+fn moves_and_copies_change_both_keys_or_none_at_the_limit_also_onto_themselves() {
+    let node = node(|config| config.store.memory_bytes_max = Some(LIMIT_BYTES));
+    let mut client = Client::connect(node.address());
+    let mut random = Rng::with_seed(1);
+    let mut lists: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    // How often a command was refused for memory, and how often a source was its destination.
+    let mut refused = 0;
+    let mut onto_itself = 0;
+    for step in 0..3_000 {
+        let from = format!("key{}", random.usize(..40));
+        let to = if random.u8(..8) == 0 { from.clone() } else { format!("key{}", random.usize(..40)) };
+        let element = format!("{step}:{}", "v".repeat(random.usize(..VALUE_BYTES_MAX)));
+        let mut after = lists.clone();
+        let source = lists.get(&from).cloned();
+        let words = match (random.u8(..8), source) {
+            (0 | 1, Some(_)) => {
+                let moved = after.get_mut(&from).unwrap().remove(0);
+                after.entry(to.clone()).or_default().push(moved);
+                vec!["LMOVE", &from, &to, "LEFT", "RIGHT"]
+            }
+            (2, Some(source)) => {
+                after.remove(&from);
+                after.insert(to.clone(), source);
+                vec!["RENAME", &from, &to]
+            }
+            (3 | 4, Some(source)) if from != to => {
+                after.insert(to.clone(), source);
+                vec!["COPY", &from, &to, "REPLACE"]
+            }
+            _ => {
+                after.entry(from.clone()).or_default().push(element.clone());
+                vec!["RPUSH", &from, &element]
+            }
+        };
+        onto_itself += usize::from(from == to && words[0] != "RPUSH");
+        after.retain(|_, list| !list.is_empty());
+        match client.call(&words) {
+            Reply::Error(text) if text.starts_with("OOM ") => refused += usize::from(words[0] != "RPUSH"),
+            Reply::Error(text) => panic!("step {step}, {}: {text}", words[0]),
+            _ => lists = after,
+        }
+        for key in [&from, &to] {
+            let list = Reply::List(lists.get(key).into_iter().flatten().map(Reply::bulk).collect());
+            assert!(client.call(&["LRANGE", key, "0", "-1"]) == list, "step {step}, {}: {key}", words[0]);
+        }
+    }
+    assert!(refused >= 10 && onto_itself >= 10, "{refused} refused, {onto_itself} onto themselves");
 }
