@@ -167,9 +167,12 @@ fn these_tests_fail_if_any_ordering_or_clause_is_weakened() {
         tests.stdout(Stdio::null()).stderr(Stdio::null()).status().unwrap().success()
     };
     // The test of overwrites takes longer than all others together, and finds no further weakness.
-    let passes = |weakened: &&str| {
-        run(weakened, &["lock_free::freeing", "lock_free::orders", "--skip", "overwritten"])
-    };
+    let quick_ones_first: [&[&str]; 3] = [
+        &["lock_free::orders", "--skip", "overwritten"],
+        &["lock_free::freeing", "--skip", "barrier"],
+        &["lock_free::freeing::a_light_seat_is_believed_after_a_barrier"],
+    ];
+    let passes = |weakened: &&str| quick_ones_first.iter().all(|filter| run(weakened, filter));
     let weaknesses = orderings.iter().map(String::as_str).chain(CLAUSES).chain(["nothing"]);
     assert_eq!(Vec::from_iter(weaknesses.filter(passes)), ["nothing"]);
 }

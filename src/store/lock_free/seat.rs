@@ -91,7 +91,7 @@ impl<W: Word> Seat<W> {
 
     /// The last period that has begun, before a look at the [lag](Self::lag) of each seat.
     pub fn begin_look(begun: &W) -> u64 {
-        let period = begun.load(Acquire);
+        let period = begun.load(Relaxed);
         W::fence(SeqCst);
         period
     }
