@@ -127,7 +127,7 @@ fn two_keys_that_a_second_look_finds_unchanged_are_those_of_one_moment() {
         writer.commit(2);
     };
     meet((&[2, 3], false), write, |shards| {
-        assert!(shards.get_both([2, 3], || ()).is_none_or(|[a, b]| a == b))
+        assert!(shards.get_both([2, 3], || ()).is_none_or(|[a, b]| a == b));
     });
 }
 
