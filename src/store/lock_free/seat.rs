@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 
 use super::word::Word;
 
-/// The difference between the numbers of two periods, which leaves a bit for [`PINNED`].
+/// The difference between the numbers of two periods, which leaves a bit for the pin.
 pub const PERIOD_STEP: u64 = 2;
 const PINNED: u64 = 1;
 
