@@ -229,10 +229,14 @@ pub(crate) fn workers_allocate_only_tables(workers: usize, dialect: Dialect) {
     await_freeing();
     let what = |counts: &Counts| format!("{workers} workers, {dialect:?}: {}", counts.describe());
 
-    // After its last new key, the periodic work settles a shard once more.
+    // After its last new key, the periodic work settles a shard once more. Each worker's lists of the former views may
+    // then be made or grow, which a request that allocates would exceed by far.
     let without_new_keys = |before: &Counts| {
         let mut counts = since(before);
         assert!(take_settled(&mut counts, workers) <= SHARDS);
+        if counts.narrow.iter().sum::<u64>() <= 4 * workers as u64 {
+            counts.narrow.fill(0);
+        }
         counts
     };
 
