@@ -4,7 +4,8 @@
 //! Invariant: a slab has blocks of one size class, for one domain, and only the thread that holds the lock of that
 //! class and domain changes it. If a lock is taken, a thread allocates from another domain, and defers a block that it
 //! frees; it waits only if all domains are busy. The memory of empty slabs is returned to the system, their address
-//! space is not. The hash tables of the shards are allocated here too.
+//! space is not. The hash tables of the shards are allocated here too. Small ones have a domain and spans of their own,
+//! because they are replaced often, and would leave holes in the spans of the cells.
 //!
 //! Allocations fill the first open slab of their class until it is full. So a block that is allocated anew leaves a
 //! sparse slab for one that becomes dense, and [`destination`] says where that is worthwhile.
@@ -37,7 +38,10 @@ const RECORDS_BYTES: usize = (SPAN_BYTES / SMALL_SLAB_BYTES * size_of::<Slab>())
 
 /// The most slabs that are idle at one time.
 pub(crate) const IDLE_SLABS_MAX: usize =
-    IDLE_SLAB_BYTES_MAX / SMALL_SLAB_BYTES + IDLE_SLAB_BYTES_MAX / LARGE_SLAB_BYTES;
+    2 * IDLE_SLAB_BYTES_MAX / SMALL_SLAB_BYTES + IDLE_SLAB_BYTES_MAX / LARGE_SLAB_BYTES;
+
+/// The domain of the hash tables, whichever thread makes them.
+const TABLE_DOMAIN: usize = DOMAINS;
 
 /// Marks the end of a list of free blocks.
 const NONE: u32 = u32::MAX;
@@ -47,7 +51,7 @@ const LOCK_TRIES: usize = 64;
 
 const _: () = assert!(SMALL_BLOCK_BYTES_MAX * 4 <= SMALL_SLAB_BYTES - RECORDS_BYTES);
 const _: () = assert!(SLAB_BLOCK_BYTES_MAX * 4 <= LARGE_SLAB_BYTES - RECORDS_BYTES);
-const _: () = assert!(DOMAINS <= u8::MAX as usize);
+const _: () = assert!(TABLE_DOMAIN <= u8::MAX as usize);
 
 /// The size of the slabs that have blocks of `bytes`.
 #[inline]
@@ -183,7 +187,7 @@ impl Open {
 
     #[cold]
     fn open(&mut self, domain: usize, bytes: usize) -> &'static Slab {
-        let slab = lock(pool_of(bytes)).take();
+        let slab = lock(pool_of(domain, bytes)).take();
         slab.domain.store(domain as u8, Ordering::Relaxed);
         self.link(slab);
         slab
@@ -254,12 +258,12 @@ impl Class {
     }
 }
 
-static CLASSES: [CachePadded<[Class; SIZE_CLASSES]>; DOMAINS] = [const {
+static CLASSES: [CachePadded<[Class; SIZE_CLASSES]>; DOMAINS + 1] = [const {
     CachePadded::new(
         [const { Class { open: Mutex::new(Open(None)), deferred: AtomicPtr::new(null_mut()) } };
             SIZE_CLASSES],
     )
-}; DOMAINS];
+}; DOMAINS + 1];
 
 /// All slabs of one size that were ever made, and the empty ones among them.
 struct Pool {
@@ -281,10 +285,16 @@ unsafe impl Send for Pool {}
 
 static SMALL_POOL: Mutex<Pool> = Mutex::new(Pool::new(SMALL_SLAB_BYTES));
 static LARGE_POOL: Mutex<Pool> = Mutex::new(Pool::new(LARGE_SLAB_BYTES));
+static TABLE_POOL: Mutex<Pool> = Mutex::new(Pool::new(SMALL_SLAB_BYTES));
+static POOLS: [&Mutex<Pool>; 3] = [&LARGE_POOL, &TABLE_POOL, &SMALL_POOL];
 
-/// The pool of the slabs that have blocks of `bytes`.
-fn pool_of(bytes: usize) -> &'static Mutex<Pool> {
-    if bytes <= SMALL_BLOCK_BYTES_MAX { &SMALL_POOL } else { &LARGE_POOL }
+/// The pool of the slabs that have blocks of `bytes` in a domain.
+fn pool_of(domain: usize, bytes: usize) -> &'static Mutex<Pool> {
+    match domain {
+        _ if bytes > SMALL_BLOCK_BYTES_MAX => &LARGE_POOL,
+        TABLE_DOMAIN => &TABLE_POOL,
+        _ => &SMALL_POOL,
+    }
 }
 
 impl Pool {
@@ -367,7 +377,8 @@ impl Pool {
 /// Returns an empty slab, which had blocks of `bytes`, to the pool.
 #[cold]
 fn close(slab: &'static Slab, bytes: usize) {
-    let mut pool = lock(pool_of(bytes));
+    let own = pool_of(slab.domain.load(Ordering::Relaxed).into(), bytes);
+    let mut pool = lock(own);
     if pool.idle_count * pool.slab_bytes < IDLE_SLAB_BYTES_MAX {
         slab.next.set(pool.idle);
         pool.idle = Some(slab);
@@ -375,7 +386,7 @@ fn close(slab: &'static Slab, bytes: usize) {
         return;
     }
     drop(pool);
-    purge_into(pool_of(bytes), slab);
+    purge_into(own, slab);
 }
 
 /// Returns the memory of an empty slab, which is in no list, to the system, and the slab to its pool.
@@ -388,7 +399,7 @@ fn purge_into(pool: &Mutex<Pool>, slab: &'static Slab) {
 
 /// Returns the memory of one idle slab to the system; `false` if there is none.
 pub(crate) fn purge_idle() -> bool {
-    [&LARGE_POOL, &SMALL_POOL].into_iter().any(|pool| {
+    POOLS.into_iter().any(|pool| {
         let slab = lock(pool).take_idle();
         slab.map(|slab| purge_into(pool, slab)).is_some()
     })
@@ -401,7 +412,16 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Allocates a block of `bytes`, which must be the size of a size class, aligned to 8 bytes.
 #[inline]
 pub(crate) fn allocate(bytes: usize) -> NonNull<u8> {
-    let own = own_domain();
+    allocate_in(own_domain(), bytes)
+}
+
+/// The same for a hash table. It lies among the cells only if another thread holds the lock of its class just now.
+pub(super) fn allocate_table(bytes: usize) -> NonNull<u8> {
+    allocate_in(TABLE_DOMAIN, bytes)
+}
+
+#[inline(always)]
+fn allocate_in(own: usize, bytes: usize) -> NonNull<u8> {
     let class = size_class(bytes);
     if let Some(mut open) = CLASSES[own][class].try_lock(bytes) {
         return open.allocate(own, bytes);
@@ -462,9 +482,10 @@ pub(crate) unsafe fn destination(block: NonNull<u8>, bytes: usize) -> Result<Opt
     let open = open.ok_or(InUse)?;
     let Some(first) = open.0.filter(|_| !slab.is_full(bytes)) else { return Ok(None) };
     if !std::ptr::eq(first, slab) {
-        return Ok(Some(own));
+        // A table stays in the domain of tables, whichever domain its thread has.
+        return Ok(Some(own % DOMAINS));
     }
-    if slab.next.get().is_some() {
+    if slab.next.get().is_some() || own == TABLE_DOMAIN {
         return Ok(None);
     }
     drop(open);
@@ -486,7 +507,7 @@ impl SlabUsage {
     #[must_use]
     pub fn measure() -> Self {
         let mut usage = Self::default();
-        for pool in [&SMALL_POOL, &LARGE_POOL] {
+        for pool in POOLS {
             let pool = lock(pool);
             let regions = pool.regions.clone();
             let slab_bytes = pool.slab_bytes;
@@ -511,13 +532,14 @@ pub(super) static LARGE_TABLE_BYTES: AtomicUsize = AtomicUsize::new(0);
 /// Returns the number of the next span; `None` after the last one. Threads that touch the span wait for about a
 /// millisecond, unless it is such a page already.
 pub fn collapse_next_span(from: usize) -> Option<usize> {
-    /// The numbers of the spans of large blocks begin here.
-    const LARGE: usize = 1 << 32;
-    let small = (from < LARGE).then(|| collapse_next_of(&SMALL_POOL, from)).flatten();
+    /// Each pool has so many numbers for its spans.
+    const SPANS: usize = 1 << 32;
     // To copy a long value takes much longer than such a miss, so only tables make large blocks worth the effort.
-    let has_tables = LARGE_TABLE_BYTES.load(Ordering::Relaxed) >= 4 * SPAN_BYTES;
-    let large = || collapse_next_of(&LARGE_POOL, from.saturating_sub(LARGE));
-    small.or_else(|| Some(LARGE + has_tables.then(large)??))
+    let has_large_tables = LARGE_TABLE_BYTES.load(Ordering::Relaxed) >= 4 * SPAN_BYTES;
+    let first = (from / SPANS).max(usize::from(!has_large_tables));
+    (first..POOLS.len()).find_map(|pool| {
+        collapse_next_of(POOLS[pool], from.saturating_sub(pool * SPANS)).map(|next| pool * SPANS + next)
+    })
 }
 
 fn collapse_next_of(pool: &Mutex<Pool>, from: usize) -> Option<usize> {
@@ -531,8 +553,10 @@ fn collapse_next_of(pool: &Mutex<Pool>, from: usize) -> Option<usize> {
         |offset: usize| unsafe { regions[offset / REGION_BYTES].blocks.add(offset % REGION_BYTES) };
     let is_dense = |span: &usize| {
         let slabs = (span * SPAN_BYTES..(span + 1) * SPAN_BYTES).step_by(slab_bytes);
-        let used: u32 = slabs.map(|offset| Slab::of(block_at(offset), slab_bytes).used.get()).sum();
-        used as usize >= SPAN_BYTES / 16 * 15
+        let slabs = slabs.map(|offset| Slab::of(block_at(offset), slab_bytes));
+        // Holes have memory already, so a huge page adds only what was never touched or was returned.
+        let touched: u32 = slabs.map(|slab| slab.used.get() + slab.hole_bytes()).sum();
+        touched as usize >= SPAN_BYTES / 8 * 7
     };
     let span = (from..carved_bytes / SPAN_BYTES).find(is_dense)?;
     let start = block_at(span * SPAN_BYTES).as_ptr().map_addr(|address| address & !(SPAN_BYTES - 1));

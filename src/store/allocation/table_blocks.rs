@@ -1,7 +1,7 @@
-//! Takes the hash tables of the shards from the slabs of the cells, whatever the allocator of the process is.
+//! Takes the hash tables of the shards from the store's slabs, whatever the allocator of the process is.
 //!
-//! Invariant: the layout alone determines where a table is. Growing tables leave holes, which cells fill, so that all
-//! memory of the store can be backed by huge pages.
+//! Invariant: the layout alone determines where a table is. So all memory of the store can be backed by
+//! huge pages.
 #![allow(unsafe_code)]
 
 use std::alloc::Layout;
@@ -39,7 +39,7 @@ unsafe impl Allocator for TableAllocator {
                 if bytes > SMALL_BLOCK_BYTES_MAX {
                     LARGE_TABLE_BYTES.fetch_add(bytes, Ordering::Relaxed);
                 }
-                Ok(NonNull::slice_from_raw_parts(slabs::allocate(bytes), layout.size()))
+                Ok(NonNull::slice_from_raw_parts(slabs::allocate_table(bytes), layout.size()))
             }
             None => Global.allocate(layout),
         }
@@ -72,4 +72,24 @@ fn tables_of_every_size_are_aligned_beside_each_other() {
         // SAFETY: each block is given back once, with its layout.
         blocks.into_iter().for_each(|block| unsafe { TableAllocator.deallocate(block, layout) });
     }
+}
+
+#[test]
+#[cfg(not(feature = "memory-checker"))]
+fn a_table_and_a_cell_of_one_size_lie_in_different_huge_pages() {
+    let layout = Layout::from_size_align(2320, TABLE_ALIGNMENT).expect("a layout");
+    let bytes = block_bytes(layout).expect("it is in a slab");
+    let are_apart = |_| {
+        let table = TableAllocator.allocate(layout).expect("there is memory").cast::<u8>();
+        let cell = slabs::allocate(bytes);
+        // SAFETY: each block is given back once, with its size.
+        unsafe {
+            TableAllocator.deallocate(table, layout);
+            slabs::free(cell, bytes);
+        }
+        std::thread::yield_now();
+        table.addr().get() >> 21 != cell.addr().get() >> 21
+    };
+    // Another test may hold the lock of the tables' class.
+    assert!((0..1000).any(are_apart));
 }

@@ -66,3 +66,7 @@ pub const SPARE_LUMPS_MAX: i64 = 2;
 pub const SETTLING_LOOKS: usize = 512;
 /// … and ends after tables with so many buckets, which takes about a tenth of a millisecond.
 pub const SETTLED_BUCKETS_MAX: usize = 16 << 10;
+/// After tables of so many bytes were settled without a pause, idle slabs are returned to the system, …
+pub const SETTLED_WAVE_BYTES_MIN: usize = 1 << 20;
+/// … so many in each step.
+pub const PURGED_SLABS_MAX: usize = 32;

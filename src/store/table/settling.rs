@@ -4,23 +4,27 @@
 #![allow(unsafe_code)]
 
 use super::{LockMode, Table};
-use crate::config::store::{SETTLED_BUCKETS_MAX, SETTLING_LOOKS};
+use crate::allocation::slabs;
+use crate::config::store::{PURGED_SLABS_MAX, SETTLED_BUCKETS_MAX, SETTLED_WAVE_BYTES_MIN, SETTLING_LOOKS};
 use crate::lock_free::grace::pin;
 use crate::lock_free::slots::View;
 use crate::table::writer::Exclusive;
+use annulus_core::cell_size::SLOT_BYTES;
 
 /// One thread's way through its share of the shards.
 #[derive(Debug)]
 pub struct Settler {
     next: usize,
     stride: usize,
+    /// About the bytes of the tables that it has replaced, and whose slabs may be idle now.
+    replaced_bytes: usize,
 }
 
 impl Settler {
     /// Settler `index` of `settlers`, which share the shards.
     #[must_use]
     pub fn new(index: usize, settlers: usize) -> Self {
-        Self { next: index, stride: settlers.max(1) }
+        Self { next: index, stride: settlers.max(1), replaced_bytes: 0 }
     }
 
     /// Takes a short step. Returns whether that was too short for the shards that it has met.
@@ -28,12 +32,26 @@ impl Settler {
         let mut looks = SETTLING_LOOKS.min(table.shards()).div_ceil(self.stride);
         let mut buckets = 0;
         while let Some(index) = self.next_due(table, &mut looks) {
-            buckets += table.settle_if_quiet(index).unwrap_or(0);
+            let settled = table.settle_if_quiet(index).unwrap_or(0);
+            self.replaced_bytes += settled * SLOT_BYTES;
+            buckets += settled;
             if buckets >= SETTLED_BUCKETS_MAX {
                 return true;
             }
         }
+        if buckets == 0 {
+            self.purge_idle_slabs();
+        }
         false
+    }
+
+    /// Returns to the system what a wave of settling has emptied. Nothing would reuse that in a store that has stopped
+    /// growing.
+    fn purge_idle_slabs(&mut self) {
+        if self.replaced_bytes < SETTLED_WAVE_BYTES_MIN || !(0..PURGED_SLABS_MAX).all(|_| slabs::purge_idle())
+        {
+            self.replaced_bytes = 0;
+        }
     }
 
     /// The next shard whose recent keys have stayed since the last look, if so many `looks` find one.
