@@ -463,16 +463,17 @@ impl Cell {
         if own.len() != key.len() {
             return false;
         }
-        let ends = |key: &[u8]| {
-            let first = key.first_chunk()?;
-            let last = key.last_chunk()?;
-            Some((u64::from_le_bytes(*first), u64::from_le_bytes(*last)))
-        };
-        // The two reads cover the whole key.
-        if let (..=16, Some(own), Some(given)) = (key.len(), ends(own), ends(key)) {
-            return own == given;
+        /// Compares the first and the last `N` bytes, which cover a key of up to twice that length.
+        #[inline(always)]
+        fn are_equal<const N: usize>(own: &[u8], key: &[u8]) -> bool {
+            (own.first_chunk::<N>() == key.first_chunk()) & (own.last_chunk::<N>() == key.last_chunk())
         }
-        own == key
+        match key.len() {
+            16..=32 => are_equal::<16>(own, key),
+            8..16 => are_equal::<8>(own, key),
+            4..8 => are_equal::<4>(own, key),
+            _ => own == key,
+        }
     }
 
     #[inline(always)]
@@ -674,7 +675,7 @@ mod tests {
 
     #[test]
     fn a_cell_knows_its_key() {
-        for key_bytes in [0, 1, 7, 8, 9, 15, 16, 17, 40, 300] {
+        for key_bytes in (0..=40).chain([300]) {
             let key: Vec<u8> = (0..key_bytes).map(|at| at as u8).collect();
             let cell = Cell::new(version(1), None, &key, b"", b"value");
             assert!(cell.has_key(&key) && !cell.has_key(&[&key[..], b"v"].concat()));
