@@ -4,16 +4,18 @@
 //! try any further shard. Only this and [`found_keys`](super::found_keys) hold more than one.
 #![allow(unsafe_code)]
 
-use std::sync::atomic::{Ordering, fence};
+use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering, fence};
 
 use smallvec::SmallVec;
 
 use super::locks::{Committing, Guard};
 use super::{Access, LockMode, ShardWouldBlock, Table};
 use crate::cell::CellRef;
+use crate::observe::flags::Observers;
 use crate::table::commit::Commit;
 use crate::table::entry::Entry;
-use crate::table::shard::Shard;
+use crate::table::shard::{Found, Shard};
 use crate::table::writer::Writer;
 use annulus_core::space::Spaces;
 use annulus_core::types::KeyHash;
@@ -24,11 +26,41 @@ const SORTED_INDEXES_MAX: usize = 256;
 /// The indexes of shards. Those of a short command need no allocation.
 type Indexes = SmallVec<[usize; 16]>;
 
+/// One of several locked shards.
+struct LockedShard<'t> {
+    guard: Guard<'t>,
+    index: u32,
+    /// The slot of the last key that was found there, until the shard is changed, and the low bits of its hash. Few
+    /// keys of a transaction or a script share a shard, so each is looked up once.
+    slot: Cell<Option<&'t AtomicU64>>,
+    hash_bits: Cell<u32>,
+}
+
+impl<'t> LockedShard<'t> {
+    #[inline(always)]
+    const fn new(index: usize, guard: Guard<'t>) -> Self {
+        Self { guard, index: index as u32, slot: Cell::new(None), hash_bits: Cell::new(0) }
+    }
+
+    #[inline(always)]
+    const fn index(&self) -> usize {
+        self.index as usize
+    }
+
+    /// The slot of this key, if it is the last one that was found.
+    #[inline(always)]
+    fn recall(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'t>> {
+        let slot = self.slot.get().filter(|_| self.hash_bits.get() == hash.0 as u32)?;
+        // SAFETY: the shard is locked, and has not changed since a cell was found in the slot.
+        Some(unsafe { Found::of((slot, slot.load(Ordering::Relaxed))) }).filter(|it| it.cell.has_key(key))
+    }
+}
+
 /// Several locked shards.
 pub(crate) struct Locked<'t> {
     pub(crate) access: Access,
-    /// The shards with their indexes, ascending. Those of one or two keys need no allocation.
-    guards: SmallVec<[(usize, Guard<'t>); 2]>,
+    /// The shards, ascending. Those of one or two keys need no allocation.
+    guards: SmallVec<[LockedShard<'t>; 2]>,
     /// Whether readers take the locks of its shards.
     bars_readers: bool,
     committing: Committing<'t>,
@@ -151,7 +183,7 @@ impl<'t> Locked<'t> {
             Some(guard) => guard,
             None => self.committing.table.contend_for_guard(index, self.access, lock_mode)?,
         };
-        self.guards.push((index, guard));
+        self.guards.push(LockedShard::new(index, guard));
         Ok(())
     }
 
@@ -164,11 +196,13 @@ impl<'t> Locked<'t> {
         Table::feign_locked(LockMode::Spins)?;
         let table = self.committing.table;
         let index = table.shard_of(hash.token());
+        assert!(self.place_of(index).is_none(), "no shard is locked twice");
         let guard = match table.is_uncongested().then(|| table.try_guard(index, self.access)) {
             Some(Some(guard)) => guard,
             _ => table.contend_for_guard(index, self.access, LockMode::Spins)?,
         };
-        self.guards.insert(self.guards.partition_point(|(other, _)| *other < index), (index, guard));
+        let place = self.guards.partition_point(|other| other.index() < index);
+        self.guards.insert(place, LockedShard::new(index, guard));
         if self.bars_readers {
             self.committing.commit.bar_readers(&self.committing.table.outlets, index);
             fence(Ordering::SeqCst);
@@ -183,7 +217,7 @@ impl<'t> Locked<'t> {
             return false;
         }
         let Committing { table, commit } = &mut self.committing;
-        self.guards.iter().for_each(|(index, _)| commit.bar_readers(&table.outlets, *index));
+        self.guards.iter().for_each(|shard| commit.bar_readers(&table.outlets, shard.index()));
         fence(Ordering::SeqCst);
         true
     }
@@ -202,10 +236,12 @@ impl<'t> Locked<'t> {
     #[inline(always)]
     fn place_of(&self, index: usize) -> Option<usize> {
         match &self.guards[..] {
-            [(only, _)] => (*only == index).then_some(0),
-            [(first, _), (second, _)] => (*first == index).then_some(0).or((*second == index).then_some(1)),
+            [only] => (only.index() == index).then_some(0),
+            [first, second] => {
+                (first.index() == index).then_some(0).or((second.index() == index).then_some(1))
+            }
             guards if guards.len() == self.committing.table.shards() => Some(index),
-            guards => guards.binary_search_by_key(&index, |(index, _)| *index).ok(),
+            guards => guards.binary_search_by_key(&index, |shard| shard.index()).ok(),
         }
     }
 
@@ -236,18 +272,31 @@ impl<'t> Locked<'t> {
     pub(crate) fn cell(&self, hash: KeyHash, key: &[u8]) -> Option<CellRef<'_>> {
         let table = self.committing.table;
         table.journal.record_seen(hash);
-        self.shard(table.shard_of(hash.token())).get(hash, key)
+        let locked = &self.guards[self.place(hash).expect("locked by the caller")];
+        let found = locked.recall(hash, key).or_else(|| {
+            // SAFETY: its lock is held, and the slot is forgotten before the shard is changed or unlocked.
+            let found = unsafe { table.heads[locked.index()].locked() }.find(hash, key)?;
+            locked.slot.set(Some(found.slot));
+            locked.hash_bits.set(hash.0 as u32);
+            Some(found)
+        });
+        found.map(|found| found.cell)
     }
 
     /// The writer of a shard, which must be locked exclusively.
     #[inline]
     pub(super) fn writer(&mut self, index: usize) -> Writer<'_> {
-        let place = self.place_of(index).expect("locked by the caller");
-        match &mut self.guards[place] {
-            // SAFETY: the lock is that of this index.
-            (_, Guard::Exclusive(owner)) => unsafe { self.committing.writer(index, owner) },
-            (_, Guard::Shared(_)) => unreachable!("only an exclusive lock allows a change"),
-        }
+        self.writer_at(self.place_of(index).expect("locked by the caller"))
+    }
+
+    #[inline(always)]
+    fn writer_at(&mut self, place: usize) -> Writer<'_> {
+        let LockedShard { index, guard: Guard::Exclusive(owner), slot, .. } = &mut self.guards[place] else {
+            unreachable!("only an exclusive lock allows a change")
+        };
+        slot.set(None);
+        // SAFETY: the lock is that of this index.
+        unsafe { self.committing.writer(*index as usize, owner) }
     }
 
     /// Counts a use of the key with this hash, whose shard must be locked.
@@ -263,7 +312,17 @@ impl<'t> Locked<'t> {
     #[inline]
     pub(crate) fn entry(&mut self, hash: KeyHash, key: &[u8]) -> Entry<'_, Writer<'_>> {
         let table = self.committing.table;
-        Entry::find(table, self.writer(table.shard_of(hash.token())), hash, key)
+        let place = self.place(hash).expect("locked by the caller");
+        let found = self.guards[place].recall(hash, key);
+        let writer = self.writer_at(place);
+        if found.is_none() {
+            return Entry::find(table, writer, hash, key);
+        }
+        if table.has(Observers::OF_LOOKUPS) {
+            table.notify_of_entry(writer.shard(), hash, key);
+        }
+        // SAFETY: the shard has not changed since the key was found in it.
+        unsafe { Entry::of(table, writer, hash, found) }
     }
 
     /// Notifies the observers that these spaces are about to be emptied. All shards must be locked exclusively.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::spaces::replay;
 use super::{Writer, get, store};
 use crate::access::accessor::Precedence;
 use crate::access::locked_keys::Write;
@@ -68,4 +69,24 @@ fn two_writes_that_fit_only_one_by_one_change_nothing() {
     // What a move frees pays for what it stores.
     write(&mut writer, [(b"b", Some(long)), (b"a", None)]).unwrap();
     assert_eq!((get(&store, b"b", NOW).unwrap().value, store.len()), (long.to_vec(), 1));
+}
+
+#[test]
+fn two_writes_are_in_one_group_of_the_log() {
+    let (store, loaded) = (store(16, None), store(2, None));
+    store.journal().begin(0);
+    std::thread::scope(|scope| {
+        let writing = scope.spawn(|| {
+            let mut writer = Writer::new(&store, 1);
+            for number in 0..if cfg!(miri) { 50_u32 } else { 100_000 } {
+                let value = &number.to_le_bytes()[..];
+                write(&mut writer, [(b"a", Some(value)), (b"b", Some(value))]).unwrap();
+            }
+        });
+        let value = |key| get(&loaded, key, NOW).map(|entry| entry.value);
+        while !writing.is_finished() {
+            replay(&store, &loaded);
+            assert_eq!(value(b"a"), value(b"b"));
+        }
+    });
 }

@@ -129,3 +129,26 @@ fn a_count_without_locks_is_that_of_one_moment() {
         }
     });
 }
+
+/// The locks remember the slot of each shard's last key. That slot moves whenever the table grows.
+#[test]
+fn keys_are_told_apart_and_found_anew_after_their_shard_has_changed() {
+    let store = store(2, None);
+    let mut writer = Writer::new(&store, 1);
+    let now = writer.now();
+    let keys = Vec::from_iter((0..200_u8).map(|number| [number]));
+    let mut shards = store.lock_shards(keys.iter().map(|key| store.hash(key)));
+    let first = &keys[0];
+    let hash = store.hash(first);
+    for (step, key) in keys.iter().enumerate() {
+        let value = vec![key[0]; 10 * step];
+        for key in [key, first] {
+            let mutation = Mutation::string(NewValue::Bytes(&value), None);
+            shards.update(store.hash(key), key, &mut writer.clock, |_| (mutation, ())).unwrap();
+            assert_eq!(shards.cell(hash, first, now).map(|cell| cell.key()), Some(&first[..]));
+            assert!(shards.cell(hash, b"another key with that hash", now).is_none());
+        }
+    }
+    drop(shards);
+    assert_eq!(super::get(&store, first, now).unwrap().value, vec![199; 1990]);
+}

@@ -36,7 +36,7 @@ fn scanned(store: &Store, space: Space) -> (BTreeSet<Vec<u8>>, usize) {
 }
 
 /// Replays what the journal of one store has recorded into another.
-fn replay(from: &Store, into: &Store) {
+pub(super) fn replay(from: &Store, into: &Store) {
     let mut records = array::from_fn(|_| Records::default());
     let mut parts = Vec::new();
     from.journal().take(&mut records);
