@@ -165,8 +165,9 @@ impl State {
         if is_long(value) {
             return self.put_long(hash, key, value, expires_at);
         }
-        let mutation = Mutation::string(NewValue::Bytes(value), expires_at);
-        self.store.update(hash, key, &mut clock(), |_| (mutation, ())).map(drop)
+        let decide =
+            move |_: Option<LiveCell<'_>>| (Mutation::string(NewValue::Bytes(value), expires_at), ());
+        self.store.update(hash, key, &mut clock(), decide).map(drop)
     }
 
     /// A long value is copied before the shard is locked.

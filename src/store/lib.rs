@@ -93,6 +93,7 @@ use crate::cell::unresolved::Unresolved;
 use crate::replica::floors::Floors;
 use crate::replica::promises::Promises;
 use crate::table::entry::{Entry, Freed};
+use crate::table::locked_slot::LockedSlot;
 use crate::table::writer::Exclusive;
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::Source;
@@ -219,6 +220,20 @@ pub struct Updated<R> {
     pub copied_bytes: usize,
 }
 
+/// A change that leaves the short path. As separate arguments, its parts would be kept in memory on that path too.
+struct SlotChange<'a> {
+    slot: LockedSlot<'a>,
+    key: &'a [u8],
+    mutation: Mutation<'a>,
+}
+
+impl Updated<()> {
+    #[inline(always)]
+    fn with<R>(self, answer: R) -> Updated<R> {
+        Updated { answer, version: self.version, copied_bytes: self.copied_bytes }
+    }
+}
+
 impl Store {
     /// An empty store.
     #[must_use]
@@ -305,6 +320,56 @@ impl Store {
         decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
     ) -> Result<Updated<R>, Unstored> {
         let (mutation, answer) = decide(live(entry.cell().map(Cell::lend), clock.wall()));
+        Ok(self.apply(entry, key, clock, mutation)?.with(answer))
+    }
+
+    /// Does the same for a key that is locked alone, and unlocks it. Most writes overwrite a short value, and take no
+    /// other path than this one.
+    #[inline(always)]
+    fn update_slot<'v, R>(
+        &self,
+        mut slot: LockedSlot<'_>,
+        key: &[u8],
+        clock: &mut HybridClock,
+        decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
+    ) -> Result<Updated<R>, Unstored> {
+        let present = live(slot.cell(), clock.wall());
+        let (mutation, answer) = decide(present);
+        if let Mutation::Keep = mutation {
+            return Ok(Updated { answer, version: present.map(LiveCell::version), copied_bytes: 0 });
+        }
+        let mut digits = itoa::Buffer::new();
+        if let (Mutation::Store { value, expires_at, value_type }, Some(cell)) = (mutation, slot.cell())
+            && let Some(parts) = parts_of(value, || cell.value().len(), &mut digits)
+            && self.journal().check_space().is_ok()
+        {
+            let version = clock.issue_above(cell.version().stamp);
+            self.table.record_issued(version.stamp);
+            if slot.overwrite((version, expires_at), value_type, parts) {
+                return Ok(Updated { answer, version: Some(version), copied_bytes: parts.1.len() });
+            }
+        }
+        Ok(self.apply_to_slot(SlotChange { slot, key, mutation }, clock)?.with(answer))
+    }
+
+    #[inline(never)]
+    fn apply_to_slot(
+        &self,
+        change: SlotChange<'_>,
+        clock: &mut HybridClock,
+    ) -> Result<Updated<()>, Unstored> {
+        let SlotChange { slot, key, mutation } = change;
+        slot.with_entry(|entry| self.apply(entry, key, clock, mutation))
+    }
+
+    #[inline(always)]
+    fn apply<G: Exclusive>(
+        &self,
+        entry: Entry<'_, G>,
+        key: &[u8],
+        clock: &mut HybridClock,
+        mutation: Mutation<'_>,
+    ) -> Result<Updated<()>, Unstored> {
         let mut copied_bytes = 0;
         let version = match mutation {
             Mutation::Keep => live(entry.cell().map(Cell::lend), clock.wall()).map(LiveCell::version),
@@ -320,7 +385,7 @@ impl Store {
                 Some(version)
             }
         };
-        Ok(Updated { answer, version, copied_bytes })
+        Ok(Updated { answer: (), version, copied_bytes })
     }
 
     /// The changes that were not written to the commit log yet.
@@ -421,15 +486,8 @@ impl Store {
         })?;
         let mut digits = itoa::Buffer::new();
         let present_bytes = || entry.cell().map_or(0, |cell| cell.value().len());
-        let (kept_bytes, added) = match value {
-            NewValue::Bytes(bytes) => (0, bytes),
-            NewValue::Shared(bytes) => (0, &bytes[..]),
-            NewValue::Integer(number) => (0, digits.format(number).as_bytes()),
-            NewValue::Appended(suffix) if present_bytes() <= PATCHED_BYTES_ABOVE => (present_bytes(), suffix),
-            NewValue::Unchanged if present_bytes() <= PATCHED_BYTES_ABOVE => (present_bytes(), &[][..]),
-            NewValue::Appended(_) | NewValue::Unchanged | NewValue::Spliced { .. } | NewValue::Patched(_) => {
-                return self.store_changed(entry, key, version, expires_at, value);
-            }
+        let Some((kept_bytes, added)) = parts_of(value, present_bytes, &mut digits) else {
+            return self.store_changed(entry, key, version, expires_at, value);
         };
         if entry.overwrite((version, expires_at), value_type, (kept_bytes, added)) {
             entry.record_change();
@@ -479,6 +537,26 @@ impl Store {
     fn put_cell<G: Exclusive>(&self, entry: Entry<'_, G>, cell: Cell, charged_growth: i64) {
         self.memory.release(charged_growth - entry.put(cell));
     }
+}
+
+/// How many bytes of the present value a new one keeps, and those that follow them. Returns `None` if the new value is
+/// stored as a patch.
+#[inline(always)]
+fn parts_of<'v>(
+    value: NewValue<'v>,
+    present_bytes: impl Fn() -> usize,
+    digits: &'v mut itoa::Buffer,
+) -> Option<(usize, &'v [u8])> {
+    Some(match value {
+        NewValue::Bytes(bytes) => (0, bytes),
+        NewValue::Shared(bytes) => (0, &bytes[..]),
+        NewValue::Integer(number) => (0, digits.format(number).as_bytes()),
+        NewValue::Appended(suffix) if present_bytes() <= PATCHED_BYTES_ABOVE => (present_bytes(), suffix),
+        NewValue::Unchanged if present_bytes() <= PATCHED_BYTES_ABOVE => (present_bytes(), &[][..]),
+        NewValue::Appended(_) | NewValue::Unchanged | NewValue::Spliced { .. } | NewValue::Patched(_) => {
+            return None;
+        }
+    })
 }
 
 #[inline]

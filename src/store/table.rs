@@ -11,6 +11,7 @@ pub(crate) mod defragmenting;
 pub(crate) mod entry;
 mod fields;
 pub(crate) mod found_keys;
+pub(crate) mod locked_slot;
 mod locks;
 pub(crate) mod on_change;
 mod sampling;

@@ -157,7 +157,7 @@ pub(super) struct Writer<'s> {
     kept: Vec<Box<dyn std::any::Any>>,
 }
 
-pub(super) const CLAUSES: [&str; 9] = [
+pub(super) const CLAUSES: [&str; 11] = [
     "an overwrite is saved",
     "a new key is saved",
     "a removal is saved",
@@ -167,6 +167,8 @@ pub(super) const CLAUSES: [&str; 9] = [
     "several keys get a second look",
     "a removal is counted",
     "a barrier comes between revoking a seat and trusting it",
+    "an overwrite on the short path is saved",
+    "the journal knows of such an overwrite before its seqlock is closed",
 ];
 
 impl<'s> Writer<'s> {
@@ -201,6 +203,21 @@ impl<'s> Writer<'s> {
         let (_, word) = self.view(key).find(key, has_key(key)).expect("it exists");
         self.save(CLAUSES[0], key, &Before::Cell(word, &cell_of(word).halves));
         cell_of(word).halves.iter().for_each(|half| half.0.store(value, Relaxed));
+    }
+
+    /// A whole commit, with the number `value`, that only overwrites a key.
+    pub(super) fn overwrite_alone(&mut self, key: u64, value: u64) {
+        let (_, word) = self.view(key).find(key, has_key(key)).expect("it exists");
+        let seq_lock = &self.shards.marks[key as usize % 2];
+        if !is_weakened(CLAUSES[9]) {
+            self.undo.save_only(seq_lock, key, word, &cell_of(word).halves);
+        }
+        cell_of(word).halves.iter().for_each(|half| half.0.store(value, Relaxed));
+        if is_weakened(CLAUSES[10]) {
+            seq_lock.close();
+        }
+        self.shards.journal.0.store(value, Relaxed);
+        seq_lock.close();
     }
 
     /// Gives a key a new cell.

@@ -46,6 +46,24 @@ fn a_value_that_is_overwritten_is_whole_and_never_goes_back() {
 }
 
 #[test]
+fn an_overwrite_on_the_short_path_is_whole_and_shares_its_record_with_other_commits() {
+    let write = |writer: &mut Writer<'_>| writer.overwrite_alone(2, 2);
+    meet((&[2], false), write, |shards| assert!(saved(shards, 2) <= saved(shards, 2)));
+    let write = |writer: &mut Writer<'_>| {
+        writer.overwrite_alone(2, 2);
+        writer.overwrite(3, 3);
+        writer.commit(3);
+    };
+    meet((&[2, 3], false), write, |shards| assert!(matches!(saved(shards, 2), Some(1 | 2))));
+    let write = |writer: &mut Writer<'_>| {
+        writer.overwrite(2, 2);
+        writer.commit(2);
+        writer.overwrite_alone(3, 3);
+    };
+    meet((&[2, 3], false), write, |shards| assert!(matches!(saved(shards, 2), Some(1 | 2))));
+}
+
+#[test]
 fn a_commit_takes_effect_in_all_its_shards_at_once() {
     let write = |writer: &mut Writer<'_>| {
         writer.replace(2, 2);

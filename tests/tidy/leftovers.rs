@@ -16,7 +16,7 @@ const FORBIDDEN_IN_COMMENTS: [&str; 2] = ["FIXME", "XXX"];
 const NEED_A_REASON: [&str; 2] = ["#[ignore", "thread::sleep"];
 
 /// Files that may hold `unsafe`. Each block in them has its `SAFETY:` comment, which clippy demands.
-const UNSAFE_FILES: [&str; 33] = [
+const UNSAFE_FILES: [&str; 34] = [
     "src/engine/clock.rs",
     "src/program/script/state.rs",
     "src/store/allocation/allocator.rs",
@@ -36,6 +36,7 @@ const UNSAFE_FILES: [&str; 33] = [
     "src/store/table/shard.rs",
     "src/store/allocation/slabs.rs",
     "src/store/table.rs",
+    "src/store/table/locked_slot.rs",
     "src/store/table/locks.rs",
     "src/store/table/several.rs",
     "src/store/table/settling.rs",

@@ -14,7 +14,6 @@ use crate::config::turn::KEYS_AHEAD;
 use crate::key_locks::WouldBlock;
 use crate::observe::flags::Observers;
 use crate::table::entry::Entry;
-use crate::table::writer::Exclusive;
 use crate::{Access, Garbage, LiveCell, LockMode, LockedShards, Need, OutOfMemory, Store, Updated, is_live};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
@@ -91,7 +90,7 @@ impl Store {
     ///
     /// # Errors
     /// [`OutOfMemory`] if the effect needs memory beyond the limit; then nothing was changed.
-    #[inline]
+    #[inline(always)]
     pub fn update<'v, R>(
         &self,
         hash: KeyHash,
@@ -99,13 +98,33 @@ impl Store {
         clock: &mut HybridClock,
         mut decide: impl FnMut(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
     ) -> Result<Updated<R>, OutOfMemory> {
-        // Only a node locks keys, and it uses its own accessors.
-        let keys = self.accessor(LockMode::Sleeps, Precedence::Woken);
+        match self.sole_accessor().update((hash, key), clock, &mut decide) {
+            Ok(updated) => updated,
+            Err(_) => self.update_again(hash, key, clock, decide),
+        }
+    }
+
+    /// The further tries are apart, because a loop around the first one would make that dearer.
+    #[cold]
+    #[inline(never)]
+    fn update_again<'v, R>(
+        &self,
+        hash: KeyHash,
+        key: &[u8],
+        clock: &mut HybridClock,
+        mut decide: impl FnMut(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
+    ) -> Result<Updated<R>, OutOfMemory> {
         loop {
-            if let Ok(updated) = keys.update((hash, key), clock, &mut decide) {
+            if let Ok(updated) = self.sole_accessor().update((hash, key), clock, &mut decide) {
                 return updated;
             }
         }
+    }
+
+    /// Only a node locks keys, and it uses its own accessors.
+    #[inline(always)]
+    const fn sole_accessor(&self) -> Accessor<'_> {
+        self.accessor(LockMode::Sleeps, Precedence::Woken)
     }
 }
 
@@ -172,16 +191,18 @@ impl<'s, R: Rules> Accessor<'s, R> {
         clock: &mut HybridClock,
         decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, T),
     ) -> Result<Result<Updated<T>, OutOfMemory>, WouldBlock> {
-        let table = &self.store.table;
-        let mut shard = table.writing(table.shard_of(key.0.token()), self.lock_mode)?;
-        let checked = self.check_write(key);
-        seeded_bug!(WritePassesKeyLock => let checked = Ok(()));
-        checked?;
-        let entry = Entry::find(table, &mut shard, key.0, key.1);
+        let slot = self.store.table.lock_slot(key.0, key.1, self.lock_mode, || {
+            seeded_bug!(WritePassesKeyLock => return Ok(()));
+            self.check_write(key)
+        })?;
         clock.catch_up(self.store.time());
-        let decide = |cell: Option<LiveCell<'_>>| follow(&mut self.rules, key, cell, decide(cell));
-        let updated = self.store.update_entry(entry, key.1, clock, decide);
-        shard.unlock();
+        let updated = self.store.update_slot(
+            slot,
+            key.1,
+            clock,
+            #[inline(always)]
+            |cell| follow(&mut self.rules, key, cell, decide(cell)),
+        );
         match updated {
             Ok(updated) => Ok(Ok(updated)),
             Err(unstored) => Ok(Err(self.store.cache().end_unstored(key.0, unstored, self.lock_mode)?)),

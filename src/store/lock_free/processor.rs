@@ -13,6 +13,7 @@ cfg_select! {
     }
 }
 
+pub(crate) const CACHE_LINE_BYTES: usize = 64;
 pub(crate) const WORD_BYTES: usize = size_of::<u64>();
 
 /// Prefetches the cache line at `address`, which need not be valid.
@@ -187,17 +188,39 @@ mod x86_64 {
         }
     }
 
+    /// Stores the first and the last bytes of a slice, each by one instruction with a register of this type.
+    macro_rules! store_ends {
+        ($bytes:ident, $to:ident, $number:ty, $class:ident, $register:literal) => {
+            asm!(
+                concat!("mov [{to}], {first", $register, "}"),
+                concat!("mov [{end}], {last", $register, "}"),
+                to = in(reg) $to,
+                end = in(reg) $to.add($bytes.len() - size_of::<$number>()),
+                first = in($class) <$number>::from_ne_bytes(*$bytes.first_chunk().expect("it is so long")),
+                last = in($class) <$number>::from_ne_bytes(*$bytes.last_chunk().expect("it is so long")),
+                options(nostack, preserves_flags),
+            )
+        };
+    }
+
     #[inline(always)]
     pub(crate) fn store_bytes(words: &[AtomicU64], offset: usize, bytes: &[u8]) {
-        let Some(last) = bytes.len().checked_sub(16) else {
-            return super::portable::store_bytes(words, offset, bytes);
-        };
         assert!(offset <= size_of_val(words) && bytes.len() <= size_of_val(words) - offset);
-        // SAFETY: the range lies within the words, which are atomic, and so are no part of `bytes`.
+        // SAFETY: the range lies within the words, which are atomic, and so are no part of `bytes`. Each arm writes
+        // only within that range.
         unsafe {
             let to = words.as_ptr().cast::<u8>().cast_mut().add(offset);
-            copy_parts(bytes.as_ptr(), to, bytes.len());
-            copy_part(bytes.as_ptr().add(last), to.add(last));
+            match bytes.len() {
+                length @ 16.. => {
+                    copy_parts(bytes.as_ptr(), to, length);
+                    copy_part(bytes.as_ptr().add(length - 16), to.add(length - 16));
+                }
+                8.. => store_ends!(bytes, to, u64, reg, ":r"),
+                4.. => store_ends!(bytes, to, u32, reg, ":e"),
+                2.. => store_ends!(bytes, to, u16, reg, ":x"),
+                1 => store_ends!(bytes, to, u8, reg_byte, ""),
+                0 => {}
+            }
         }
     }
 }

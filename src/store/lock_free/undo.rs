@@ -196,6 +196,19 @@ impl<W: Word> SeqLock<W> {
         W::fence(Release);
     }
 
+    /// Writes a record, and makes it the newest one of the shard, whose count is `count`.
+    #[inline(always)]
+    fn open(&self, count: u64, record: &[W], head: [u64; HEAD_WORDS], words: &[W]) {
+        for (index, word) in head.into_iter().enumerate() {
+            record[index].store(word, Relaxed);
+        }
+        if !words.is_empty() {
+            W::copy(words, &record[HEAD_WORDS..]);
+        }
+        self.newest.store(address(record.as_ptr()), Release);
+        self.raise(count | OPEN);
+    }
+
     /// Has readers take the lock until the seqlock is closed. Returns whether that has opened it.
     pub fn bar(&self) -> bool {
         let count = self.count.load(Relaxed);
@@ -203,7 +216,7 @@ impl<W: Word> SeqLock<W> {
         count & OPEN == 0
     }
 
-    /// Ends the part of a shard in a commit that was [shown](Undo::show).
+    /// Ends the part of a shard in a commit that was [shown](Undo::show), or that has [one record](Undo::save_only).
     #[inline(always)]
     pub fn close(&self) {
         self.raise(self.count.load(Relaxed) & !(OPEN | BARRED));
@@ -248,16 +261,23 @@ impl<W: Word> Undo<W> {
         };
         let count = seq_lock.count.load(Relaxed);
         let earlier = if count & OPEN == 0 { 0 } else { seq_lock.newest.load(Relaxed) };
-        let head = [earlier, hash, length << ADDRESS_BITS | address(first.as_ptr()), word];
-        for (index, word) in head.into_iter().enumerate() {
-            record[index].store(word, Relaxed);
-        }
-        if !words.is_empty() {
-            W::copy(words, &record[HEAD_WORDS..]);
-        }
-        seq_lock.newest.store(address(record.as_ptr()), Release);
-        seq_lock.raise(count | OPEN);
+        seq_lock.open(
+            count,
+            record,
+            [earlier, hash, length << ADDRESS_BITS | address(first.as_ptr()), word],
+            words,
+        );
         count & OPEN == 0
+    }
+
+    /// Saves the words of a cell that is changed in place, as the only record of a commit. That commit is never
+    /// [shown](Self::show), and takes effect when its seqlock is [closed](SeqLock::close). No other one is under way.
+    #[inline(always)]
+    pub fn save_only(&self, seq_lock: &SeqLock<W>, hash: u64, word: u64, words: &[W]) {
+        let count = seq_lock.count.load(Relaxed);
+        debug_assert!(self.used == 1 && count & OPEN == 0);
+        let length = (words.len() as u64) << ADDRESS_BITS | address(self.first.as_ptr());
+        seq_lock.open(count, &self.first[1..1 + HEAD_WORDS + words.len()], [0, hash, length, word], words);
     }
 
     #[cold]

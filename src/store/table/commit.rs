@@ -79,6 +79,16 @@ fn spare_or_new() -> Box<Buffers> {
     buffers
 }
 
+/// Passes the undo records that this thread has kept from its last commit to `change`, if it has any.
+#[inline(always)]
+pub(super) fn with_idle_undo<R>(change: impl FnOnce(&Undo<AtomicU64>) -> R) -> Option<R> {
+    // No commit begins within such a change, so nothing is left there meanwhile.
+    let buffers = ManuallyDrop::new(KEPT.with(|kept| kept.take())?);
+    let result = change(&buffers.undo);
+    KEPT.with(|kept| std::mem::forget(kept.replace(Some(ManuallyDrop::into_inner(buffers)))));
+    Some(result)
+}
+
 /// A commit. Its owner calls [`finish`](Self::finish) before it unlocks, and [`end`](Self::end) afterwards.
 #[derive(Default)]
 pub(crate) struct Commit {

@@ -7,7 +7,6 @@
 use std::sync::atomic::AtomicU64;
 
 use crate::cell::in_place::Renewal;
-use crate::cell::peer_cell::describe;
 use crate::cell::segments::ExternalValue;
 use crate::cell::{Cell, CellRef};
 use crate::observe::flags::{Fate, Observers};
@@ -254,7 +253,6 @@ impl<'t, G: Exclusive> Entry<'t, G> {
         if !journal.is_on() {
             return;
         }
-        self.table.notes.record_changed(self.index);
         // Edits in the place of a patch mean that the journal has begun just now.
         if let Some(&(base, Difference::Patch(patch))) = patched
             && cell.value().len() > PATCHED_BYTES_ABOVE
@@ -264,9 +262,10 @@ impl<'t, G: Exclusive> Entry<'t, G> {
             let key = cell.key();
             let version = cell.version();
             let expires_at = cell.expires_at();
+            self.table.notes.record_changed(self.index);
             journal.record_patched(self.hash, &Record::Patched { key, base, version, expires_at, patch });
         } else {
-            journal.record_stored(self.hash, cell.key(), describe(cell), cell.shareable());
+            self.table.record_stored(self.index, self.hash, cell);
         }
     }
 

@@ -9,7 +9,7 @@
 use std::mem::ManuallyDrop;
 use std::ops::Deref;
 
-use dashmap::{RwLockReadGuard, RwLockWriteGuard};
+use dashmap::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::Table;
 use crate::config::retired::WRITER_PAUSE;
@@ -148,7 +148,11 @@ impl Table {
     }
 
     #[inline(always)]
-    fn writing_under<'t>(&'t self, index: usize, lock: RwLockWriteGuard<'t, Owner>) -> Writing<'t> {
+    pub(super) fn writing_under<'t>(
+        &'t self,
+        index: usize,
+        lock: RwLockWriteGuard<'t, Owner>,
+    ) -> Writing<'t> {
         Writing { index, lock, committing: Committing { table: self, commit: Commit::default() } }
     }
 
@@ -220,12 +224,22 @@ impl Table {
     /// Locks a shard exclusively, for a thread that holds no other one.
     #[inline(always)]
     pub(crate) fn writing(&self, index: usize, lock_mode: LockMode) -> Result<Writing<'_>, ShardWouldBlock> {
+        Ok(self.writing_under(index, self.lock_to_write(index, self.lock(index), lock_mode)?))
+    }
+
+    /// Does the same without a commit. `lock` is that of this index.
+    #[inline(always)]
+    pub(super) fn lock_to_write<'t>(
+        &'t self,
+        index: usize,
+        lock: &'t RwLock<Owner>,
+        lock_mode: LockMode,
+    ) -> Result<RwLockWriteGuard<'t, Owner>, ShardWouldBlock> {
         self.simulate_contention(lock_mode)?;
-        let lock = match self.try_write_uncongested(index) {
-            Some(lock) => lock,
-            None => self.admit_and_contend(index, lock_mode)?,
-        };
-        Ok(self.writing_under(index, lock))
+        match self.try_write_uncongested(lock) {
+            Some(guard) => Ok(guard),
+            None => self.admit_and_contend(index, lock_mode),
+        }
     }
 
     /// Locks a shard exclusively for work that frees memory, and that therefore does not wait for readers.
@@ -235,7 +249,7 @@ impl Table {
         index: usize,
         lock_mode: LockMode,
     ) -> Result<Writing<'_>, ShardWouldBlock> {
-        let lock = match self.try_write_uncongested(index) {
+        let lock = match self.try_write_uncongested(self.lock(index)) {
             Some(lock) => lock,
             None => self.contend_to_write(index, lock_mode)?,
         };
@@ -243,8 +257,8 @@ impl Table {
     }
 
     #[inline(always)]
-    fn try_write_uncongested(&self, index: usize) -> Option<RwLockWriteGuard<'_, Owner>> {
-        if self.is_uncongested() { self.lock(index).try_write() } else { None }
+    fn try_write_uncongested<'t>(&self, lock: &'t RwLock<Owner>) -> Option<RwLockWriteGuard<'t, Owner>> {
+        if self.is_uncongested() { lock.try_write() } else { None }
     }
 
     #[cold]

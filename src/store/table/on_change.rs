@@ -7,13 +7,14 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use crate::Store;
+use crate::cell::peer_cell::describe;
 use crate::cell::{Cell, DeadCellKind};
 use crate::observe::announcements::Announcements;
 use crate::observe::changes::Changes;
 use crate::observe::flags::{Fate, Observers};
 use crate::table::Table;
 use crate::table::commit::Commit;
-use crate::table::shard::Shard;
+use crate::table::shard::{Found, Shard};
 use annulus_core::notification::EventClasses;
 use annulus_core::space::Spaces;
 use annulus_core::types::KeyHash;
@@ -21,6 +22,12 @@ use annulus_core::types::KeyHash;
 thread_local! {
     /// The client whose command this thread runs, if that client wants to recognize its own changes.
     static AUTHOR: ThreadCell<Option<u64>> = const { ThreadCell::new(None) };
+}
+
+/// An expiry mark has the version of its value, and so is no new state of the key.
+#[inline]
+fn is_expiry_mark(cell: &Cell, fate: Fate) -> bool {
+    fate == Fate::Stored && cell.dead_kind().is_some_and(|kind| kind != DeadCellKind::Tombstone)
 }
 
 impl Table {
@@ -40,22 +47,45 @@ impl Table {
 
     #[inline]
     pub(crate) fn notify_observers(&self, commit: &mut Commit, cell: &Cell, fate: Fate) {
-        // An expiry mark has the version of its value, and so is no new state of the key.
-        let is_mark =
-            || fate == Fate::Stored && cell.dead_kind().is_some_and(|kind| kind != DeadCellKind::Tombstone);
-        if self.has(Observers::READ_SETS) {
-            self.notify_read_sets_of_change(cell.key());
-        }
-        if self.has(Observers::CAPTURES) && !is_mark() {
-            self.notify_captures_of_change(cell, fate == Fate::Lost);
-        }
+        self.notify_readers(cell, fate);
         if self.has(Observers::TRACKING) {
-            let version = (fate == Fate::Stored && !is_mark()).then(|| cell.version());
+            let version = (fate == Fate::Stored && !is_expiry_mark(cell, fate)).then(|| cell.version());
             commit.changes().add(cell.key(), version, AUTHOR.get().filter(|_| fate != Fate::Lost));
         }
         if fate != Fate::Stored {
             self.count_if_timed(cell, -1);
         }
+    }
+
+    /// Notifies the read sets and the captures.
+    #[inline]
+    fn notify_readers(&self, cell: &Cell, fate: Fate) {
+        if self.has(Observers::READ_SETS) {
+            self.notify_read_sets_of_change(cell.key());
+        }
+        if self.has(Observers::CAPTURES) && !is_expiry_mark(cell, fate) {
+            self.notify_captures_of_change(cell, fate == Fate::Lost);
+        }
+    }
+
+    /// Tells all but the clients that cache of a short value that was overwritten in this shard. None of them may
+    /// begin a commit, which would reuse the undo record of the overwrite.
+    #[inline(never)]
+    pub(super) fn notify_of_overwrite(&self, index: usize, hash: KeyHash, found: Found<'_>) {
+        if self.has(Observers::USES) {
+            self.uses.count(hash, found);
+        }
+        self.notify_readers(&found.cell, Fate::Stored);
+        if self.journal.is_on() {
+            self.record_stored(index, hash, &found.cell);
+        }
+    }
+
+    /// Records a whole cell of this shard in the journal.
+    #[inline(always)]
+    pub(super) fn record_stored(&self, index: usize, hash: KeyHash, cell: &Cell) {
+        self.notes.record_changed(index);
+        self.journal.record_stored(hash, cell.key(), describe(cell), cell.shareable());
     }
 
     /// Tells of a key that a program removes, and may have created too. That is a change for those who watch or cache

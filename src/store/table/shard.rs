@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::cell::{Cell, CellRef, with_uses};
 use crate::config::store::SHRINK_BUCKETS_MIN;
-use crate::lock_free::processor::prefetch;
+use crate::lock_free::processor::{CACHE_LINE_BYTES, prefetch};
 use crate::lock_free::slots::{
     self, OwnedView, Published, View, WINDOW_PLACES, WINDOW_SLOTS, buckets_for, bytes_of, table_of,
 };
@@ -156,6 +156,15 @@ impl Shard {
     #[inline(always)]
     pub(crate) fn find(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
         self.find_by(hash, move |cell| cell.has_key(key))
+    }
+
+    /// The same for a caller that needs the value too. The second cache line of the cell is fetched with its first.
+    #[inline(always)]
+    pub(crate) fn find_whole(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
+        self.find_by(hash, move |cell| {
+            prefetch(cell.address() + CACHE_LINE_BYTES);
+            cell.has_key(key)
+        })
     }
 
     #[inline(always)]

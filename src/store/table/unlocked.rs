@@ -10,15 +10,13 @@ use super::Table;
 use crate::cell::CellRef;
 use crate::cell::copying::{CellCopy, CopySpace, Need, has_key, keep, narrow_words};
 use crate::lock_free::grace::pin;
-use crate::lock_free::processor::prefetch;
+use crate::lock_free::processor::{CACHE_LINE_BYTES, prefetch};
 use crate::lock_free::reader::{self, Met};
 use crate::lock_free::undo::Sequence;
 use crate::observe::flags::Observers;
 use crate::table::shard::Found;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::KeyHash;
-
-const CACHE_LINE_BYTES: usize = 64;
 
 /// The cells of so many recent keys of a batch are prefetched.
 const RECENT_KEYS_MAX: usize = 4;
