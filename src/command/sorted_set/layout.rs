@@ -63,11 +63,13 @@ enum Key {
 impl Key {
     const SHORT_BYTES_MAX: usize = score::BYTES_MAX + UNINDEXED_MEMBER_BYTES_MAX;
 
+    #[inline(always)]
     fn of(score: f64, member: &[u8]) -> Self {
         // Adding 0 turns -0 into 0.
         Self::joined(Stored::of(score + 0.0).bytes(), member)
     }
 
+    #[inline(always)]
     fn joined(first: &[u8], second: &[u8]) -> Self {
         let mut bytes = [0; Self::SHORT_BYTES_MAX];
         let length = first.len() + second.len();

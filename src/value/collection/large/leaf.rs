@@ -349,16 +349,29 @@ impl<'d> Leaf<&'d mut [u8; LEAF_BYTES]> {
     }
 
     fn close_gaps(&mut self) -> Result<(), Damaged> {
+        /// Most records are copied with the bytes before them, as a piece of this length, which needs no call.
+        const PIECE_BYTES: usize = 32;
         let before = self.copy();
+        let slots_end = slot_offset(before.len());
         let mut floor = LEAF_BYTES;
-        self.clear();
-        set_u16(self.0, 0, before.len());
-        for index in 0..before.len() {
-            let record = before.record(index)?;
-            floor = floor.checked_sub(cost(record) - SLOT_BYTES).ok_or(Damaged)?;
-            require(floor >= slot_offset(before.len()))?;
-            self.write(index, floor, record);
+        for (index, slot) in before.slots().iter().enumerate() {
+            let slot = usize::from(u16::from_le_bytes(*slot));
+            let offset = slot % (1 << OFFSET_BITS);
+            let extent = match slot >> OFFSET_BITS {
+                0 => continue,
+                TAGGED => before.extent(index)?,
+                length => offset..offset + length,
+            };
+            require(extent.end <= LEAF_BYTES && slots_end + extent.len() <= floor)?;
+            let piece = before.0[..extent.end].last_chunk::<PIECE_BYTES>();
+            match (piece, self.0[slots_end..floor].last_chunk_mut()) {
+                (Some(piece), Some(place)) if extent.len() <= PIECE_BYTES => *place = *piece,
+                _ => self.0[floor - extent.len()..floor].copy_from_slice(&before.0[extent.clone()]),
+            }
+            floor -= extent.len();
+            set_u16(self.0, slot_offset(index), slot - offset + floor);
         }
+        require(floor + self.field(USED) == LEAF_BYTES)?;
         set_u16(self.0, FLOOR, floor);
         Ok(())
     }
