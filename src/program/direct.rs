@@ -3,12 +3,12 @@
 //! Invariant: the evaluation changes nothing. Its reply and its writes are those of the same command as a program. It
 //! gives up where it would need a further key or would exceed a limit, and a program then has the last word.
 
-use crate::Lookups;
 use crate::config::work::{STEPS_PER_KEY, STEPS_PER_WORD};
 use crate::estimates::Estimates;
 use crate::evaluate::{Evaluator, count_sources};
 use crate::source::Found;
 use crate::written::{DIRECT_KEYS_MAX, DirectWrites, Written};
+use crate::{LookupCounter, Lookups};
 use annulus_command::cells::Cells;
 use annulus_command::collections::{self, Call, Change, CollectionCells, Derive, Keys, Replies};
 use annulus_command::elements::check_elements;
@@ -77,17 +77,8 @@ impl Evaluator {
         command.meter.charge(STEPS_PER_KEY + command.arguments.len() * STEPS_PER_WORD).ok()?;
         writes.is_changed = [false; DIRECT_KEYS_MAX];
         events.begin(EventClasses::default());
-        let lookups = Lookups::default();
-        let mut cells = DirectCells {
-            command,
-            below,
-            writes,
-            estimates,
-            events,
-            gives_up: false,
-            last_lookup: None,
-            lookups,
-        };
+        let lookups = LookupCounter::default();
+        let mut cells = DirectCells { command, below, writes, estimates, events, gives_up: false, lookups };
         let start = out.len();
         let result = match command.code {
             Code::Collection(run) => cells.run(run, out),
@@ -107,7 +98,7 @@ impl Evaluator {
                 Some(error)
             }
         };
-        Some(Evaluated { lookups: cells.lookups, expired_fields, error })
+        Some(Evaluated { lookups: cells.lookups.counted, expired_fields, error })
     }
 }
 
@@ -119,9 +110,7 @@ struct DirectCells<'a> {
     estimates: &'a mut Estimates,
     events: &'a Events,
     gives_up: bool,
-    /// Whether the last lookup has found its key, until that is counted.
-    last_lookup: Option<bool>,
-    lookups: Lookups,
+    lookups: LookupCounter,
 }
 
 impl DirectCells<'_> {
@@ -192,7 +181,8 @@ impl DirectCells<'_> {
         let number = self.number_of(key);
         self.gives_up |= number.is_none();
         let number = number?;
-        self.last_lookup = Some(self.writes.get(number).map_or(self.below[number].is_some(), |it| it.exists));
+        self.lookups.last =
+            Some(self.writes.get(number).map_or(self.below[number].is_some(), |it| it.exists));
         self.found_at(number)
     }
 
@@ -233,11 +223,7 @@ impl Cells for DirectCells<'_> {
 
     #[inline]
     fn count_lookup(&mut self) {
-        match self.last_lookup.take() {
-            Some(true) => self.lookups.hits += 1,
-            Some(false) => self.lookups.misses += 1,
-            None => {}
-        }
+        self.lookups.count_last();
     }
 
     fn version(&mut self, key: &[u8]) -> Option<Version> {

@@ -18,7 +18,7 @@ use crate::script::{Interpreter, Script, Sha};
 use crate::source::Source;
 use crate::spare_libraries::SpareLibraries;
 use crate::written::DirectWrites;
-use crate::{Effect, Lookups, Outcome, Program, Setting};
+use crate::{Effect, LookupCounter, Outcome, Program, Setting};
 use annulus_command::cells::Cells;
 use annulus_command::channels::check_name;
 use annulus_command::collections::{self, Blocked, Call, Keys, Replies};
@@ -219,8 +219,7 @@ impl Evaluator {
             meter,
             events,
             exceeded: None,
-            last_lookup: None.into(),
-            lookups: Lookups::default(),
+            lookups: LookupCounter::default(),
             is_head_only: false,
         };
         outcome.clear_records();
@@ -258,7 +257,7 @@ impl Evaluator {
             run.cells.writes.clear();
             run.effects.clear();
         }
-        outcome.lookups = run.cells.lookups;
+        outcome.lookups = run.cells.lookups.counted;
         outcome.selected = Some(run.space).filter(|selected| *selected != space);
         run.finish()
     }
@@ -723,7 +722,7 @@ impl Run<'_> {
         let counts_last_lookup = match spec.counted_reads() {
             CountedReads::Nothing => false,
             CountedReads::OnlyKey => {
-                self.cells.last_lookup.set(None);
+                self.cells.lookups.last = None;
                 true
             }
             CountedReads::Sources => {

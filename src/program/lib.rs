@@ -226,6 +226,25 @@ pub struct Lookups {
     pub misses: u32,
 }
 
+/// Counts those lookups of a command that it calls a read.
+#[derive(Default)]
+pub(crate) struct LookupCounter {
+    /// Whether the last lookup has found its key, until that is counted.
+    pub(crate) last: Option<bool>,
+    pub(crate) counted: Lookups,
+}
+
+impl LookupCounter {
+    #[inline]
+    pub(crate) fn count_last(&mut self) {
+        match self.last.take() {
+            Some(true) => self.counted.hits += 1,
+            Some(false) => self.counted.misses += 1,
+            None => {}
+        }
+    }
+}
+
 impl Outcome {
     /// Forgets what an earlier evaluation has recorded about its commands.
     #[inline]

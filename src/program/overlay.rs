@@ -3,11 +3,9 @@
 //! Invariant: nothing below the overlay changes. The keys and bytes in the overlay are bounded, and its buffers serve
 //! the next program too.
 
-use std::cell::Cell;
-
 use hashbrown::HashTable;
 
-use crate::Lookups;
+use crate::LookupCounter;
 use crate::config::program::{ASSEMBLED_BYTES_MIN, ASSEMBLED_SHARE, WRITTEN_BYTES_BOUND};
 use crate::estimates::Estimates;
 use crate::source::{Found, Source};
@@ -168,9 +166,7 @@ pub struct Overlay<'a> {
     pub purpose: Purpose,
     /// The limit that was exceeded, which ends the program.
     pub(crate) exceeded: Option<ProgramError>,
-    /// Whether the last lookup has found its key, until that is counted.
-    pub(crate) last_lookup: Cell<Option<bool>>,
-    pub(crate) lookups: Lookups,
+    pub(crate) lookups: LookupCounter,
     pub(crate) is_head_only: bool,
 }
 
@@ -204,10 +200,10 @@ impl Overlay<'_> {
         let hash = KeyHash::of(key, self.hash_seed);
         let Some(place) = self.writes.place(hash, key) else {
             let found = self.source.get(hash, key);
-            self.last_lookup.set(Some(found.is_some()));
+            self.lookups.last = Some(found.is_some());
             return found;
         };
-        self.last_lookup.set(Some(self.writes.entries[place].exists));
+        self.lookups.last = Some(self.writes.entries[place].exists);
         self.found_at(place)
     }
 
@@ -330,11 +326,7 @@ impl Cells for Overlay<'_> {
 
     #[inline]
     fn count_lookup(&mut self) {
-        match self.last_lookup.take() {
-            Some(true) => self.lookups.hits += 1,
-            Some(false) => self.lookups.misses += 1,
-            None => {}
-        }
+        self.lookups.count_last();
         if std::mem::take(&mut self.is_head_only) {
             self.source.set_head_only(false);
         }
