@@ -420,6 +420,11 @@ impl Spec {
         Self { role, brief_words_max, ..self }
     }
 
+    /// It takes no time, although it concerns all keys.
+    const fn brief(self) -> Self {
+        Self { brief_words_max: usize::MAX, ..self }
+    }
+
     const fn since(self, needs_protocol: u8) -> Self {
         Self { needs_protocol, ..self }
     }
@@ -731,7 +736,7 @@ pub static COMMANDS: &[Spec] = &[
     command("consistency", -1, CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Consistency)),
     command("copy",        -3, WRITE_SLOW, KEYSPACE,  TWO_KEYS,        COPIES, Subject::Keys(keyspace::copy))
         .with(Role::OtherDatabases(OtherDatabases::AfterOption)),
-    command("dbsize",      1,  READ,       KEYSPACE,  NO_KEYS,         NAMES,  Subject::Keys(scan::dbsize)),
+    command("dbsize",      1,  READ,       KEYSPACE,  NO_KEYS,         NAMES,  Subject::Keys(scan::dbsize)).brief(),
     command("decr",        2,  WRITE,      STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::decr)),
     command("decrby",      3,  WRITE,      STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::decrby)),
     command("del",         -2, OOM_SLOW,   KEYSPACE,  ALL_KEYS,        WRITES, Subject::Keys(keyspace::del))
@@ -1142,7 +1147,38 @@ const fn long_slot_of(name: &[u8]) -> usize {
 fn find_long(name: &[u8]) -> Option<CommandId> {
     let slots = (long_slot_of(name)..).map(|slot| LONG_INDEX[slot % INDEX_SLOTS]);
     let mut ids = slots.take_while(|number| *number != NOWHERE).map(CommandId);
-    ids.find(|id| entry(*id).name.as_bytes().eq_ignore_ascii_case(name))
+    ids.find(|id| is_named(entry(*id).name.as_bytes(), name))
+}
+
+/// Whether `given` is this name from the table, in any case. Most long names are compared as two words.
+#[inline]
+fn is_named(name: &[u8], given: &[u8]) -> bool {
+    let is_equal = |own: Option<&[u8; 8]>, given: Option<&[u8; 8]>| {
+        let [own, given] = [own, given].map(|word| word.copied().map_or(0, u64::from_le_bytes));
+        // Of the characters of names, only the letters have bit 6 as well as bit 5.
+        given | own & own >> 1 & SMALL == own
+    };
+    match name.len() {
+        length if length != given.len() => false,
+        8..=16 => {
+            is_equal(name.first_chunk(), given.first_chunk())
+                && is_equal(name.last_chunk(), given.last_chunk())
+        }
+        _ => name.eq_ignore_ascii_case(given),
+    }
+}
+
+#[test]
+fn a_name_is_found_in_any_case_and_with_no_other_change() {
+    for (number, spec) in COMMANDS.iter().enumerate() {
+        let id = CommandId(number as u16);
+        for (place, byte) in (0..spec.name.len()).flat_map(|place| (0..=255).map(move |byte| (place, byte))) {
+            let mut given = spec.name.as_bytes().to_vec();
+            given[place] = byte;
+            let is_same = given.eq_ignore_ascii_case(spec.name.as_bytes());
+            assert_eq!(find(&given) == Some(id), is_same, "{}", given.escape_ascii());
+        }
+    }
 }
 
 /// The most frequent commands, as constants.
