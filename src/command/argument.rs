@@ -11,6 +11,7 @@ pub(crate) fn word<'a>(arguments: &Arguments<'a>, at: usize) -> &'a [u8] {
 }
 
 /// Parses an integer.
+#[inline]
 pub fn integer(argument: &[u8]) -> Result<i64, CommandError> {
     string::parse_integer(argument).ok_or(CommandError::NotAnInteger)
 }

@@ -23,8 +23,14 @@ pub type Parser = for<'a> fn(&Arguments<'a>, &Bounds) -> Parsed<'a>;
 /// Parses a command with its `parser`, and checks its sizes.
 #[inline(always)]
 pub fn parse<'a>(parser: Parser, arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    let command = parser(arguments, bounds)?;
-    check_sizes(&command, bounds).map(|()| command)
+    // The command is checked where the parser has put it, because a move costs more than the check.
+    let mut parsed = parser(arguments, bounds);
+    if let Ok(command) = &parsed
+        && let Err(error) = check_sizes(command, bounds)
+    {
+        parsed = Err(error);
+    }
+    parsed
 }
 
 /// Checks the lengths of key and value of a command about one key.

@@ -119,6 +119,7 @@ pub struct ExpiryRule {
 }
 
 impl ExpiryRule {
+    #[inline]
     pub fn allows(self, before: Option<WallTime>, change: ExpiryChange) -> bool {
         let after = if let ExpiryChange::At(at) = change { at } else { WallTime(u64::MAX) };
         // A held time counts as just after the one that it stands for.
@@ -327,7 +328,13 @@ impl<'a> Update<'a> {
     /// Whether [`steps_on`](Self::steps_on) may be many for a short command.
     #[inline(always)]
     pub const fn may_work_much(&self) -> bool {
-        !matches!(self, Self::Set { reply: SetReply::Status, .. } | Self::Add { .. } | Self::Expire { .. })
+        !matches!(
+            self,
+            Self::Set { reply: SetReply::Status, .. }
+                | Self::Add { .. }
+                | Self::Expire { .. }
+                | Self::Remove { .. }
+        )
     }
 
     /// The work that it does on a string of so many bytes, in steps: it fills a gap behind the end, or reads the value.
@@ -393,6 +400,7 @@ impl<'a> Update<'a> {
     }
 
     /// Whether it gives the key an expiry time.
+    #[inline]
     pub const fn sets_expiry(&self) -> bool {
         matches!(
             self,

@@ -41,6 +41,7 @@ pub fn store_unless_expired(
 ///
 /// # Errors
 /// [`Rejection::ConditionFailed`].
+#[inline]
 pub fn remove(current: Option<Current<'_>>, condition: Condition) -> Result<Mutation<'static>, Rejection> {
     if !holds(condition, current) {
         return Err(Rejection::ConditionFailed);
@@ -49,6 +50,7 @@ pub fn remove(current: Option<Current<'_>>, condition: Condition) -> Result<Muta
 }
 
 /// Changes the expiry time of an existing key.
+#[inline]
 #[must_use]
 pub fn expire(current: Option<Current<'_>>, change: ExpiryChange, now: WallTime) -> Mutation<'static> {
     let Some(current) = current else { return Mutation::Keep };

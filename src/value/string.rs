@@ -120,6 +120,7 @@ pub fn offsets(bytes: usize, start: i64, end: i64) -> Range<usize> {
 }
 
 /// Parses a 64-bit signed decimal number in canonical form: no spaces, no `+`, no leading zeros.
+#[inline]
 #[must_use]
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {

@@ -23,6 +23,7 @@ pub fn setv_reply(reply: Reply<'_>, version: Version) -> Reply<'_> {
 }
 
 /// The reply of DELV, whose removal has ended with `reply`: a number, also if the condition has failed.
+#[inline]
 pub fn delv_reply(reply: &Reply<'_>) -> Reply<'static> {
     Reply::Removed(matches!(reply, Reply::Removed(true)))
 }

@@ -352,12 +352,15 @@ impl Recorder {
 
     /// The number of requests since the last call that have not failed, of the operations for which `writes` holds.
     pub fn take_new_writes(&mut self, writes: impl Fn(u16) -> bool) -> u64 {
-        let done = (0..)
-            .zip(&self.operations)
-            .map(|(number, it)| (number, (it.count + u64::from(it.pending)).saturating_sub(it.errors)));
-        let all: u64 = done.filter(|(number, done)| *done > 0 && writes(*number)).map(|(_, done)| done).sum();
+        let mut all = 0;
+        for (number, counts) in self.operations.iter().enumerate() {
+            let begun = counts.count + u64::from(counts.pending);
+            if begun > counts.errors && writes(number as u16) {
+                all += begun - counts.errors;
+            }
+        }
         // Requests are not counted while they wait for the disk, so the sum can fall for a moment.
-        let new = all.saturating_sub(self.writes_taken);
+        let new = u64::saturating_sub(all, self.writes_taken);
         self.writes_taken += new;
         new
     }

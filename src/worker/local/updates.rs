@@ -12,6 +12,7 @@ use crate::push::channels::task::ChannelTask;
 use crate::state::features::Spawn;
 use annulus_command::config::work::{STEPS_PER_ADDED_BYTE, UNMETERED_BYTES_MAX};
 use annulus_command::string::versions;
+use annulus_command::update::SetReply;
 use annulus_command::{CommandError, Computed, Dialect, Reply, Update};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Stamp, WallTime};
@@ -54,7 +55,7 @@ pub(crate) enum Change {
 
 /// Whether a change would hold its worker: it fills a long gap, reads a long string, or edits one that is shared.
 #[inline(never)]
-fn is_large(update: &Update<'_>, cell: Option<LiveCell<'_>>, value_bytes_max: usize) -> bool {
+fn is_large(update: Update<'_>, cell: Option<LiveCell<'_>>, value_bytes_max: usize) -> bool {
     if cell.is_some_and(|cell| cell.value_type().is_collection()) {
         return false;
     }
@@ -67,7 +68,7 @@ fn is_large(update: &Update<'_>, cell: Option<LiveCell<'_>>, value_bytes_max: us
 
 /// Runs a command that changes one key. A reply with the previous value is written while the shard is locked. With
 /// `parsed_at`, its expiry time counts from the moment at which it takes effect.
-#[inline]
+#[inline(always)]
 pub(crate) fn run(
     local: &mut LocalContext<'_>,
     key: &[u8],
@@ -77,10 +78,37 @@ pub(crate) fn run(
     if local.worker.long_input.is_some() {
         make_room(local, key, update)?;
     }
-    match local.worker.shared.store.listeners().announcements().are_on() {
-        true => run_with_events(local, key, update, parsed_at),
-        false => change::<false>(local, key, update, parsed_at),
+    if local.worker.shared.store.listeners().announcements().are_on() {
+        return run_with_events(local, key, update, parsed_at);
     }
+    // The frequent forms each get a copy of the same code, from which the compiler removes what they cannot need.
+    match *update {
+        Update::Set { value, condition, equal_to: None, expiry, reply: SetReply::Status } => {
+            change_as(local, key, parsed_at, move || Update::Set {
+                value,
+                condition,
+                equal_to: None,
+                expiry,
+                reply: SetReply::Status,
+            })
+        }
+        Update::Add { delta } => change_as(local, key, parsed_at, move || Update::Add { delta }),
+        Update::Expire { expiry, rule } => {
+            change_as(local, key, parsed_at, move || Update::Expire { expiry, rule })
+        }
+        Update::REMOVE => change_as(local, key, parsed_at, || Update::REMOVE),
+        _ => change_as(local, key, parsed_at, || *update),
+    }
+}
+
+#[inline(never)]
+fn change_as<'a>(
+    local: &mut LocalContext<'_>,
+    key: &[u8],
+    parsed_at: Option<WallTime>,
+    update: impl FnOnce() -> Update<'a>,
+) -> Result<Change, Stop> {
+    change::<false>(local, key, &update(), parsed_at)
 }
 
 /// Has a helper evict the many keys that a long value displaces, before the shard of its own key is locked.
@@ -144,32 +172,38 @@ fn change<const ANNOUNCES: bool>(
     let mut found_bytes = None;
     let mut change = Change::Made;
     let events = Cell::new([None; 4]);
-    let updated = accessor.update_with_events::<ANNOUNCES, _, 4>((*hash, key), clock, &events, |view| {
-        let now = now.max(store.time());
-        if parsed_at.is_some_and(|at| at < now) && update.sets_expiry() {
-            change = Change::Outdated;
-            return (Mutation::Keep, Ok(None));
-        }
-        if may_leave && is_large(update, view, value_bytes_max) {
-            change = Change::Large;
-            return (Mutation::Keep, Ok(None));
-        }
-        let current = view.map(LiveCell::current);
-        found_bytes = current.map(|current| current.value.len());
-        match update.evaluate(current, now, value_bytes_max, &mut computed) {
-            Ok((mutation, reply)) => {
-                if ANNOUNCES {
-                    events.set(update.events(current.map(|cell| (cell, cell.value.into())), &mutation));
-                }
-                let detached = reply.detached();
-                if let Err(value) = detached {
-                    reads::answer(out, dialect, &Reply::Value(value), view);
-                }
-                (shared(mutation, shareable, &mut held), Ok(detached.ok()))
+    let updated = accessor.update_with_events::<ANNOUNCES, _, 4>(
+        (*hash, key),
+        clock,
+        &events,
+        #[inline(always)]
+        |view| {
+            let now = now.max(store.time());
+            if parsed_at.is_some_and(|at| at < now) && update.sets_expiry() {
+                change = Change::Outdated;
+                return (Mutation::Keep, Ok(None));
             }
-            Err(rejection) => (Mutation::Keep, Err(rejection)),
-        }
-    });
+            if may_leave && is_large(*update, view, value_bytes_max) {
+                change = Change::Large;
+                return (Mutation::Keep, Ok(None));
+            }
+            let current = view.map(LiveCell::current);
+            found_bytes = current.map(|current| current.value.len());
+            match update.evaluate(current, now, value_bytes_max, &mut computed) {
+                Ok((mutation, reply)) => {
+                    if ANNOUNCES {
+                        events.set(update.events(current.map(|cell| (cell, cell.value.into())), &mutation));
+                    }
+                    let detached = reply.detached();
+                    if let Err(value) = detached {
+                        reads::answer(out, dialect, &Reply::Value(value), view);
+                    }
+                    (shared(mutation, shareable, &mut held), Ok(detached.ok()))
+                }
+                Err(rejection) => (Mutation::Keep, Err(rejection)),
+            }
+        },
+    );
     let Updated { answer, version, copied_bytes } = updated??;
     if change != Change::Made {
         return worker.leave_if(change == Change::Large).map(|()| change);
