@@ -112,7 +112,7 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
         Subject::Node(command) => admin::run(context, arguments, command),
         Subject::Program(command) => programs::run(context, arguments, command),
         Subject::Collection(run) => match Shape::of(spec, arguments) {
-            Some(shape) => crate::blocking::execute::begin(context, arguments, shape),
+            Some(shape) => run_blocking(context, Code::Collection(run), arguments, shape),
             None => with_stored_keys(context, arguments, |context, stored| {
                 run_directly(context, Code::Collection(run), arguments, stored)
             }),
@@ -126,11 +126,11 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
 
 /// Passes the words of a command to `run`, with stored keys where the `arguments` have their names.
 #[inline(always)]
-fn with_stored_keys(
+fn with_stored_keys<R>(
     context: &mut Context<'_>,
     arguments: &Arguments<'_>,
-    run: impl FnOnce(&mut Context<'_>, &Arguments<'_>) -> Result<(), CommandError>,
-) -> Result<(), CommandError> {
+    run: impl FnOnce(&mut Context<'_>, &Arguments<'_>) -> R,
+) -> R {
     let space = context.session.database();
     let mut stored = arguments;
     let (mut words, prefixed);
@@ -154,16 +154,39 @@ fn run_directly(
     arguments: &Arguments<'_>,
     stored: &Arguments<'_>,
 ) -> Result<(), CommandError> {
-    let spec = entry(context.id);
     let is_brief = matches!(code, Code::Collection(_)) && !is_timed(context, arguments);
-    let Context { worker, session, out, id, hash, .. } = context;
     let steps_max = if is_brief { STEPS_UNTIMED_MAX } else { STEPS_ON_WORKER_MAX };
+    try_directly(context, code, stored, steps_max)
+        .or_else(|left| run_left(context, arguments, left, is_brief))
+}
+
+#[inline(always)]
+fn try_directly(
+    context: &mut Context<'_>,
+    code: Code<'_>,
+    stored: &Arguments<'_>,
+    steps_max: u32,
+) -> Result<(), Left> {
+    let Context { worker, session, out, id, hash, .. } = context;
     let space = session.database();
     let request =
         Request { id: *id, code, arguments: stored, space, hash: *hash, resp: session.resp, steps_max };
-    let ran =
-        if spec.needs_rules() { Err(Left::ToProgram) } else { direct::run(worker, &request, out.bytes()) };
-    ran.or_else(|left| run_left(context, arguments, left, is_brief))
+    if entry(*id).needs_rules() { Err(Left::ToProgram) } else { direct::run(worker, &request, out.bytes()) }
+}
+
+/// Runs a command that can block. If it finds an element at once, it costs what its kin without a timeout do.
+#[inline(never)]
+fn run_blocking(
+    context: &mut Context<'_>,
+    code: Code<'_>,
+    arguments: &Arguments<'_>,
+    shape: Shape,
+) -> Result<(), CommandError> {
+    let has_run = context.worker.has_all_keys
+        && with_stored_keys(context, arguments, |context, stored| {
+            try_directly(context, code, stored, STEPS_ON_WORKER_MAX).is_ok()
+        });
+    if has_run { Ok(()) } else { crate::blocking::execute::begin(context, arguments, shape) }
 }
 
 /// Makes a program of such a command. One that was taken for brief is timed from now on.
@@ -193,21 +216,22 @@ fn run_on_keys(
     arguments: &Arguments<'_>,
     stored: &Arguments<'_>,
 ) -> Result<(), CommandError> {
-    let command = parse(parser, stored, &context.worker.bounds(context.session.database()))?;
+    let parsed = parse(parser, stored, &context.worker.bounds(context.session.database()));
+    let Ok(command) = &parsed else { return parsed.map(drop) };
     let announcements = context.worker.shared.store.listeners().announcements();
     if matches!(command, Command::MultiKey { .. }) {
-        return run_directly(context, Code::Parsed(&command), arguments, stored);
+        return run_directly(context, Code::Parsed(command), arguments, stored);
     }
-    if announcements.are_on() && has_program_events(announcements.classes(), &command) {
+    if announcements.are_on() && has_program_events(announcements.classes(), command) {
         return programs::run_as_program(context, arguments);
     }
-    if let Command::Scan(scan) = &command
+    if let Command::Scan(scan) = command
         && let Scan::Flush(spaces) = **scan
     {
         return flushes::run(context, arguments, spaces);
     }
     let mark = context.out.mark();
-    match run_parsed(&mut context.local(), command) {
+    match run_parsed(&mut context.local(), parsed) {
         Ok(Change::Made) => Ok(()),
         Ok(Change::Outdated | Change::Large) => run(context, arguments),
         Err(Stop::Failed(error)) => Err(error),
@@ -231,11 +255,14 @@ fn has_program_events(classes: EventClasses, command: &Command<'_>) -> bool {
 
 /// Runs a command about strings or keys that was parsed just now.
 #[inline(always)]
-fn run_parsed(local: &mut LocalContext<'_>, command: Command<'_>) -> Result<Change, Stop> {
-    let (key, update) = match &command {
-        Command::Update { key, update } => (*key, update),
-        Command::PerKey { each: PerKey::Remove, keys: 1, arguments } => (&arguments[1], &Update::REMOVE),
-        _ => return local.run(command).map(|()| Change::Made),
+fn run_parsed(
+    local: &mut LocalContext<'_>,
+    parsed: Result<Command<'_>, CommandError>,
+) -> Result<Change, Stop> {
+    let (key, update) = match &parsed {
+        Ok(Command::Update { key, update }) => (*key, update),
+        Ok(Command::PerKey { each: PerKey::Remove, keys: 1, arguments }) => (&arguments[1], &Update::REMOVE),
+        _ => return local.run(parsed?).map(|()| Change::Made),
     };
     updates::run(local, key, update, Some(local.worker.clock.wall()))
 }
@@ -254,7 +281,7 @@ fn retry(
     context.retry(arguments, stop, owned.allocated_bytes(), move |local| {
         let mut words = Words::default();
         let stored = words.in_space(space, spec, &owned.arguments());
-        while run_parsed(local, parse(parser, &stored, &local.worker.bounds(space))?)? == Change::Outdated {}
+        while run_parsed(local, parse(parser, &stored, &local.worker.bounds(space)))? == Change::Outdated {}
         Ok(())
     })
 }
