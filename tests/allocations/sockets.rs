@@ -185,6 +185,9 @@ fn is_done(dialect: Dialect, kind: Kind, answers: &[u8]) -> bool {
 /// A shard that settles allocates a view of this size, and its recent slots. Its table comes from the slabs.
 const VIEW_BYTES: usize = 64;
 
+/// The first sizes of the lists of retired memory: four items of 16 bytes, and four batches of 24.
+const RETIRED_LIST_BYTES: [usize; 2] = [64, 96];
+
 /// Takes what settling has allocated out of the counts, and returns how often a shard has settled. Each worker may be
 /// in the middle of that when they are read.
 fn take_settled(counts: &mut Counts, workers: usize) -> u64 {
@@ -234,8 +237,8 @@ pub(crate) fn workers_allocate_only_tables(workers: usize, dialect: Dialect) {
     let without_new_keys = |before: &Counts| {
         let mut counts = since(before);
         assert!(take_settled(&mut counts, workers) <= SHARDS);
-        if counts.narrow.iter().sum::<u64>() <= 4 * workers as u64 {
-            counts.narrow.fill(0);
+        for bytes in RETIRED_LIST_BYTES {
+            counts.narrow[bytes] = counts.narrow[bytes].saturating_sub(2 * workers as u64);
         }
         counts
     };
