@@ -11,6 +11,7 @@ mod links;
 mod reference;
 mod shape;
 mod source;
+mod versions;
 
 use std::fmt;
 use std::fs;
@@ -135,6 +136,11 @@ fn the_tree_is_tidy() {
     found.extend(reference::unknown_log_lines(&text(reference::LOG).unwrap_or_default(), &code));
     let options = reference::OPTIONS.map(|path| text(path).expect("a file of options exists")).concat();
     found.extend(reference::missing_options(&text(reference::CONFIG).unwrap_or_default(), &options));
+    let lock = text("Cargo.lock").expect("the lock file exists");
+    let is_shipped = |path: &&String| *path == "Cargo.toml" || path.starts_with("src/");
+    for path in paths.iter().filter(is_shipped).filter(|path| path.ends_with("Cargo.toml")) {
+        found.extend(versions::untested_versions(path, &text(path).unwrap_or_default(), &lock));
+    }
     let report: Vec<String> = found.iter().map(ToString::to_string).collect();
     assert!(found.is_empty(), "{} untidy places:\n{}", found.len(), report.join("\n"));
 }
