@@ -177,7 +177,7 @@ pub(crate) struct BlockFile<F> {
     pub(crate) id: u64,
     /// Where the next block is read or written.
     pub(crate) offset: u64,
-    /// Up to here, zeros or the old blocks of a spare may follow the blocks.
+    /// Up to here, zeros, the old blocks of a spare or a part of a failed write may follow the blocks.
     zeros_until: u64,
     /// Up to here, the file has the old blocks of a spare, which are not cached.
     old_until: u64,
@@ -272,8 +272,13 @@ impl<F: DiskFile> BlockFile<F> {
         all.push(&bytes[..]);
         all.extend_from_slice(parts);
         all.push(&ZEROS[..padding as usize]);
-        self.file.write(self.offset, &all)?;
-        self.offset += bytes_on_disk(length);
+        let end = self.offset + bytes_on_disk(length);
+        if let Err(error) = self.file.write(self.offset, &all) {
+            // A part of the block may be there, which `trim` must cut off if the block goes to another file.
+            self.zeros_until = self.zeros_until.max(end);
+            return Err(error);
+        }
+        self.offset = end;
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use std::io;
 
 use crate::block::{BlockFile, BlockHead, BlockKind, Format};
 use crate::config::{PREALLOCATED_BYTES_MAX, SEGMENT_BYTES, SHORT_SYNC_BYTES};
-use crate::disk::{Disk, DiskFile, LogEnd, is_full};
+use crate::disk::{Disk, DiskFile, LogEnd, is_full, is_shortage};
 use crate::load::Loaded;
 use crate::names::segment_name;
 use crate::spares::{self, remove_spares};
@@ -82,15 +82,21 @@ impl<D: Disk> CommitLog<D> {
     /// Writes a group; it is on disk after the next [`sync`](Self::sync).
     ///
     /// # Errors
-    /// An I/O error. If the disk [is full](super::is_full), the call can be repeated.
+    /// An I/O error. If it [is passing](super::is_passing), the call can be repeated.
     ///
     /// # Panics
     /// If the number does not follow that of the last group.
     pub fn write(&mut self, group: u64, records: &[Records]) -> io::Result<()> {
         assert!(group == self.written + 1, "groups have consecutive numbers");
         self.format = records.iter().map(Records::generation).fold(self.format, Format::extended);
-        if self.must_begin || self.file.format != self.format || self.file.offset >= SEGMENT_BYTES {
+        if self.must_begin || self.file.format != self.format {
             self.begin_segment()?;
+        } else if self.file.offset >= SEGMENT_BYTES
+            && let Err(error) = self.begin_segment()
+            // The segment grows on until the next one can be opened.
+            && (self.must_begin || !is_shortage(&error))
+        {
+            return Err(error);
         }
         let mut parts = Vec::new();
         records.iter().for_each(|records| records.add_parts(&mut parts));
@@ -166,13 +172,14 @@ impl<D: Disk> CommitLog<D> {
     /// Begins the next segment; returns its number. A snapshot that is begun afterwards replaces those before it.
     ///
     /// # Errors
-    /// An I/O error. If the disk [is full](super::is_full), the call can be repeated.
+    /// An I/O error. If it [is passing](super::is_passing), the call can be repeated.
     pub fn begin_segment(&mut self) -> io::Result<u64> {
         self.close()?;
+        let spare = spares::names(&self.disk)?.into_iter().next();
         self.must_begin = true;
         let segment = self.segment + 1;
         let name = segment_name(segment);
-        let file = match self.begin_in_spare(&name) {
+        let file = match self.begin_in_spare(spare, &name) {
             Err(error) if spares::is_gone(&error) => self.begin_in(self.disk.create(&name)?)?,
             begun => begun?,
         };
@@ -183,8 +190,8 @@ impl<D: Disk> CommitLog<D> {
         Ok(segment)
     }
 
-    fn begin_in_spare(&mut self, name: &str) -> io::Result<BlockFile<D::File>> {
-        let spare = spares::names(&self.disk)?.into_iter().next().ok_or(io::ErrorKind::NotFound)?;
+    fn begin_in_spare(&mut self, spare: Option<String>, name: &str) -> io::Result<BlockFile<D::File>> {
+        let spare = spare.ok_or(io::ErrorKind::NotFound)?;
         let file = self.begin_in(self.disk.open(&spare)?)?;
         self.disk.rename(&spare, name).map(|()| file)
     }

@@ -7,6 +7,9 @@ use annulus_core::config::durability::{RESERVE_BYTES, SNAPSHOT_LEAVES_BYTES};
 /// Size of a segment of the commit log; its last group may exceed it.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 
+/// A snapshot is overdue when the log has more segments than its length needs, by more than this. Each start adds one.
+pub const SHORT_SEGMENTS_MAX: u64 = 32;
+
 /// A longer page of a snapshot is written in pieces of this size.
 pub const SNAPSHOT_PIECE_BYTES: usize = 1 << 20;
 

@@ -139,6 +139,21 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
+/// Whether an operation has failed for a lack of descriptors, or of the system's memory.
+pub(crate) fn is_shortage(error: &io::Error) -> bool {
+    matches!(
+        error.raw_os_error(),
+        Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM | libc::ENOBUFS | libc::EAGAIN)
+    )
+}
+
+/// Whether an operation has failed for a lack of space, descriptors or memory, so that it can be repeated. The log
+/// never reports a failed sync of its groups as such an error.
+#[must_use]
+pub fn is_passing(error: &io::Error) -> bool {
+    is_full(error) || is_shortage(error)
+}
+
 /// Whether an operation has failed because the disk cannot read a sector, or the file system has found it damaged.
 #[must_use]
 pub(crate) fn is_unreadable(error: &io::Error) -> bool {

@@ -39,13 +39,13 @@ mod writer;
 pub use block::bytes_on_disk;
 pub use cell_file::{CellFileError, CellFileReader, CellFileWriter, NO_SEGMENT};
 pub use commit_log::{CommitLog, LogState};
-pub use disk::{Disk, DiskFile, LogDirectory, LogEnd, is_full};
+pub use disk::{Disk, DiskFile, LogDirectory, LogEnd, is_full, is_passing};
 pub use load::{
     LoadError, Loaded, Replay, check_patched, has_ended, load, load_log, newest_snapshot, read_part,
 };
 pub use log_reader::LogReader;
 pub use manifest::{Manifest, Part};
-pub use names::{backlog_in, backlog_name, segment_in, segment_name};
+pub use names::{backlog_in, backlog_name, holds_values, segment_in, segment_name};
 pub use note::Note;
 pub use past::{KeptLog, LogCut, LoggedFlush, precedes, snapshot_in, stamp_of};
 pub use policy::SnapshotPolicy;

@@ -45,6 +45,12 @@ pub(crate) fn part_name(snapshot: u64, index: u64) -> String {
 /// The name of a manifest until it is complete.
 pub(crate) const UNFINISHED: &str = "unfinished";
 
+/// Whether the file with this name is a segment, a manifest or a part.
+#[must_use]
+pub fn holds_values(name: &str) -> bool {
+    segment_in(name).is_some() || number_in(name, "snapshot-").is_some() || name.starts_with(PART)
+}
+
 /// The number in a file's name.
 pub(crate) fn number_in(name: &str, prefix: &str) -> Option<u64> {
     let number = name.strip_prefix(prefix)?.parse().ok()?;

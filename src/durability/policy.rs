@@ -10,8 +10,11 @@ use std::io;
 use std::time::Duration;
 
 use crate::commit_log::LogState;
-use crate::config::{LOG_PER_OUTDATED, SPACE_INTERVAL, SPACE_INTERVAL_BYTES, SPARES_UNUSED_MAX};
-use crate::disk::{LogDirectory, is_full};
+use crate::config::{
+    LOG_PER_OUTDATED, SEGMENT_BYTES, SHORT_SEGMENTS_MAX, SPACE_INTERVAL, SPACE_INTERVAL_BYTES,
+    SPARES_UNUSED_MAX,
+};
+use crate::disk::{LogDirectory, is_passing};
 use crate::manifest::Manifest;
 use crate::snapshot::{SnapshotSizes, SnapshotWriter};
 use crate::space::Space;
@@ -133,8 +136,19 @@ impl<D: LogDirectory> SnapshotPolicy<D> {
 
     /// Whether a snapshot is needed, because the log is long, space is short, or a file is damaged.
     pub fn is_due(&self, log: LogState, now: Timestamp) -> bool {
-        let worth_bytes = self.outdated_bytes * if self.space.is_ample { LOG_PER_OUTDATED } else { 1 };
-        self.is_damaged || log.bytes > LOG_BYTES_MIN.max(worth_bytes) || self.frees_space(log, now)
+        self.is_damaged || log.bytes > self.log_bytes_max() || self.frees_space(log, now)
+    }
+
+    /// The length of the log above which a snapshot is worth its cost.
+    fn log_bytes_max(&self) -> u64 {
+        LOG_BYTES_MIN.max(self.outdated_bytes * if self.space.is_ample { LOG_PER_OUTDATED } else { 1 })
+    }
+
+    /// Whether short runs have left many segments, or a log that is twice as long as it should be. A process that may
+    /// end soon too writes a snapshot before it serves.
+    pub fn is_overdue(&self, log: LogState) -> bool {
+        let segments = log.segment.saturating_sub(self.manifest.segment);
+        segments > log.bytes / SEGMENT_BYTES + SHORT_SEGMENTS_MAX || log.bytes / 2 > self.log_bytes_max()
     }
 
     /// Whether space is short, and a snapshot may free some.
@@ -180,7 +194,7 @@ impl<D: LogDirectory> SnapshotPolicy<D> {
     /// Records that a snapshot has failed, or could not begin. Returns the pause before the next try.
     pub fn on_failure(&mut self, error: &io::Error, now: Timestamp) -> Duration {
         self.end(now);
-        let pause = if is_full(error) { FULL_SNAPSHOT_RETRY_PAUSE } else { SNAPSHOT_RETRY_PAUSE };
+        let pause = if is_passing(error) { FULL_SNAPSHOT_RETRY_PAUSE } else { SNAPSHOT_RETRY_PAUSE };
         self.retry_at = now.after(pause);
         pause
     }

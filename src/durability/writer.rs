@@ -103,7 +103,7 @@ impl<D: LogDirectory> LogWriter<D> {
     /// that `take` puts into the empty records, and whose number it returns.
     ///
     /// # Errors
-    /// An I/O error. If the disk [is full](is_full), the call can be repeated.
+    /// An I/O error. If it [is passing](crate::is_passing), the call can be repeated.
     pub fn write_next(
         &mut self,
         take: impl FnOnce(&mut [Records; DOMAINS]) -> Option<u64>,

@@ -97,6 +97,27 @@ fn a_group_that_found_no_space_is_written_before_the_next_one() {
 }
 
 #[test]
+fn a_segment_ends_without_the_part_of_a_group_that_found_no_space() {
+    let (directory, store, mut writer) = begin();
+    put(&store, b"first");
+    directory.disk.fill(1);
+    assert!(is_full(&write(&mut writer, &store).unwrap_err()));
+    directory.disk.fill(u32::MAX);
+    writer.log_mut().begin_segment().unwrap();
+    assert_eq!(write(&mut writer, &store).unwrap(), Some(1));
+    assert!(writer.sync(Timestamp::default()).unwrap());
+    assert_eq!(content_of(&loaded(&directory.disk).0), content_of(&store));
+}
+
+#[test]
+fn a_snapshot_is_overdue_after_many_short_segments_or_twice_the_usual_log() {
+    let policy = SnapshotPolicy::new(begin().0, Manifest::default(), Timestamp::default());
+    let is_overdue = |segment, bytes| policy.is_overdue(LogState { segment, synced: 0, bytes });
+    assert!(!is_overdue(20, 10_000) && is_overdue(35, 10_000));
+    assert!(!is_overdue(35, LOG_BYTES_MIN * 3 / 2) && is_overdue(12, LOG_BYTES_MIN * 3));
+}
+
+#[test]
 fn a_background_sync_is_due_once_in_an_interval_and_covers_the_groups_before_it() {
     let (_, store, mut writer) = begin();
     let now = Timestamp::default();

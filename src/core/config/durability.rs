@@ -27,5 +27,5 @@ pub const SNAPSHOT_LEAVES_BYTES: u64 = 4 << 20;
 /// Pause before a failed snapshot is tried again.
 pub const SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_secs(60);
 
-/// The same if it has found no space, because removals may have made it shorter.
+/// The same if it has lacked descriptors, or space: removals may have made it shorter.
 pub const FULL_SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_secs(5);
