@@ -187,6 +187,9 @@ pub fn hash_tag(name: &[u8]) -> Option<&[u8]> {
     Some(&rest[..rest.iter().position(|&byte| byte == b'}')?]).filter(|tag| !tag.is_empty())
 }
 
+/// The keys in database 0 with the positions of an import begin so. The number of a shard follows.
+pub const IMPORT_KEY_PREFIX: &str = "annulus:follow:";
+
 /// The key that every import has. It gets an expiry time when the import is finished.
 pub const IMPORT_KEY: &[u8] = b"annulus:follow:0";
 

@@ -16,3 +16,5 @@ pub mod slots;
 pub mod switching;
 pub mod undo;
 pub mod word;
+
+pub use grace::vacate_other_seats;

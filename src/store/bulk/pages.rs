@@ -105,7 +105,7 @@ impl BulkReader<'_> {
         let mut page = self.store.captures().empty_page();
         let mut cells = 0;
         let last = self.in_order(span.first, LAST, PAGE_CELLS_MAX, wants, |_, cell| {
-            page.push_cell(cell);
+            page.push_cell_as(cell, self.store.journal().as_saved(cell.key(), describe(cell)));
             cells += 1;
             page.bytes() < bytes_max
         });

@@ -8,7 +8,7 @@
 //! Locked shards never cause a refusal. An eviction that they block says so, and its write releases its own shards.
 //! It ends with [`ShardWouldBlock`] then, or sleeps on the other shards if it may, and starts again.
 
-use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use crossbeam::utils::CachePadded;
 
@@ -114,6 +114,8 @@ struct Counts {
 #[derive(Debug, Default)]
 pub struct Evictor {
     policy: AtomicU8,
+    /// See [`Evictable::must_be_plain`].
+    pub(crate) is_only_plain: AtomicBool,
     counts: Box<[CachePadded<Counts>; DOMAINS]>,
     /// The number of domains that have taken a sample.
     samplers: AtomicU64,
@@ -234,9 +236,13 @@ impl Evictor {
         Ok(self.evict(table, wanted, lock_mode, |freed| memory.release(freed)))
     }
 
+    pub(crate) fn evictable(&self, must_expire: bool) -> Evictable {
+        Evictable { must_expire, must_be_plain: self.is_only_plain.load(Ordering::Relaxed) }
+    }
+
     /// A search that does not spin, because any other shard will do as well as one that is taken.
     fn search(&self, lock_mode: LockMode) -> Search {
-        let evictable = Evictable { must_expire: self.policy() == Eviction::Volatile };
+        let evictable = self.evictable(self.policy() == Eviction::Volatile);
         if lock_mode == LockMode::Sleeps { Search::sleeping(evictable) } else { Search::skipping(evictable) }
     }
 

@@ -3,6 +3,8 @@
 //! Invariant: a replica only chooses the keys that its node evicts from all replicas. Only a standalone node removes
 //! them here.
 
+use std::sync::atomic::Ordering;
+
 use crate::Store;
 use crate::cache::evict::Evictor;
 use crate::cache::evict::{Pressure, Unstored, Victim, WRITE_SHARE_MAX};
@@ -18,7 +20,7 @@ use crate::memory::{Exchange, OutOfMemory};
 use crate::observe::flags::Observers;
 use crate::table::shard::Found;
 use crate::table::uses::Uses;
-use crate::table::{Evictable, LockMode, Search, ShardWouldBlock, slept};
+use crate::table::{LockMode, Search, ShardWouldBlock, slept};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::config::Eviction;
 use annulus_core::types::KeyHash;
@@ -50,6 +52,20 @@ impl<'s> Cache<'s> {
         self.store.evictor.set_policy(policy);
         self.store.memory.leave_to_domains(0);
         self.store.table.journal.observers.set(Observers::USES, policy != Eviction::Never);
+    }
+
+    /// Keeps collections, the databases other than 0 and the positions of an import from being evicted.
+    pub fn evict_only_plain_strings(self) {
+        self.store.evictor.is_only_plain.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the store may grow by so many bytes in one write, with or without an eviction. If not, that write would
+    /// be refused now.
+    #[must_use]
+    pub fn may_admit(self, bytes: usize) -> bool {
+        bytes <= self.evicted_bytes_max().unwrap_or(0)
+            || self.store.memory.bytes_max().is_none()
+            || self.store.memory.has_room(bytes as i64)
     }
 
     /// How near this replica is to its limits, if it is to store `wanted_bytes` more. All replicas are about as near
@@ -101,7 +117,7 @@ impl<'s> Cache<'s> {
         shards: &mut usize,
     ) -> Option<Victim> {
         let may_go = |cell: &Cell| !evicted(self.store.hash(cell.key()));
-        let evictable = Evictable { must_expire: expiring };
+        let evictable = self.store.evictor.evictable(expiring);
         let mut search = Search::skipping(evictable);
         loop {
             if search.has_skipped() {

@@ -128,6 +128,12 @@ impl Loader<'_> {
         self.sweeps = None;
     }
 
+    /// Leaves the last expired values to `Loading::remove_expired`, which can record their removal.
+    #[must_use]
+    pub fn keeping_last_expired(self) -> Self {
+        Self { sweeps: None, ..self }
+    }
+
     /// Loads the keys again whose patches may lack their base only because that was freed. `load` must pass all files
     /// to the loader that it gets. It is not called if there is no such key.
     ///

@@ -143,6 +143,20 @@ pub fn allow_light_pins(clock: fn() -> Instant) {
     }
 }
 
+/// Leaves the seats of all other threads, whose pins would otherwise keep every period from passing.
+///
+/// # Safety
+/// The process has no other thread, as in the child of a `fork`.
+pub unsafe fn vacate_other_seats() {
+    for seat in seats() {
+        // A thread that is gone may hold `LAST_BARRIER`, without which no seat could cease to be light.
+        seat.trust();
+        if !OWN.get().is_some_and(|own| std::ptr::eq(own, seat)) {
+            seat.unpin(VACANT);
+        }
+    }
+}
+
 /// The number of barriers that this process has made.
 #[must_use]
 pub fn barriers() -> u64 {

@@ -17,6 +17,7 @@ use crate::cell::segments::ValueReader;
 use crate::cell::sharing::is_long;
 use crate::config::capture::VALUE_SEGMENT_BYTES;
 use crate::observe::journal::Records;
+use annulus_core::cells::cell::Cell as PeerCell;
 use annulus_core::encoding::record::{Generation, Record};
 use annulus_core::space::{Space, Spaces};
 
@@ -62,9 +63,14 @@ impl CellPage {
 
     /// Adds a cell, under the lock of its shard.
     pub(crate) fn push_cell(&mut self, cell: &Cell) {
+        self.push_cell_as(cell, describe(cell));
+    }
+
+    /// The same with a description that may differ from the cell in all but the value.
+    pub(crate) fn push_cell_as(&mut self, cell: &Cell, described: PeerCell<'_>) {
         let long = cell.external_value().filter(|value| is_long(value.bytes()));
         let reader = long.map(|value| value.reader(self.charge.account(), VALUE_SEGMENT_BYTES));
-        self.push_with(&Record::Stored { key: cell.key(), cell: describe(cell) }, reader);
+        self.push_with(&Record::Stored { key: cell.key(), cell: described }, reader);
     }
 
     /// Adds a record, and copies its value.

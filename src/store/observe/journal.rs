@@ -35,7 +35,7 @@ use crate::shard_lock::mode::LockMode;
 use annulus_core::cells::cell::{Cell, Content};
 use annulus_core::encoding::record::{Generation, Record};
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::space::Spaces;
+use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Stamp};
 use annulus_value::hash::times;
 
@@ -277,8 +277,10 @@ pub struct Journal {
     /// All groups up to this one are saved.
     saved: CachePadded<AtomicU64>,
     syncs_later: AtomicBool,
-    /// Whether every expiry is recorded, because other stores must remove the same cells.
+    /// Whether every expiry is recorded, so that other stores remove the same cells, whatever their clocks say.
     records_expiry: AtomicBool,
+    /// See [`set_lead_ms`](Self::set_lead_ms).
+    lead_ms: AtomicU64,
     /// Up to this group, a change counts as saved only when it survives a loss of power.
     synced_until: CachePadded<AtomicU64>,
 }
@@ -320,7 +322,34 @@ impl Journal {
     pub fn prepare_mirror(&self) {
         self.begin(0);
         self.set_recording(false);
+        self.record_all_expiry();
+    }
+
+    /// Has it record the removal of every expired cell from now on.
+    pub fn record_all_expiry(&self) {
         self.records_expiry.store(true, Ordering::Relaxed);
+    }
+
+    /// Records by how much the store's time is ahead of the clock. The strings of database 0 are then saved with expiry
+    /// times that are so much earlier, in whole cells and in snapshots, because the next process goes by the clock.
+    pub fn set_lead_ms(&self, lead_ms: u64) {
+        if self.lead_ms.load(Ordering::Relaxed) != lead_ms {
+            self.lead_ms.store(lead_ms, Ordering::Relaxed);
+        }
+    }
+
+    /// A cell as it is to be saved.
+    #[inline(always)]
+    pub(crate) fn as_saved<'c>(&self, key: &[u8], mut cell: Cell<'c>) -> Cell<'c> {
+        if let Content::Value { expires_at: Some(at), value_type, .. } = &mut cell.content
+            && let lead_ms @ 1.. = self.lead_ms.load(Ordering::Relaxed)
+            && Space::of(key).0 == Space::DEFAULT
+            && !value_type.is_collection()
+            && at.unheld() == *at
+        {
+            at.0 = at.0.saturating_sub(lead_ms);
+        }
+        cell
     }
 
     pub(crate) fn records_all_expiry(&self) -> bool {
@@ -410,6 +439,7 @@ impl Journal {
 
     /// Records a stored cell, under the lock of the key's shard.
     pub(crate) fn record_stored(&self, hash: KeyHash, key: &[u8], cell: Cell<'_>, shareable: Shareable<'_>) {
+        let cell = self.as_saved(key, cell);
         self.record(hash, self.removals.load(Ordering::Relaxed), &Record::Stored { key, cell }, shareable);
     }
 

@@ -15,12 +15,15 @@ use crate::table::shard::Found;
 use crate::table::uses::{Chosen, Sample, age};
 use crate::table::writer::{Exclusive, Writer, signed};
 use annulus_core::notification::KeyEvent;
+use annulus_core::space::{IMPORT_KEY_PREFIX, Space};
 use annulus_core::types::{KeyHash, Token};
 
 /// Which cells may be evicted.
 #[derive(Clone, Copy)]
 pub(crate) struct Evictable {
     pub(crate) must_expire: bool,
+    /// Whether only the strings of database 0 may go, apart from the positions of an import.
+    pub(crate) must_be_plain: bool,
 }
 
 impl Evictable {
@@ -32,8 +35,17 @@ impl Evictable {
 
     /// Whether a cell is such a value of a client, and no transaction holds it.
     fn includes(self, cell: &Cell) -> bool {
-        self.may_include(cell) && cell.space().is_database() && !is_locked(Some(cell))
+        self.may_include(cell)
+            && cell.space().is_database()
+            && !is_locked(Some(cell))
+            && (!self.must_be_plain || is_plain(cell))
     }
+}
+
+fn is_plain(cell: &Cell) -> bool {
+    cell.space() == Space::DEFAULT
+        && !cell.value_type().is_collection()
+        && !cell.key().starts_with(IMPORT_KEY_PREFIX.as_bytes())
 }
 
 /// One look for cells to evict.
