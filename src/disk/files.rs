@@ -34,8 +34,19 @@ const MOST: &str = "most";
 pub struct Directory {
     path: PathBuf,
     /// Locked while the node runs.
-    lock: Arc<File>,
+    lock: Arc<Locked>,
     reserve: Reserve,
+}
+
+/// A file that is locked until this is dropped.
+#[derive(Debug)]
+struct Locked(File);
+
+impl Drop for Locked {
+    fn drop(&mut self) {
+        // The host of an embedded node may have a child with a copy of the descriptor, so closing is not enough.
+        let _ = self.0.unlock();
+    }
 }
 
 impl Directory {
@@ -51,9 +62,11 @@ impl Directory {
         sync_path(data_dir)?;
         let lock = open_private(&path.join(LOCK), true)?;
         match lock.try_lock() {
-            Ok(()) => {
-                Ok(Some(Self { path: path.into(), lock: Arc::new(lock), reserve: Reserve::of(data_dir) }))
-            }
+            Ok(()) => Ok(Some(Self {
+                path: path.into(),
+                lock: Arc::new(Locked(lock)),
+                reserve: Reserve::of(data_dir),
+            })),
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(error)) => Err(error),
         }
@@ -68,7 +81,7 @@ impl Directory {
     }
 
     pub(super) fn lock(&self) -> &File {
-        &self.lock
+        &self.lock.0
     }
 
     /// Whether the files in a directory are not to be loaded.
@@ -217,7 +230,7 @@ impl Directory {
     }
 
     fn identity(&self) -> io::Result<String> {
-        identity_of(&self.lock)
+        identity_of(self.lock())
     }
 
     /// Whether the directory is a copy of one that is marked.
@@ -273,7 +286,7 @@ impl Disk for Directory {
     }
 
     fn noted_end(&self) -> LogEnd {
-        let note = Note::read(&self.path, Some(&self.lock)).unwrap_or_default();
+        let note = Note::read(&self.path, Some(self.lock())).unwrap_or_default();
         // A node that will claim to have everything must have what it had not synced too.
         if matches!(self.kept_values(false), Ok(KeptValues::All(_))) {
             note.acknowledged()
@@ -287,7 +300,7 @@ impl LogDirectory for Directory {
     fn open_note(&self) -> io::Result<(NodeFile, u64)> {
         let file = open_private(&self.path.join(ACKNOWLEDGED), true)?;
         self.sync()?;
-        Ok((NodeFile(file), Note::seed_of(&self.lock)?))
+        Ok((NodeFile(file), Note::seed_of(self.lock())?))
     }
 
     fn available_bytes(&self) -> io::Result<u64> {
