@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::Engine;
 use crate::error::EngineError;
 use crate::state::{State, check_value, clock, expiry_after};
-use crate::write::check_not_nested;
-use annulus_core::types::KeyHash;
+use annulus_core::cell_size::cell_bytes;
+use annulus_core::types::{KeyHash, WallTime};
 use annulus_store::{Entitlement, OutOfMemory};
 use annulus_value::demand::Portion;
 use annulus_value::mutation::Edited;
@@ -64,28 +64,63 @@ impl Engine {
     /// # Errors
     /// [`EngineError`]: a key or a value is invalid, there is no room for all of them, or they cannot be saved.
     pub fn apply(&self, batch: &WriteBatch) -> Result<(), EngineError> {
-        check_not_nested()?;
         let state = &self.state;
+        state.admit_write()?;
         let mut writes = Vec::with_capacity(batch.0.len());
-        // Keys with the same lifetime expire together.
-        let now = state.now();
         for (key, new) in &batch.0 {
-            let edited = |(value, lifetime): &NewString| {
-                check_value(value)?;
-                let expires_at = lifetime.map(|lifetime| expiry_after(now, lifetime));
-                let mut edited = Edited { expires_at, ..Edited::default() };
-                edited.edits.replace().extend_from_slice(value);
-                Ok(edited)
-            };
-            writes.push((state.hash(key)?, &key[..], new.as_ref().map(edited).transpose()?));
+            new.as_ref().map_or(Ok(()), |(value, _)| check_value(value))?;
+            writes.push((state.hash(key)?, &key[..], None));
         }
-        let written = state.write_all(&writes);
+        let written = state.check_room(batch, writes.iter().map(|(hash, ..)| *hash)).and_then(|()| {
+            // Keys with the same lifetime expire together.
+            let now = state.now_for_saving();
+            for ((_, _, edited), new) in writes.iter_mut().zip(batch.0.values()) {
+                *edited = new.as_ref().map(|new| copy_of(new, now));
+            }
+            state.write_all(&writes)
+        });
         let saved = state.await_saved();
         written.map_err(|full| state.refusal(full)).and(saved)
     }
 }
 
+fn copy_of((value, lifetime): &NewString, now: WallTime) -> Edited {
+    let expires_at = lifetime.map(|lifetime| expiry_after(now, lifetime));
+    let mut edited = Edited { expires_at, ..Edited::default() };
+    edited.edits.replace().extend_from_slice(value);
+    edited
+}
+
 impl State {
+    /// Refuses a batch that the store would refuse, before its values are copied. `hashes` are those of its keys.
+    fn check_room(
+        &self,
+        batch: &WriteBatch,
+        hashes: impl Iterator<Item = KeyHash> + Clone,
+    ) -> Result<(), OutOfMemory> {
+        let size = |(key, new): (&Vec<u8>, &Option<NewString>)| {
+            new.as_ref().map_or(0, |(value, lifetime)| cell_bytes(key.len(), value.len(), lifetime.is_some()))
+        };
+        let new_bytes: usize = batch.0.iter().map(size).sum();
+        if new_bytes > 0 && self.store.journal().is_full() {
+            return Err(OutOfMemory::Disk);
+        }
+        if self.store.cache().may_admit(new_bytes) {
+            return Ok(());
+        }
+        let shards = self.store.lock_shards(hashes.clone());
+        let present =
+            hashes.zip(batch.0.keys()).filter_map(|(hash, key)| shards.cell(hash, key, WallTime(0)));
+        let freed_bytes: usize = present
+            .map(|cell| cell_bytes(cell.key().len(), cell.value().len(), cell.expires_at().is_some()))
+            .sum();
+        if self.store.cache().may_admit(new_bytes.saturating_sub(freed_bytes)) {
+            Ok(())
+        } else {
+            Err(OutOfMemory::Values)
+        }
+    }
+
     fn write_all(&self, writes: &[(KeyHash, &[u8], Option<Edited>)]) -> Result<(), OutOfMemory> {
         let writes = writes.iter().map(|(hash, key, new)| (*hash, *key, new.as_ref()));
         let mut entitlement = Entitlement { share: Portion::Nothing, has_made_room: false };

@@ -9,6 +9,7 @@ use crate::clock::wall_time;
 use crate::config::engine::{BYTES_PER_SHARD, MEMORY_BYTES_LEAST, SHARDS_LEAST};
 use crate::directory::Directory;
 use crate::error::EngineError;
+use crate::fork::Origin;
 use crate::log::Log;
 use crate::maintenance::Maintenance;
 use crate::snapshots::Snapshots;
@@ -32,7 +33,8 @@ impl EngineBuilder {
         self
     }
 
-    /// Sets which keys are removed to make room at the memory limit, the least used ones first.
+    /// Sets which keys are removed to make room at the memory limit, the least used ones first. Collections and
+    /// the other databases in the directory of a node are never removed, and count toward the limit.
     #[must_use]
     pub const fn eviction(mut self, eviction: Eviction) -> Self {
         self.store.eviction = eviction;
@@ -54,6 +56,7 @@ impl EngineBuilder {
     /// [`EngineError`]: a setting is invalid, or the directory is in use, damaged, or belongs to a cluster.
     pub fn open(self) -> Result<Engine, EngineError> {
         self.check().map_err(EngineError::Setting)?;
+        let origin = Origin::here().map_err(EngineError::Thread)?;
         let shards = self.store.memory_bytes_max.map_or(SHARDS_DEFAULT, |bytes| {
             ((bytes / BYTES_PER_SHARD).min(SHARDS_DEFAULT as u64) as usize)
                 .next_power_of_two()
@@ -68,10 +71,12 @@ impl EngineBuilder {
                 let directory = Directory::open(&path)?;
                 let now = wall_time();
                 let (store, loaded) = directory.load(&config, now)?;
-                let log =
-                    Log::begin(&directory, &loaded, durability).map_err(|error| directory.failure(error))?;
+                let log = Log::begin(&directory, &loaded, durability, origin)
+                    .map_err(|error| directory.failure(error))?;
                 store.journal().begin(loaded.group);
+                store.journal().record_all_expiry();
                 store.loading().remove_expired(now);
+                store.cache().evict_only_plain_strings();
                 let snapshots = Snapshots::new(directory, loaded.snapshot, &store, &log);
                 (State { store, log: Some(log) }, Some(snapshots))
             }
@@ -79,7 +84,7 @@ impl EngineBuilder {
         state.now();
         let state = Arc::new(state);
         let maintenance = Maintenance::start(Arc::clone(&state), snapshots).map_err(EngineError::Thread)?;
-        Ok(Engine { state, maintenance: Some(maintenance) })
+        Ok(Engine { state, maintenance: Some(maintenance), origin })
     }
 
     fn check(&self) -> Result<(), &'static str> {

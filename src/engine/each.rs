@@ -6,7 +6,6 @@ use crate::Engine;
 use crate::config::engine::WINDOW_KEYS;
 use crate::error::EngineError;
 use crate::state::{State, check_value};
-use crate::write::check_not_nested;
 use annulus_core::types::KeyHash;
 use annulus_store::Access;
 
@@ -42,7 +41,7 @@ impl Engine {
     /// pairs were stored, the error is [`EngineError::Incomplete`].
     #[inline]
     pub fn put_each<K: AsRef<[u8]>, V: AsRef<[u8]>>(&self, pairs: &[(K, V)]) -> Result<(), EngineError> {
-        check_not_nested()?;
+        self.state.admit_write()?;
         for (key, value) in pairs {
             State::check_key(key.as_ref())?;
             check_value(value.as_ref())?;

@@ -23,12 +23,15 @@ pub enum EngineError {
     /// A node has stored a collection under the key. It can be replaced or removed.
     #[error("the key holds a collection, such as a hash or a list, which only a node can read")]
     WrongType,
-    /// The write needs more memory than the limit leaves, and eviction cannot make room for it.
-    #[error("the memory limit is reached: remove keys, raise the limit, or allow eviction")]
+    /// The write needs more memory than the limit leaves. With eviction, it needs more than a quarter of the limit, or
+    /// too few keys may be evicted.
+    #[error("the memory limit leaves no room for this write: raise the limit, or store less")]
     MemoryFull,
     /// The disk of the directory has less than 128 MiB free, or is far slower than the writes. Keys can still be
     /// read and removed.
-    #[error("the disk of the directory is nearly full, or too slow: free some space, or remove keys")]
+    #[error(
+        "the disk of the directory is too slow or nearly full: try again, and free some space if it is full"
+    )]
     DiskFull,
     /// The closure of an [update](crate::Engine::update) has tried to write.
     #[error("the closure of an update may run several times, so it must not write: write after the update")]
@@ -38,10 +41,17 @@ pub enum EngineError {
         "the key has changed during each of many tries of an update: make its closure faster, or try again"
     )]
     Contended,
-    /// A change is in memory, and may be missing when the directory is opened again. After a full disk, it is saved
-    /// when there is space. After any other error, nothing more is saved until the directory is opened again.
+    /// A change is in memory, and may be missing when the directory is opened again. After a lack of space, of file
+    /// descriptors or of the system's memory, it is saved when that lack ends. After any other error, further writes
+    /// are [refused](Self::Stopped).
     #[error("a change cannot be saved, and may be lost: {0}")]
     Unsaved(#[source] Arc<io::Error>),
+    /// A write or a sync has failed for good, or a file of the directory is gone. Saved keys can still be read.
+    #[error("the engine can save nothing more ({0}): correct that, and open the directory again")]
+    Stopped(#[source] Arc<io::Error>),
+    /// This process has inherited the engine through a `fork`, and the directory stays with the parent.
+    #[error("a child of `fork` cannot save in its parent's engine: open the engine after the fork")]
+    Forked,
     /// [`put_each`](crate::Engine::put_each) has stored and saved its first pairs, and none of the others.
     #[error("only the first {stored} pairs were stored, because {reason}")]
     Incomplete {
@@ -72,7 +82,7 @@ pub enum EngineError {
         /// What is damaged or missing.
         finding: String,
     },
-    /// The directory cannot be used.
+    /// The directory cannot be used. A write gets this while the process lacks file descriptors, or the system memory.
     #[error("cannot use {directory}: {source}")]
     Directory {
         /// The directory.

@@ -17,6 +17,9 @@ pub mod config;
 mod directory;
 mod each;
 mod error;
+mod fork;
+mod lifetimes;
+mod lock;
 mod log;
 pub(crate) mod maintenance;
 mod read;
@@ -32,6 +35,7 @@ pub use error::EngineError;
 pub use read::Entries;
 pub use write::Change;
 
+use crate::fork::Origin;
 use crate::maintenance::Maintenance;
 use annulus_core::space::Space;
 use annulus_store::LockMode;
@@ -41,13 +45,15 @@ use state::State;
 ///
 /// Threads share it by a reference or an [`Arc`]. Each call takes effect at one moment. Reads take no lock, and a write
 /// locks only the shards of its keys, of which there are thousands. A thread of the engine removes expired keys and
-/// writes snapshots. It changes no state of the process, such as signal handlers, logging or the allocator.
+/// writes snapshots. It registers handlers for `fork`, and changes no other state of the process, such as signal
+/// handlers, logging or the allocator.
 ///
 /// With a [directory](EngineBuilder::directory), a call returns when all that it has written or read is saved. The
 /// engine's keys are then the strings of database 0 for a node with that `--data-dir`.
 pub struct Engine {
     state: Arc<State>,
     maintenance: Option<Maintenance>,
+    origin: Origin,
 }
 
 impl Engine {
@@ -82,7 +88,7 @@ impl Engine {
     /// Waits until all writes so far survive a loss of power. Without a directory it does nothing.
     ///
     /// # Errors
-    /// [`EngineError::Unsaved`].
+    /// [`EngineError::Unsaved`], also if a file of the directory is gone, or [`EngineError::Forked`].
     pub fn sync(&self) -> Result<(), EngineError> {
         self.state.log.as_ref().map_or(Ok(()), |log| log.sync(&self.state.store))
     }
@@ -90,15 +96,22 @@ impl Engine {
     /// Syncs and unlocks the directory. Dropping the engine does the same, but cannot report an error.
     ///
     /// # Errors
-    /// [`EngineError::Unsaved`].
+    /// Those of [`sync`](Self::sync).
     pub fn close(mut self) -> Result<(), EngineError> {
         self.stop()
     }
 
     fn stop(&mut self) -> Result<(), EngineError> {
         let Some(maintenance) = self.maintenance.take() else { return Ok(()) };
+        if self.origin.is_ancestor() {
+            // The thread does not exist here, and the files are the parent's.
+            std::mem::forget((maintenance, Arc::clone(&self.state)));
+            return self.state.log.as_ref().map_or(Ok(()), |_| Err(EngineError::Forked));
+        }
         maintenance.stop();
-        self.state.log.as_ref().map_or(Ok(()), |log| log.end(&self.state.store))
+        let Some(log) = &self.state.log else { return Ok(()) };
+        let handed_over = self.state.hand_over_lifetimes();
+        log.end(&self.state.store).and(handed_over)
     }
 }
 

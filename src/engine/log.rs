@@ -1,8 +1,9 @@
 //! Drives the [writer of the log](LogWriter) in an engine, whose callers write their changes themselves.
 //!
 //! Invariant: one thread at a time has the writer. It saves what all threads have changed so far, so those that wait
-//! meanwhile share the next write and the next sync. After any error but a full disk, the content of the files is
-//! unknown, and nothing more is written to the files.
+//! meanwhile share the next write and the next sync. After a [passing](is_passing) error the write is repeated, and
+//! values are refused until it succeeds. After any other error the content of the files is unknown, so nothing more is
+//! written to them, and all writes are refused. The child of a `fork` takes none of the locks here.
 
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -10,9 +11,10 @@ use std::time::Instant;
 
 use crate::directory::Directory;
 use crate::error::EngineError;
+use crate::fork::Origin;
 use annulus_core::config::Durability;
 use annulus_core::types::Timestamp;
-use annulus_durability::{BackgroundSync, Loaded, LogState, LogWriter, is_full};
+use annulus_durability::{BackgroundSync, Loaded, LogState, LogWriter, is_full, is_passing};
 use annulus_store::Store;
 
 type Writer = LogWriter<Directory>;
@@ -24,12 +26,16 @@ pub(crate) struct Log {
     syncing: Mutex<()>,
     durability: Durability,
     begun: Instant,
+    directory: Directory,
+    origin: Origin,
 }
 
 struct Turn {
     /// It is missing while a thread has it, and after a failure.
     writer: Option<Box<Writer>>,
     failure: Option<Arc<io::Error>>,
+    /// The passing error for which values are refused, unless it is a full disk.
+    shortage: Option<Arc<io::Error>>,
     /// The number of threads that wait for the writer. To wake nobody would cost a system call too.
     waiting: usize,
 }
@@ -43,15 +49,22 @@ pub(crate) struct NewSegment {
 
 impl Log {
     /// Continues the log behind what was loaded.
-    pub(crate) fn begin(directory: &Directory, loaded: &Loaded, durability: Durability) -> io::Result<Self> {
+    pub(crate) fn begin(
+        directory: &Directory,
+        loaded: &Loaded,
+        durability: Durability,
+        origin: Origin,
+    ) -> io::Result<Self> {
         let writer = Box::new(LogWriter::begin(directory, loaded, false, fastrand::u64(..))?);
-        let turn = Mutex::new(Turn { writer: Some(writer), failure: None, waiting: 0 });
+        let turn = Mutex::new(Turn { writer: Some(writer), failure: None, shortage: None, waiting: 0 });
         Ok(Self {
             turn,
             turn_ended: Condvar::new(),
             syncing: Mutex::new(()),
             durability,
             begun: Instant::now(),
+            directory: directory.clone(),
+            origin,
         })
     }
 
@@ -103,14 +116,18 @@ impl Log {
     ) -> Result<T, EngineError> {
         let result = result.map_err(Arc::new);
         let mut turn = self.turn();
-        match &result {
-            Err(error) if !is_full(error) => turn.failure = Some(Arc::clone(error)),
-            _ => turn.writer = Some(writer),
+        if let Err(error) = &result {
+            if !is_passing(error) {
+                turn.failure = Some(Arc::clone(error));
+                self.directory.lock.bar();
+            }
+            if turn.failure.is_some() || is_full(error) || writer.has_unwritten() {
+                // The journal must not grow while nothing is taken from it.
+                store.memory().set_disk_full(true);
+                turn.shortage = (!is_full(error)).then(|| Arc::clone(error));
+            }
         }
-        if result.is_err() {
-            // The journal must not grow while nothing is taken from it.
-            store.memory().set_disk_full(true);
-        }
+        turn.writer = turn.failure.is_none().then_some(writer);
         let is_awaited = turn.waiting > 0;
         drop(turn);
         if is_awaited {
@@ -129,14 +146,50 @@ impl Log {
         self.give_back(store, writer, result)
     }
 
-    /// The error after which nothing is saved any more, if there was one.
-    pub(crate) fn check(&self) -> Result<(), EngineError> {
-        self.turn().failure.clone().map_or(Ok(()), |failure| Err(EngineError::Unsaved(failure)))
+    /// Whether nothing is saved any more, after a failure or in the child of a `fork`.
+    #[inline(always)]
+    pub(crate) fn is_barred(&self) -> bool {
+        self.directory.lock.is_barred()
+    }
+
+    fn check_process(&self) -> Result<(), EngineError> {
+        if self.origin.is_ancestor() { Err(EngineError::Forked) } else { Ok(()) }
+    }
+
+    /// The error for a write that has changed nothing, because it could not have been saved.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn refusal(&self) -> EngineError {
+        if let Err(forked) = self.check_process() {
+            return forked;
+        }
+        let turn = self.turn();
+        match (&turn.failure, &turn.shortage) {
+            (Some(failure), _) => EngineError::Stopped(Arc::clone(failure)),
+            (None, Some(shortage)) => {
+                let why = format!("{shortage}: try again when that shortage has ended");
+                self.directory.failure(io::Error::new(shortage.kind(), why))
+            }
+            (None, None) => EngineError::DiskFull,
+        }
+    }
+
+    /// Refuses values for a lack of space, or takes them again. After a failure they stay refused.
+    pub(crate) fn set_disk_full(&self, store: &Store, is_full: bool) {
+        let mut turn = self.turn();
+        turn.shortage = None;
+        store.memory().set_disk_full(is_full || turn.failure.is_some());
+    }
+
+    /// Fails for good if files of the directory are gone. Writes and syncs of such files succeed, and save nothing.
+    pub(crate) fn check_files(&self, store: &Store) -> Result<(), EngineError> {
+        self.directory.check_files().or_else(|gone| self.with(store, |_| Err(gone)))
     }
 
     /// Returns when this group is saved.
     #[inline(never)]
     pub(crate) fn save(&self, store: &Store, group: u64) -> Result<(), EngineError> {
+        self.check_process()?;
         let Some(mut writer) = self.take(|| store.journal().saved() >= group)? else { return Ok(()) };
         let result = self.write(&mut writer, store, self.durability == Durability::Always);
         self.give_back(store, writer, result)
@@ -144,8 +197,10 @@ impl Log {
 
     /// Returns when all changes so far are on disk.
     pub(crate) fn sync(&self, store: &Store) -> Result<(), EngineError> {
+        self.check_process()?;
         let _syncing = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
-        self.with(store, |writer| self.write(writer, store, true))
+        self.with(store, |writer| self.write(writer, store, true))?;
+        self.check_files(store)
     }
 
     /// Syncs while writers go on, if that is due. Returns how far the log has come, and when the next sync is due.
@@ -154,7 +209,8 @@ impl Log {
         let sync = self.with(store, |writer| {
             // Under `Always` this leaves nothing for a background sync, so no caller's sync ever meets one.
             self.write(writer, store, self.durability == Durability::Always)?;
-            writer.begin_background_sync(self.now())
+            // Without a second descriptor of the file, the writers have to wait for the sync.
+            writer.begin_background_sync(self.now()).or_else(|_| writer.sync(self.now()).map(|_| None))
         })?;
         let synced = sync.map(BackgroundSync::run);
         self.with(store, |writer| {
@@ -187,6 +243,10 @@ impl Log {
     pub(crate) fn end(&self, store: &Store) -> Result<(), EngineError> {
         self.sync(store)?;
         let writer = self.take(|| false)?.expect("it is never done before");
-        writer.end().map_err(|error| EngineError::Unsaved(Arc::new(error)))
+        match writer.end() {
+            Err(error) if !is_passing(&error) => Err(EngineError::Unsaved(Arc::new(error))),
+            // The log is complete, even if its end is not marked.
+            _ => Ok(()),
+        }
     }
 }

@@ -8,7 +8,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crate::config::engine::{MEASURING_INTERVAL, STEP_TIME_MAX};
+use crate::config::engine::{FORK_PAUSE, MEASURING_INTERVAL, STEP_TIME_MAX};
+use crate::fork::Postponement;
+use crate::log::Log;
 use crate::snapshots::Snapshots;
 use crate::state::State;
 use annulus_core::config::control::SLEW_SHARE;
@@ -41,6 +43,7 @@ impl Maintenance {
             planner: PassPlanner::default(),
             begun,
             measured_at: begun,
+            unevictable_bytes: None,
             collapsing: has_huge_pages().then_some(Collapsing { next_span: None, used_bytes: 0 }),
         };
         let thread =
@@ -66,6 +69,8 @@ struct Rounds {
     time: (WallTime, Instant),
     begun: Instant,
     measured_at: Instant,
+    /// The size of the store when nothing could be evicted. To find that out takes a walk through all keys.
+    unevictable_bytes: Option<u64>,
     collapsing: Option<Collapsing>,
 }
 
@@ -85,21 +90,46 @@ fn has_huge_pages() -> bool {
 impl Rounds {
     fn run(mut self, stopped: &Receiver<()>) {
         let mut pause = SYNC_INTERVAL;
+        let postponement = Postponement::begin();
         allow_light_pins(Instant::now);
+        drop(postponement);
         while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             self.advance_time();
-            let store = &self.state.store;
-            let frees = store.memory().free_retired()
-                | step(|| store.cache().evict_excess(LockMode::Sleeps) == Ok(true));
-            step(|| store.settle(&mut self.settler));
-            let is_busy = frees | self.sweep() | self.defragment() | self.save();
-            let pause_max = if self.collapse() { huge_pages::PAUSE } else { SYNC_INTERVAL };
+            // A `fork` does not wait for the disk, and a sync does not wait for a `fork`.
+            let pause_max = Postponement::try_begin().map_or(FORK_PAUSE, |_postponement| self.tidy());
+            let is_busy = self.save();
             let until_sync = match (&self.snapshots, &self.state.log) {
                 (Some(snapshots), Some(log)) => snapshots.until_poll(log),
                 _ => SYNC_INTERVAL,
             };
             pause = if is_busy { Duration::ZERO } else { until_sync.min(pause_max) };
         }
+    }
+
+    /// Takes a step of each kind of work on the memory, and returns the time until the next one.
+    fn tidy(&mut self) -> Duration {
+        let store = &self.state.store;
+        let frees = store.memory().free_retired();
+        step(|| store.settle(&mut self.settler));
+        // A removal that can never be saved would make reads fail.
+        let may_remove = !self.state.log.as_ref().is_some_and(Log::is_barred);
+        let removes = may_remove && (self.evict() | self.sweep());
+        let is_busy = frees | removes | self.defragment();
+        let pause = if self.collapse() { huge_pages::PAUSE } else { SYNC_INTERVAL };
+        if is_busy { Duration::ZERO } else { pause }
+    }
+
+    /// Evicts what was loaded beyond the limit, and returns whether it should go on at once.
+    fn evict(&mut self) -> bool {
+        let store = &self.state.store;
+        if self.unevictable_bytes == Some(store.memory().used_bytes()) {
+            return false;
+        }
+        let goes_on = step(|| store.cache().evict_excess(LockMode::Sleeps) == Ok(true));
+        let used_bytes = store.memory().used_bytes();
+        let is_above = store.memory().bytes_max().is_some_and(|max| used_bytes > max);
+        self.unevictable_bytes = (is_above && !goes_on).then_some(used_bytes);
+        goes_on
     }
 
     /// Collapses a span, and returns whether the pass goes on. One begins when the store's size has changed much.
@@ -117,7 +147,7 @@ impl Rounds {
 
     /// After the clock was set back, the time goes on a little slower until the clock has caught up, as in a node.
     fn advance_time(&mut self) {
-        let now = self.state.now();
+        let now = self.state.now_for_saving();
         let elapsed = self.time.1.elapsed();
         let slewed = self.time.0.after(elapsed - elapsed / SLEW_SHARE as u32);
         if slewed < now {
@@ -161,8 +191,8 @@ impl Rounds {
         let (Some(log), Some(snapshots)) = (&self.state.log, &mut self.snapshots) else {
             return false;
         };
-        // The log keeps an error for the callers. After a full disk, the next round tries again.
-        if snapshots.poll(store, log).is_err() || log.check().is_err() {
+        // The log keeps an error for the callers. After a passing one, the next round tries again.
+        if snapshots.poll(store, log).is_err() || log.is_barred() {
             return false;
         }
         step(|| snapshots.advance(store, log).unwrap_or(false))

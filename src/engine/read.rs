@@ -40,7 +40,8 @@ impl Engine {
         self.state.read((self.state.hash(key)?, key), |found| read(found.map(|(_, value)| value)))
     }
 
-    /// The time until the key expires: `None` if it is absent, and [`Duration::MAX`] if it never expires.
+    /// The time until the key expires: `None` if it is absent, and [`Duration::MAX`] if it never expires. A key
+    /// of an unfinished import stays when that time has run out, as it does in a node.
     pub fn time_to_live(&self, key: impl AsRef<[u8]>) -> Result<Option<Duration>, EngineError> {
         let state = &self.state;
         let key = key.as_ref();
@@ -50,7 +51,9 @@ impl Engine {
         let found =
             state.store.try_get(key, now, Need::Head, LockMode::Sleeps, expiry).expect("it has slept");
         state.await_saved()?;
-        Ok(found.map(|at| at.map_or(Duration::MAX, |at| Duration::from_millis(at.0 - now.0))))
+        Ok(found.map(|at| {
+            at.map_or(Duration::MAX, |at| Duration::from_millis(at.unheld().0.saturating_sub(now.0)))
+        }))
     }
 
     /// Copies of the values that these keys have at one moment, in their order. That is faster than one read after the

@@ -5,12 +5,15 @@
 use std::io;
 use std::time::Duration;
 
+use crate::config::engine::CHECKING_INTERVAL;
 use crate::directory::Directory;
 use crate::error::EngineError;
 use crate::log::Log;
 use annulus_core::config::durability::SYNC_INTERVAL;
 use annulus_core::types::Timestamp;
-use annulus_durability::{LogDirectory, LogState, Manifest, SnapshotPolicy, SnapshotStep, SnapshotWriter};
+use annulus_durability::{
+    LogDirectory, LogState, Manifest, SnapshotPolicy, SnapshotStep, SnapshotWriter, is_passing,
+};
 use annulus_store::Store;
 
 pub(crate) struct Snapshots {
@@ -21,16 +24,39 @@ pub(crate) struct Snapshots {
     /// How far the log had come at the last poll, and when the next poll is due.
     log: LogState,
     poll_at: Timestamp,
+    /// When the files are to be checked next.
+    check_at: Timestamp,
 }
 
 impl Snapshots {
     pub(crate) fn new(directory: Directory, last: Manifest, store: &Store, log: &Log) -> Self {
         let policy = SnapshotPolicy::new(directory.clone(), last, log.now());
-        let mut snapshots =
-            Self { directory, policy, writing: None, log: LogState::default(), poll_at: log.now() };
+        let mut snapshots = Self {
+            directory,
+            policy,
+            writing: None,
+            log: LogState::default(),
+            poll_at: log.now(),
+            check_at: log.now(),
+        };
         // If this fails, the log keeps the error for the callers.
-        let _ = snapshots.poll(store, log);
+        let _ = snapshots.poll(store, log).and_then(|()| snapshots.catch_up(store, log));
         snapshots
+    }
+
+    /// Writes a snapshot at once if many runs have ended before their threads could write one.
+    fn catch_up(&mut self, store: &Store, log: &Log) -> Result<(), EngineError> {
+        if !self.policy.is_overdue(self.log) {
+            return Ok(());
+        }
+        self.begin(store, log)?;
+        while self.writing.is_some() {
+            if !self.advance(store, log)? {
+                log.sync(store)?;
+                self.log = log.sync_in_background(store)?.0;
+            }
+        }
+        Ok(())
     }
 
     /// The time until the next [`poll`](Self::poll) is due.
@@ -38,7 +64,7 @@ impl Snapshots {
         Duration::from_nanos(self.poll_at.nanos_since(log.now()))
     }
 
-    /// Syncs the log, measures the space, and begins a snapshot, each if it is due.
+    /// Syncs the log, checks the files, measures the space, and begins a snapshot, each if it is due.
     pub(crate) fn poll(&mut self, store: &Store, log: &Log) -> Result<(), EngineError> {
         let now = log.now();
         if now < self.poll_at {
@@ -46,7 +72,7 @@ impl Snapshots {
         }
         self.poll_at = now.after(SYNC_INTERVAL);
         let (state, sync_at) = log.sync_in_background(store).inspect_err(|_| {
-            if log.check().is_ok() {
+            if !log.is_barred() {
                 self.policy.on_full_disk();
             }
         })?;
@@ -54,11 +80,21 @@ impl Snapshots {
         if sync_at > now {
             self.poll_at = sync_at;
         }
-        self.measure_space(store, now);
-        if self.policy.may_begin(now)
-            && self.policy.is_due(self.log, now)
-            && self.policy.space().fits_snapshot()
-        {
+        if now >= self.check_at {
+            self.check_at = now.after(CHECKING_INTERVAL);
+            log.check_files(store)?;
+        }
+        self.measure_space(store, log, now);
+        if self.policy.is_due(self.log, now) {
+            self.begin(store, log)?;
+        }
+        Ok(())
+    }
+
+    /// Begins a snapshot, unless one is being written, has failed a moment ago, or does not fit.
+    fn begin(&mut self, store: &Store, log: &Log) -> Result<(), EngineError> {
+        let now = log.now();
+        if self.policy.may_begin(now) && self.policy.space().fits_snapshot() {
             let segment = log.begin_segment(store)?;
             let mut writer = self.policy.begin(store, segment.log.segment, fastrand::u64(..), now);
             if segment.wants_spares && self.policy.keeps_spares(segment.log.bytes) {
@@ -70,10 +106,13 @@ impl Snapshots {
     }
 
     /// Refuses new values if the disk has little space, and takes them again otherwise.
-    fn measure_space(&mut self, store: &Store, now: Timestamp) {
-        if self.policy.is_space_stale(self.log, now) {
-            let is_measured = self.policy.measure_space(store, self.log, now).is_ok();
-            store.memory().set_disk_full(is_measured && self.policy.space().is_full());
+    fn measure_space(&mut self, store: &Store, log: &Log, now: Timestamp) {
+        let has_write_failed = store.journal().is_full() && !self.policy.space().is_full();
+        if has_write_failed || self.policy.is_space_stale(self.log, now) {
+            match self.policy.measure_space(store, self.log, now) {
+                Err(error) if is_passing(&error) => {}
+                measured => log.set_disk_full(store, measured.is_ok() && self.policy.space().is_full()),
+            }
         }
     }
 
@@ -101,7 +140,7 @@ impl Snapshots {
             Ok(manifest) => self.policy.on_complete(store, manifest, now),
             Err(error) => _ = self.policy.on_failure(&error, now),
         }
-        self.measure_space(store, now);
+        self.measure_space(store, log, now);
         Ok(false)
     }
 }

@@ -54,7 +54,7 @@ impl State {
     #[cold]
     pub(crate) fn refusal(&self, full: OutOfMemory) -> EngineError {
         match (full, &self.log) {
-            (OutOfMemory::Disk, Some(log)) => log.check().err().unwrap_or(EngineError::DiskFull),
+            (OutOfMemory::Disk, Some(log)) => log.refusal(),
             _ => EngineError::MemoryFull,
         }
     }

@@ -56,11 +56,6 @@ impl Drop for Updating {
     }
 }
 
-#[inline(always)]
-pub(crate) fn check_not_nested() -> Result<(), EngineError> {
-    if IS_UPDATING.get() { Err(EngineError::NestedWrite) } else { Ok(()) }
-}
-
 impl Engine {
     /// Stores a value that never expires, in the place of whatever the key has.
     ///
@@ -79,7 +74,8 @@ impl Engine {
         value: impl AsRef<[u8]>,
         lifetime: Duration,
     ) -> Result<(), EngineError> {
-        self.state.put(key.as_ref(), value.as_ref(), Some(expiry_after(self.state.now(), lifetime)))
+        let expires_at = expiry_after(self.state.now_for_saving(), lifetime);
+        self.state.put(key.as_ref(), value.as_ref(), Some(expires_at))
     }
 
     /// Removes a key, and returns whether it existed.
@@ -113,8 +109,8 @@ impl Engine {
         key: impl AsRef<[u8]>,
         mut decide: impl FnMut(Option<&[u8]>) -> Change,
     ) -> Result<Change, EngineError> {
-        check_not_nested()?;
         let state = &self.state;
+        state.admit_write()?;
         let key = key.as_ref();
         let backoff = Backoff::new();
         let key = (state.hash(key)?, key);
@@ -128,7 +124,7 @@ impl Engine {
                 Change::Keep => return Ok(change),
                 Change::Set(value) => Some((&value[..], Expiry::Kept)),
                 Change::SetFor(value, lifetime) => {
-                    Some((&value[..], Expiry::At(expiry_after(state.now(), *lifetime))))
+                    Some((&value[..], Expiry::At(expiry_after(state.now_for_saving(), *lifetime))))
                 }
                 Change::Remove => None,
             };
@@ -143,9 +139,19 @@ impl Engine {
 }
 
 impl State {
+    /// Refuses a write that is nested in an update or that can never be saved, before it takes any lock.
+    #[inline(always)]
+    pub(crate) fn admit_write(&self) -> Result<(), EngineError> {
+        match &self.log {
+            _ if IS_UPDATING.get() => Err(EngineError::NestedWrite),
+            Some(log) if log.is_barred() => Err(log.refusal()),
+            _ => Ok(()),
+        }
+    }
+
     fn put(&self, key: &[u8], value: &[u8], expires_at: Option<WallTime>) -> Result<(), EngineError> {
         let hash = self.hash(key)?;
-        check_not_nested()?;
+        self.admit_write()?;
         check_value(value)?;
         self.store.prefetch_slot(hash);
         match self.put_unsaved((hash, key), value, expires_at) {
@@ -179,9 +185,16 @@ impl State {
         value: &[u8],
         expires_at: Option<WallTime>,
     ) -> Result<(), OutOfMemory> {
-        let long = Bytes::copy_from_slice(value);
-        let mutation = Mutation::string(NewValue::Shared(&long), expires_at);
+        let long = self.copy_long(value);
+        let new = long.as_ref().map_or(NewValue::Bytes(value), NewValue::Shared);
+        let mutation = Mutation::string(new, expires_at);
         self.store.update(hash, key, &mut clock(), |_| (mutation, ())).map(drop)
+    }
+
+    /// A copy of a long value, unless that exceeds the memory limit: the store refuses such a value without a copy.
+    fn copy_long(&self, value: &[u8]) -> Option<Bytes> {
+        let may_fit = self.store.memory().bytes_max().is_none_or(|max| value.len() as u64 <= max);
+        may_fit.then(|| Bytes::copy_from_slice(value))
     }
 
     /// Waits until a write, or what it has seen, is saved.
@@ -200,10 +213,10 @@ impl State {
         new: Option<(&[u8], Expiry)>,
         holds: impl Fn(Option<LiveCell<'_>>) -> Result<bool, EngineError>,
     ) -> Result<bool, EngineError> {
-        check_not_nested()?;
+        self.admit_write()?;
         self.store.prefetch_slot(hash);
         new.map_or(Ok(()), |(value, _)| check_value(value))?;
-        let long = new.filter(|(value, _)| is_long(value)).map(|(value, _)| Bytes::copy_from_slice(value));
+        let long = new.filter(|(value, _)| is_long(value)).and_then(|(value, _)| self.copy_long(value));
         let mut failure = None;
         let updated = self.store.update(hash, key, &mut clock(), |cell| {
             let cell = cell.filter(|cell| self.lasts(*cell));

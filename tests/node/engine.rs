@@ -1,10 +1,15 @@
 //! The engine in a user's process, through its public interface.
 
+mod children;
+mod clock;
 mod directory;
+mod failures;
+mod process;
 
 use std::panic::catch_unwind;
-use std::thread;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, thread};
 
 use annulus::{Change, Durability, Engine, EngineError, Eviction, WriteBatch};
 use support::harness::wait_until;
@@ -13,6 +18,29 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 fn in_memory() -> Engine {
     Engine::builder().open().unwrap()
+}
+
+fn open(path: impl AsRef<Path>) -> Result<Engine, EngineError> {
+    Engine::builder().directory(path.as_ref(), Durability::Interval).open()
+}
+
+fn files(directory: &Path, prefix: &str) -> Vec<PathBuf> {
+    let paths = fs::read_dir(directory.join("values")).unwrap().map(|entry| entry.unwrap().path());
+    paths.filter(|path| path.file_name().unwrap().to_str().unwrap().starts_with(prefix)).collect()
+}
+
+/// The results of all kinds of writes of a key.
+fn every_write(engine: &Engine, key: &str) -> [Result<(), EngineError>; 8] {
+    [
+        engine.put(key, "new"),
+        engine.put_for(key, vec![7; 100_000], HOUR),
+        engine.put_each(&[(key, "new")]),
+        engine.compare_and_set(key, None, None).map(drop),
+        engine.update(key, |_| Change::Remove).map(drop),
+        engine.remove(key).map(drop),
+        engine.apply(WriteBatch::new().put(key, "new")),
+        engine.apply(WriteBatch::new().remove(key)),
+    ]
 }
 
 fn number_in(value: Option<&[u8]>) -> u64 {
@@ -222,4 +250,45 @@ fn at_its_limit_it_refuses_writes_or_evicts_what_is_not_read() {
     }
     cache.apply(&batch).unwrap();
     assert!(cache.get("long").unwrap().is_some());
+}
+
+#[test]
+fn what_cannot_fit_is_refused_without_a_copy_and_with_advice_that_applies() {
+    process::alone(|_| {
+        let peak_kib = || {
+            let status = fs::read_to_string("/proc/self/status").unwrap();
+            status
+                .split_whitespace()
+                .skip_while(|word| *word != "VmHWM:")
+                .nth(1)
+                .unwrap()
+                .parse::<u64>()
+                .unwrap()
+        };
+        let value = vec![7; 64 << 20];
+        let mut batch = WriteBatch::new();
+        value.chunks(1 << 20).enumerate().for_each(|(key, part)| _ = batch.put([key as u8], part));
+        let before = peak_kib();
+        for eviction in [Eviction::Never, Eviction::All] {
+            let engine = Engine::builder().memory_limit(32 << 20).eviction(eviction).open().unwrap();
+            let compared = engine.compare_and_set("k", None, Some(&value)).map(drop);
+            let errors = [engine.apply(&batch), engine.put("k", &value), compared].map(Result::unwrap_err);
+            assert!(peak_kib() < before + (16 << 10), "{} KiB more", peak_kib() - before);
+            for error in errors {
+                assert!(matches!(error, EngineError::MemoryFull) && !error.to_string().contains("eviction"));
+            }
+        }
+    });
+}
+
+#[test]
+fn a_batch_may_take_the_room_that_it_frees() {
+    for eviction in [Eviction::Never, Eviction::All] {
+        let engine = Engine::builder().memory_limit(4 << 20).eviction(eviction).open().unwrap();
+        let value = vec![7; 3 << 19];
+        engine.apply(WriteBatch::new().put("a", &value).put("b", &value)).unwrap();
+        engine.apply(WriteBatch::new().put("a", &value).remove("b").put("c", &value)).unwrap();
+        let refused = engine.apply(WriteBatch::new().put("a", &value).put("b", &value));
+        assert!(matches!(refused, Err(EngineError::MemoryFull)) && engine.len() == 2);
+    }
 }

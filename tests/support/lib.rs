@@ -6,6 +6,7 @@
 
 pub mod decoders;
 pub mod disk;
+pub mod forks;
 pub mod harness;
 pub mod histories;
 pub mod mocks;

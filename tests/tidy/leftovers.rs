@@ -16,8 +16,9 @@ const FORBIDDEN_IN_COMMENTS: [&str; 2] = ["FIXME", "XXX"];
 const NEED_A_REASON: [&str; 2] = ["#[ignore", "thread::sleep"];
 
 /// Files that may hold `unsafe`. Each block in them has its `SAFETY:` comment, which clippy demands.
-const UNSAFE_FILES: [&str; 34] = [
+const UNSAFE_FILES: [&str; 36] = [
     "src/engine/clock.rs",
+    "src/engine/fork.rs",
     "src/program/script/state.rs",
     "src/store/allocation/allocator.rs",
     "src/store/cell.rs",
@@ -50,6 +51,7 @@ const UNSAFE_FILES: [&str; 34] = [
     "tests/lock_free/freeing.rs",
     "tests/lock_free/model.rs",
     "tests/simulation/machines/system/threads.rs",
+    "tests/support/forks.rs",
     "tests/support/stops.rs",
 ];
 

@@ -29,3 +29,15 @@ pub const STEP_TIME_MAX: Duration = Duration::from_millis(5);
 
 /// How often it looks for sparse slabs.
 pub const MEASURING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often it checks that the files of the directory are still there.
+pub const CHECKING_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A `fork` waits at most so long for the threads of engines, which may wait for a thread that stands still.
+pub const FORK_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// How long either of them sleeps before it looks for the other again.
+pub const FORK_PAUSE: Duration = Duration::from_micros(200);
+
+/// An engine whose time is no further ahead of the clock saves its expiry times as they are.
+pub const IGNORED_LEAD: Duration = Duration::from_millis(500);

@@ -3,37 +3,20 @@
 use std::cell::Cell;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{env, fs, thread};
 
-use annulus::{Durability, Engine, EngineError, Eviction, WriteBatch};
+use annulus::space::IMPORT_KEY;
+use annulus::{Durability, Engine, EngineError, Eviction, WallTime, WriteBatch};
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, call, wait_until};
 use support::needs::small_disk;
 use support::scratch::Scratch;
 
-use super::{HOUR, number_in};
-
-/// Names the directory of a test that runs as the child of itself.
-const CHILD: &str = "ENGINE_DIRECTORY";
-
-fn open(path: impl AsRef<Path>) -> Result<Engine, EngineError> {
-    Engine::builder().directory(path.as_ref(), Durability::Interval).open()
-}
-
-/// The arguments that run the present test again.
-fn this_test() -> [String; 4] {
-    let (program, name) = (env::current_exe().unwrap(), thread::current().name().unwrap().to_owned());
-    [program.to_str().unwrap(), "--exact", &name, "--nocapture"].map(String::from)
-}
-
-fn files(directory: &Path, prefix: &str) -> Vec<PathBuf> {
-    let paths = fs::read_dir(directory.join("values")).unwrap().map(|entry| entry.unwrap().path());
-    paths.filter(|path| path.file_name().unwrap().to_str().unwrap().starts_with(prefix)).collect()
-}
+use super::process::{CHILD, this_test};
+use super::{HOUR, files, number_in, open};
 
 #[test]
 fn a_cache_that_is_opened_again_has_no_expired_keys_and_evicts_none_for_them() {
@@ -180,6 +163,62 @@ fn a_node_and_an_engine_take_turns_with_a_directory() {
         replies,
         [Reply::bulk("v"), Reply::Integer(0), Reply::Integer(1 << 20), Reply::ok(), Reply::bulk("v")]
     );
+}
+
+#[test]
+fn a_cache_evicts_only_its_own_strings_and_shows_the_true_times_of_an_import() {
+    let directory = Scratch::unused();
+    let arguments = ["--data-dir", directory.to_str().unwrap(), "--durability", "interval"];
+    let mut node = Process::start(&arguments);
+    let mut client = Client::connect(node.address);
+    let now_ms = call(&mut client, "TIME").items().remove(0).text().parse::<u64>().unwrap() * 1000;
+    let position = str::from_utf8(IMPORT_KEY).unwrap();
+    client.call(&["SET", position, "2 position"]);
+    for (key, at) in [("imported", now_ms + 3_600_000), ("overdue", now_ms - 1000)] {
+        assert_eq!(call(&mut client, &format!("SET {key} v PXAT {}", at + WallTime::HELD_MS)), Reply::ok());
+    }
+    let value = "v".repeat(10_000);
+    let names = Vec::from_iter((0..100).map(|number| format!("order:{number}")));
+    names.iter().for_each(|name| _ = client.call(&["HSET", name, "state", &value]));
+    call(&mut client, "SELECT 3");
+    names.iter().for_each(|name| _ = client.call(&["SET", name, &value, "EX", "3600"]));
+    node.end(Signal::TERM);
+
+    let cache = |limit, eviction| {
+        let builder = Engine::builder().memory_limit(limit).eviction(eviction);
+        builder.directory(&*directory, Durability::Interval).open().unwrap()
+    };
+    let engine = cache(4 << 20, Eviction::Volatile);
+    let left = engine.time_to_live("imported").unwrap().unwrap();
+    assert!(left <= HOUR && left > HOUR / 2, "{left:?}");
+    assert_eq!(engine.time_to_live("overdue").unwrap(), Some(Duration::ZERO));
+    (0..2000).for_each(|key| engine.put_for(format!("page:{key}"), &value, HOUR).unwrap());
+    drop(engine);
+    let engine = cache(4 << 20, Eviction::All);
+    (0..2000).for_each(|key| engine.put(format!("page:{key}"), &value).unwrap());
+    drop(engine);
+    // The node's keys alone exceed this limit.
+    let engine = cache(1 << 20, Eviction::All);
+    wait_until("its own keys are evicted", || engine.len() <= 101);
+    assert!(matches!(engine.put("page", &value), Err(EngineError::MemoryFull)));
+    drop(engine);
+
+    let node = Process::start(&arguments);
+    let mut client = Client::connect(node.address);
+    let replies =
+        ["DBSIZE", &format!("EXISTS {position}"), "SELECT 3", "DBSIZE"].map(|it| call(&mut client, it));
+    assert_eq!(replies, [Reply::Integer(101), Reply::Integer(1), Reply::ok(), Reply::Integer(100)]);
+}
+
+#[test]
+fn short_runs_leave_few_files() {
+    let directory = Scratch::unused();
+    for run in 0..80_u8 {
+        let engine = open(&directory).unwrap();
+        assert_eq!(engine.len(), usize::from(run));
+        engine.put([run], "v").unwrap();
+        assert!(files(&directory, "").len() < 40, "{run}");
+    }
 }
 
 #[test]
