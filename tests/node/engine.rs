@@ -5,6 +5,7 @@ mod clock;
 mod directory;
 mod failures;
 mod process;
+mod seeded;
 
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
