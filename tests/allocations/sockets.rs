@@ -7,7 +7,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use annulus::config::{Config, ShardCount, WorkerCount};
 use annulus::message::{Condition, Envelope, ExpiryChange, Request, RequestId};
@@ -185,8 +185,22 @@ fn is_done(dialect: Dialect, kind: Kind, answers: &[u8]) -> bool {
 /// A shard that settles allocates a view of this size, and its recent slots. Its table comes from the slabs.
 const VIEW_BYTES: usize = 64;
 
-/// The first sizes of the lists of retired memory: four items of 16 bytes, and four batches of 24.
-const RETIRED_LIST_BYTES: [usize; 2] = [64, 96];
+/// While any shard has recent keys, the periodic work settles one within this time.
+const SETTLING_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Waits until the periodic work has settled the last shard. A request that met that work would be deferred.
+fn await_settling(admin: &mut Client) {
+    let mut before = Counts::now();
+    let mut settled_at = Instant::now();
+    wait_until("all shards have settled", || {
+        if before.since().aligned[VIEW_BYTES] > 0 {
+            before = Counts::now();
+            settled_at = Instant::now();
+        }
+        settled_at.elapsed() > SETTLING_PAUSE_MAX
+    });
+    wait_until("former tables are freed", || admin.info("used_memory_retired") == 0);
+}
 
 /// Takes what settling has allocated out of the counts, and returns how often a shard has settled. Each worker may be
 /// in the middle of that when they are read.
@@ -227,31 +241,18 @@ pub(crate) fn workers_allocate_only_tables(workers: usize, dialect: Dialect) {
     clients.run(Kind::Set, 0, KEYS, KEYS);
     clients.run(Kind::Get, 0, 50 * ROUND, KEYS);
     let mut admin = Client::connect(node.address());
-    let mut await_freeing =
-        || wait_until("former tables are freed", || admin.info("used_memory_retired") == 0);
-    await_freeing();
+    await_settling(&mut admin);
     let what = |counts: &Counts| format!("{workers} workers, {dialect:?}: {}", counts.describe());
-
-    // After its last new key, the periodic work settles a shard once more. Each worker's lists of the former views may
-    // then be made or grow, which a request that allocates would exceed by far.
-    let without_new_keys = |before: &Counts| {
-        let mut counts = since(before);
-        assert!(take_settled(&mut counts, workers) <= SHARDS);
-        for bytes in RETIRED_LIST_BYTES {
-            counts.narrow[bytes] = counts.narrow[bytes].saturating_sub(2 * workers as u64);
-        }
-        counts
-    };
 
     let before = Counts::now();
     clients.run(Kind::Get, 0, GETS, KEYS);
-    let gets = without_new_keys(&before);
+    let gets = since(&before);
     println!("{GETS} GETs, {}", what(&gets));
     assert_eq!(gets.total(), 0, "{}", what(&gets));
 
     let before = Counts::now();
     clients.run(Kind::Set, 0, SETS, KEYS);
-    let sets = without_new_keys(&before);
+    let sets = since(&before);
     println!("{SETS} SETs of keys that are there, {}", what(&sets));
     assert_eq!(sets.total(), 0, "values of the same length lie where they lay: {}", what(&sets));
 
@@ -264,12 +265,12 @@ pub(crate) fn workers_allocate_only_tables(workers: usize, dialect: Dialect) {
     assert!((1..=8 * SHARDS).contains(&tables), "{tables} tables of {SHARDS} shards");
     // Each batch of former tables has a list.
     assert!(news.total() <= tables / 8, "beside {tables} tables: {}", what(&news));
-    await_freeing();
+    await_settling(&mut admin);
 
     let before = Counts::now();
     clients.stride = 7919;
     clients.run(Kind::Set, 0, SETS, KEYS);
-    let shared = without_new_keys(&before);
+    let shared = since(&before);
     println!("{SETS} SETs in the same shards, {}", what(&shared));
     assert!(shared.total() <= if workers == 1 { 0 } else { SETS / 20 }, "{}", what(&shared));
     drop(clients);
