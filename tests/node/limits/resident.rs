@@ -58,12 +58,15 @@ fn memory_returns_after_most_values_of_each_size_were_removed_and_no_client_noti
 
 #[test]
 fn hash_tables_leave_sparse_slabs_too_and_keep_their_keys() {
-    // A table of 32 slots takes 304 bytes, and so does a cell with 8 bytes of key and 280 of value.
-    let node = Process::start(&["--workers", "1", "--shards", "1024"]);
-    let (mut client, count) = (Client::connect(node.address), 24_000);
+    // A table shrinks when a sixteenth of it is used. About half of them get there, and leave holes among the others.
+    let node = Process::start(&["--workers", "1", "--shards", "2048"]);
+    let mut client = Client::connect(node.address);
+    let count = 60_000;
     let keys = || (0..count).map(|key| format!("{key:08}"));
-    client.set_all(keys(), &[&"v".repeat(280)], 500);
-    client.set_all(keys(), &["short"], 500);
+    let others = || (0..11 * count).map(|key| format!("{key}:removed"));
+    client.set_all(keys().chain(others()), &["v"], 5000);
+    let removal: Vec<String> = ["DEL".to_owned()].into_iter().chain(others()).collect();
+    assert_eq!(client.call(&removal), Reply::Integer(11 * count));
     wait_until("the holes are closed", || {
         client.info("active_defrag_hits") > 0 && client.info("unused_memory_slabs") < 2 * MIB
     });
