@@ -469,8 +469,8 @@ impl Cell {
             (own.first_chunk::<N>() == key.first_chunk()) & (own.last_chunk::<N>() == key.last_chunk())
         }
         match key.len() {
-            16..=32 => are_equal::<16>(own, key),
-            8..16 => are_equal::<8>(own, key),
+            8..=16 => are_equal::<8>(own, key),
+            17..=32 => are_equal::<16>(own, key),
             4..8 => are_equal::<4>(own, key),
             _ => own == key,
         }
