@@ -12,8 +12,7 @@ use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::collection::{Collection, CollectionResult, Editor};
 use annulus_value::hash::times;
 
-/// The keys in database 0 with the positions of an import. The number of a shard follows.
-pub const KEY_PREFIX: &str = "annulus:follow:";
+pub use annulus_core::space::IMPORT_KEY_PREFIX as KEY_PREFIX;
 
 /// The beginning of a position in format 2. Format 1, of release 0.6.4, has no number, and holds times in a way that
 /// only `annulus import` knows.
