@@ -32,7 +32,7 @@ use load::testbed::{Cost, Testbed};
 static ALLOCATOR: annulus::Allocator = annulus::Allocator;
 
 /// The time for which the load of one iteration runs.
-const SLICE: Duration = Duration::from_millis(40);
+const SLICE: Duration = Duration::from_millis(25);
 
 fn main() -> ExitCode {
     // Cargo passes `--bench` behind a filter, which may be the word `node` too.
@@ -77,7 +77,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Settings with which a case takes less than two seconds. The command line overrides them.
+/// Settings with which a case takes about a second. The command line overrides them.
 fn configured<M: Measurement>(criterion: Criterion<M>) -> Criterion<M> {
     criterion
         .sample_size(10)
