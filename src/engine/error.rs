@@ -23,6 +23,15 @@ pub enum EngineError {
     /// A node has stored a collection under the key. It can be replaced or removed.
     #[error("the key holds a collection, such as a hash or a list, which only a node can read")]
     WrongType,
+    /// The key is the position of an import, or an unfinished import keeps it from expiring.
+    #[error("the key belongs to an import: finish the import with a node, or use another key")]
+    OfImport,
+    /// The value of an [incremented](crate::Engine::increment) key is not the decimal text of an `i64`.
+    #[error("the value is not a 64-bit integer in decimal text: store one such as \"0\", or remove the key")]
+    NotAnInteger,
+    /// The sum of an [increment](crate::Engine::increment) is no `i64`.
+    #[error("the sum does not fit into a signed 64-bit integer: add less, or reset the key")]
+    Overflow,
     /// The write needs more memory than the limit leaves. With eviction, it needs more than a quarter of the limit, or
     /// too few keys may be evicted.
     #[error("the memory limit leaves no room for this write: raise the limit, or store less")]

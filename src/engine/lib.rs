@@ -22,7 +22,9 @@ mod lifetimes;
 mod lock;
 mod log;
 pub(crate) mod maintenance;
+mod modify;
 mod read;
+mod retain;
 mod snapshots;
 mod state;
 mod write;
@@ -43,10 +45,10 @@ use state::State;
 
 /// A key-value store in this process, whose keys and values are bytes.
 ///
-/// Threads share it by a reference or an [`Arc`]. Each call takes effect at one moment. Reads take no lock, and a write
-/// locks only the shards of its keys, of which there are thousands. A thread of the engine removes expired keys and
-/// writes snapshots. It registers handlers for `fork`, and changes no other state of the process, such as signal
-/// handlers, logging or the allocator.
+/// Threads share it by a reference or an [`Arc`]. Each call takes effect at one moment, unless it says otherwise. Reads
+/// take no lock, and a write locks only the shards of its keys, of which there are thousands. A thread of the engine
+/// removes expired keys and writes snapshots. It registers handlers for `fork`, and changes no other state of the
+/// process, such as signal handlers, logging or the allocator.
 ///
 /// With a [directory](EngineBuilder::directory), a call returns when all that it has written or read is saved. The
 /// engine's keys are then the strings of database 0 for a node with that `--data-dir`.

@@ -24,6 +24,11 @@ impl State {
         now
     }
 
+    /// Whether expiry times are saved with a lead taken off.
+    pub(crate) fn saves_with_lead(&self) -> bool {
+        self.log.is_some() && lead_ms(self.now()) > 0
+    }
+
     /// Ends the lifetimes that have run out, in an engine that no thread uses any more. With a lead it saves all others
     /// again, because some may have been saved while the clock was ahead too.
     pub(crate) fn hand_over_lifetimes(&self) -> Result<(), EngineError> {

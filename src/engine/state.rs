@@ -11,7 +11,7 @@ use crate::error::EngineError;
 use crate::log::Log;
 use annulus_core::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX_BOUND};
 use annulus_core::hybrid_clock::HybridClock;
-use annulus_core::space::MARK;
+use annulus_core::space::{IMPORT_KEY_PREFIX, MARK};
 use annulus_core::types::{KeyHash, WallTime, WriterId};
 use annulus_store::{LiveCell, OutOfMemory, Store};
 
@@ -48,6 +48,14 @@ impl State {
     #[inline(always)]
     pub(crate) fn lasts(&self, cell: LiveCell<'_>) -> bool {
         cell.expires_at().is_none_or(|at| at > time_ahead() || at > self.now())
+    }
+
+    /// The value of a cell of database 0, unless it is a collection or belongs to an import.
+    pub(crate) fn own_string<'c>(&self, cell: LiveCell<'c>) -> Result<&'c [u8], EngineError> {
+        let value = string_of(cell)?;
+        let is_position = self.log.is_some() && cell.key().starts_with(IMPORT_KEY_PREFIX.as_bytes());
+        let is_held = cell.expires_at().is_some_and(|at| at.unheld() != at);
+        if is_position || is_held { Err(EngineError::OfImport) } else { Ok(value) }
     }
 
     /// The error for a write that the store has refused.

@@ -199,10 +199,36 @@ impl State {
 
     /// Waits until a write, or what it has seen, is saved.
     #[inline(never)]
-    fn end_write<T>(&self, written: Result<T, OutOfMemory>) -> Result<T, EngineError> {
+    pub(crate) fn end_write<T>(&self, written: Result<T, OutOfMemory>) -> Result<T, EngineError> {
         let written = written.map_err(|full| self.refusal(full));
         let saved = self.await_saved();
         written.and_then(|answer| saved.map(|()| answer))
+    }
+
+    /// Makes the change that `decide` returns for the key's live cell, under the lock of its shard. `decide` may run
+    /// several times. The caller waits until the change is saved.
+    #[inline(always)]
+    pub(crate) fn change_unsaved<'v, R>(
+        &self,
+        (hash, key): (KeyHash, &[u8]),
+        mut decide: impl FnMut(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
+    ) -> Result<R, OutOfMemory> {
+        let decide = |cell: Option<LiveCell<'_>>| decide(cell.filter(|cell| self.lasts(*cell)));
+        self.store.update(hash, key, &mut clock(), decide).map(|updated| updated.answer)
+    }
+
+    /// The same as a whole write, which `decide` may refuse.
+    pub(crate) fn change<'v, R>(
+        &self,
+        key: (KeyHash, &[u8]),
+        decide: impl Fn(Option<LiveCell<'_>>) -> Result<(Mutation<'v>, R), EngineError>,
+    ) -> Result<R, EngineError> {
+        self.admit_write()?;
+        let written = self.change_unsaved(key, |cell| match decide(cell) {
+            Ok((mutation, answer)) => (mutation, Ok(answer)),
+            Err(error) => (Mutation::Keep, Err(error)),
+        });
+        self.end_write(written)?
     }
 
     /// Stores the `new` value or removes the key, if the condition holds for its live cell. Returns whether it did.
@@ -218,8 +244,7 @@ impl State {
         new.map_or(Ok(()), |(value, _)| check_value(value))?;
         let long = new.filter(|(value, _)| is_long(value)).and_then(|(value, _)| self.copy_long(value));
         let mut failure = None;
-        let updated = self.store.update(hash, key, &mut clock(), |cell| {
-            let cell = cell.filter(|cell| self.lasts(*cell));
+        let updated = self.change_unsaved((hash, key), |cell| {
             let is_met = holds(cell).map_err(|error| failure = Some(error)) == Ok(true);
             let mutation = match new {
                 _ if !is_met => Mutation::Keep,
@@ -237,7 +262,7 @@ impl State {
             };
             (mutation, is_met)
         });
-        match updated.map(|updated| updated.answer) {
+        match updated {
             Ok(is_met) if failure.is_none() && self.awaits_nothing() => Ok(is_met),
             written => {
                 let ended = self.end_write(written);

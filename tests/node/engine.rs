@@ -1,5 +1,6 @@
 //! The engine in a user's process, through its public interface.
 
+mod changes;
 mod children;
 mod clock;
 mod directory;
@@ -31,7 +32,7 @@ fn files(directory: &Path, prefix: &str) -> Vec<PathBuf> {
 }
 
 /// The results of all kinds of writes of a key.
-fn every_write(engine: &Engine, key: &str) -> [Result<(), EngineError>; 8] {
+fn every_write(engine: &Engine, key: &str) -> [Result<(), EngineError>; 12] {
     [
         engine.put(key, "new"),
         engine.put_for(key, vec![7; 100_000], HOUR),
@@ -41,6 +42,10 @@ fn every_write(engine: &Engine, key: &str) -> [Result<(), EngineError>; 8] {
         engine.remove(key).map(drop),
         engine.apply(WriteBatch::new().put(key, "new")),
         engine.apply(WriteBatch::new().remove(key)),
+        engine.increment(key, 1).map(drop),
+        engine.set_lifetime(key, Some(Duration::ZERO)).map(drop),
+        engine.retain(|_, _| false).map(drop),
+        engine.clear().map(drop),
     ]
 }
 

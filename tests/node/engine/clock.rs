@@ -89,3 +89,21 @@ fn no_expired_key_returns_when_the_clock_is_set_back_between_two_runs() {
         assert_eq!([directory, &killed].map(|path| open(path).unwrap().len()), [0, 0]);
     });
 }
+
+#[test]
+fn a_lifetime_that_is_changed_after_the_clock_was_corrected_is_right_after_a_kill() {
+    alone_under(own_clock, |directory| {
+        let engine = open(directory).unwrap();
+        set_clock(directory, DAY_S);
+        assert_eq!(left(&engine, "absent"), None);
+        set_clock(directory, 0);
+        for (key, bytes) in [("short", 1), ("long", 100_000)] {
+            engine.put(key, vec![7; bytes]).unwrap();
+            assert!(engine.set_lifetime(key, Some(HOUR)).unwrap());
+        }
+        let engine = open(as_if_killed(directory, "killed")).unwrap();
+        for left in ["short", "long"].map(|key| left(&engine, key).unwrap()) {
+            assert!(left <= HOUR && left > HOUR / 2, "{left:?}");
+        }
+    });
+}
