@@ -129,6 +129,11 @@ impl State {
             let mut shards = self.store.lock_shards(writes.clone().map(|(hash, ..)| hash));
             clock.catch_up(self.store.time());
             let written = shards.write_all(writes.clone(), entitlement, &mut clock, &mut Vec::new());
+            if written.is_ok() {
+                for (hash, key, _) in writes.clone().filter(|(.., new)| new.is_none()) {
+                    self.computations.on_removal(hash, key);
+                }
+            }
             drop(shards);
             match written {
                 Err((OutOfMemory::Values, bytes)) if self.store.cache().evictor().evicts() => {

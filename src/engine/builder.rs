@@ -66,7 +66,7 @@ impl EngineBuilder {
         // With a secret seed, nobody can choose keys that are all in one shard.
         let config = StoreConfig { hash_seed: RandomState::new().hash_one(()), shards, ..self.store };
         let (state, snapshots) = match self.directory {
-            None => (State { store: Store::new(&config), log: None }, None),
+            None => (State::new(Store::new(&config), None), None),
             Some((path, durability)) => {
                 let directory = Directory::open(&path)?;
                 let now = wall_time();
@@ -78,7 +78,7 @@ impl EngineBuilder {
                 store.loading().remove_expired(now);
                 store.cache().evict_only_plain_strings();
                 let snapshots = Snapshots::new(directory, loaded.snapshot, &store, &log);
-                (State { store, log: Some(log) }, Some(snapshots))
+                (State::new(store, Some(log)), Some(snapshots))
             }
         };
         state.now();

@@ -50,6 +50,10 @@ pub enum EngineError {
         "the key has changed during each of many tries of an update: make its closure faster, or try again"
     )]
     Contended,
+    /// The closure of a [computation](crate::Engine::get_or_compute) needs its own key, perhaps through other keys and
+    /// other threads.
+    #[error("the computation of a key needs that key itself: compute it only from keys that do not need it")]
+    Cycle,
     /// A change is in memory, and may be missing when the directory is opened again. After a lack of space, of file
     /// descriptors or of the system's memory, it is saved when that lack ends. After any other error, further writes
     /// are [refused](Self::Stopped).

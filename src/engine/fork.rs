@@ -22,7 +22,7 @@ static POSTPONING: AtomicUsize = AtomicUsize::new(0);
 /// postponement, so a child finds it free.
 static LOCK_FILES: Mutex<Vec<(RawFd, Arc<AtomicBool>)>> = Mutex::new(Vec::new());
 
-/// The process that has opened an engine.
+/// The process that has opened an engine, or begun a computation.
 #[derive(Clone, Copy)]
 pub(crate) struct Origin(u64);
 
@@ -39,7 +39,12 @@ impl Origin {
             }
             IS_WATCHED.store(true, Ordering::Release);
         }
-        Ok(Self(GENERATION.load(Ordering::Relaxed)))
+        Ok(Self::present())
+    }
+
+    /// This process, which has an engine already.
+    pub(crate) fn present() -> Self {
+        Self(GENERATION.load(Ordering::Relaxed))
     }
 
     /// Whether this process descends from that one by a `fork`.

@@ -13,6 +13,8 @@
 mod batch;
 mod builder;
 mod clock;
+mod computations;
+mod compute;
 pub mod config;
 mod directory;
 mod each;

@@ -42,6 +42,7 @@ impl Engine {
 impl State {
     fn remove_unless(&self, mut keeps: Option<Keeps<'_>>) -> Result<usize, EngineError> {
         self.admit_write()?;
+        self.outdate_computations();
         let mut removed = 0;
         let mut cursor = 0;
         loop {

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use crate::clock::{time_ahead, wall_time};
+use crate::computations::Computations;
 use crate::config::engine::LIFETIME_MAX;
 use crate::error::EngineError;
 use crate::log::Log;
@@ -18,9 +19,14 @@ use annulus_store::{LiveCell, OutOfMemory, Store};
 pub(crate) struct State {
     pub(crate) store: Store,
     pub(crate) log: Option<Log>,
+    pub(crate) computations: Computations,
 }
 
 impl State {
+    pub(crate) fn new(store: Store, log: Option<Log>) -> Self {
+        Self { store, log, computations: Computations::default() }
+    }
+
     /// Checks that a user may name a key.
     #[inline(always)]
     pub(crate) fn check_key(key: &[u8]) -> Result<(), EngineError> {

@@ -192,7 +192,7 @@ impl State {
     }
 
     /// A copy of a long value, unless that exceeds the memory limit: the store refuses such a value without a copy.
-    fn copy_long(&self, value: &[u8]) -> Option<Bytes> {
+    pub(crate) fn copy_long(&self, value: &[u8]) -> Option<Bytes> {
         let may_fit = self.store.memory().bytes_max().is_none_or(|max| value.len() as u64 <= max);
         may_fit.then(|| Bytes::copy_from_slice(value))
     }
@@ -245,6 +245,9 @@ impl State {
         let long = new.filter(|(value, _)| is_long(value)).and_then(|(value, _)| self.copy_long(value));
         let mut failure = None;
         let updated = self.change_unsaved((hash, key), |cell| {
+            if new.is_none() {
+                self.computations.on_removal(hash, key);
+            }
             let is_met = holds(cell).map_err(|error| failure = Some(error)) == Ok(true);
             let mutation = match new {
                 _ if !is_met => Mutation::Keep,

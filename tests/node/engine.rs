@@ -3,6 +3,7 @@
 mod changes;
 mod children;
 mod clock;
+mod compute;
 mod directory;
 mod failures;
 mod process;

@@ -41,3 +41,6 @@ pub const FORK_PAUSE: Duration = Duration::from_micros(200);
 
 /// An engine whose time is no further ahead of the clock saves its expiry times as they are.
 pub const IGNORED_LEAD: Duration = Duration::from_millis(500);
+
+/// The running computations are divided among so many locks.
+pub const COMPUTATION_PARTS: usize = 64;
