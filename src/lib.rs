@@ -49,7 +49,9 @@ pub use annulus_cli::main;
 #[cfg(feature = "engine")]
 pub use annulus_core::config::{Durability, Eviction};
 #[cfg(feature = "engine")]
-pub use annulus_engine::{Change, Engine, EngineBuilder, EngineError, Entries, WriteBatch};
+pub use annulus_engine::{
+    Change, Engine, EngineBuilder, EngineError, Entries, Latencies, Statistics, WriteBatch,
+};
 #[cfg(feature = "tls")]
 pub use annulus_protocol::tls::{IdentityError, TlsOptions};
 #[cfg(feature = "node")]

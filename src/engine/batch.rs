@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::Engine;
 use crate::error::EngineError;
+use crate::meter::Operation;
 use crate::state::{State, check_value, clock, expiry_after};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::types::{KeyHash, WallTime};
@@ -64,6 +65,7 @@ impl Engine {
     /// # Errors
     /// [`EngineError`]: a key or a value is invalid, there is no room for all of them, or they cannot be saved.
     pub fn apply(&self, batch: &WriteBatch) -> Result<(), EngineError> {
+        let _timer = self.state.time(Operation::Apply);
         let state = &self.state;
         state.admit_write()?;
         let mut writes = Vec::with_capacity(batch.0.len());
@@ -79,6 +81,7 @@ impl Engine {
             }
             state.write_all(&writes)
         });
+        state.collect_events();
         let saved = state.await_saved();
         written.map_err(|full| state.refusal(full)).and(saved)
     }
@@ -127,7 +130,10 @@ impl State {
         let mut clock = clock();
         loop {
             let mut shards = self.store.lock_shards(writes.clone().map(|(hash, ..)| hash));
-            clock.catch_up(self.store.time());
+            let now = clock.catch_up(self.store.time());
+            if self.is_observed() {
+                shards.remove_expired(writes.clone().map(|(hash, key, _)| (hash, key)), now);
+            }
             let written = shards.write_all(writes.clone(), entitlement, &mut clock, &mut Vec::new());
             if written.is_ok() {
                 for (hash, key, _) in writes.clone().filter(|(.., new)| new.is_none()) {

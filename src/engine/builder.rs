@@ -9,9 +9,11 @@ use crate::clock::wall_time;
 use crate::config::engine::{BYTES_PER_SHARD, MEMORY_BYTES_LEAST, SHARDS_LEAST};
 use crate::directory::Directory;
 use crate::error::EngineError;
+use crate::events::Events;
 use crate::fork::Origin;
 use crate::log::Log;
 use crate::maintenance::Maintenance;
+use crate::meter::Meter;
 use crate::snapshots::Snapshots;
 use crate::state::State;
 use annulus_core::config::{Durability, Eviction, SHARDS_DEFAULT, ShardCount, StoreConfig};
@@ -22,6 +24,8 @@ use annulus_store::Store;
 pub struct EngineBuilder {
     store: StoreConfig,
     directory: Option<(PathBuf, Durability)>,
+    has_statistics: bool,
+    has_latencies: bool,
 }
 
 impl EngineBuilder {
@@ -50,6 +54,22 @@ impl EngineBuilder {
         self
     }
 
+    /// Counts hits, misses, evictions and expirations for [`Engine::statistics`]. That makes calls slower, but reads
+    /// of different threads still write to no common cache line.
+    #[must_use]
+    pub const fn statistics(mut self) -> Self {
+        self.has_statistics = true;
+        self
+    }
+
+    /// Keeps [statistics](Self::statistics), and adds a histogram of the latencies of each method. Each call then
+    /// reads the clock twice.
+    #[must_use]
+    pub const fn latencies(mut self) -> Self {
+        self.has_latencies = true;
+        self.statistics()
+    }
+
     /// Opens the engine.
     ///
     /// # Errors
@@ -65,7 +85,7 @@ impl EngineBuilder {
         let shards = ShardCount::new(shards).expect("it is a power of two within the bounds");
         // With a secret seed, nobody can choose keys that are all in one shard.
         let config = StoreConfig { hash_seed: RandomState::new().hash_one(()), shards, ..self.store };
-        let (state, snapshots) = match self.directory {
+        let (mut state, snapshots) = match self.directory {
             None => (State::new(Store::new(&config), None), None),
             Some((path, durability)) => {
                 let directory = Directory::open(&path)?;
@@ -81,6 +101,10 @@ impl EngineBuilder {
                 (State::new(store, Some(log)), Some(snapshots))
             }
         };
+        if self.has_statistics {
+            state.meter = Some(Meter::new(self.has_latencies));
+            state.events = Some(Box::new(Events::begin(&state.store).into()));
+        }
         state.now();
         let state = Arc::new(state);
         let maintenance = Maintenance::start(Arc::clone(&state), snapshots).map_err(EngineError::Thread)?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::Engine;
 use crate::computations::{Role, Running};
 use crate::error::EngineError;
+use crate::meter::Operation;
 use crate::state::{State, check_value, clock, expiry_after, string_of};
 use annulus_core::types::KeyHash;
 use annulus_store::access::accessor::Precedence;
@@ -60,8 +61,10 @@ impl State {
         lifetime: Option<Duration>,
         compute: impl FnOnce() -> Result<Vec<u8>, E>,
     ) -> Result<Vec<u8>, E> {
+        let _timer = self.time(Operation::GetOrCompute);
         let key = (self.hash(key)?, key);
         let found = self.copy(key)?;
+        self.count_lookup(found.is_some());
         if let Some(value) = found {
             return Ok(value);
         }
@@ -90,6 +93,10 @@ impl State {
                     }
                 }
                 Role::Computes(running) => {
+                    if self.is_observed() {
+                        // The watch would remove an expired cell without announcing it.
+                        self.change(key, |_| Ok((Mutation::Keep, ())))?;
+                    }
                     let accessor = self.store.accessor(LockMode::Sleeps, Precedence::Normal);
                     let watched = accessor.watch(key, &mut clock());
                     self.await_saved()?;

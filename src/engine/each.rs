@@ -5,6 +5,7 @@
 use crate::Engine;
 use crate::config::engine::WINDOW_KEYS;
 use crate::error::EngineError;
+use crate::meter::Operation;
 use crate::state::{State, check_value};
 use annulus_core::types::KeyHash;
 use annulus_store::Access;
@@ -20,16 +21,12 @@ impl Engine {
     pub fn read_each<K: AsRef<[u8]>>(
         &self,
         keys: &[K],
-        mut read: impl FnMut(Option<&[u8]>),
+        read: impl FnMut(Option<&[u8]>),
     ) -> Result<(), EngineError> {
-        let state = &self.state;
-        for keys in keys.chunks(WINDOW_KEYS) {
-            let window = Window::fetch(state, keys.iter().map(K::as_ref), Access::Shared)?;
-            for key in window.keys() {
-                state.read(key, |found| read(found.map(|(_, value)| value)))?;
-            }
+        if self.state.is_observed() {
+            return self.state.read_each_observed(keys, read);
         }
-        Ok(())
+        self.state.read_each(keys, read)
     }
 
     /// Stores each value under its key, in their order. That is faster than one [`put`](Self::put) after the other,
@@ -41,6 +38,7 @@ impl Engine {
     /// pairs were stored, the error is [`EngineError::Incomplete`].
     #[inline]
     pub fn put_each<K: AsRef<[u8]>, V: AsRef<[u8]>>(&self, pairs: &[(K, V)]) -> Result<(), EngineError> {
+        let _timer = self.state.time(Operation::PutEach);
         self.state.admit_write()?;
         for (key, value) in pairs {
             State::check_key(key.as_ref())?;
@@ -60,6 +58,37 @@ impl Engine {
             EngineError::Unsaved(_) => reason,
             _ if progress.stored == 0 => reason,
             _ => EngineError::Incomplete { stored: progress.stored, reason: Box::new(reason) },
+        })
+    }
+}
+
+impl State {
+    #[inline(always)]
+    fn read_each<K: AsRef<[u8]>>(
+        &self,
+        keys: &[K],
+        mut read: impl FnMut(Option<&[u8]>),
+    ) -> Result<(), EngineError> {
+        for keys in keys.chunks(WINDOW_KEYS) {
+            let window = Window::fetch(self, keys.iter().map(K::as_ref), Access::Shared)?;
+            for key in window.keys() {
+                self.read(key, |found| read(found.map(|(_, value)| value)))?;
+            }
+        }
+        Ok(())
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn read_each_observed<K: AsRef<[u8]>>(
+        &self,
+        keys: &[K],
+        mut read: impl FnMut(Option<&[u8]>),
+    ) -> Result<(), EngineError> {
+        let _timer = self.time(Operation::ReadEach);
+        self.read_each(keys, |value| {
+            self.count_lookup(value.is_some());
+            read(value);
         })
     }
 }
@@ -103,7 +132,11 @@ struct Progress {
 
 impl Progress {
     fn put(&mut self, state: &State, key: (KeyHash, &[u8]), value: &[u8]) -> Result<(), EngineError> {
-        let written = state.put_unsaved(key, value, None).map_err(|full| state.refusal(full));
+        let written = match state.is_observed() {
+            true => state.put_unsaved_observed(key, value, None),
+            false => state.put_unsaved(key, value, None),
+        };
+        let written = written.map_err(|full| state.refusal(full));
         self.awaited = self.awaited.max(state.take_awaited());
         written?;
         self.stored += 1;

@@ -19,16 +19,20 @@ pub mod config;
 mod directory;
 mod each;
 mod error;
+mod events;
 mod fork;
 mod lifetimes;
 mod lock;
 mod log;
 pub(crate) mod maintenance;
+mod meter;
 mod modify;
+mod observed;
 mod read;
 mod retain;
 mod snapshots;
 mod state;
+mod statistics;
 mod write;
 
 use std::sync::Arc;
@@ -37,10 +41,12 @@ pub use batch::WriteBatch;
 pub use builder::EngineBuilder;
 pub use error::EngineError;
 pub use read::Entries;
+pub use statistics::{Latencies, Statistics};
 pub use write::Change;
 
 use crate::fork::Origin;
 use crate::maintenance::Maintenance;
+use crate::meter::Operation;
 use annulus_core::space::Space;
 use annulus_store::LockMode;
 use state::State;
@@ -89,11 +95,26 @@ impl Engine {
         self.state.store.memory().used_bytes()
     }
 
+    /// What the engine has done since it was opened; `None` unless its builder has asked for
+    /// [statistics](EngineBuilder::statistics). Calls of other threads go on meanwhile, so the numbers need not be
+    /// those of one moment.
+    #[must_use]
+    pub fn statistics(&self) -> Option<Statistics> {
+        let state = &self.state;
+        let mut statistics = state.meter.as_ref()?.total();
+        statistics.evictions = state.store.cache().evictor().evicted();
+        state.collect_events();
+        let events = state.events.as_ref().expect("an engine with statistics is observed");
+        statistics.expirations = events.expirations();
+        Some(statistics)
+    }
+
     /// Waits until all writes so far survive a loss of power. Without a directory it does nothing.
     ///
     /// # Errors
     /// [`EngineError::Unsaved`], also if a file of the directory is gone, or [`EngineError::Forked`].
     pub fn sync(&self) -> Result<(), EngineError> {
+        let _timer = self.state.time(Operation::Sync);
         self.state.log.as_ref().map_or(Ok(()), |log| log.sync(&self.state.store))
     }
 

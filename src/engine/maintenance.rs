@@ -114,6 +114,7 @@ impl Rounds {
         // A removal that can never be saved would make reads fail.
         let may_remove = !self.state.log.as_ref().is_some_and(Log::is_barred);
         let removes = may_remove && (self.evict() | self.sweep());
+        self.state.collect_events();
         let is_busy = frees | removes | self.defragment();
         let pause = if self.collapse() { huge_pages::PAUSE } else { SYNC_INTERVAL };
         if is_busy { Duration::ZERO } else { pause }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::Engine;
 use crate::error::EngineError;
+use crate::meter::Operation;
 use crate::state::expiry_after;
 use annulus_store::LiveCell;
 use annulus_value::mutation::{Mutation, NewValue};
@@ -19,6 +20,7 @@ impl Engine {
     /// [`EngineError::NotAnInteger`], [`EngineError::Overflow`], [`EngineError::WrongType`], [`EngineError::OfImport`],
     /// and those of [`put`](Self::put).
     pub fn increment(&self, key: impl AsRef<[u8]>, amount: i64) -> Result<i64, EngineError> {
+        let _timer = self.state.time(Operation::Increment);
         let state = &self.state;
         let key = key.as_ref();
         state.change((state.hash(key)?, key), |cell| {
@@ -40,6 +42,7 @@ impl Engine {
         key: impl AsRef<[u8]>,
         lifetime: Option<Duration>,
     ) -> Result<bool, EngineError> {
+        let _timer = self.state.time(Operation::SetLifetime);
         let state = &self.state;
         let key = key.as_ref();
         let key = (state.hash(key)?, key);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::Engine;
 use crate::config::engine::{PAGE_BYTES, PAGE_KEYS};
 use crate::error::EngineError;
+use crate::meter::Operation;
 use crate::state::{State, string_of};
 use annulus_core::config::retired::UNLOCKED_TRIES;
 use annulus_core::space::Space;
@@ -37,12 +38,16 @@ impl Engine {
         read: impl FnOnce(Option<&[u8]>) -> R,
     ) -> Result<R, EngineError> {
         let key = key.as_ref();
+        if self.state.is_observed() {
+            return self.state.read_observed(key, read);
+        }
         self.state.read((self.state.hash(key)?, key), |found| read(found.map(|(_, value)| value)))
     }
 
     /// The time until the key expires: `None` if it is absent, and [`Duration::MAX`] if it never expires. A key
     /// of an unfinished import stays when that time has run out, as it does in a node.
     pub fn time_to_live(&self, key: impl AsRef<[u8]>) -> Result<Option<Duration>, EngineError> {
+        let _timer = self.state.time(Operation::TimeToLive);
         let state = &self.state;
         let key = key.as_ref();
         let key = (state.hash(key)?, key);
@@ -59,6 +64,7 @@ impl Engine {
     /// Copies of the values that these keys have at one moment, in their order. That is faster than one read after the
     /// other, because their memory is fetched together.
     pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Vec<u8>>>, EngineError> {
+        let _timer = self.state.time(Operation::GetMany);
         let state = &self.state;
         let keys = keys.iter().map(K::as_ref);
         let hashes = keys.clone().map(|key| state.hash(key)).collect::<Result<Vec<_>, _>>()?;
@@ -68,6 +74,9 @@ impl Engine {
             .read_all(&hashes, keys, Need::Value, UNLOCKED_TRIES, &mut ReadStamps::default(), &mut copies)
             .expect("it sleeps on shards, and an engine locks no key");
         state.await_saved()?;
+        if let (Some(meter), None) = (&state.meter, &copies.failure) {
+            copies.values.iter().for_each(|value| meter.count_lookup(value.is_some()));
+        }
         copies.failure.map_or(Ok(copies.values), Err)
     }
 

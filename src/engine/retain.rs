@@ -6,6 +6,7 @@
 use crate::Engine;
 use crate::config::engine::{PAGE_BYTES, PAGE_KEYS};
 use crate::error::EngineError;
+use crate::meter::Operation;
 use crate::state::State;
 use annulus_core::space::Space;
 use annulus_value::mutation::Mutation;
@@ -26,6 +27,7 @@ impl Engine {
     /// # Errors
     /// Those of [`remove`](Self::remove). After [`EngineError::Unsaved`], some keys may be gone.
     pub fn retain(&self, mut keeps: impl FnMut(&[u8], &[u8]) -> bool) -> Result<usize, EngineError> {
+        let _timer = self.state.time(Operation::Retain);
         self.state.remove_unless(Some(&mut keeps))
     }
 
@@ -35,6 +37,7 @@ impl Engine {
     /// # Errors
     /// Those of [`retain`](Self::retain).
     pub fn clear(&self) -> Result<usize, EngineError> {
+        let _timer = self.state.time(Operation::Clear);
         self.state.remove_unless(None)
     }
 }

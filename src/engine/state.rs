@@ -5,11 +5,15 @@
 
 use std::time::Duration;
 
+use crossbeam::utils::CachePadded;
+
 use crate::clock::{time_ahead, wall_time};
 use crate::computations::Computations;
 use crate::config::engine::LIFETIME_MAX;
 use crate::error::EngineError;
+use crate::events::Events;
 use crate::log::Log;
+use crate::meter::{Meter, Operation, Timer};
 use annulus_core::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX_BOUND};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::space::{IMPORT_KEY_PREFIX, MARK};
@@ -20,11 +24,42 @@ pub(crate) struct State {
     pub(crate) store: Store,
     pub(crate) log: Option<Log>,
     pub(crate) computations: Computations,
+    pub(crate) meter: Option<Meter>,
+    /// In a box, so that a collection does not write to a cache line that every read needs.
+    pub(crate) events: Option<Box<CachePadded<Events>>>,
 }
 
 impl State {
     pub(crate) fn new(store: Store, log: Option<Log>) -> Self {
-        Self { store, log, computations: Computations::default() }
+        Self { store, log, computations: Computations::default(), meter: None, events: None }
+    }
+
+    /// Whether calls take the [longer paths](crate::observed) that count and announce what they do.
+    #[inline(always)]
+    pub(crate) const fn is_observed(&self) -> bool {
+        self.events.is_some()
+    }
+
+    /// Measures the latency of a call until the result is dropped, if that is wanted.
+    #[inline(always)]
+    pub(crate) fn time(&self, operation: Operation) -> Option<Timer<'_>> {
+        self.meter.as_ref()?.time(operation)
+    }
+
+    /// Counts a hit or a miss, if that is wanted.
+    #[inline(always)]
+    pub(crate) fn count_lookup(&self, is_hit: bool) {
+        if let Some(meter) = &self.meter {
+            meter.count_lookup(is_hit);
+        }
+    }
+
+    /// Takes the events that wait in the store. The thread must have no shard.
+    #[inline(always)]
+    pub(crate) fn collect_events(&self) {
+        if let Some(events) = &self.events {
+            events.collect(&self.store);
+        }
     }
 
     /// Checks that a user may name a key.

@@ -12,6 +12,7 @@ use crossbeam::utils::Backoff;
 use crate::Engine;
 use crate::config::engine::UPDATE_TRIES;
 use crate::error::EngineError;
+use crate::meter::Operation;
 use crate::state::{State, check_value, clock, expiry_after, string_of};
 use annulus_core::types::{KeyHash, WallTime};
 use annulus_store::{LiveCell, OutOfMemory, is_long};
@@ -80,6 +81,7 @@ impl Engine {
 
     /// Removes a key, and returns whether it existed.
     pub fn remove(&self, key: impl AsRef<[u8]>) -> Result<bool, EngineError> {
+        let _timer = self.state.time(Operation::Remove);
         let state = &self.state;
         let key = key.as_ref();
         state.write_if((state.hash(key)?, key), None, |cell| Ok(cell.is_some()))
@@ -93,6 +95,7 @@ impl Engine {
         expected: Option<&[u8]>,
         new: Option<&[u8]>,
     ) -> Result<bool, EngineError> {
+        let _timer = self.state.time(Operation::CompareAndSet);
         let state = &self.state;
         let key = key.as_ref();
         let is_expected = |cell: Option<LiveCell<'_>>| Ok(cell.map(string_of).transpose()? == expected);
@@ -109,6 +112,7 @@ impl Engine {
         key: impl AsRef<[u8]>,
         mut decide: impl FnMut(Option<&[u8]>) -> Change,
     ) -> Result<Change, EngineError> {
+        let _timer = self.state.time(Operation::Update);
         let state = &self.state;
         state.admit_write()?;
         let key = key.as_ref();
@@ -150,6 +154,9 @@ impl State {
     }
 
     fn put(&self, key: &[u8], value: &[u8], expires_at: Option<WallTime>) -> Result<(), EngineError> {
+        if self.is_observed() {
+            return self.put_observed(key, value, expires_at);
+        }
         let hash = self.hash(key)?;
         self.admit_write()?;
         check_value(value)?;
@@ -213,6 +220,9 @@ impl State {
         (hash, key): (KeyHash, &[u8]),
         mut decide: impl FnMut(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
     ) -> Result<R, OutOfMemory> {
+        if self.is_observed() {
+            return self.change_observed((hash, key), decide);
+        }
         let decide = |cell: Option<LiveCell<'_>>| decide(cell.filter(|cell| self.lasts(*cell)));
         self.store.update(hash, key, &mut clock(), decide).map(|updated| updated.answer)
     }

@@ -8,6 +8,7 @@ mod directory;
 mod failures;
 mod process;
 mod seeded;
+mod statistics;
 
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};

@@ -44,3 +44,6 @@ pub const IGNORED_LEAD: Duration = Duration::from_millis(500);
 
 /// The running computations are divided among so many locks.
 pub const COMPUTATION_PARTS: usize = 64;
+
+/// So many threads of a process have counters of their own at a time.
+pub const METERED_THREADS_MAX: usize = 1024;

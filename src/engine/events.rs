@@ -1,0 +1,56 @@
+//! Takes the events of keys from the store, and counts the expirations among them.
+//!
+//! Invariant: the store's list of events has no bound, so whoever may have added some collects them as soon as it has
+//! unlocked its shards.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use annulus_core::notification::{EventClasses, EventList, KeyEvent};
+use annulus_core::space::Space;
+use annulus_store::Store;
+
+pub(crate) struct Events {
+    collected: Mutex<Collected>,
+}
+
+#[derive(Default)]
+struct Collected {
+    /// It is empty between two collections, and kept for its memory.
+    list: EventList,
+    expirations: u64,
+}
+
+impl Events {
+    /// Has the store announce its events from now on.
+    pub(crate) fn begin(store: &Store) -> Self {
+        let classes: &[u8] = b"Ex";
+        store.listeners().set_announced(EventClasses::parse(classes).expect("these classes exist"));
+        Self { collected: Mutex::default() }
+    }
+
+    fn collected(&self) -> MutexGuard<'_, Collected> {
+        self.collected.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the events that wait in the store.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn collect(&self, store: &Store) {
+        let announcements = store.listeners().announcements();
+        if !announcements.are_waiting() {
+            return;
+        }
+        let Collected { list, expirations } = &mut *self.collected();
+        announcements.take(list);
+        list.drain(|key, event, _| {
+            if Space::of(key).0 == Space::DEFAULT {
+                *expirations += u64::from(event == KeyEvent::Expired);
+            }
+        });
+    }
+
+    /// The number of collected expirations.
+    pub(crate) fn expirations(&self) -> u64 {
+        self.collected().expirations
+    }
+}

@@ -1,0 +1,86 @@
+//! The paths of reads and writes in an engine that is observed, so that those of other engines stay short.
+//!
+//! Invariant: an expired key is announced once, by the sweep or by the write that meets it first.
+
+use std::cell::Cell;
+
+use crate::error::EngineError;
+use crate::meter::Operation;
+use crate::state::{State, check_value, clock};
+use annulus_core::notification::KeyEvent;
+use annulus_core::types::{KeyHash, WallTime};
+use annulus_store::access::accessor::Precedence;
+use annulus_store::{LiveCell, LockMode, OutOfMemory, is_long};
+use annulus_value::mutation::{Mutation, NewValue};
+
+impl State {
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn read_observed<R>(
+        &self,
+        key: &[u8],
+        read: impl FnOnce(Option<&[u8]>) -> R,
+    ) -> Result<R, EngineError> {
+        let _timer = self.time(Operation::Read);
+        self.read((self.hash(key)?, key), |found| {
+            self.count_lookup(found.is_some());
+            read(found.map(|(_, value)| value))
+        })
+    }
+
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn put_observed(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        expires_at: Option<WallTime>,
+    ) -> Result<(), EngineError> {
+        let _timer = self.time(Operation::Put);
+        let hash = self.hash(key)?;
+        self.admit_write()?;
+        check_value(value)?;
+        self.end_write(self.put_unsaved_observed((hash, key), value, expires_at))
+    }
+
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn put_unsaved_observed(
+        &self,
+        key: (KeyHash, &[u8]),
+        value: &[u8],
+        expires_at: Option<WallTime>,
+    ) -> Result<(), OutOfMemory> {
+        let long = if is_long(value) { self.copy_long(value) } else { None };
+        let new = long.as_ref().map_or(NewValue::Bytes(value), NewValue::Shared);
+        self.change_observed(key, |_| (Mutation::string(new, expires_at), ()))
+    }
+
+    /// Does what [`change_unsaved`](Self::change_unsaved) does, and announces an expired cell that it replaces.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn change_observed<'v, R>(
+        &self,
+        key: (KeyHash, &[u8]),
+        mut decide: impl FnMut(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
+    ) -> Result<R, OutOfMemory> {
+        let accessor = self.store.accessor(LockMode::Sleeps, Precedence::Normal);
+        loop {
+            let events = Cell::new([None]);
+            let updated = accessor.update_with_events::<true, _, 1>(key, &mut clock(), &events, |cell| {
+                // The store has announced a cell that has expired by its own time, but the clock may be further.
+                let live = cell.filter(|cell| self.lasts(*cell));
+                let (mutation, answer) = decide(live);
+                if cell.is_some() && live.is_none() && !matches!(mutation, Mutation::Keep) {
+                    events.set([Some(KeyEvent::Expired)]);
+                }
+                (mutation, answer)
+            });
+            self.collect_events();
+            // Otherwise the write has had to unlock its shard to evict, and has room now.
+            if let Ok(updated) = updated {
+                return updated.map(|updated| updated.answer);
+            }
+        }
+    }
+}
