@@ -11,6 +11,7 @@ use crate::directory::Directory;
 use crate::error::EngineError;
 use crate::events::Events;
 use crate::fork::Origin;
+use crate::listener::{EngineEvent, EventSender, Listener};
 use crate::log::Log;
 use crate::maintenance::Maintenance;
 use crate::meter::Meter;
@@ -26,6 +27,7 @@ pub struct EngineBuilder {
     directory: Option<(PathBuf, Durability)>,
     has_statistics: bool,
     has_latencies: bool,
+    listener: Option<Listener>,
 }
 
 impl EngineBuilder {
@@ -70,6 +72,18 @@ impl EngineBuilder {
         self.statistics()
     }
 
+    /// Tells `listener` of each key that is evicted or expires, in their order. It replaces an earlier listener.
+    ///
+    /// It runs on a thread of its own and under no lock, so it may block, panic or use the engine. Up to 4 MiB of
+    /// events wait for it. Further ones are dropped, and [`EngineEvent::Dropped`] tells it their number. To close the
+    /// engine does not wait for the listener, which gets the last events afterwards. It does not run in a child of
+    /// `fork`.
+    #[must_use]
+    pub fn listener(mut self, listener: impl Fn(EngineEvent) + Send + Sync + 'static) -> Self {
+        self.listener = Some(Listener(Arc::new(listener)));
+        self
+    }
+
     /// Opens the engine.
     ///
     /// # Errors
@@ -101,9 +115,11 @@ impl EngineBuilder {
                 (State::new(store, Some(log)), Some(snapshots))
             }
         };
-        if self.has_statistics {
-            state.meter = Some(Meter::new(self.has_latencies));
-            state.events = Some(Box::new(Events::begin(&state.store).into()));
+        state.meter = self.has_statistics.then(|| Meter::new(self.has_latencies));
+        if self.has_statistics || self.listener.is_some() {
+            let sender = self.listener.map(|listener| EventSender::start(listener, origin));
+            let sender = sender.transpose().map_err(EngineError::Thread)?;
+            state.events = Some(Box::new(Events::begin(&state.store, sender).into()));
         }
         state.now();
         let state = Arc::new(state);

@@ -1,16 +1,18 @@
-//! Takes the events of keys from the store, and counts the expirations among them.
+//! Takes the events of keys from the store, counts the expirations, and sends them all to the listener.
 //!
 //! Invariant: the store's list of events has no bound, so whoever may have added some collects them as soon as it has
 //! unlocked its shards.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use crate::listener::{EngineEvent, EventSender};
 use annulus_core::notification::{EventClasses, EventList, KeyEvent};
 use annulus_core::space::Space;
 use annulus_store::Store;
 
 pub(crate) struct Events {
     collected: Mutex<Collected>,
+    sender: Option<EventSender>,
 }
 
 #[derive(Default)]
@@ -22,10 +24,11 @@ struct Collected {
 
 impl Events {
     /// Has the store announce its events from now on.
-    pub(crate) fn begin(store: &Store) -> Self {
-        let classes: &[u8] = b"Ex";
+    pub(crate) fn begin(store: &Store, sender: Option<EventSender>) -> Self {
+        // The store counts evictions by itself, so only a listener needs their events.
+        let classes: &[u8] = if sender.is_some() { b"Exe" } else { b"Ex" };
         store.listeners().set_announced(EventClasses::parse(classes).expect("these classes exist"));
-        Self { collected: Mutex::default() }
+        Self { collected: Mutex::default(), sender }
     }
 
     fn collected(&self) -> MutexGuard<'_, Collected> {
@@ -43,10 +46,20 @@ impl Events {
         let Collected { list, expirations } = &mut *self.collected();
         announcements.take(list);
         list.drain(|key, event, _| {
-            if Space::of(key).0 == Space::DEFAULT {
-                *expirations += u64::from(event == KeyEvent::Expired);
+            if Space::of(key).0 != Space::DEFAULT {
+                return;
+            }
+            let is_expired = event == KeyEvent::Expired;
+            *expirations += u64::from(is_expired);
+            if let Some(sender) = &self.sender {
+                sender.send(key, if is_expired { EngineEvent::Expired } else { EngineEvent::Evicted });
             }
         });
+    }
+
+    /// The number of collected events that the listener does not get.
+    pub(crate) fn dropped(&self) -> u64 {
+        self.sender.as_ref().map_or(0, EventSender::dropped)
     }
 
     /// The number of collected expirations.

@@ -22,6 +22,7 @@ mod error;
 mod events;
 mod fork;
 mod lifetimes;
+mod listener;
 mod lock;
 mod log;
 pub(crate) mod maintenance;
@@ -40,6 +41,7 @@ use std::sync::Arc;
 pub use batch::WriteBatch;
 pub use builder::EngineBuilder;
 pub use error::EngineError;
+pub use listener::EngineEvent;
 pub use read::Entries;
 pub use statistics::{Latencies, Statistics};
 pub use write::Change;
@@ -106,6 +108,7 @@ impl Engine {
         state.collect_events();
         let events = state.events.as_ref().expect("an engine with statistics is observed");
         statistics.expirations = events.expirations();
+        statistics.dropped_events = events.dropped();
         Some(statistics)
     }
 
@@ -136,6 +139,7 @@ impl Engine {
         maintenance.stop();
         let Some(log) = &self.state.log else { return Ok(()) };
         let handed_over = self.state.hand_over_lifetimes();
+        self.state.collect_events();
         log.end(&self.state.store).and(handed_over)
     }
 }

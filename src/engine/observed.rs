@@ -1,4 +1,4 @@
-//! The paths of reads and writes in an engine that is observed, so that those of other engines stay short.
+//! The paths of reads and writes in an engine with statistics or a listener, so that those of other engines stay short.
 //!
 //! Invariant: an expired key is announced once, by the sweep or by the write that meets it first.
 

@@ -17,6 +17,9 @@ pub struct Statistics {
     pub evictions: u64,
     /// The keys that have expired, and were then freed or replaced.
     pub expirations: u64,
+    /// The events that the [listener](crate::EngineBuilder::listener) does not get, because it was too slow or this
+    /// process is a child of `fork`.
+    pub dropped_events: u64,
     /// The [latencies](crate::EngineBuilder::latencies) of each method that was called, by its name. `get` counts as
     /// `read`, `put_for` as `put`, and `get_or_compute_for` as `get_or_compute`.
     pub latencies: BTreeMap<&'static str, Latencies>,

@@ -6,6 +6,7 @@ mod clock;
 mod compute;
 mod directory;
 mod failures;
+mod listener;
 mod process;
 mod seeded;
 mod statistics;

@@ -47,3 +47,8 @@ pub const COMPUTATION_PARTS: usize = 64;
 
 /// So many threads of a process have counters of their own at a time.
 pub const METERED_THREADS_MAX: usize = 1024;
+
+/// Events are dropped while so many bytes of them wait for the listener, …
+pub const QUEUED_EVENT_BYTES_MAX: usize = 4 << 20;
+/// … where each counts as its key and so many bytes more.
+pub const EVENT_BYTES: usize = 64;

@@ -1,0 +1,130 @@
+//! Passes evicted and expired keys to a user's listener, through a bounded queue and on a thread of its own.
+//!
+//! Invariant: nobody waits for the listener. Its thread has the queue's lock only to take the events, and has no part
+//! of the engine. The child of a `fork` lacks that thread, and never takes that lock.
+
+use std::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::{io, mem, thread};
+
+use crate::config::engine::{EVENT_BYTES, QUEUED_EVENT_BYTES_MAX};
+use crate::fork::Origin;
+
+/// What a [listener](crate::EngineBuilder::listener) learns.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum EngineEvent {
+    /// This key was removed to make room.
+    Evicted(Vec<u8>),
+    /// The lifetime of this key has ended.
+    Expired(Vec<u8>),
+    /// So many events are missing at this place, because the listener was too slow.
+    Dropped(u64),
+}
+
+/// The closure of a user.
+#[derive(Clone)]
+pub(crate) struct Listener(pub(crate) Arc<dyn Fn(EngineEvent) + Send + Sync>);
+
+// Only the listener's own thread calls it, so a panic of a builder's owner leaves nothing of it half done.
+impl RefUnwindSafe for Listener {}
+impl UnwindSafe for Listener {}
+
+impl std::fmt::Debug for Listener {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Listener").finish_non_exhaustive()
+    }
+}
+
+/// The engine's end of the queue. When it is dropped, the listener gets what is left, and its thread ends.
+pub(crate) struct EventSender {
+    queue: Arc<Queue>,
+    origin: Origin,
+    dropped: AtomicU64,
+}
+
+#[derive(Default)]
+struct Queue {
+    waiting: Mutex<Waiting>,
+    has_changed: Condvar,
+}
+
+#[derive(Default)]
+struct Waiting {
+    events: Vec<EngineEvent>,
+    bytes: usize,
+    /// The number of events that were dropped behind those.
+    dropped: u64,
+    is_closed: bool,
+}
+
+impl Queue {
+    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits for events, and takes all. Returns `None` when no more can come.
+    fn take(&self) -> Option<Vec<EngineEvent>> {
+        let is_idle = |waiting: &mut Waiting| waiting.events.is_empty() && !waiting.is_closed;
+        let waiting = self.has_changed.wait_while(self.waiting(), is_idle);
+        let mut waiting = waiting.unwrap_or_else(PoisonError::into_inner);
+        let mut events = mem::take(&mut waiting.events);
+        waiting.bytes = 0;
+        if waiting.dropped > 0 {
+            events.push(EngineEvent::Dropped(mem::take(&mut waiting.dropped)));
+        }
+        (!events.is_empty()).then_some(events)
+    }
+}
+
+impl EventSender {
+    /// Starts the thread of a listener.
+    pub(crate) fn start(listener: Listener, origin: Origin) -> io::Result<Self> {
+        let queue = Arc::new(Queue::default());
+        let sender = Self { queue: Arc::clone(&queue), origin, dropped: AtomicU64::new(0) };
+        thread::Builder::new().name("annulus-events".into()).spawn(move || {
+            for event in std::iter::from_fn(|| queue.take()).flatten() {
+                // The panic hook has reported a panic, which costs only this event.
+                let _ = catch_unwind(AssertUnwindSafe(|| (listener.0)(event)));
+            }
+        })?;
+        Ok(sender)
+    }
+
+    /// Adds the event that `make` makes of a key, or drops it.
+    pub(crate) fn send(&self, key: &[u8], make: fn(Vec<u8>) -> EngineEvent) {
+        if self.origin.is_ancestor() {
+            self.dropped.fetch_add(1, Ordering::Relaxed);
+            return;
+        }
+        let mut waiting = self.queue.waiting();
+        // A queue that is full stays so until it is taken, so that all its drops are at its end.
+        if waiting.bytes >= QUEUED_EVENT_BYTES_MAX {
+            waiting.dropped += 1;
+            self.dropped.fetch_add(1, Ordering::Relaxed);
+            return;
+        }
+        let was_empty = waiting.events.is_empty();
+        waiting.bytes += key.len() + EVENT_BYTES;
+        waiting.events.push(make(key.to_vec()));
+        drop(waiting);
+        if was_empty {
+            self.queue.has_changed.notify_one();
+        }
+    }
+
+    /// The number of events that were dropped so far.
+    pub(crate) fn dropped(&self) -> u64 {
+        self.dropped.load(Ordering::Relaxed)
+    }
+}
+
+impl Drop for EventSender {
+    fn drop(&mut self) {
+        if !self.origin.is_ancestor() {
+            self.queue.waiting().is_closed = true;
+            self.queue.has_changed.notify_one();
+        }
+    }
+}
