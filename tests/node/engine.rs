@@ -6,6 +6,7 @@ mod clock;
 mod compute;
 mod directory;
 mod failures;
+mod guide;
 mod listener;
 mod process;
 mod seeded;

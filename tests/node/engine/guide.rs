@@ -1,0 +1,83 @@
+//! Runs the examples of the engine's guide, and checks that the guide has the same text.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use annulus::{Engine, EngineEvent};
+
+use super::in_memory;
+
+type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+
+#[test]
+fn the_guide_shows_the_code_that_runs_here() {
+    let dense = |text: &str| String::from_iter(text.split_whitespace());
+    let guide = include_str!("../../../docs/guide/engine.md");
+    let tested = dense(include_str!("guide.rs"));
+    let headings =
+        ["Compute a missing value", "Statistics", "Evicted and expired keys", "Typed values", "From tokio"];
+    for heading in headings {
+        let (_, section) = guide.split_once(&format!("## {heading}\n")).unwrap();
+        let example = section.split("```").nth(1).unwrap().strip_prefix("rust").unwrap();
+        assert!(tested.contains(&dense(example)), "{example}");
+    }
+}
+
+#[test]
+fn a_page_is_computed() -> Outcome {
+    let cache = in_memory();
+    let render = |number: u32| -> Outcome<String> { Ok(format!("page {number}")) };
+    let page = cache.get_or_compute_for("page:7", Duration::from_secs(60), || render(7))?;
+    assert_eq!(page, b"page 7");
+    Ok(())
+}
+
+#[test]
+fn statistics_are_printed() -> Outcome {
+    let cache = Engine::builder().latencies().open()?;
+    cache.get("page:7")?;
+    let statistics = cache.statistics().expect("the builder has asked for them");
+    println!("{} misses, p99 {:?}", statistics.misses, statistics.latencies["read"].quantile(0.99));
+    assert_eq!(statistics.misses, 1);
+    Ok(())
+}
+
+#[test]
+fn a_listener_brings_no_statistics_with_it() -> Outcome {
+    let cache = Engine::builder()
+        .listener(|event| match event {
+            EngineEvent::Dropped(count) => println!("{count} events are missing here"),
+            event => println!("{event:?}"),
+        })
+        .open()?;
+    assert!(cache.statistics().is_none());
+    Ok(())
+}
+
+#[test]
+fn a_typed_value_comes_back() -> Outcome {
+    let engine = in_memory();
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Session {
+        user: String,
+        visits: u32,
+    }
+
+    engine.put("session:7", serde_json::to_vec(&Session { user: "ada".into(), visits: 1 })?)?;
+    let session: Option<Session> =
+        engine.read("session:7", |bytes| bytes.map(serde_json::from_slice).transpose())??;
+    assert!(session.is_some_and(|session| session.user == "ada" && session.visits == 1));
+    Ok(())
+}
+
+#[test]
+fn a_task_of_tokio_counts_a_visit() -> Outcome {
+    let engine = Arc::new(in_memory());
+    tokio::runtime::Builder::new_current_thread().build()?.block_on(async {
+        let shared = Arc::clone(&engine);
+        let visits = tokio::task::spawn_blocking(move || shared.increment("visits", 1)).await??;
+        assert_eq!(visits, 1);
+        Ok(())
+    })
+}
