@@ -241,7 +241,7 @@ impl<'t> Locked<'t> {
                 (first.index() == index).then_some(0).or((second.index() == index).then_some(1))
             }
             guards if guards.len() == self.committing.table.shards() => Some(index),
-            guards => guards.binary_search_by_key(&index, |shard| shard.index()).ok(),
+            guards => guards.binary_search_by_key(&index, LockedShard::index).ok(),
         }
     }
 

@@ -145,7 +145,7 @@ fn keys_are_told_apart_and_found_anew_after_their_shard_has_changed() {
         for key in [key, first] {
             let mutation = Mutation::string(NewValue::Bytes(&value), None);
             shards.update(store.hash(key), key, &mut writer.clock, |_| (mutation, ())).unwrap();
-            assert_eq!(shards.cell(hash, first, now).map(|cell| cell.key()), Some(&first[..]));
+            assert_eq!(shards.cell(hash, first, now).map(crate::LiveCell::key), Some(&first[..]));
             assert!(shards.cell(hash, b"another key with that hash", now).is_none());
         }
     }
