@@ -103,6 +103,8 @@ fn compare<F: FnOnce() -> Arc<dyn Map>>(
         for (name, map) in maps {
             group.throughput(Throughput::Elements(1)).bench_function(*name, |bencher| {
                 let map: &dyn Map = &***map;
+                // Criterion would count the time to draw them when it plans its samples, and make those too short.
+                let draws: &[u32] = draws;
                 let run = |numbers: &_| {
                     map.run(&std::array::from_fn::<_, BATCH, _>(|at| operation(workload, numbers, at)));
                 };
