@@ -14,6 +14,7 @@ use crate::config::engine::UPDATE_TRIES;
 use crate::error::EngineError;
 use crate::meter::Operation;
 use crate::state::{State, check_value, clock, expiry_after, string_of};
+use annulus_core::config::KEY_BYTES_MAX;
 use annulus_core::types::{KeyHash, WallTime};
 use annulus_store::{LiveCell, OutOfMemory, is_long};
 use annulus_value::mutation::{Mutation, NewValue};
@@ -154,15 +155,21 @@ impl State {
     }
 
     fn put(&self, key: &[u8], value: &[u8], expires_at: Option<WallTime>) -> Result<(), EngineError> {
+        // The slot's cache miss overlaps the last one of the previous call only if few instructions lie between them.
+        // So every check that can wait comes after the prefetch.
+        if key.len() > KEY_BYTES_MAX {
+            return Err(EngineError::KeyTooLong(key.len()));
+        }
+        let hash = self.store.hash(key);
+        self.store.prefetch_slot(hash);
         if self.is_observed() {
             return self.put_observed(key, value, expires_at);
         }
-        let hash = self.hash(key)?;
+        Self::check_key(key)?;
         self.admit_write()?;
         check_value(value)?;
-        self.store.prefetch_slot(hash);
         match self.put_unsaved((hash, key), value, expires_at) {
-            Ok(()) if self.awaits_nothing() => Ok(()),
+            Ok(()) if self.log.is_none() => Ok(()),
             written => self.end_write(written),
         }
     }

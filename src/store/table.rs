@@ -169,11 +169,11 @@ impl Table {
     #[inline(always)]
     pub(crate) fn prefetch_slot(&self, hash: KeyHash, locks: bool) {
         let (_, seq_lock, head, lock) = self.parts_of(hash);
-        prefetch(std::ptr::from_ref(seq_lock).addr());
+        head.prefetch(hash);
         if locks {
             prefetch(std::ptr::from_ref(lock).addr());
         }
-        head.prefetch(hash);
+        prefetch(std::ptr::from_ref(seq_lock).addr());
         head.prefetch_view();
     }
 

@@ -192,10 +192,10 @@ impl<'s, R: Rules> Accessor<'s, R> {
         decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, T),
     ) -> Result<Result<Updated<T>, OutOfMemory>, WouldBlock> {
         let slot = self.store.table.lock_slot(key.0, key.1, self.lock_mode, || {
+            clock.catch_up(self.store.time());
             seeded_bug!(WritePassesKeyLock => return Ok(()));
             self.check_write(key)
         })?;
-        clock.catch_up(self.store.time());
         let updated = self.store.update_slot(
             slot,
             key.1,
