@@ -81,8 +81,8 @@ fn main() -> ExitCode {
 fn configured<M: Measurement>(criterion: Criterion<M>) -> Criterion<M> {
     criterion
         .sample_size(10)
-        .warm_up_time(5 * SLICE)
-        .measurement_time(25 * SLICE)
+        .warm_up_time(3 * SLICE)
+        .measurement_time(23 * SLICE)
         .nresamples(2000)
         .noise_threshold(0.05)
         .configure_from_args()
