@@ -189,6 +189,7 @@ const VIEW_BYTES: usize = 64;
 const SETTLING_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Waits until the periodic work has settled the last shard. A request that met that work would be deferred.
+#[expect(clippy::disallowed_methods, reason = "a node does not report that it has settled")]
 fn await_settling(admin: &mut Client) {
     let mut before = Counts::now();
     let mut settled_at = Instant::now();
