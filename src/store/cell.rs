@@ -463,17 +463,16 @@ impl Cell {
         if own.len() != key.len() {
             return false;
         }
-        /// Compares the first and the last `N` bytes, which cover a key of up to twice that length.
-        #[inline(always)]
-        fn are_equal<const N: usize>(own: &[u8], key: &[u8]) -> bool {
-            (own.first_chunk::<N>() == key.first_chunk()) & (own.last_chunk::<N>() == key.last_chunk())
+        let ends = |key: &[u8]| {
+            let first = key.first_chunk()?;
+            let last = key.last_chunk()?;
+            Some((u64::from_le_bytes(*first), u64::from_le_bytes(*last)))
+        };
+        // The two reads cover the whole key.
+        if let (..=16, Some(own), Some(given)) = (key.len(), ends(own), ends(key)) {
+            return own == given;
         }
-        match key.len() {
-            8..=16 => are_equal::<8>(own, key),
-            17..=32 => are_equal::<16>(own, key),
-            4..8 => are_equal::<4>(own, key),
-            _ => own == key,
-        }
+        own == key
     }
 
     #[inline(always)]
