@@ -69,8 +69,9 @@ struct LoadSender<'t, P> {
     loaders: Vec<Box<dyn FnMut(Groups) + 't>>,
     /// Each of these threads reports every batch that it has applied.
     applied: Vec<Receiver<()>>,
-    /// The lengths of the batches whose reports were not taken yet.
-    unapplied: VecDeque<usize>,
+    /// The batches whose reports were not taken yet, and their lengths. The reader frees them itself, because the
+    /// allocator reuses a block at once only if its own thread has freed it.
+    unapplied: VecDeque<(Groups, usize)>,
     store: &'t Store,
     groups: Vec<Vec<u8>>,
     bytes: usize,
@@ -81,12 +82,15 @@ impl<P: FnMut(usize)> LoadSender<'_, P> {
     fn hand_over(&mut self) {
         let groups = Arc::new(mem::take(&mut self.groups));
         self.loaders.iter_mut().for_each(|loader| loader(Arc::clone(&groups)));
-        self.tail.push(groups);
-        self.unapplied.push_back(self.bytes);
+        self.tail.push(Arc::clone(&groups));
+        self.unapplied.push_back((groups, self.bytes));
         (self.progress)(mem::take(&mut self.bytes));
         // One group may be as long as the longest values, so a number of batches would be no bound.
         let share = self.store.memory().used_bytes() as usize / LOAD_AHEAD_SHARE;
-        while self.unapplied.iter().sum::<usize>() > share.clamp(LOAD_AHEAD_BYTES_MIN, LOAD_AHEAD_BYTES_MAX) {
+        // Without other threads, each batch is applied already.
+        let bytes_max =
+            if self.applied.is_empty() { 0 } else { share.clamp(LOAD_AHEAD_BYTES_MIN, LOAD_AHEAD_BYTES_MAX) };
+        while self.unapplied.iter().map(|(_, bytes)| bytes).sum::<usize>() > bytes_max {
             self.applied.iter().for_each(|reports| _ = reports.recv());
             self.unapplied.pop_front();
         }
