@@ -18,7 +18,7 @@ use crate::meter::Meter;
 use crate::snapshots::Snapshots;
 use crate::state::State;
 use annulus_core::config::{Durability, Eviction, SHARDS_DEFAULT, ShardCount, StoreConfig};
-use annulus_store::Store;
+use annulus_store::{GuestMemory, Store};
 
 /// The settings of an [`Engine`].
 #[derive(Clone, Default, Debug)]
@@ -99,8 +99,9 @@ impl EngineBuilder {
         let shards = ShardCount::new(shards).expect("it is a power of two within the bounds");
         // With a secret seed, nobody can choose keys that are all in one shard.
         let config = StoreConfig { hash_seed: RandomState::new().hash_one(()), shards, ..self.store };
+        let memory = GuestMemory::begin(config.memory_bytes_max);
         let (mut state, snapshots) = match self.directory {
-            None => (State::new(Store::new(&config), None), None),
+            None => (State::new(Store::new(&config), None, memory), None),
             Some((path, durability)) => {
                 let directory = Directory::open(&path)?;
                 let now = wall_time();
@@ -112,7 +113,7 @@ impl EngineBuilder {
                 store.loading().remove_expired(now);
                 store.cache().evict_only_plain_strings();
                 let snapshots = Snapshots::new(directory, loaded.snapshot, &store, &log);
-                (State::new(store, Some(log)), Some(snapshots))
+                (State::new(store, Some(log), memory), Some(snapshots))
             }
         };
         state.meter = self.has_statistics.then(|| Meter::new(self.has_latencies));

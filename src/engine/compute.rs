@@ -122,7 +122,7 @@ impl State {
     ) -> Result<Vec<u8>, EngineError> {
         check_value(&value)?;
         let long = if is_long(&value) { self.copy_long(&value) } else { None };
-        let new = long.as_ref().map_or(NewValue::Bytes(&value), NewValue::Shared);
+        let new = long.as_deref().map_or(NewValue::Bytes(&value), NewValue::Shared);
         let expires_at = lifetime.map(|lifetime| expiry_after(self.now_for_saving(), lifetime));
         let newer = self.change(key, |cell| match cell {
             Some(cell) => string_of(cell).map(|_| (Mutation::Keep, Some(cell.share_whole()))),

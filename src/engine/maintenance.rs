@@ -18,8 +18,9 @@ use annulus_core::config::durability::SYNC_INTERVAL;
 use annulus_core::config::huge_pages;
 use annulus_core::config::turn::{SWEEP_SLOTS, SWEEP_YIELD_MIN};
 use annulus_core::types::{Timestamp, WallTime};
-use annulus_store::defragmentation::{Defragmentation, PassPlanner};
-use annulus_store::{LockMode, Settler, Sweeper, allow_light_pins, collapse_next_span};
+use annulus_store::config::defragmentation::BLOCKED_PAUSE;
+use annulus_store::defragmentation::AssistedPasses;
+use annulus_store::{Defragmented, LockMode, Settler, Sweeper, allow_light_pins, collapse_next_span};
 
 pub(crate) struct Maintenance {
     thread: JoinHandle<()>,
@@ -35,12 +36,11 @@ impl Maintenance {
         sweeper.set_lock_mode(LockMode::Sleeps);
         let rounds = Rounds {
             time: (state.store.time(), begun),
+            passes: AssistedPasses::begin(&state.store),
             state,
             snapshots,
             sweeper,
             settler: Settler::new(0, 1),
-            defragmentation: Defragmentation::default(),
-            planner: PassPlanner::default(),
             begun,
             measured_at: begun,
             unevictable_bytes: None,
@@ -63,8 +63,7 @@ struct Rounds {
     snapshots: Option<Snapshots>,
     sweeper: Sweeper,
     settler: Settler,
-    defragmentation: Defragmentation,
-    planner: PassPlanner,
+    passes: AssistedPasses,
     /// The engine's time when the clock last led it, and that moment.
     time: (WallTime, Instant),
     begun: Instant,
@@ -115,9 +114,9 @@ impl Rounds {
         let may_remove = !self.state.log.as_ref().is_some_and(Log::is_barred);
         let removes = may_remove && (self.evict() | self.sweep());
         self.state.collect_events();
-        let is_busy = frees | removes | self.defragment();
+        let until_defragmenting = self.defragment();
         let pause = if self.collapse() { huge_pages::PAUSE } else { SYNC_INTERVAL };
-        if is_busy { Duration::ZERO } else { pause }
+        if frees | removes { Duration::ZERO } else { pause.min(until_defragmenting) }
     }
 
     /// Evicts what was loaded beyond the limit, and returns whether it should go on at once.
@@ -172,18 +171,22 @@ impl Rounds {
         }) && is_fruitful
     }
 
-    fn defragment(&mut self) -> bool {
+    /// Returns the time until the next step of a pass.
+    fn defragment(&mut self) -> Duration {
         if self.measured_at.elapsed() >= MEASURING_INTERVAL {
             self.measured_at = Instant::now();
-            self.defragmentation.plan(
-                &mut self.planner,
-                None,
-                Timestamp::default().after(self.begun.elapsed()),
-            );
+            self.passes.plan(&self.state.store, Timestamp::default().after(self.begun.elapsed()));
         }
-        let deadline = Instant::now() + STEP_TIME_MAX;
-        self.defragmentation.advance(&self.state.store, || Instant::now() < deadline);
-        self.defragmentation.is_running()
+        let mut last = None;
+        step(|| {
+            last = self.passes.step(&self.state.store);
+            last == Some(Defragmented::Partly)
+        });
+        match last {
+            Some(Defragmented::Partly) => Duration::ZERO,
+            Some(Defragmented::Blocked) => BLOCKED_PAUSE,
+            Some(Defragmented::Wholly) | None => SYNC_INTERVAL,
+        }
     }
 
     /// Returns whether a snapshot should go on at once.

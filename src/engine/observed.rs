@@ -52,7 +52,7 @@ impl State {
         expires_at: Option<WallTime>,
     ) -> Result<(), OutOfMemory> {
         let long = if is_long(value) { self.copy_long(value) } else { None };
-        let new = long.as_ref().map_or(NewValue::Bytes(value), NewValue::Shared);
+        let new = long.as_deref().map_or(NewValue::Bytes(value), NewValue::Shared);
         self.change_observed(key, |_| (Mutation::string(new, expires_at), ()))
     }
 

@@ -18,7 +18,7 @@ use annulus_core::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX_BOUND};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::space::{IMPORT_KEY_PREFIX, MARK};
 use annulus_core::types::{KeyHash, WallTime, WriterId};
-use annulus_store::{LiveCell, OutOfMemory, Store};
+use annulus_store::{GuestMemory, LiveCell, OutOfMemory, Store};
 
 pub(crate) struct State {
     pub(crate) store: Store,
@@ -27,11 +27,13 @@ pub(crate) struct State {
     pub(crate) meter: Option<Meter>,
     /// In a box, so that a collection does not write to a cache line that every read needs.
     pub(crate) events: Option<Box<CachePadded<Events>>>,
+    /// It is the last field, so that it is dropped after the store.
+    _memory: GuestMemory,
 }
 
 impl State {
-    pub(crate) fn new(store: Store, log: Option<Log>) -> Self {
-        Self { store, log, computations: Computations::default(), meter: None, events: None }
+    pub(crate) fn new(store: Store, log: Option<Log>, memory: GuestMemory) -> Self {
+        Self { store, log, computations: Computations::default(), meter: None, events: None, _memory: memory }
     }
 
     /// Whether calls take the [longer paths](crate::observed) that count and announce what they do.

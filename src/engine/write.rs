@@ -6,7 +6,6 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use bytes::Bytes;
 use crossbeam::utils::Backoff;
 
 use crate::Engine;
@@ -16,7 +15,7 @@ use crate::meter::Operation;
 use crate::state::{State, check_value, clock, expiry_after, string_of};
 use annulus_core::config::KEY_BYTES_MAX;
 use annulus_core::types::{KeyHash, WallTime};
-use annulus_store::{LiveCell, OutOfMemory, is_long};
+use annulus_store::{LiveCell, LongCopy, OutOfMemory, is_long};
 use annulus_value::mutation::{Mutation, NewValue};
 
 /// What an [update](Engine::update) does with its key.
@@ -200,15 +199,15 @@ impl State {
         expires_at: Option<WallTime>,
     ) -> Result<(), OutOfMemory> {
         let long = self.copy_long(value);
-        let new = long.as_ref().map_or(NewValue::Bytes(value), NewValue::Shared);
+        let new = long.as_deref().map_or(NewValue::Bytes(value), NewValue::Shared);
         let mutation = Mutation::string(new, expires_at);
         self.store.update(hash, key, &mut clock(), |_| (mutation, ())).map(drop)
     }
 
     /// A copy of a long value, unless that exceeds the memory limit: the store refuses such a value without a copy.
-    pub(crate) fn copy_long(&self, value: &[u8]) -> Option<Bytes> {
+    pub(crate) fn copy_long(&self, value: &[u8]) -> Option<LongCopy> {
         let may_fit = self.store.memory().bytes_max().is_none_or(|max| value.len() as u64 <= max);
-        may_fit.then(|| Bytes::copy_from_slice(value))
+        may_fit.then(|| LongCopy::of(value))
     }
 
     /// Waits until a write, or what it has seen, is saved.
@@ -275,7 +274,7 @@ impl State {
                         Expiry::At(at) => Some(at),
                     };
                     Mutation::string(
-                        long.as_ref().map_or(NewValue::Bytes(value), NewValue::Shared),
+                        long.as_deref().map_or(NewValue::Bytes(value), NewValue::Shared),
                         expires_at,
                     )
                 }

@@ -33,6 +33,7 @@ use std::sync::atomic::{AtomicU32, Ordering, fence};
 
 use bytes::Bytes;
 
+use crate::allocation::guest::copy_long;
 use crate::allocation::slabs;
 use crate::cell::segments::ExternalValue;
 use crate::cell::sharing::Shareable;
@@ -181,7 +182,7 @@ impl Cell {
     ) -> Self {
         let shape = Shape::new(key.len(), kept.len() + added.len(), expires_at.is_some());
         if shape.value_bytes >= LONG_VALUE_BYTES_MIN {
-            return Self::holding(version, expires_at, key, Bytes::from([kept, added].concat()));
+            return Self::holding(version, expires_at, key, copy_long(&[kept, added]));
         }
         let base = allocate(shape.allocated_bytes());
         // SAFETY: the allocation holds the whole shape, is aligned for its parts, and is ours alone until it is

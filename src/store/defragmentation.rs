@@ -4,6 +4,8 @@
 //! the process begins a pass, so the simulator, whose nodes share the slabs of one process, never has one. The slabs
 //! are not even measured while nothing changes.
 
+mod assisted;
+
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -14,6 +16,7 @@ use crate::config::defragmentation::{
 use crate::config::purge::CHANGE_BYTES_MIN;
 use crate::{Defragmented, Defragmenter, SlabUsage, Store};
 use annulus_core::types::Timestamp;
+pub use assisted::AssistedPasses;
 
 /// The passes over a store.
 #[derive(Default)]
@@ -93,10 +96,15 @@ pub struct PassPlanner {
 impl PassPlanner {
     /// Returns whether a pass begins now.
     fn begin(&mut self, now: Timestamp) -> bool {
-        let SlabUsage { used_bytes, hole_bytes } = self.usage;
+        self.begin_above(self.usage.used_bytes / HOLE_SHARE, self.usage.used_bytes / GROWTH_SHARE, now)
+    }
+
+    /// The same if so many bytes of holes are tolerated, and so much growth since the last pass.
+    fn begin_above(&mut self, tolerated_bytes: u64, growth_bytes: u64, now: Timestamp) -> bool {
+        let hole_bytes = self.usage.hole_bytes;
         self.least_bytes = self.least_bytes.min(hole_bytes);
-        let is_worthwhile = hole_bytes > (used_bytes / HOLE_SHARE).max(HOLE_BYTES_MIN);
-        let has_grown = hole_bytes - self.least_bytes >= (used_bytes / GROWTH_SHARE).max(HOLE_BYTES_MIN);
+        let is_worthwhile = hole_bytes > tolerated_bytes.max(HOLE_BYTES_MIN);
+        let has_grown = hole_bytes - self.least_bytes >= growth_bytes.max(HOLE_BYTES_MIN);
         let is_due = has_grown || self.again_at.is_some_and(|at| now >= at);
         let begins = self.begun_with.is_none() && is_worthwhile && is_due;
         if begins {

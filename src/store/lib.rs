@@ -61,6 +61,7 @@ pub use crate::access::locked_shards::{Entitlement, LockedShards};
 pub use crate::access::scan::{Around, ScannedPage, Scanner};
 #[cfg(feature = "allocator")]
 pub use crate::allocation::allocator::Allocator;
+pub use crate::allocation::guest::{GuestMemory, LongCopy};
 #[cfg(feature = "allocator")]
 pub use crate::allocation::mappings::{MAPPINGS, Mappings};
 pub use crate::allocation::slabs::{SlabUsage, collapse_next_span};

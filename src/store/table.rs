@@ -87,7 +87,11 @@ pub(crate) struct Table {
     pub(crate) flushes: [AtomicU64; Spaces::PLACES],
     pub(crate) seed: u64,
     arcs: Arcs,
+    /// What a writer that may sleep does before it locks a shard of a congested table.
+    pub(crate) assist: OnceLock<Assist>,
 }
+
+type Assist = Box<dyn Fn(&Table) + Send + Sync>;
 
 impl Table {
     /// Creates a table with `shards` shards, a power of two above 1.
@@ -104,6 +108,7 @@ impl Table {
             announcements: Announcements::default(),
             read_sets: ReadSets::default(),
             key_locks: OnceLock::new(),
+            assist: OnceLock::new(),
             captures: Captures::default(),
             uses: CachePadded::default(),
             absences: Arc::default(),

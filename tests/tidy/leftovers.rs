@@ -16,11 +16,13 @@ const FORBIDDEN_IN_COMMENTS: [&str; 2] = ["FIXME", "XXX"];
 const NEED_A_REASON: [&str; 2] = ["#[ignore", "thread::sleep"];
 
 /// Files that may hold `unsafe`. Each block in them has its `SAFETY:` comment, which clippy demands.
-const UNSAFE_FILES: [&str; 36] = [
+const UNSAFE_FILES: [&str; 38] = [
     "src/engine/clock.rs",
     "src/engine/fork.rs",
     "src/program/script/state.rs",
     "src/store/allocation/allocator.rs",
+    "src/store/allocation/guest.rs",
+    "src/store/allocation/pages.rs",
     "src/store/cell.rs",
     "src/store/cell/copying.rs",
     "src/store/cell/in_place.rs",

@@ -8,6 +8,7 @@
 use std::ptr::{NonNull, null_mut};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use crate::allocation::pages::discard;
 use crate::config::purge::{RETIRED_BYTES_KEPT, RETIRED_FOR, RETIRED_MAX};
 use crate::config::store::SPARE_SHARE;
 use annulus_core::types::Timestamp;
@@ -67,11 +68,8 @@ impl Pages {
     /// # Safety
     /// The caller owns the pages, and does not need these bytes.
     unsafe fn discard(self, from: usize, to: usize) {
-        let from = from.next_multiple_of(rustix::param::page_size());
-        if from < to {
-            // SAFETY: the caller's promise is passed on. A failure leaves the memory as it is.
-            _ = unsafe { libc::madvise(self.start.add(from).cast(), to - from, libc::MADV_DONTNEED) };
-        }
+        // SAFETY: the caller's promise is passed on.
+        unsafe { discard(self.start.wrapping_add(from), to.saturating_sub(from)) }
     }
 
     /// Returns the pages to the system: in pieces, so that other threads never wait long for the address space.

@@ -3,7 +3,9 @@
 #[cfg(feature = "allocator")]
 pub(crate) mod allocator;
 pub(crate) mod domain;
+pub(crate) mod guest;
 #[cfg(feature = "allocator")]
 pub(crate) mod mappings;
+mod pages;
 pub(crate) mod slabs;
 pub(crate) mod table_blocks;

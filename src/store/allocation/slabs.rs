@@ -24,9 +24,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use crossbeam::utils::CachePadded;
 
 use crate::allocation::domain::own_domain;
+use crate::allocation::pages::discard;
 use crate::config::defragmentation::SPARSE_SHARE;
-use crate::config::store::{DOMAINS, IDLE_SLAB_BYTES_MAX};
-use annulus_core::cell_size::{SIZE_CLASSES, SLAB_BLOCK_BYTES_MAX, SMALL_BLOCK_BYTES_MAX, size_class};
+use crate::config::store::{DOMAINS, IDLE_SLAB_BYTES_MAX, LONG_BLOCK_DOMAINS, SHORT_BLOCK_BYTES_MAX};
+use annulus_core::cell_size::{
+    SIZE_CLASSES, SLAB_BLOCK_BYTES_MAX, SMALL_BLOCK_BYTES_MAX, size_class, size_class_bytes,
+};
 
 const SMALL_SLAB_BYTES: usize = 64 << 10;
 const LARGE_SLAB_BYTES: usize = 512 << 10;
@@ -81,6 +84,8 @@ struct Slab {
     /// Bytes that are available for blocks.
     room: u32,
     domain: AtomicU8,
+    /// Whether pages from `fresh` on may be resident, because the slab was idle.
+    has_stale_pages: Cell<bool>,
     next: Cell<Option<&'static Slab>>,
     previous: Cell<Option<&'static Slab>>,
     /// Offset of the first free block; it contains the offset of the next one.
@@ -121,17 +126,8 @@ impl Slab {
 
     /// Returns the memory of an unused slab to the system.
     fn purge(&self) {
-        #[cfg(not(miri))]
-        {
-            let start = self.blocks.addr().get();
-            let first = start.next_multiple_of(rustix::param::page_size());
-            let end = start + self.room as usize;
-            // SAFETY: no block is in use, and the pages hold nothing but blocks. A failure leaves the memory as it is.
-            _ = unsafe {
-                let from = self.blocks.as_ptr().with_addr(first).cast();
-                libc::madvise(from, end.saturating_sub(first), libc::MADV_DONTNEED)
-            };
-        }
+        // SAFETY: no block is in use, and the room holds nothing but blocks.
+        unsafe { discard(self.blocks.as_ptr(), self.room as usize) }
     }
 }
 
@@ -319,7 +315,8 @@ impl Pool {
     }
 
     fn take(&mut self) -> &'static Slab {
-        let slab = if let Some(slab) = self.take_idle() {
+        let idle = self.take_idle();
+        let slab = if let Some(slab) = idle {
             slab
         } else if let Some(slab) = self.purged {
             self.purged = slab.next.get();
@@ -327,6 +324,7 @@ impl Pool {
         } else {
             self.carve()
         };
+        slab.has_stale_pages.set(idle.is_some());
         slab.free.set(NONE);
         slab.fresh.set(0);
         slab
@@ -359,6 +357,7 @@ impl Pool {
                 blocks: NonNull::new_unchecked(start.add(records_bytes)),
                 room: (self.slab_bytes - records_bytes) as u32,
                 domain: AtomicU8::new(0),
+                has_stale_pages: Cell::new(false),
                 next: Cell::new(None),
                 previous: Cell::new(None),
                 free: Cell::new(NONE),
@@ -405,6 +404,32 @@ pub(crate) fn purge_idle() -> bool {
     })
 }
 
+/// Each class of each domain, with the size of its blocks.
+fn classes() -> impl Iterator<Item = (&'static Class, usize)> {
+    let next = |bytes: &usize| (*bytes < SLAB_BLOCK_BYTES_MAX).then(|| size_class_bytes(bytes + 1));
+    let sizes = std::iter::successors(Some(size_class_bytes(1)), next);
+    sizes.flat_map(|bytes| CLASSES.iter().map(move |domain| (&domain[size_class(bytes)], bytes)))
+}
+
+/// Returns the pages that open slabs have not reached yet to the system. They are resident if the slab was idle.
+pub(crate) fn trim_open() {
+    for open in classes().filter_map(|(class, bytes)| class.try_lock(bytes)) {
+        let slabs = std::iter::successors(open.0, |slab| slab.next.get());
+        for slab in slabs.filter(|slab| slab.has_stale_pages.take()) {
+            let fresh = slab.fresh.get() as usize;
+            // SAFETY: no block from `fresh` on is in use, and none is taken while this thread has the lock.
+            unsafe { discard(slab.blocks.as_ptr().add(fresh), slab.room as usize - fresh) }
+        }
+    }
+}
+
+/// Returns the memory of all empty slabs to the system, also of those whose last blocks were deferred.
+pub(super) fn purge_all() {
+    classes().for_each(|(class, bytes)| drop(class.try_lock(bytes)));
+    // Other stores may go on emptying slabs.
+    let _ = (0..IDLE_SLABS_MAX).all(|_| purge_idle());
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -412,7 +437,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Allocates a block of `bytes`, which must be the size of a size class, aligned to 8 bytes.
 #[inline]
 pub(crate) fn allocate(bytes: usize) -> NonNull<u8> {
-    allocate_in(own_domain(), bytes)
+    let own = own_domain();
+    allocate_in(if bytes <= SHORT_BLOCK_BYTES_MAX { own } else { own % LONG_BLOCK_DOMAINS }, bytes)
 }
 
 /// The same for a hash table. It lies among the cells only if another thread holds the lock of its class just now.
@@ -574,7 +600,6 @@ mod tests {
     use std::thread;
 
     use super::*;
-    use annulus_core::cell_size::size_class_bytes;
 
     const BLOCKS: usize = if cfg!(miri) { 200 } else { 30_000 };
 

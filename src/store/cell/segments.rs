@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 
+use crate::allocation::guest::recycle_long;
 use crate::cell::background_bytes::{Account, Charge};
 use crate::config::capture::VALUE_SEGMENT_BYTES;
 use crate::config::store::SPARE_SHARE;
@@ -158,6 +159,7 @@ impl Drop for ExternalValue {
         if let Some(source) = self.source.get() {
             lock(source).charge_abandoned();
         }
+        recycle_long(&mut self.bytes);
     }
 }
 

@@ -24,3 +24,21 @@ pub const STEP_SLOTS: usize = 64;
 pub const STEP_BYTES: usize = 128 << 10;
 /// The rest of a shard is skipped after so many steps in a row have found a lock taken.
 pub const TRIES_MAX: u32 = 4;
+/// Threads that may sleep try so often instead, because one cell that stays can keep a whole slab, …
+pub const PATIENT_TRIES_MAX: u32 = 256;
+/// … with this pause in between.
+pub const BLOCKED_PAUSE: Duration = Duration::from_micros(200);
+/// Where writers help with the passes, the memory limit divided by this takes the place of [`HOLE_SHARE`], …
+pub const LIMITED_HOLE_SHARE: u64 = 12;
+/// … and the limit divided by this that of [`GROWTH_SHARE`].
+pub const LIMITED_GROWTH_SHARE: u64 = 32;
+/// The holes then grow during a pass by at most the limit divided by this, …
+pub const PASS_GROWTH_SHARE: u64 = 32;
+/// … and writers measure the slabs whenever the limit divided by this was freed, …
+pub const MEASURING_SHARE: u64 = 64;
+/// … or by this during a pass, so that each of them helps only for a moment, …
+pub const MEASURING_SHARE_IN_PASS: u64 = 512;
+/// … but at least so many bytes.
+pub const MEASURING_BYTES_MIN: u64 = 256 << 10;
+/// Whenever the limit divided by this was freed, a writer returns the pages that open slabs have from an earlier use.
+pub const TRIMMING_SHARE: u64 = 16;

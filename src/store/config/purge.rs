@@ -14,3 +14,7 @@ pub const RETIRED_MAX: usize = 64;
 pub const RETIRED_BYTES_KEPT: usize = 48 << 20;
 /// … each for this long.
 pub const RETIRED_FOR: Duration = Duration::from_millis(500);
+/// In another program's process, buffers of long values are kept for reuse up to the memory limit divided by this, …
+pub const KEPT_BUFFER_SHARE: u64 = 32;
+/// … but at most so many bytes for each store.
+pub const KEPT_BUFFER_BYTES_MAX: u64 = 8 << 20;

@@ -17,6 +17,12 @@ pub const SHARDS_PER_PAGE: usize = 256;
 /// threads share domains.
 pub const DOMAINS: usize = 16;
 
+/// Longer blocks than this come from only [`LONG_BLOCK_DOMAINS`]. Each domain has a partly used slab for each of their
+/// many size classes, and to fill such a block takes much longer than to allocate it.
+pub const SHORT_BLOCK_BYTES_MAX: usize = 512;
+/// See [`SHORT_BLOCK_BYTES_MAX`].
+pub const LONG_BLOCK_DOMAINS: usize = 4;
+
 /// From this size on, the store notes where its largest keys are.
 pub const LARGE_BYTES_MIN: usize = 1 << 10;
 

@@ -63,7 +63,10 @@ pub(crate) struct Retired {
     /// Bytes in batches. It changes once for each batch.
     bytes: CachePadded<AtomicUsize>,
     bytes_max: AtomicUsize,
-    /// Says whether those bytes have passed the bound.
+    /// A writer measures the holes of the slabs whenever so many bytes were freed; with 0 none does.
+    pub(crate) measuring_interval_bytes: AtomicUsize,
+    unmeasured_bytes: CachePadded<AtomicUsize>,
+    /// Says whether the bytes in batches have passed the bound, and whether a measurement is due.
     pub(crate) congestion: Congestion,
 }
 
@@ -73,6 +76,8 @@ impl Default for Retired {
             queues: Default::default(),
             bytes: CachePadded::default(),
             bytes_max: AtomicUsize::new(BYTES_MAX),
+            measuring_interval_bytes: AtomicUsize::new(0),
+            unmeasured_bytes: CachePadded::default(),
             congestion: Congestion::default(),
         }
     }
@@ -137,9 +142,20 @@ impl Retired {
         {
             queue.items.drain(..amount.items);
             self.bytes.fetch_sub(amount.bytes, Ordering::Relaxed);
+            self.count_unmeasured(amount.bytes);
             freed += 1;
         }
         freed
+    }
+
+    fn count_unmeasured(&self, freed_bytes: usize) {
+        let interval_bytes = self.measuring_interval_bytes.load(Ordering::Relaxed);
+        if interval_bytes > 0
+            && self.unmeasured_bytes.fetch_add(freed_bytes, Ordering::Relaxed) >= interval_bytes
+        {
+            self.unmeasured_bytes.store(0, Ordering::Relaxed);
+            self.congestion.ask_for_measurement();
+        }
     }
 
     /// Frees a batch of each domain if it can; returns how many it has freed. It never waits.

@@ -21,6 +21,8 @@ pub struct Defragmenter {
     slot: usize,
     /// Steps in a row that have found a lock taken.
     tries: u32,
+    /// After so many it skips the rest of the shard, but not before [`TRIES_MAX`].
+    tries_max: u32,
     /// Number of idle slabs that were purged after the last shard.
     purged: usize,
     /// Number of cells and tables that were moved.
@@ -41,6 +43,15 @@ pub enum Defragmented {
 }
 
 impl Defragmenter {
+    pub(crate) fn with_tries(tries_max: u32) -> Self {
+        Self { tries_max, ..Self::default() }
+    }
+
+    /// The number of shards that it has left behind.
+    pub(crate) const fn passed_shards(&self) -> usize {
+        self.shard
+    }
+
     fn leave_shard(&mut self) {
         self.shard += 1;
         self.slot = 0;
@@ -67,7 +78,7 @@ impl Table {
             return Defragmented::Partly;
         }
         pass.tries += 1;
-        if pass.tries == TRIES_MAX {
+        if pass.tries >= pass.tries_max.max(TRIES_MAX) {
             pass.has_skipped = true;
             pass.leave_shard();
         }
