@@ -20,12 +20,7 @@ use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::preamble::{Greeting, PREAMBLE_BYTES, Preamble, decode_greeting, encode_preamble};
 use annulus::server::RunningNode;
 
-/// How long a test waits for anything before it fails.
-pub const DEADLINE: Duration = Duration::from_secs(20);
-
-/// The bounds of the pause between two looks at a condition.
-const POLL_PAUSE_MIN: Duration = Duration::from_millis(2);
-const POLL_PAUSE_MAX: Duration = Duration::from_millis(50);
+pub use crate::waiting::{DEADLINE, wait_until};
 
 /// A node in this process: two workers, a port of the kernel's choice, and what `change` does to the defaults.
 pub fn node(change: impl FnOnce(&mut Config)) -> RunningNode {
@@ -70,19 +65,6 @@ fn threads(pid: u32) -> Vec<char> {
     let states = tasks.filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("stat")).ok());
     // Behind the name, which is in brackets and may hold anything.
     states.filter_map(|stat| stat.rsplit_once(") ")?.1.chars().next()).collect()
-}
-
-/// Waits until `holds`, and fails the test if that takes too long.
-///
-/// The pauses grow with the wait, because most conditions ask nodes for `INFO`, and asking all the time would take the
-/// processor from the nodes that are waited for.
-pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !holds() {
-        assert!(started.elapsed() < DEADLINE, "waited too long until {what}");
-        // Polls a condition, with the deadline above.
-        std::thread::sleep((started.elapsed() / 8).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX));
-    }
 }
 
 /// Waits until `count` exceeds `goal`. Each tenth of the way has its own deadline, because a busy machine is only slow.

@@ -17,6 +17,7 @@ pub mod scratch;
 #[cfg(all(feature = "simulation", debug_assertions))]
 pub mod seeded_bug;
 pub mod stops;
+mod waiting;
 pub mod workload;
 
 use annulus::message::consensus::MessageKind;

@@ -2,19 +2,12 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::{env, fs, thread};
+use std::{env, fs};
 
 use support::needs::{Need, faketime};
 use support::scratch::Scratch;
 
-/// Names the directory of a test that runs as the child of itself.
-pub(super) const CHILD: &str = "ENGINE_DIRECTORY";
-
-/// The arguments that run the present test again.
-pub(super) fn this_test() -> [String; 4] {
-    let (program, name) = (env::current_exe().unwrap(), thread::current().name().unwrap().to_owned());
-    [program.to_str().unwrap(), "--exact", &name, "--nocapture"].map(String::from)
-}
+use super::common::{CHILD, this_test};
 
 /// Passes an empty directory to `test`, in a new process.
 pub(super) fn alone(test: impl FnOnce(&Path)) {

@@ -18,7 +18,8 @@ use support::harness::{Process, wait_until};
 use support::needs::Need;
 use support::scratch::Scratch;
 
-use super::process::{CHILD, failing, own_clock, set_clock, this_test};
+use super::common::{CHILD, this_test};
+use super::process::{failing, own_clock, set_clock};
 
 const KEYS: usize = 8;
 const RUNS: usize = 48;

@@ -1,0 +1,18 @@
+//! The engine through its public interface. These tests need neither a node nor Linux, so they run on other systems.
+
+mod calls;
+mod common;
+mod directory;
+#[allow(dead_code, unreachable_pub, reason = "it is a part of the support of all tests")]
+#[path = "../support/scratch.rs"]
+mod scratch;
+#[allow(dead_code, unreachable_pub, reason = "it is a part of the support of all tests")]
+#[path = "../support/waiting.rs"]
+mod waiting;
+
+use annulus_core::config::Durability;
+use annulus_engine::{Engine, EngineError};
+
+fn number_in(value: Option<&[u8]>) -> u64 {
+    value.map_or(0, |bytes| u64::from_le_bytes(bytes.try_into().unwrap()))
+}
