@@ -39,6 +39,7 @@ impl DiskFile for File {
         Ok(())
     }
 
+    #[cfg(target_os = "linux")]
     fn forget_cached(&self) {
         let _ = rustix::fs::fadvise(self, 0, None, rustix::fs::Advice::DontNeed);
     }
@@ -52,6 +53,7 @@ impl DiskFile for File {
     }
 
     fn sync(&mut self) -> io::Result<()> {
+        // On macOS the standard library uses `F_FULLFSYNC`, without which the data may stay in the drive's cache.
         self.sync_data()
     }
 }

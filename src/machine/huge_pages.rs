@@ -16,7 +16,7 @@ use crate::config::huge_pages::{
     GROWTH_BYTES_MAX, LOOK_INTERVAL, MOVED_MIN, RESIDENT_BYTES_MIN, SMALL_PAGES_MIN,
 };
 use crate::memory::resident_bytes;
-use annulus_core::config::huge_pages::{PAUSE, REPORTED_SHARE};
+use annulus_core::config::huge_pages::{MADV_COLLAPSE, PAUSE, REPORTED_SHARE};
 
 /// Bytes of a huge page.
 const HUGE_BYTES: usize = 2 << 20;
@@ -86,7 +86,7 @@ fn collapse(part: usize) -> io::Result<()> {
     rustix::thread::disable_transparent_huge_pages(false)?;
     // SAFETY: the call changes physical pages, and neither addresses nor contents. It fails if the range is unmapped.
     // A failure leaves the range as it is.
-    _ = unsafe { libc::madvise(part as *mut libc::c_void, HUGE_BYTES, libc::MADV_COLLAPSE) };
+    _ = unsafe { libc::madvise(part as *mut libc::c_void, HUGE_BYTES, MADV_COLLAPSE) };
     rustix::thread::disable_transparent_huge_pages(true)?;
     Ok(())
 }

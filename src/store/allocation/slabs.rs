@@ -586,10 +586,10 @@ fn collapse_next_of(pool: &Mutex<Pool>, from: usize) -> Option<usize> {
     };
     let span = (from..carved_bytes / SPAN_BYTES).find(is_dense)?;
     let start = block_at(span * SPAN_BYTES).as_ptr().map_addr(|address| address & !(SPAN_BYTES - 1));
-    #[cfg(all(target_os = "linux", target_env = "gnu", not(miri)))]
+    #[cfg(all(target_os = "linux", not(miri)))]
     // SAFETY: the call changes physical pages, and neither addresses nor contents. A failure leaves them as they are.
     unsafe {
-        libc::madvise(start.cast(), SPAN_BYTES, libc::MADV_COLLAPSE);
+        libc::madvise(start.cast(), SPAN_BYTES, annulus_core::config::huge_pages::MADV_COLLAPSE);
     }
     let _ = start;
     Some(span + 1)

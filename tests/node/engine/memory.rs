@@ -1,6 +1,6 @@
 //! The resident memory of an engine, under the system's allocator.
 
-use std::fs;
+use std::{fs, thread};
 
 use annulus::{Engine, EngineError, Eviction, WriteBatch};
 
@@ -29,4 +29,41 @@ fn what_cannot_fit_is_refused_without_a_copy_and_with_advice_that_applies() {
             }
         }
     });
+}
+
+const LIMIT_KIB: u64 = 64 << 10;
+
+/// Lets four threads write one and a half times the limit in values of each length. Checks the peak of the resident
+/// memory, and what is left of it after the drop.
+fn assert_memory_follows_the_limit(eviction: Eviction, lengths: &[usize]) {
+    let before = kib("VmRSS:");
+    let engine = Engine::builder().memory_limit(LIMIT_KIB << 10).eviction(eviction).open().unwrap();
+    let write = |writer: u64| {
+        let mut stored = Vec::new();
+        let mut keys = (writer << 32..).map(u64::to_le_bytes);
+        for value in lengths.iter().map(|length| vec![7; *length]) {
+            for key in keys.by_ref().take((LIMIT_KIB << 10) as usize * 3 / 8 / value.len()) {
+                while matches!(engine.put(key, &value), Err(EngineError::MemoryFull)) && !stored.is_empty() {
+                    engine.remove(stored.swap_remove(fastrand::usize(..stored.len()))).unwrap();
+                }
+                stored.push(key);
+            }
+        }
+    };
+    thread::scope(|scope| (0..4).for_each(|writer| _ = scope.spawn(move || write(writer))));
+    let peak = kib("VmHWM:") - before;
+    assert!(peak > LIMIT_KIB * 3 / 4 && peak < LIMIT_KIB * 8 / 5, "{} MiB at the peak", peak >> 10);
+    drop(engine);
+    // The program's own code has become resident meanwhile, so only anonymous memory counts.
+    assert!(kib("RssAnon:") < LIMIT_KIB / 5, "{} MiB after the drop", kib("RssAnon:") >> 10);
+}
+
+#[test]
+fn a_cache_returns_the_memory_of_long_values() {
+    alone(|_| assert_memory_follows_the_limit(Eviction::All, &[200_000, 3000, 100_000]));
+}
+
+#[test]
+fn writers_close_the_holes_that_values_of_another_length_leave() {
+    alone(|_| assert_memory_follows_the_limit(Eviction::Never, &[3000, 20_000, 70_000, 5000]));
 }
