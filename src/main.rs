@@ -1,5 +1,8 @@
 //! The `annulus` binary: the library's command line and allocator.
 
+#[cfg(target_os = "linux")]
+mod locked_pages;
+
 #[global_allocator]
 static ALLOCATOR: annulus::Allocator = annulus::Allocator;
 

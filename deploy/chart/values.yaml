@@ -45,7 +45,8 @@ image:
   # The names of Secrets with which the image is pulled.
   pullSecrets: []
 
-# The cores of each node, which starts a worker for each.
+# The cores of each node, which starts a worker for each. With the option `low-latency`, give a whole number, and see
+# docs/guide/low-latency.md.
 cpu: 2
 # The memory of each node, which takes 60% of it for keys and values.
 memory: 4Gi

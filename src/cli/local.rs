@@ -20,6 +20,9 @@ use super::output::{CliError, print};
 use crate::config::local::TICK_INTERVAL;
 use annulus_client::arguments::values::Microseconds;
 use annulus_client::local::{LocalAddresses, Nodes, Plan, Proxy, workers_each};
+use annulus_core::config::WorkerCount;
+use annulus_machine::latency::choice::{Share, Wanted, choose};
+use annulus_machine::latency::resources::Resources;
 use annulus_protocol::config::mirror::MEMBERS_MAX;
 use annulus_protocol::message::description::Cluster;
 use annulus_protocol::message::topology::{ClusterLayout, ModeSetting, Settings};
@@ -60,6 +63,10 @@ pub struct Local {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=64))]
     workers: Option<u16>,
 
+    /// Start the nodes with --low-latency. Each gets cores of its own, if the machine has enough.
+    #[arg(long)]
+    low_latency: bool,
+
     /// Add this time to each round trip between two nodes, as in 1ms; clients are not delayed.
     #[arg(long, value_name = "TIME")]
     delay: Option<Microseconds<0, 200_000>>,
@@ -94,6 +101,16 @@ impl Local {
             ClusterLayout::Mirror | ClusterLayout::Ring => return Ok(()),
         };
         Err(CliError::Usage(why))
+    }
+
+    /// The workers of each node. All shares of the machine have the same size.
+    fn default_workers(&self) -> usize {
+        let nodes = self.nodes.into();
+        let chosen = self.low_latency.then(|| {
+            let share = Some(Share::of_local_node(0, nodes));
+            choose(&Wanted { is_low_latency: true, share, ..Wanted::default() }, &Resources::read())
+        });
+        chosen.and_then(|choice| choice.ok()?.workers).map_or_else(|| workers_each(nodes), WorkerCount::get)
     }
 
     /// Prints the cluster, and how to use it. Programs wait for the last line.
@@ -133,7 +150,7 @@ impl Local {
             prefix: "n",
             layout: self.layout,
             replication_factor: self.replication_factor.unwrap_or(Settings::new(0).replication_factor),
-            workers: self.workers.map_or_else(|| workers_each(self.nodes.into()), usize::from),
+            workers: self.workers.map_or_else(|| self.default_workers(), usize::from),
             directory: self.directory.clone(),
         };
         let consoles: Vec<_> = (0..self.nodes).filter_map(|node| Some(at(self.http_port?, node))).collect();
@@ -161,6 +178,9 @@ impl Local {
         for node in 0..nodes.count() {
             let mut command = nodes.command(node);
             command.arg("--stop-at-eof");
+            // The nodes may also get --low-latency from the environment.
+            command.args(["--machine-share", &Share::of_local_node(node, nodes.count()).to_string()]);
+            command.args(self.low_latency.then_some("--low-latency"));
             if let Some(console) = consoles.get(node) {
                 command.args(["--http-listen", &console.to_string()]);
             }

@@ -16,7 +16,6 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, ValueEnum};
@@ -32,6 +31,7 @@ use annulus_core::config::{
 };
 use annulus_core::notification::EventClasses;
 use annulus_core::types::WORKERS_MAX;
+use annulus_machine::latency::choice::{Choice, Share, Wanted, choose_here};
 use annulus_machine::memory;
 use annulus_protocol::config::coordinator::CoordinatorConfig;
 use annulus_protocol::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
@@ -41,7 +41,9 @@ use annulus_protocol::message::settings::of_node::{NODE_ROWS, aliases_of};
 use annulus_protocol::message::settings::row::{SettingRow, Unit};
 use annulus_protocol::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
 use annulus_protocol::message::topology::{ClusterLayout, Name, Setting, Settings, UserTable};
-use annulus_protocol::node::{ClusterConfig, Config, Limits, LogLevel, UNIX_PERMISSIONS_DEFAULT, UnixConfig};
+use annulus_protocol::node::{
+    ClusterConfig, Config, CoreList, Limits, LogLevel, UNIX_PERMISSIONS_DEFAULT, UnixConfig,
+};
 use annulus_protocol::tls::{ClientCertificates, Identity};
 
 pub use error::OptionsError;
@@ -70,6 +72,28 @@ pub struct Options {
     /// 0].
     #[arg(long, value_name = "MICROSECONDS")]
     spin: Option<Microseconds<0, SPIN_US_MAX>>,
+
+    /// Pin the workers, poll, lock memory and touch it ahead, as far as that helps on this machine. The log and INFO
+    /// show what was chosen.
+    #[arg(long)]
+    low_latency: bool,
+
+    /// Cores of the workers, one each, such as 2-7,10; the other threads use the rest of the allowed cores.
+    #[arg(long, value_name = "LIST")]
+    cores: Option<CoreList>,
+
+    /// For several nodes on one machine: with 2/4, --low-latency chooses within the second of four equal parts of the
+    /// cores.
+    #[arg(long, value_name = "PART/PARTS")]
+    machine_share: Option<Share>,
+
+    /// Lock each page of memory when it is first used, so that it is never swapped out. Needs `ulimit -l unlimited`.
+    #[arg(long)]
+    lock_memory: bool,
+
+    /// Keep a few MiB of memory touched ahead of the writes, up to --memory-max, which spares them page faults.
+    #[arg(long)]
+    touch_ahead: bool,
 
     /// Maximum memory for keys, values and tables, such as 4GiB; writes beyond it are refused [default: 60% of what the
     /// control group allows and the machine has].
@@ -334,7 +358,9 @@ impl Options {
         let http = self.http();
         let cluster = identity.and_then(|identity| self.cluster(identity));
         let sentinel = self.sentinel();
+        let choice = self.choose_for_latency();
         let mut errors = self.contradictions();
+        errors.extend(choice.clone().err());
         let failed = [password.as_ref().err(), memory_bytes_max.as_ref().err(), tls.as_ref().err()];
         let others = [http.as_ref().err(), sentinel.as_ref().err(), cluster.as_ref().err()];
         for error in failed.into_iter().chain(others).flatten() {
@@ -347,10 +373,12 @@ impl Options {
         else {
             return Err(errors);
         };
+        let Choice { workers, spin, latency } = choice.expect("its error was returned");
         Ok(Config {
             listen: self.listen.unwrap_or(LISTEN_DEFAULT),
-            workers: self.workers.and_then(|count| WorkerCount::new(count.get())).unwrap_or_default(),
-            spin: self.spin.map_or(Duration::ZERO, Microseconds::duration),
+            workers: workers.unwrap_or_default(),
+            spin,
+            latency,
             store: StoreConfig {
                 shards: self.shards.unwrap_or_default(),
                 memory_bytes_max,
@@ -375,6 +403,20 @@ impl Options {
             ),
             owns_process: true,
         })
+    }
+
+    /// The workers, their cores and the other measures for low latency, as far as this machine allows them.
+    fn choose_for_latency(&self) -> Result<Choice, OptionsError> {
+        let wanted = Wanted {
+            is_low_latency: self.low_latency,
+            cores: self.cores.clone(),
+            share: self.machine_share,
+            workers: self.workers.and_then(|count| WorkerCount::new(count.get())),
+            spin: self.spin.map(Microseconds::duration),
+            locks_memory: self.lock_memory,
+            touches_ahead: self.touch_ahead,
+        };
+        choose_here(&wanted).map_err(OptionsError::NotAllowed)
     }
 
     /// The Unix socket for clients, if there is one.
@@ -490,6 +532,8 @@ fn random_seed() -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use annulus_core::config::MEMORY_PERCENT_DEFAULT;
     use annulus_core::config::PASSWORD_BYTES_MAX;

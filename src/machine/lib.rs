@@ -6,6 +6,7 @@ pub mod clock;
 pub mod config;
 pub mod files;
 pub mod huge_pages;
+pub mod latency;
 pub mod log_queue;
 pub mod memory;
 pub mod process;

@@ -9,14 +9,20 @@ use std::time::Duration;
 
 use super::simulate;
 #[cfg(all(feature = "simulation", debug_assertions))]
-pub use super::simulated::threads::{JoinHandle, Thread, current, spawn};
+pub use super::simulated::threads::{JoinHandle, Thread, current};
 
-/// Starts a thread with a name.
-#[cfg(not(all(feature = "simulation", debug_assertions)))]
+/// Starts a thread with a name. It does not stay on the core of a worker that starts it.
 pub fn spawn<T: Send + 'static>(
     name: &str,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> std::io::Result<JoinHandle<T>> {
+    let run = move || {
+        super::latency::pinning::leave_worker_core();
+        run()
+    };
+    #[cfg(all(feature = "simulation", debug_assertions))]
+    return super::simulated::threads::spawn(name, run);
+    #[cfg(not(all(feature = "simulation", debug_assertions)))]
     thread::Builder::new().name(name.into()).spawn(run)
 }
 

@@ -40,6 +40,7 @@ use mio::Token;
 
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_machine::clock::Clock;
+use annulus_machine::latency::polling::Polling;
 use annulus_machine::sockets::{Events, Poll, TcpListener, Waker};
 use annulus_machine::threads;
 use annulus_protocol::codec::handshake::Purpose;
@@ -131,13 +132,13 @@ impl Mirroring {
     ///
     /// # Errors
     /// An error of polling.
-    pub fn run(&self, mut poll: Poll, listeners: Vec<TcpListener>) -> io::Result<()> {
+    pub fn run(&self, mut poll: Poll, listeners: Vec<TcpListener>, mut polling: Polling) -> io::Result<()> {
         let Self { host, .. } = self;
         let mut events = Events::with_capacity(64);
         let mut idle = Duration::ZERO;
         let mut callers = Callers::new(listeners, poll.registry())?;
         while !self.ends.load(Ordering::SeqCst) {
-            match poll.poll(&mut events, Some(idle)) {
+            match polling.wait(&mut poll, &mut events, idle, host.clock) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 result => result?,
             }

@@ -21,6 +21,7 @@ use crate::scheduler::Queue;
 use crate::service::{LoopContext, Service, SessionState};
 use crate::task::Host;
 use annulus_core::types::Timestamp;
+use annulus_machine::latency::polling::Polling;
 use annulus_machine::sockets::{Event, Events, Poll, Registry};
 use annulus_protocol::message::trace::{WaitReason, Work};
 
@@ -81,9 +82,7 @@ pub struct EventLoop<S: Service, H> {
     poll: Poll,
     acceptor: Acceptor,
     connections: Connections<S>,
-    /// Duration of busy polling after an event, and when it ends.
-    spin: Duration,
-    awake_until: Timestamp,
+    polling: Polling,
     /// The deadline for clients when the loop stops.
     stop_at: Option<Timestamp>,
 }
@@ -94,10 +93,10 @@ impl<S: Service, H: Handler<S>> EventLoop<S, H> {
         poll: Poll,
         listeners: Vec<Listener>,
         connections: Connections<S>,
-        spin: Duration,
+        polling: Polling,
     ) -> Self {
         let acceptor = Acceptor::new(listeners);
-        Self { handler, poll, acceptor, connections, spin, awake_until: Timestamp::default(), stop_at: None }
+        Self { handler, poll, acceptor, connections, polling, stop_at: None }
     }
 
     /// Runs until the handler stops and all requests that were read are answered.
@@ -124,8 +123,13 @@ impl<S: Service, H: Handler<S>> EventLoop<S, H> {
     fn sleep(&mut self, events: &mut Events) -> io::Result<()> {
         let worker = self.handler.context();
         self.connections.update_poll(worker, self.poll.registry());
-        let stays_awake = worker.now() < self.awake_until || self.acceptor.is_due(worker.now());
-        let timeout = self.handler.before_sleep(&mut self.connections, stays_awake);
+        let now = worker.now();
+        let is_polling = self.polling.is_on(now);
+        let timeout =
+            self.handler.before_sleep(&mut self.connections, is_polling || self.acceptor.is_due(now));
+        if is_polling && events.is_empty() {
+            self.polling.give_way(now);
+        }
         match self.poll.poll(events, Some(timeout)) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
             result => result,
@@ -138,7 +142,7 @@ impl<S: Service, H: Handler<S>> EventLoop<S, H> {
         self.connections.begin_turn();
         self.handler.after_sleep(&mut self.connections, self.poll.registry());
         if !events.is_empty() {
-            self.awake_until = self.handler.context().now().after(self.spin);
+            self.polling.on_events(self.handler.context().now());
         }
         for event in events {
             self.handle_event(event);

@@ -12,6 +12,7 @@
 pub mod config;
 mod embedded;
 mod http;
+mod latency;
 mod listeners;
 mod preflight;
 mod sentinel;
@@ -37,6 +38,8 @@ use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::types::{ProcessId, Timestamp, WriterId};
 use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::clock::Clock;
+use annulus_machine::latency::pinning;
+use annulus_machine::latency::polling::Polling;
 use annulus_machine::sockets::{Poll, TcpListener, Waker};
 use annulus_machine::threads::{self, JoinHandle};
 use annulus_machine::{huge_pages, purge};
@@ -149,11 +152,12 @@ impl RunningNode {
         node.http.iter().for_each(|http| http.serve_node(Arc::clone(&node.shared), time));
         let has_replicas = membership.as_ref().is_some_and(|(_, beginning)| beginning.has_replicas());
         node.load_values(config, has_replicas, time, &clients)?;
+        latency::begin(config, &node.shared)?;
         let users = UserThread::new(Arc::clone(&node.shared), time, file);
         node.spawn("users", move || users.run())?;
         node.manage_memory(config)?;
         if let Some(poll) = mirror_poll {
-            node.begin_mirror(time, poll, std::mem::take(&mut peer_listeners))?;
+            node.begin_mirror(config, time, poll, std::mem::take(&mut peer_listeners))?;
         }
         for (index, (poll, ports)) in polls.into_iter().zip(among_workers(clients)).enumerate() {
             node.begin_worker(config, time, index, poll, ports, peer_listeners.pop())?;
@@ -210,13 +214,20 @@ impl RunningNode {
         Ok(())
     }
 
-    fn begin_mirror(&mut self, time: Clock, poll: Poll, listeners: Vec<TcpListener>) -> io::Result<()> {
+    fn begin_mirror(
+        &mut self,
+        config: &Config,
+        time: Clock,
+        poll: Poll,
+        listeners: Vec<TcpListener>,
+    ) -> io::Result<()> {
         let Some(cluster) = self.shared.cluster.clone() else { return Ok(()) };
         let heartbeats = Poll::new()?;
         let waker = Waker::new(heartbeats.registry(), annulus_mirror::WAKER)?;
         let member = Arc::new(Mirroring::new(Arc::clone(&self.shared), cluster, time, waker));
         let same = Arc::clone(self.mirror.insert(Arc::clone(&member)));
-        self.mirror_threads.push(self.thread("mirror", move || member.run(poll, listeners))?);
+        let polling = Polling::on_spare_core(config);
+        self.mirror_threads.push(self.thread("mirror", move || member.run(poll, listeners, polling))?);
         self.mirror_threads.push(self.thread("heartbeats", move || same.run_heartbeats(heartbeats))?);
         Ok(())
     }
@@ -233,11 +244,17 @@ impl RunningNode {
         // In a cluster, the coordinator's clock issues all versions.
         let writer =
             WriterId::new(WriterId::STANDALONE, index as u32).expect("WorkerCount bounds the workers");
+        let core = latency::core_of(config, index);
+        let move_to_core = move || core.map_or(Ok(()), |core| pinning::pin([core]));
+        // A page comes from the memory that is nearest to the core which first touches it.
+        move_to_core()?;
         let layout = self.layout(config, peers, index as u32);
         let context = WorkerContext::new(Arc::clone(&self.shared), HybridClock::new(writer), time);
-        let spin = config.spin;
+        pinning::leave_worker_core();
+        let polling = Polling::of_worker(config, index);
         self.spawn(&format!("worker-{index}"), move || {
-            Worker::new(index, context, layout).run(poll, ports, spin)
+            move_to_core()?;
+            Worker::new(index, context, layout).run(poll, ports, polling)
         })
     }
 
@@ -419,6 +436,8 @@ fn share(
             buffered_bytes_max: limits.buffered_bytes_max / count,
             ..limits.clone()
         },
+        latency: config.latency.clone(),
+        spin: config.spin,
         settings: NodeSettings::new(limits),
         kept_settings: Default::default(),
         run: annulus_shared::run::Run::new(),

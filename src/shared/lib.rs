@@ -31,6 +31,7 @@ pub mod write_count;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use crate::channels::Channels;
 use crate::clients::monitors::Monitors;
@@ -55,7 +56,7 @@ use annulus_protocol::message::member::{MemberAnswer, MemberQuestion};
 use annulus_protocol::message::settings::of_node::NodeSettings;
 use annulus_protocol::message::topology::{RedisMode, UserTable};
 use annulus_protocol::message::trace::Culprit;
-use annulus_protocol::node::{Limits, UnixConfig};
+use annulus_protocol::node::{LatencyConfig, Limits, UnixConfig};
 use annulus_protocol::tls::CurrentIdentity;
 use annulus_reactor::net::account::LinkBuffers;
 use annulus_reactor::net::mailbox::Mailbox;
@@ -127,6 +128,9 @@ impl Clients {
 pub struct Shared {
     pub store: Store,
     pub limits: Limits,
+    pub latency: LatencyConfig,
+    /// How long a worker polls after an event.
+    pub spin: Duration,
     pub settings: NodeSettings,
     pub kept_settings: kept_settings::KeptSettings,
     pub run: run::Run,

@@ -24,6 +24,24 @@ fn nodes_end_when_whoever_runs_them_is_killed() {
     annulus::local::ask(Duration::from_secs(10), gone).expect("nobody answers any more");
 }
 
+#[test]
+fn the_nodes_of_a_local_cluster_for_low_latency_never_poll_on_one_core() {
+    let local = Local::start_with(&["--low-latency"]);
+    let first: std::net::SocketAddr = local.target.parse().expect("an address");
+    let mut taken = std::collections::BTreeSet::new();
+    for port in first.port()..first.port() + 3 {
+        let mut client = Client::connect((first.ip(), port).into());
+        assert_eq!(client.info("low_latency"), 1);
+        let cores = client.info_text("worker_cores").expect("it has this field");
+        if cores == "any" {
+            assert_eq!(client.info("spin_us"), 0);
+        } else {
+            let cores: annulus::config::CoreList = cores.parse().expect("a list");
+            assert!(cores.iter().all(|core| taken.insert(core)), "{cores} and {taken:?}");
+        }
+    }
+}
+
 /// Waits until a node says where it listens.
 pub(crate) fn listens(node: &mut Child) -> String {
     let mut line = String::new();

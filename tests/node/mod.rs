@@ -27,6 +27,7 @@ mod limits;
 mod log;
 mod long_commands;
 pub(crate) mod long_programs;
+mod low_latency;
 pub(crate) mod messages;
 pub(crate) mod monitor;
 mod node_in_scripts;

@@ -16,7 +16,7 @@ const FORBIDDEN_IN_COMMENTS: [&str; 2] = ["FIXME", "XXX"];
 const NEED_A_REASON: [&str; 2] = ["#[ignore", "thread::sleep"];
 
 /// Files that may hold `unsafe`. Each block in them has its `SAFETY:` comment, which clippy demands.
-const UNSAFE_FILES: [&str; 38] = [
+const UNSAFE_FILES: [&str; 40] = [
     "src/engine/clock.rs",
     "src/engine/fork.rs",
     "src/program/script/state.rs",
@@ -48,6 +48,8 @@ const UNSAFE_FILES: [&str; 38] = [
     "src/store/allocation/table_blocks.rs",
     "src/store/table/writer.rs",
     "src/machine/huge_pages.rs",
+    "src/machine/latency/locking.rs",
+    "src/locked_pages.rs",
     "src/machine/purge.rs",
     "src/machine/sockets.rs",
     "tests/lock_free/freeing.rs",

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::Violation;
 
 /// Programs from outside that a document may tell the reader to run.
-const OUTSIDE_PROGRAMS: [&str; 33] = [
+const OUTSIDE_PROGRAMS: [&str; 34] = [
     "apt-get",
     "cargo",
     "cd",
@@ -40,6 +40,7 @@ const OUTSIDE_PROGRAMS: [&str; 33] = [
     "sleep",
     "ssh",
     "strace",
+    "systemctl",
     "tar",
     "taskset",
 ];

@@ -81,7 +81,8 @@ An argument of the node, from the list: option, value. Helm reads yes, no, on an
 {{- /* JSON writes large numbers without exponents. */}}
 {{- $text := kindIs "string" $value | ternary $value (toJson $value) }}
 {{- $isOn := has (lower $text) (list "true" "yes" "on" "1") }}
-{{- $isFlag := has $option (list "accept-loss" "insecure" "lower-clock-bound" "replace" "sentinel-tls" "stop-at-eof") }}
+{{- $isFlag := has $option (list "accept-loss" "insecure" "lock-memory" "low-latency" "lower-clock-bound" "replace"
+    "sentinel-tls" "stop-at-eof" "touch-ahead") }}
 {{- if and $isFlag (not $isOn) }}
   {{- fail (printf "options.%s is %s: remove it, or set this flag to true" $option $text) }}
 {{- else if $isFlag }}

@@ -16,7 +16,7 @@ use annulus_server::is_tuning;
 const NEEDLESS: [(&str, &str); 4] = [
     (
         "daemonize supervised pidfile logfile syslog- crash- always-show-logo set-proc-title proc-title- log- \
-      oom-score- disable-thp server-cpulist server_cpulist bio- bgsave- tcp- locale- ignore-warnings shutdown- \
+      oom-score- disable-thp bio- bgsave- tcp- locale- ignore-warnings shutdown- \
       enable- hide-user-data io-threads socket-mark-id bind-source-addr extended-redis-compat",
         "a node runs in the foreground, logs to standard error, and sets up its own threads and sockets",
     ),
@@ -108,6 +108,11 @@ fn fate_of(line: &Line, out: &mut Conversion) -> Result<Option<Fate>, String> {
             Fate::Needless("it is off")
         }
         "notify-keyspace-events" => out.carry("notify-keyspace-events", line.value()?, line),
+        "server-cpulist" | "server_cpulist" if line.value()?.is_empty() => {
+            out.options.remove("cores");
+            Fate::Needless("it is off")
+        }
+        "server-cpulist" | "server_cpulist" => out.carry("cores", line.value()?, line),
         "lua-time-limit" | "busy-reply-threshold" => Fate::Needless(
             "no client gets BUSY: a script ends at program-time-max, and has then changed nothing",
         ),

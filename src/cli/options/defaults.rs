@@ -56,6 +56,11 @@ pub(crate) fn defaults() -> Value {
 pub(crate) fn examples() -> Value {
     json!({
         "unix-listen": "/run/annulus/annulus.sock",
+        "low-latency": true,
+        "cores": "2-7",
+        "machine-share": "1/2",
+        "lock-memory": true,
+        "touch-ahead": true,
         "password-file": "/etc/annulus/password",
         "cluster-secret-file": "/etc/annulus/cluster-secret",
         "tls-cert": "/etc/annulus/n1.pem",

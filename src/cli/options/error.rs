@@ -5,6 +5,7 @@
 use std::net::SocketAddr;
 
 use annulus_client::arguments::credentials::UnusableFile;
+use annulus_machine::latency::choice::Refusal;
 use annulus_protocol::config::mirror::MEMBERS_MAX;
 use annulus_protocol::message::topology::Name;
 use annulus_protocol::tls::authority::SECRET_BYTES_MIN;
@@ -80,6 +81,9 @@ pub enum OptionsError {
         /// The machine's memory.
         machine: String,
     },
+    /// The machine does not allow the cores or the lock that an option asks for.
+    #[error("{}", .0.message)]
+    NotAllowed(Refusal),
     /// There is no default directory for metadata.
     #[error("no home directory for this node's metadata: name a directory with --data-dir")]
     NoDirectory,
@@ -140,6 +144,7 @@ impl OptionsError {
             Self::NeedsJoin => vec!["--replace", "--join"],
             Self::NotStopped(_) => vec!["--replace", "--confirm-stopped"],
             Self::Memory { .. } => vec!["--memory-max"],
+            Self::NotAllowed(refusal) => vec![refusal.option],
             Self::NoDirectory => vec!["--data-dir"],
             Self::NeedsDirectory => vec!["--durability", "--data-dir"],
             Self::File(file) => vec![file.option],

@@ -265,6 +265,8 @@ impl Configuration {
         let config = self.options.config();
         let errors = config.as_ref().err().into_iter().flatten();
         self.add(errors.map(|error| (error.options(), true, error.to_string())).collect());
+        let warnings = config.iter().flat_map(|config| &config.latency.warnings);
+        self.add(warnings.map(|warning| (vec!["--low-latency"], false, warning.clone())).collect());
         self.add_found(self.options.check());
         config.ok().filter(|_| self.problems.iter().all(|problem| !problem.is_error)).ok_or(&self.problems)
     }

@@ -6,7 +6,7 @@
 use clap::Arg;
 use clap::builder::UnknownArgumentValueParser;
 
-const OPTIONS: [(&str, &str); 26] = [
+const OPTIONS: [(&str, &str); 27] = [
     ("appendfsync", "durability"),
     ("appendonly", "durability"),
     ("bind", "listen"),
@@ -27,6 +27,7 @@ const OPTIONS: [(&str, &str); 26] = [
     ("requirepass", "password-file"),
     ("save", "durability"),
     ("sentinel", "sentinel-listen"),
+    ("server-cpulist", "cores"),
     ("slaveof", "join"),
     ("timeout", "idle-timeout"),
     ("tls-ca-cert-file", "tls-ca"),

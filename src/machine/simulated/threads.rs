@@ -13,7 +13,7 @@ pub enum JoinHandle<T> {
 }
 
 /// Starts a thread with a name.
-pub fn spawn<T: Send + 'static>(
+pub(crate) fn spawn<T: Send + 'static>(
     name: &str,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {

@@ -8,7 +8,7 @@ use crate::config::coordinator::CoordinatorConfig;
 use crate::message::address::SocketPath;
 use crate::message::endpoint::Endpoint;
 use crate::message::topology::{Name, Setting, Settings, UserTable};
-use crate::node::{Limits, sentinel};
+use crate::node::{LatencyConfig, Limits, sentinel};
 use crate::tls::Identity;
 use annulus_core::config::coordinator::PROMISES_MAX;
 use annulus_core::config::{Durability, HugePages, LISTEN_DEFAULT, Password, StoreConfig, WorkerCount};
@@ -106,6 +106,8 @@ pub struct Config {
     pub workers: WorkerCount,
     /// How long an event loop polls before it sleeps.
     pub spin: Duration,
+    /// The cores of its threads, and the treatment of its memory. These concern the whole process.
+    pub latency: LatencyConfig,
     /// Configuration of the store.
     pub store: StoreConfig,
     /// Limits.
@@ -149,6 +151,7 @@ impl Default for Config {
             listen: LISTEN_DEFAULT,
             workers: WorkerCount::default(),
             spin: Duration::ZERO,
+            latency: LatencyConfig::default(),
             store: StoreConfig::default(),
             limits: Limits::default(),
             password: None,

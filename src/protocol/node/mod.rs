@@ -4,6 +4,8 @@
 //! nothing is validated later. Units are the last part of a name.
 
 mod config;
+mod cores;
+mod latency;
 pub mod sentinel;
 mod values;
 
@@ -11,4 +13,6 @@ pub use crate::message::settings::of_node::{BUFFERED_SHARE, Limits};
 pub use config::{
     ClientTls, ClusterConfig, Config, HttpConfig, UNIX_PERMISSIONS_DEFAULT, UnixConfig, settings,
 };
+pub use cores::{CORES_MAX, CoreList};
+pub use latency::{LatencyConfig, Pinning};
 pub use values::{LogLevel, parse_duration, parse_number, parse_size};

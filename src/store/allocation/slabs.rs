@@ -430,6 +430,24 @@ pub(super) fn purge_all() {
     let _ = (0..IDLE_SLABS_MAX).all(|_| purge_idle());
 }
 
+/// Touches the pages of one more slab and makes it idle, unless each pool has half of the idle slabs that it may have.
+pub fn touch_next_slab() -> bool {
+    POOLS.into_iter().any(|own| {
+        let mut pool = lock(own);
+        if pool.idle_count * pool.slab_bytes >= IDLE_SLAB_BYTES_MAX / 2 {
+            return false;
+        }
+        let slab = pool.purged.inspect(|slab| pool.purged = slab.next.get()).unwrap_or_else(|| pool.carve());
+        drop(pool);
+        // SAFETY: the slab is empty and in no list, so only this thread has its blocks.
+        unsafe { slab.blocks.write_bytes(0, slab.room as usize) };
+        let mut pool = lock(own);
+        slab.next.set(pool.idle.replace(slab));
+        pool.idle_count += 1;
+        true
+    })
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,5 +1,6 @@
 //! INFO and LATENCY HISTOGRAM: the metrics of the node.
 
+mod latency_fields;
 mod redis_fields;
 
 use std::fmt::Write;
@@ -185,6 +186,7 @@ fn server(text: &mut String, node: &Facts<'_>) {
     line(text, "tcp_port", node.shared.clients.address.port());
     line(text, "uptime_in_seconds", node.now.0 / 1_000_000_000);
     line(text, "workers", node.shared.mailboxes.len());
+    lines(text, latency_fields::fields(node.shared));
     lines(text, redis_fields::server(node, mode_of(node.shared)));
 }
 

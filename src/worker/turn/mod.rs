@@ -43,6 +43,7 @@ use crate::turn::balancing::Balancing;
 use crate::turn::features::poll_features;
 use crate::turn::housekeeping::Housekeeping;
 use annulus_execute::worker_context::WorkerContext;
+use annulus_machine::latency::polling::Polling;
 use annulus_machine::sockets::{Event, Events, Poll, Registry};
 use annulus_protocol::message::trace::Work;
 use annulus_reactor::acceptor::{Accepted, Listener};
@@ -75,11 +76,11 @@ impl Worker {
         }
     }
 
-    /// Runs until the node stops and all requests that were read are answered. After an event it polls for `spin`.
+    /// Runs until the node stops and all requests that were read are answered.
     ///
     /// # Errors
     /// An error of polling.
-    pub fn run(self, poll: Poll, listeners: Vec<Listener>, spin: Duration) -> io::Result<()> {
+    pub fn run(self, poll: Poll, listeners: Vec<Listener>, polling: Polling) -> io::Result<()> {
         let index = self.index;
         let shared = Arc::downgrade(&self.context.shared);
         let signal = move || {
@@ -89,7 +90,7 @@ impl Worker {
             }
         };
         let connections = Connections::new(index, Features::default(), signal);
-        EventLoop::new(self, poll, listeners, connections, spin).run()
+        EventLoop::new(self, poll, listeners, connections, polling).run()
     }
 
     /// How long the worker may sleep if no event arrives.

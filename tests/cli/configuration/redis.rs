@@ -158,3 +158,17 @@ fn the_flags_and_the_files_of_redis_are_answered_with_what_to_do() {
         assert!(said.contains(advice), "{arguments}: {said}");
     }
 }
+
+#[test]
+fn the_cores_of_the_server_become_those_of_the_workers() {
+    let directory = directory("from-redis-cores");
+    for name in ["server-cpulist", "server_cpulist"] {
+        // The file may be meant for a larger machine than this one.
+        let (code, converted, _) = convert(&directory, format!("{name} 0-999:2\n").as_bytes(), &[]);
+        assert!(code == Some(0) && converted.contains("\ncores = \"0-999:2\"\n"), "{converted}");
+    }
+    let (code, converted, _) = convert(&directory, b"server-cpulist 1\nserver-cpulist \"\"\n", &[]);
+    assert!(code == Some(0) && !converted.contains("cores ="), "{converted}");
+    let (code, _, said) = convert(&directory, b"server-cpulist 3-1\n", &[]);
+    assert!(code == Some(2) && said.contains("redis.conf:1") && said.contains("such as 2-7"), "{said}");
+}

@@ -1,0 +1,161 @@
+//! Describes the cores, the CPU quota and the right to lock memory that this process has.
+//!
+//! Invariant: reading changes nothing. What cannot be read counts as no restriction: a core without a known topology is
+//! a physical core of its own.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use crate::clock::pause;
+use crate::config::latency::{BUSY_SAMPLE_TIME, BUSY_SAMPLES};
+use crate::latency::locking::{self, CannotLock};
+use crate::latency::pinning;
+use annulus_protocol::node::CoreList;
+
+/// A core as the kernel numbers it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Core {
+    pub number: usize,
+    /// The lowest number among its sibling threads, which stands for the physical core.
+    pub physical: usize,
+    pub socket: usize,
+}
+
+/// What a machine allows a process.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Resources {
+    /// The cores that its affinity and its cpuset allow, in ascending order.
+    pub cores: Vec<Core>,
+    /// Those that other programs keep busy.
+    pub busy: CoreList,
+    /// The lowest CPU quota of its control groups, in cores.
+    pub quota: Option<f64>,
+    pub locking: Result<(), CannotLock>,
+}
+
+impl Resources {
+    /// Reads all but the busy cores, which take time to find.
+    #[must_use]
+    pub fn read() -> Self {
+        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        Self {
+            cores: pinning::allowed().iter().map(read_core).collect(),
+            busy: CoreList::default(),
+            quota: lowest_quota(&groups, |path| fs::read_to_string(path).ok()),
+            locking: locking::probe(),
+        }
+    }
+
+    /// Watches the cores for up to half a second. A short burst, as when the machine boots, does not count.
+    pub fn find_busy_cores(&mut self) {
+        let sample = || ticks(&fs::read_to_string("/proc/stat").unwrap_or_default());
+        self.busy = self.allowed();
+        let mut before = sample();
+        for _ in 0..BUSY_SAMPLES {
+            pause(BUSY_SAMPLE_TIME);
+            let after = sample();
+            self.busy = self.busy.iter().filter(|core| was_busy(before.get(core), after.get(core))).collect();
+            if self.busy.is_empty() {
+                return;
+            }
+            before = after;
+        }
+    }
+
+    #[must_use]
+    pub fn allowed(&self) -> CoreList {
+        self.cores.iter().map(|core| core.number).collect()
+    }
+}
+
+fn read_core(number: usize) -> Core {
+    let first_of = |name: &str| {
+        let text = fs::read_to_string(format!("/sys/devices/system/cpu/cpu{number}/topology/{name}")).ok()?;
+        text.trim().split([',', '-']).next()?.parse().ok()
+    };
+    Core {
+        number,
+        physical: first_of("thread_siblings_list").unwrap_or(number),
+        socket: first_of("physical_package_id").unwrap_or(0),
+    }
+}
+
+/// The lowest quota of the groups in `/proc/self/cgroup` and of their ancestors, in cores.
+fn lowest_quota(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<f64> {
+    let mut quotas = Vec::new();
+    for line in groups.lines() {
+        let mut parts = line.splitn(3, ':').skip(1);
+        let (Some(controllers), Some(group)) = (parts.next(), parts.next()) else { continue };
+        let (mount, names): (_, &[_]) = match controllers {
+            "" => ("/sys/fs/cgroup", &["cpu.max"]),
+            several if several.split(',').any(|name| name == "cpu") => {
+                ("/sys/fs/cgroup/cpu", &["cpu.cfs_quota_us", "cpu.cfs_period_us"])
+            }
+            _ => continue,
+        };
+        for group in Path::new(group.trim_start_matches('/')).ancestors() {
+            let texts = names.iter().filter_map(|name| read(&Path::new(mount).join(group).join(name)));
+            let text = texts.collect::<Vec<_>>().join(" ");
+            // Without a quota, the first word is `max` or -1.
+            let mut numbers = text.split_whitespace().map(str::parse::<u64>);
+            if let (Some(Ok(time)), Some(Ok(period @ 1..))) = (numbers.next(), numbers.next()) {
+                quotas.push(time as f64 / period as f64);
+            }
+        }
+    }
+    quotas.into_iter().min_by(f64::total_cmp)
+}
+
+/// How long a core has run programs, and how long it was idle.
+struct Ticks {
+    busy: u64,
+    idle: u64,
+}
+
+/// Parses `/proc/stat`.
+fn ticks(stat: &str) -> BTreeMap<usize, Ticks> {
+    let of_line = |line: &str| {
+        let (core, numbers) = line.strip_prefix("cpu")?.split_once(' ')?;
+        let numbers: Vec<u64> = numbers.split(' ').map_while(|number| number.parse().ok()).collect();
+        let [user, nice, system, idle, waiting, ..] = numbers[..] else { return None };
+        Some((core.parse().ok()?, Ticks { busy: user + nice + system, idle: idle + waiting }))
+    };
+    stat.lines().filter_map(of_line).collect()
+}
+
+fn was_busy(before: Option<&Ticks>, after: Option<&Ticks>) -> bool {
+    before.zip(after).is_some_and(|(before, after)| {
+        after.busy.saturating_sub(before.busy) > after.idle.saturating_sub(before.idle)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_quota_of_a_group_and_its_ancestors_counts() {
+        let files = BTreeMap::from([
+            ("/sys/fs/cgroup/pods/a/cpu.max", "max 100000\n"),
+            ("/sys/fs/cgroup/pods/b/cpu.max", "50000 100000\n"),
+            ("/sys/fs/cgroup/pods/cpu.max", "400000 100000\n"),
+            ("/sys/fs/cgroup/cpu/cpu.cfs_quota_us", "-1\n"),
+            ("/sys/fs/cgroup/cpu/cpu.cfs_period_us", "100000\n"),
+            ("/sys/fs/cgroup/cpu/old/cpu.cfs_quota_us", "150000\n"),
+            ("/sys/fs/cgroup/cpu/old/cpu.cfs_period_us", "100000\n"),
+        ]);
+        let quota = |groups| lowest_quota(groups, |path| files.get(path.to_str()?).map(ToString::to_string));
+        assert_eq!(quota("0::/pods/a\n"), Some(4.0));
+        assert_eq!(quota("0::/pods/b\n"), Some(0.5));
+        assert_eq!(quota("3:cpuset:/\n2:cpu,cpuacct:/old\n0::/\n"), Some(1.5));
+        assert_eq!(quota("3:cpuset:/old\n1:cpu:/\n0::/\n"), None);
+    }
+
+    #[test]
+    fn a_core_is_busy_if_it_ran_programs_for_most_of_a_sample() {
+        let before = ticks("cpu  9 0 9 90 0 0\ncpu0 5 0 5 40 0 0\ncpu1 4 0 4 50 0 0\nintr 7\n");
+        let after = ticks("cpu  17 0 12 95 4 0\ncpu0 11 0 8 41 0 0\ncpu1 6 0 4 54 4 0\nintr 9\n");
+        assert_eq!([0, 1, 2].map(|core| was_busy(before.get(&core), after.get(&core))), [true, false, false]);
+    }
+}

@@ -1,0 +1,204 @@
+//! Where the threads of a node run, its locked memory, and what it says if the machine does not allow them.
+//!
+//! The tests name the cores, because those that `--low-latency` chooses depend on the load of the machine.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use annulus::config::CoreList;
+use rustix::thread::{CapabilitySet, CpuSet, remove_capability_from_bounding_set, sched_setaffinity};
+use support::harness::{
+    Client, Process, Reply, StopOnDrop, assert_serves, call, program, request, wait_until,
+};
+use support::needs::note_unchecked;
+use support::programs::{annulus_command, outcome};
+use support::scratch::Scratch;
+
+/// A field of the file `status` in a folder of `/proc`, unless its thread has ended.
+fn status(folder: &str, field: &str) -> Option<String> {
+    let text = fs::read_to_string(format!("{folder}/status")).ok()?;
+    text.lines().find_map(|line| Some(line.strip_prefix(field)?.strip_prefix(':')?.trim().to_owned()))
+}
+
+fn allowed_cores() -> CoreList {
+    status("/proc/thread-self", "Cpus_allowed_list").unwrap().parse().unwrap()
+}
+
+/// The cores of each thread of a node, by its name.
+fn cores_of_threads(node: &Process) -> BTreeMap<String, String> {
+    let of_thread = |folder: &str| Some((status(folder, "Name")?, status(folder, "Cpus_allowed_list")?));
+    let threads = fs::read_dir(format!("/proc/{}/task", node.child.id())).unwrap();
+    threads.filter_map(|thread| of_thread(thread.ok()?.path().to_str()?)).collect()
+}
+
+/// Runs `run` on a thread that has only this core, as have the processes that it starts.
+fn on_core<T: Send>(core: usize, run: impl FnOnce() -> T + Send) -> T {
+    let pinned = || {
+        let mut cores = CpuSet::new();
+        cores.set(core);
+        sched_setaffinity(None, &cores).unwrap();
+        run()
+    };
+    thread::scope(|scope| scope.spawn(pinned).join().unwrap())
+}
+
+#[test]
+fn by_default_no_thread_is_pinned_and_no_memory_is_locked() {
+    let node = Process::start(&[]);
+    let mut client = Client::connect(node.address);
+    assert!(cores_of_threads(&node).values().all(|cores| *cores == allowed_cores().to_string()));
+    assert_eq!(status(&format!("/proc/{}", node.child.id()), "VmLck").unwrap(), "0 kB");
+    assert_eq!(client.info_text("worker_cores").unwrap(), "any");
+    for field in ["low_latency", "spin_us", "memory_locked", "memory_touched_ahead"] {
+        assert_eq!(client.info(field), 0, "{field}");
+    }
+}
+
+#[test]
+fn a_worker_has_its_core_and_the_other_threads_keep_off_it() {
+    let core = allowed_cores().iter().last().unwrap();
+    let node = Process::start(&["--workers", "1", "--cores", &core.to_string()]);
+    let mut client = Client::connect(node.address);
+    assert_eq!(client.info("worker_cores"), core as u64);
+    let others = client.info_text("other_cores").unwrap();
+    assert_eq!(others.parse::<CoreList>().unwrap().contains(core), allowed_cores().len() == 1);
+    // The worker itself starts the helper that runs this script.
+    client.send(&request(&["EVAL", "while true do end", "0"]));
+    wait_until("a helper runs", || cores_of_threads(&node).contains_key("helper"));
+    wait_until("only the worker is on its core", || {
+        let mut threads = cores_of_threads(&node);
+        threads.remove("worker-0") == Some(core.to_string()) && threads.values().all(|cores| *cores == others)
+    });
+}
+
+#[test]
+fn each_named_core_gets_a_worker() {
+    let cores: CoreList = allowed_cores().iter().take(3).collect();
+    let node = Process::spawn(&mut annulus_command(&format!("node --listen 127.0.0.1:0 --cores {cores}")));
+    assert_eq!(Client::connect(node.address).info("workers"), cores.len() as u64);
+    for (worker, core) in cores.iter().enumerate() {
+        let name = format!("worker-{worker}");
+        wait_until("it is pinned", || cores_of_threads(&node).get(&name) == Some(&core.to_string()));
+    }
+}
+
+/// Checks that a node refuses these options, and that with `--low-latency` it serves without a measure.
+fn assert_error_or_warning(options: &str, words: &str, measure: &str) {
+    let command = |more: &str| {
+        let mut command = std::process::Command::new("sh");
+        command.args(["-c", r#"ulimit -l 0 && exec "$@""#, "sh"]).arg(program("annulus"));
+        command.args(format!("{more} --listen 127.0.0.1:0 {options}").split(' '));
+        command
+    };
+    for line in ["config check", "node"] {
+        let (code, said) = outcome(&mut command(line));
+        assert!(code == Some(2) && said.contains(words), "{said}");
+    }
+    let log = Scratch::unused();
+    let node = Process::spawn(command("node --low-latency").stderr(File::create(&log).unwrap()));
+    assert_serves(node.address);
+    assert!(Client::connect(node.address).info_text("low_latency_left_out").unwrap().contains(measure));
+    wait_until("it has warned", || {
+        fs::read_to_string(&log).unwrap().lines().any(|line| line.contains("WARN") && line.contains(words))
+    });
+    fs::remove_file(log).unwrap();
+}
+
+#[test]
+fn a_forbidden_core_is_an_error_and_under_low_latency_a_warning() {
+    let core = allowed_cores().iter().next().unwrap();
+    let other = core ^ 1;
+    let words = format!("may use only the cores {core}, and not {other}");
+    on_core(core, || assert_error_or_warning(&format!("--cores {core},{other}"), &words, "pinning"));
+}
+
+#[test]
+fn memory_that_may_not_be_locked_is_an_error_and_under_low_latency_a_warning() {
+    let run = || {
+        // This concerns only the programs that this thread starts. It fails for users who lack the capability anyway.
+        let _ = remove_capability_from_bounding_set(CapabilitySet::IPC_LOCK);
+        assert_error_or_warning("--lock-memory", "LimitMEMLOCK=infinity", "locking");
+    };
+    thread::spawn(run).join().unwrap();
+}
+
+#[test]
+fn a_worker_pauses_polling_on_a_core_that_another_program_uses() {
+    let core = allowed_cores().iter().next().unwrap();
+    // The time of polling is given, so that it holds under a CPU quota too.
+    let node =
+        Process::start(&["--low-latency", "--workers", "1", "--cores", &core.to_string(), "--spin", "1s"]);
+    let mut client = Client::connect(node.address);
+    let is_over = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let _stop = StopOnDrop(&is_over);
+        scope.spawn(|| {
+            on_core(core, || {
+                while !is_over.load(Ordering::Relaxed) {
+                    std::hint::spin_loop();
+                }
+            })
+        });
+        wait_until("it has paused again and again", || client.info("polling_pauses") >= 3);
+    });
+}
+
+#[test]
+fn memory_is_touched_before_any_write() {
+    let [default, touching] = [&[][..], &["--touch-ahead"]].map(Process::start);
+    // The pages of the program come and go.
+    let anonymous_kib = |node: &Process| -> u64 {
+        status(&format!("/proc/{}", node.child.id()), "RssAnon")
+            .unwrap()
+            .trim_end_matches(" kB")
+            .parse()
+            .unwrap()
+    };
+    wait_until("some MiB more are resident", || anonymous_kib(&touching) > anonymous_kib(&default) + 3072);
+    assert_eq!(Client::connect(touching.address).info("memory_touched_ahead"), 1);
+    assert_serves(touching.address);
+}
+
+/// Writes values of one size until the node holds nearly as much as its limit allows.
+fn fill(client: &mut Client, value_bytes: usize) {
+    let value = vec![b'v'; value_bytes];
+    let depth = ((512 << 10) / value_bytes).max(1);
+    let goal = client.info("maxmemory") / 10 * 9;
+    let mut next_key = 0;
+    while client.info("used_memory") < goal {
+        // Writes are refused until free memory is returned, which a busy machine may delay.
+        wait_until("writes are accepted", || {
+            let keys = (next_key..next_key + depth).map(|key| key.to_string());
+            client.send(&keys.flat_map(|key| request(&[b"SET", key.as_bytes(), &value])).collect::<Vec<_>>());
+            (0..depth).filter(|_| client.reply() == Reply::ok()).count() == depth
+        });
+        next_key += depth;
+    }
+}
+
+#[test]
+fn locked_memory_is_returned_and_holds_as_much_of_other_sizes() {
+    let (_, said) = outcome(&mut annulus_command("config check --listen 127.0.0.1:0 --lock-memory"));
+    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    let version: Vec<u32> = release.split(['.', '-']).map_while(|part| part.parse().ok()).collect();
+    if said.contains("LimitMEMLOCK") || version < vec![5, 18] {
+        return note_unchecked("needs the right to lock all memory, and Linux 5.18");
+    }
+    let node = Process::start(&["--lock-memory", "--touch-ahead", "--memory-max", "96MiB"]);
+    let mut client = Client::connect(node.address);
+    let locked_bytes = || {
+        let text = fs::read_to_string(format!("/proc/{}/smaps_rollup", node.child.id())).unwrap();
+        let kib = text.lines().find_map(|line| line.strip_prefix("Locked:")).unwrap();
+        kib.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
+    };
+    // These sizes come from small slabs, large slabs, the general allocator and mappings.
+    for value_bytes in [4000, 20_000, 400_000, 3 << 20, 2000] {
+        fill(&mut client, value_bytes);
+        assert!(locked_bytes() > 80 << 20, "the values of {value_bytes} bytes are locked");
+        let full_bytes = client.info("used_memory_rss");
+        assert_eq!(call(&mut client, "FLUSHALL"), Reply::ok());
+        wait_until("the memory is returned", || client.info("used_memory_rss") < full_bytes - (60 << 20));
+    }
+}
