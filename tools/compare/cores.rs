@@ -5,6 +5,7 @@
 
 use std::fs;
 
+use annulus_protocol::node::CoreList;
 use annulus_tools::servers::find;
 
 /// Where processes are pinned; `None` leaves them to the scheduler.
@@ -40,30 +41,5 @@ pub(crate) fn pinned(core: Option<usize>) -> Vec<String> {
 fn allowed() -> Vec<usize> {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
-    list.map(|list| core_list(list.trim())).unwrap_or_default()
-}
-
-/// A list as the kernel writes it: `0-3,8`.
-fn core_list(list: &str) -> Vec<usize> {
-    let mut cores = Vec::new();
-    for part in list.split(',') {
-        let (first, last) = part.split_once('-').unwrap_or((part, part));
-        if let (Ok(first), Ok(last)) = (first.parse::<usize>(), last.parse::<usize>()) {
-            cores.extend(first..=last);
-        }
-    }
-    cores
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn core_lists() {
-        assert_eq!(core_list("0-1"), [0, 1]);
-        assert_eq!(core_list("3"), [3]);
-        assert_eq!(core_list("0-2,8,10-11"), [0, 1, 2, 8, 10, 11]);
-        assert!(core_list("").is_empty());
-    }
+    list.and_then(|list| list.parse::<CoreList>().ok()).unwrap_or_default().iter().collect()
 }

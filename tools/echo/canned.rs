@@ -1,10 +1,11 @@
 //! Steps over requests by fixed offsets and appends the canned replies.
 //!
 //! A request is `*2\r\n$3\r\nGET\r\n$<n>\r\n<key>\r\n` or `*3\r\n$3\r\nSET\r\n$<n>\r\n<key>\r\n$<m>\r\n<value>\r\n`:
-//! one byte tells which, one or two lengths tell how far it reaches. Invariant: no byte outside the slice is looked
-//! at, and no length that it declares is allocated. It does not look at the command's name, the key or the value.
+//! one byte tells which, one or two lengths tell how far it reaches. A SET may have two more words, such as `PX 200`.
+//! Invariant: no byte outside the slice is looked at, and no length that it declares is allocated. It does not look at
+//! the command's name, the key or the value.
 
-/// Offset of the digit that tells GET (`2`) from SET (`3`).
+/// Offset of the digit that tells GET (`2`) from SET (`3` or `5`).
 const KIND_AT: usize = 1;
 /// Offset of the `$` before the key's length: behind `*2\r\n$3\r\nGET\r\n`.
 const KEY_LENGTH_AT: usize = 13;
@@ -47,6 +48,13 @@ impl Canned {
                     end = end_of_value;
                     b"+OK\r\n"
                 }
+                b'5' => {
+                    let Some(end_of_value) = step(rest, end)? else { break };
+                    let Some(end_of_option) = step(rest, end_of_value)? else { break };
+                    let Some(end_of_time) = step(rest, end_of_option)? else { break };
+                    end = end_of_time;
+                    b"+OK\r\n"
+                }
                 _ => return Err(NotTheShape),
             };
             if end > rest.len() {
@@ -83,12 +91,13 @@ mod tests {
 
     const GET: &[u8] = b"*2\r\n$3\r\nGET\r\n$5\r\nhello\r\n";
     const SET: &[u8] = b"*3\r\n$3\r\nSET\r\n$12\r\nhello, world\r\n$3\r\nabc\r\n";
+    const EXPIRING: &[u8] = b"*5\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\nb\r\n$2\r\nPX\r\n$3\r\n200\r\n";
 
     #[test]
     fn every_split_of_a_pipeline_gives_the_same_replies() {
         let canned = Canned::new(4);
-        let requests = [GET, SET, GET].concat();
-        let replies = b"$4\r\nxxxx\r\n+OK\r\n$4\r\nxxxx\r\n";
+        let requests = [GET, SET, EXPIRING, GET].concat();
+        let replies = b"$4\r\nxxxx\r\n+OK\r\n+OK\r\n$4\r\nxxxx\r\n";
         for split in 0..=requests.len() {
             let mut output = Vec::new();
             let taken = canned.answer(&requests[..split], &mut output).unwrap();

@@ -11,8 +11,11 @@ mod listener;
 
 use std::io::{self, Write};
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
 use annulus_client::arguments::address::TargetAddress;
+use annulus_client::arguments::values::Microseconds;
+use annulus_core::config::SPIN_US_MAX;
 use annulus_protocol::message::address::Address;
 use clap::Parser;
 use mio::event::Event;
@@ -34,6 +37,9 @@ struct Options {
     /// Bytes of the value that every GET is answered with.
     #[arg(long, default_value_t = 64, value_parser = annulus_tools::value_bytes)]
     value_bytes: usize,
+    /// Microseconds for which it polls after an event, before it sleeps.
+    #[arg(long, value_name = "MICROSECONDS")]
+    spin: Option<Microseconds<0, SPIN_US_MAX>>,
 }
 
 /// Events taken from the kernel at once.
@@ -69,8 +75,9 @@ fn serve(options: &Options) -> io::Result<()> {
     let mut events = Events::with_capacity(EVENTS_MAX);
     let mut connections = Slab::new();
     let mut scratch = Scratch::new(Canned::new(options.value_bytes));
+    let spin = options.spin.map_or(Duration::ZERO, Microseconds::duration);
     loop {
-        match poll.poll(&mut events, None) {
+        match wait(&mut poll, &mut events, spin) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => return Err(error),
@@ -83,6 +90,21 @@ fn serve(options: &Options) -> io::Result<()> {
             }
         }
     }
+}
+
+/// Waits for events, and sleeps only when none has come within `spin`.
+#[expect(clippy::disallowed_methods, reason = "polling lasts for a real time")]
+fn wait(poll: &mut Poll, events: &mut Events, spin: Duration) -> io::Result<()> {
+    if !spin.is_zero() {
+        let begun = Instant::now();
+        while begun.elapsed() < spin {
+            poll.poll(events, Some(Duration::ZERO))?;
+            if !events.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+    poll.poll(events, None)
 }
 
 /// One line, flushed at once: a script that chose port 0 waits for it.

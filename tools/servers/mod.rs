@@ -66,7 +66,7 @@ pub struct Setup {
     pub tls: bool,
     /// Whether a load connects to a Unix socket.
     pub unix: bool,
-    /// Further options of each process.
+    /// Further options of each process. `{share}` is its `--machine-share`, which leaves the first part to the load.
     pub options: Vec<String>,
     /// A command that runs the program in its own process, such as `taskset -c 0` or `valgrind`.
     pub under: Vec<String>,

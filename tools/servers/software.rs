@@ -71,9 +71,11 @@ impl Servers {
         let socket = socket.unwrap_or_else(|| directory.join("socket")).display().to_string();
         let port = address.port().to_string();
         let directory = directory.display().to_string();
+        let share = format!("{}/{}", node + 2, self.count() + 1);
         let filled = |option: &String| {
             option
                 .replace("{port}", &port)
+                .replace("{share}", &share)
                 .replace("{socket}", &socket)
                 .replace("{directory}", &directory)
                 .into()

@@ -70,6 +70,22 @@ fn the_page_of_a_machine_has_a_node_and_a_mirror_without_any_peer() {
 }
 
 #[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn the_tail_of_a_node_is_judged_by_the_echo_server_that_a_row_names() {
+    let findings = findings("tail --scale 0.01");
+    let rows = findings["rows"].as_array().unwrap();
+    for (name, peer, goal) in [
+        ("a node: p99, judged by echo", "echo", Some(1.0)),
+        ("a node that saves: p99.9, judged by echo that polls", "echo that polls", Some(1.2)),
+        ("a mirror's writes: p50", "Annulus by default", None),
+    ] {
+        let row = rows.iter().find(|row| row["name"] == name).expect(name);
+        assert_eq!((row["servers"][1]["server"].as_str(), row["goal"].as_f64()), (Some(peer), goal));
+        assert!(row["servers"][1]["share"]["median"].as_f64().unwrap() > 0.0, "{row}");
+    }
+}
+
+#[test]
 fn the_reads_of_a_cache_are_counted_as_hits_or_misses() {
     let findings = findings("cache --scale 0.01 --only moves");
     let figure = |row: usize| findings["rows"][row]["servers"][0]["rounds"][0].as_f64().unwrap();

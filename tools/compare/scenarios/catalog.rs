@@ -2,7 +2,7 @@
 //!
 //! Invariant: nothing is measured here. To add a scenario, add it here, with its rows in [`tables`].
 
-use super::machine::{MIRROR, NODE, shapes, tails};
+use super::machine::{MIRROR, NODE, low_latency, shapes, tails};
 use super::rows::Row;
 use super::{Run, cache, callgrind, etcd, generators, machine, resident, saving, standalone, sweep, tables};
 use crate::Fallible;
@@ -31,6 +31,7 @@ pub(super) const ALIASES: [(&str, &[&str]); 10] = [
             "node",
             "mirror",
             "latency",
+            "tail",
             "disturbed",
             "mirror-disturbed",
             "footprint",
@@ -87,6 +88,8 @@ pub(super) const SCENARIOS: &[Scenario] = {
             "CPU time of rings of three and of six nodes, beside a primary with two asynchronous replicas"),
         Scenario::new("latency", ALL_PEERS, Procedure(tails::by_rate),
             "p99.9 against the rate").rounds(3),
+        Scenario::new("tail", VALKEY, Procedure(low_latency::tail),
+            "Latency with --low-latency at a low rate, beside the default and an echo server that sleeps or polls"),
         Scenario::new("disturbed", BOTH, Procedure(|run| tails::disturbed(run, false)),
             "The longest waits on a node under disturbances, at a third of the peer's highest rate").rounds(3),
         Scenario::new("mirror-disturbed", BOTH, Procedure(|run| tails::disturbed(run, true)),

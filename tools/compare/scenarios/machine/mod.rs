@@ -4,6 +4,7 @@
 //! Invariant: they need no program but the servers, and start every server that they load. A figure that the generator
 //! or the machine has limited in most rounds is named as such.
 
+pub(super) mod low_latency;
 pub(super) mod shapes;
 pub(super) mod tails;
 
