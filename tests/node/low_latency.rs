@@ -139,7 +139,7 @@ fn a_worker_pauses_polling_on_a_core_that_another_program_uses() {
                 while !is_over.load(Ordering::Relaxed) {
                     std::hint::spin_loop();
                 }
-            })
+            });
         });
         wait_until("it has paused again and again", || client.info("polling_pauses") >= 3);
     });

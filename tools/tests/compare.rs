@@ -76,7 +76,7 @@ fn the_tail_of_a_node_is_judged_by_the_echo_server_that_a_row_names() {
     let rows = findings["rows"].as_array().unwrap();
     for (name, peer, goal) in [
         ("a node: p99, judged by echo", "echo", Some(1.0)),
-        ("a node that saves: p99.9, judged by echo that polls", "echo that polls", Some(1.2)),
+        ("a node that saves: p99, judged by echo that polls", "echo that polls", Some(1.2)),
         ("a mirror's writes: p50", "Annulus by default", None),
     ] {
         let row = rows.iter().find(|row| row["name"] == name).expect(name);
