@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use annulus_machine::config::process::KEPT_DESCRIPTORS;
 
+/// Length of the kernel's queue of connections for each worker.
+pub const LISTEN_BACKLOG: i32 = 1024;
+
 /// Silence after which the system asks a client's machine whether the connection still exists, as in Redis.
 pub const CLIENT_KEEPALIVE_AFTER: Duration = Duration::from_secs(300);
 

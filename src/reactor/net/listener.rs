@@ -8,12 +8,9 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
-use crate::config::process::{CLIENT_KEEPALIVE_AFTER, CLIENT_KEEPALIVE_PROBES};
+use crate::config::process::{CLIENT_KEEPALIVE_AFTER, CLIENT_KEEPALIVE_PROBES, LISTEN_BACKLOG};
 use annulus_machine::simulate;
 use annulus_machine::sockets::TcpListener;
-
-/// Length of the kernel's queue of connections for each worker.
-pub(super) const BACKLOG: i32 = 1024;
 
 /// Binds `count` listeners to `address`; returns them with their actual address.
 ///
@@ -73,7 +70,7 @@ fn listening_socket(address: SocketAddr, share: bool) -> io::Result<std::net::Tc
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     if share {
-        socket.listen(BACKLOG)?;
+        socket.listen(LISTEN_BACKLOG)?;
     }
     Ok(socket.into())
 }

@@ -12,7 +12,7 @@ use std::path::Path;
 use rustix::fs::{Access, access};
 use socket2::{Domain, SockAddr, Socket, Type};
 
-use super::listener::BACKLOG;
+use crate::config::process::LISTEN_BACKLOG;
 use crate::config::process::{SOCKET_LOCK_ATTEMPTS, SOCKET_LOCK_PAUSE};
 use annulus_machine::clock::pause;
 use annulus_machine::sockets::{TcpListener, TcpStream};
@@ -44,7 +44,7 @@ impl UnixListener {
         socket.bind(&SockAddr::unix(path)?)?;
         let listener = Self { path, identity: identity_of(path)?, socket, source };
         fs::set_permissions(path, Permissions::from_mode(permissions))?;
-        listener.socket.listen(BACKLOG)?;
+        listener.socket.listen(LISTEN_BACKLOG)?;
         Ok(listener)
     }
 
