@@ -4,6 +4,7 @@
 
 pub mod clock;
 pub mod config;
+pub mod control_groups;
 pub mod files;
 pub mod huge_pages;
 pub mod latency;

@@ -4,18 +4,16 @@
 
 use std::fs::{self, File};
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use crate::control_groups;
 use annulus_core::config::{MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT};
 use annulus_protocol::message::settings::of_node::PROGRAM_BYTES_LEAST;
 use annulus_protocol::node::{BUFFERED_SHARE, Limits};
 
-/// Where control groups are mounted: version 2, and the memory controller of version 1; and the files with their
-/// limits. Above `memory.high`, the kernel slows a process down until it hardly runs.
-const MOUNTS: [(&str, &[&str]); 2] = [
-    ("/sys/fs/cgroup", &["memory.max", "memory.high"]),
-    ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"]),
-];
+/// The files with the limits of a control group, in version 2 and in version 1. Above `memory.high`, the kernel slows a
+/// process down until it hardly runs.
+const LIMITS: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
 
 /// The default limit of values, which is a share of what the process may use.
 #[must_use]
@@ -46,7 +44,9 @@ pub fn machine_bytes() -> Option<u64> {
 #[must_use]
 pub fn allowed_bytes() -> Option<u64> {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let limits = limit_files(&groups).into_iter().filter_map(|path| limit(&fs::read_to_string(path).ok()?));
+    let folders = control_groups::folders(Path::new("/"), &groups, "memory");
+    let files = folders.iter().flat_map(|folder| LIMITS.map(|name| folder.join(name)));
+    let limits = files.filter_map(|path| limit(&fs::read_to_string(path).ok()?));
     limits.chain(machine_bytes()).min()
 }
 
@@ -72,60 +72,9 @@ fn limit(text: &str) -> Option<u64> {
     text.trim().parse().ok().filter(|bytes| (1..u64::MAX >> 2).contains(bytes))
 }
 
-/// The files with the limits of these groups, from `/proc/self/cgroup`. A container sees its own group as the root of
-/// the mount, whatever its path is outside.
-fn limit_files(groups: &str) -> Vec<PathBuf> {
-    let mut files = Vec::new();
-    for line in groups.lines() {
-        let mut parts = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(group)) = (parts.next(), parts.next()) else { continue };
-        let (mount, names) = match controllers {
-            "" => MOUNTS[0],
-            several if several.split(',').any(|name| name == "memory") => MOUNTS[1],
-            _ => continue,
-        };
-        let within = Path::new(group.trim_start_matches('/'));
-        for name in names {
-            files.extend(within.ancestors().map(|group| Path::new(mount).join(group).join(name)));
-        }
-    }
-    files
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn limits_of_both_versions_are_read_up_to_the_root() {
-        let paths = |groups| -> Vec<String> {
-            limit_files(groups).iter().map(|path| path.to_str().unwrap().to_owned()).collect()
-        };
-        assert_eq!(
-            paths("0::/system.slice/annulus.service\n"),
-            [
-                "/sys/fs/cgroup/system.slice/annulus.service/memory.max",
-                "/sys/fs/cgroup/system.slice/memory.max",
-                "/sys/fs/cgroup/memory.max",
-                "/sys/fs/cgroup/system.slice/annulus.service/memory.high",
-                "/sys/fs/cgroup/system.slice/memory.high",
-                "/sys/fs/cgroup/memory.high"
-            ]
-        );
-        assert_eq!(paths("0::/\n"), ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory.high"]);
-        let first = "12:cpu,cpuacct:/a\n11:memory:/docker/b\n0::/\n";
-        assert_eq!(
-            paths(first),
-            [
-                "/sys/fs/cgroup/memory/docker/b/memory.limit_in_bytes",
-                "/sys/fs/cgroup/memory/docker/memory.limit_in_bytes",
-                "/sys/fs/cgroup/memory/memory.limit_in_bytes",
-                "/sys/fs/cgroup/memory.max",
-                "/sys/fs/cgroup/memory.high"
-            ]
-        );
-        assert_eq!(paths("nonsense\n\n1:memory"), [""; 0]);
-    }
 
     #[test]
     fn what_is_no_limit_limits_nothing() {
