@@ -14,6 +14,7 @@ mod demo;
 mod diagnosis;
 mod file;
 mod from_redis;
+mod host;
 mod info;
 mod inspect;
 mod keys;
@@ -42,6 +43,7 @@ pub use cert::CertCommand;
 pub use clock::now_in_utc;
 pub use cluster::ClusterCommand;
 pub use demo::Demo;
+pub use host::CheckHost;
 pub use inspect::Inspect;
 pub use keys::KeyCommand;
 pub use local::Local;
@@ -63,7 +65,7 @@ Exit codes:
   0  success
   1  failure; nothing was changed
   2  wrong options or configuration
-  3  the answer is no: the key does not exist, the condition does not hold, or the cluster is not as asked
+  3  the answer is no: the key does not exist, the condition does not hold, or the cluster or host is not as asked
   4  the outcome is unknown: a write may or may not take effect
   5  a part was not done: the message says which";
 
@@ -132,6 +134,13 @@ Examples:
   annulus inspect /var/lib/annulus
   annulus inspect --json /backup/annulus")]
     Inspect(Inspect),
+    /// Checks this machine for what would delay requests, and names a remedy for each finding. It changes nothing, and
+    /// exits with 3 if there is a warning.
+    #[command(after_help = "\
+Examples:
+  annulus check-host
+  annulus check-host --cores 2-5 --data-dir /var/lib/annulus --json")]
+    CheckHost(CheckHost),
     /// Prints a completion script for a shell.
     #[command(
         after_help = "Example:\n  annulus completions bash > ~/.local/share/bash-completion/completions/annulus"
@@ -247,6 +256,7 @@ impl Command {
             Self::Export(command) => command.run(),
             Self::Verify(command) => command.run(),
             Self::Inspect(command) => command.run(),
+            Self::CheckHost(command) => command.run(),
             Self::Completions { shell } => {
                 let mut script = Vec::new();
                 clap_complete::generate(*shell, &mut Cli::command(), "annulus", &mut script);

@@ -3,6 +3,7 @@
 mod backups;
 mod configuration;
 mod earlier_program;
+mod host;
 mod processes;
 pub(crate) mod targets;
 mod unix;
