@@ -14,7 +14,7 @@ use std::thread::JoinHandle;
 
 use clap::{CommandFactory, FromArgMatches};
 use sd_notify::NotifyState;
-use signal_hook::consts::{SIGALRM, SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
+use signal_hook::consts::{SIGALRM, SIGCONT, SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::{Handle, Signals};
 
 use super::options::renewal::Renewal;
@@ -23,6 +23,7 @@ use annulus_client::arguments::values::with_home_in_paths;
 use annulus_core::config::HugePages;
 use annulus_core::panics::abort_on_panic;
 use annulus_machine::clock::pause;
+use annulus_machine::process::CONTINUED;
 use annulus_protocol::message::topology::Denial;
 use annulus_protocol::node::Config;
 use annulus_reactor::config::process::{RENEWAL_INTERVAL, other_descriptors};
@@ -109,6 +110,7 @@ fn run(config: &mut Config, renewal: Renewal, stops_at_eof: bool) -> Result<(), 
     fit_descriptors(config);
     // Before any thread of the node starts, so that no signal is missed.
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP].iter().chain(&IGNORED))?;
+    signal_hook::flag::register(SIGCONT, Arc::clone(&CONTINUED))?;
     let (early_signals, early_thread) = exit_at_signal()?;
     let started = stops_at_eof.then(stop_at_eof).transpose()?;
     tracing::info!(

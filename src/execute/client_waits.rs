@@ -15,7 +15,7 @@ pub struct ClientWaits {
     client_turns: ClientTurns,
     report_at: Timestamp,
     objective_ns: u64,
-    cpu_queue: CpuQueue,
+    pub(crate) cpu_queue: CpuQueue,
     /// Whether there is background work: otherwise its effect need not be measured.
     shares_time: bool,
 }

@@ -10,14 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::trace::{
-    ABSENCE_MIN, AFTER_STALL_NS, AFTER_STALL_PARTS, CPU_READINGS_PER_STALL, WATCH_AFTER_STALL,
-    WORK_STRETCH_MAX,
+    ABSENCE_MIN, AFTER_STALL_NS, AFTER_STALL_PARTS, CPU_READINGS_PER_STALL, STALLS_PER_BASELINE,
+    WATCH_AFTER_STALL, WORK_STRETCH_MAX,
 };
+use crate::thread_counters::{Baselines, ThreadCounters};
 use crate::worker_context::WorkerContext;
 use annulus_core::types::Timestamp;
 use annulus_machine::clock::thread_time;
+use annulus_machine::process::stops;
 use annulus_machine::simulate;
 use annulus_protocol::message::trace::{Culprit, TraceRecord, Work, WorkerAbsence};
+use annulus_shared::statistics::stall_reasons::StallReason;
 use annulus_shared::statistics::stalls::{Cause, Waiting};
 
 /// The state of a worker.
@@ -97,6 +100,9 @@ impl WorkerContext {
         let long = if is_traced { ABSENCE_MIN } else { threshold };
         let long_ns = if long.is_zero() { u64::MAX } else { long.as_nanos() as u64 };
         if (self.laps.long_ns, self.laps.is_traced) != (long_ns, is_traced) {
+            if self.laps.long_ns == u64::MAX {
+                self.reset_baseline();
+            }
             self.laps = Laps { long_ns, is_traced, wakes_by: self.laps.wakes_by, ..Laps::default() };
             if is_traced {
                 self.laps.judge(&(self.now..self.now));
@@ -141,14 +147,47 @@ impl WorkerContext {
     }
 
     #[cold]
-    fn record_absence(&mut self, time: Range<Timestamp>, culprit: Culprit) {
-        let Self { shared, publishing, laps, .. } = self;
+    fn record_absence(&mut self, time: Range<Timestamp>, mut culprit: Culprit) {
+        // A lap that was not watched looks like work, but a stop is certain.
+        if !self.laps.is_certain && stops() > self.baselines.before(&time).stops {
+            culprit = Work::NotRunning.into();
+        }
         let absence = || WorkerAbsence::Held(culprit.clone());
-        shared.traces.add(|| TraceRecord::Worker(publishing.worker, time.clone(), absence()));
-        if shared.is_stall(&time) {
-            let nobody = Waiting::default();
-            let cause = shared.stalls.add(Cause::Work(culprit), time.clone(), self.time.wall(), nobody);
-            laps.stalled.push(StalledLap { time, cause, turn_began_at: self.now, turn_ended_at: None });
+        self.shared.traces.add(|| TraceRecord::Worker(self.publishing.worker, time.clone(), absence()));
+        if !self.shared.is_stall(&time) {
+            return;
+        }
+        let cause = match culprit.work {
+            Work::NotRunning => Cause::NotRunning(self.find_reason(&time)),
+            _ => Cause::Work(culprit),
+        };
+        self.shared.stall_reasons.count(cause.not_running().unwrap_or(StallReason::Work), &time);
+        let nobody = Waiting::default();
+        let cause = self.shared.stalls.add(cause, time.clone(), self.time.wall(), nobody);
+        self.laps.stalled.push(StalledLap { time, cause, turn_began_at: self.now, turn_ended_at: None });
+    }
+
+    /// Why the thread did not run in this time, which has just ended.
+    fn find_reason(&mut self, time: &Range<Timestamp>) -> StallReason {
+        let before = self.baselines.before(time);
+        self.reset_baseline();
+        let after = self.baselines.newer;
+        let queued = Duration::from_nanos(after.queued_ns.saturating_sub(before.queued_ns));
+        self.shared.stall_reasons.find(time, queued, after.stops > before.stops)
+    }
+
+    #[cold]
+    fn reset_baseline(&mut self) {
+        let reading = ThreadCounters::read(&mut self.client_waits.cpu_queue, &self.time);
+        self.baselines = Baselines::starting_with(reading);
+    }
+
+    /// Takes a new reading if the last one is so old that short waits for a core could add up to a stall.
+    pub fn renew_baseline(&mut self) {
+        let threshold = self.shared.settings.stall_threshold();
+        let due_at = self.baselines.newer.at.after(threshold.saturating_mul(STALLS_PER_BASELINE));
+        if !threshold.is_zero() && self.now >= due_at {
+            self.baselines.add(ThreadCounters::read(&mut self.client_waits.cpu_queue, &self.time));
         }
     }
 }

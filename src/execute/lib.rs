@@ -23,6 +23,7 @@ pub mod replies;
 pub mod rules;
 pub mod snapshot;
 pub mod stop;
+mod thread_counters;
 pub mod tracker;
 pub mod waits;
 pub mod workbench;

@@ -13,6 +13,7 @@ use crate::client_waits::ClientWaits;
 use crate::laps::Laps;
 use crate::publishing::Publishing;
 use crate::stop::Stop;
+use crate::thread_counters::Baselines;
 use crate::tracker::Tracker;
 use crate::workbench::Workbench;
 use annulus_command::CommandError;
@@ -77,6 +78,7 @@ pub struct WorkerContext {
     pub times_all: bool,
     pub slow_log: SlowLog,
     pub laps: Laps,
+    pub(crate) baselines: Baselines,
     pub workbench: Box<Workbench>,
     pub key_samples: KeySamples,
     pub publishing: Publishing,
@@ -120,6 +122,7 @@ impl WorkerContext {
             times_all: false,
             slow_log: SlowLog::default(),
             laps: Laps::default(),
+            baselines: Baselines::default(),
             workbench: Box::default(),
             key_samples: KeySamples::default(),
             publishing: Publishing::default(),

@@ -8,6 +8,7 @@ pub mod control_groups;
 pub mod files;
 pub mod huge_pages;
 pub mod latency;
+pub mod kernel_counters;
 pub mod log_queue;
 pub mod memory;
 pub mod process;

@@ -1,4 +1,4 @@
-//! What this process may use and has used: its limit of open files, its CPU time, and how long it waited for a CPU.
+//! What this process may use and has used: its limit of open files, its CPU time, its waits for a CPU, and its stops.
 //!
 //! Invariant: the limit of connections fits the limit of open files, with some left for other uses. CPU time that the
 //! system does not report is 0.
@@ -6,7 +6,8 @@
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -78,20 +79,40 @@ pub struct CpuQueue {
 impl CpuQueue {
     /// The time since the last call for which the thread was ready and did not run, in nanoseconds; 0 for the first.
     pub fn waited_ns(&mut self) -> u64 {
+        let total_ns = self.total_ns();
+        self.last_ns.replace(total_ns).map_or(0, |before_ns| total_ns.saturating_sub(before_ns))
+    }
+
+    /// The same since the thread started.
+    pub fn total_ns(&mut self) -> u64 {
         super::simulate!(_ => 0);
         let file = self.schedstat.get_or_insert_with(|| File::open("/proc/thread-self/schedstat").ok());
         let mut text = [0; 80];
         let read = file.as_ref().and_then(|file| file.read_at(&mut text, 0).ok()).unwrap_or(0);
         // The time on a CPU, the time in a queue for one, and the number of time slices.
         let fields = std::str::from_utf8(&text[..read]).unwrap_or_default();
-        let total_ns = fields.split(' ').nth(1).and_then(|field| field.parse().ok()).unwrap_or(0);
-        self.last_ns.replace(total_ns).map_or(0, |before_ns| total_ns.saturating_sub(before_ns))
+        fields.split(' ').nth(1).and_then(|field| field.parse().ok()).unwrap_or(0)
     }
 
     /// Makes the next call the first one again.
     pub fn pause(&mut self) {
         self.last_ns = None;
     }
+}
+
+/// The program's handler of SIGCONT sets this. It stays unset in a program that embeds a node.
+pub static CONTINUED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+
+/// How often the process was found to have continued after a stop.
+#[must_use]
+pub fn stops() -> u64 {
+    static STOPS: AtomicU64 = AtomicU64::new(0);
+    // The count rises before the flag is cleared, so a worker that misses the flag sees the count.
+    if CONTINUED.load(Ordering::SeqCst) {
+        STOPS.fetch_add(1, Ordering::SeqCst);
+        CONTINUED.store(false, Ordering::SeqCst);
+    }
+    STOPS.load(Ordering::SeqCst)
 }
 
 #[cfg(test)]

@@ -467,6 +467,7 @@ fn share(
         turns: Arc::new(annulus_shared::statistics::turns::Turns::new(count)),
         traces: annulus_shared::statistics::traces::Traces::default(),
         stalls: Default::default(),
+        stall_reasons: Default::default(),
         frequent_keys: Default::default(),
         tracking: annulus_shared::clients::tracking::SharedTracking::new(count),
         monitors: annulus_shared::clients::monitors::Monitors::default(),

@@ -143,6 +143,7 @@ pub struct Shared {
     pub write_count: WriteCount,
     pub traces: Traces,
     pub stalls: Stalls,
+    pub stall_reasons: statistics::stall_reasons::StallReasons,
     pub frequent_keys: statistics::frequent_keys::FrequentKeys,
     pub freeing: Freeing,
     pub helpers: offload::Helpers,

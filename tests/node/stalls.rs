@@ -1,10 +1,14 @@
 //! The stalls that a node keeps for LATENCY, and the frequencies of a cache's keys.
 
+use std::fs::File;
+use std::io::BufRead;
 use std::net::SocketAddr;
 
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, call, wait_until};
+use support::scratch::Scratch;
 
+use crate::node::http::{ask_as, follow, value};
 use crate::node::programs::converse;
 
 const LONG: &str = "for i = 1, 2e7 do end return redis.call('INCR', KEYS[1])";
@@ -72,6 +76,51 @@ fn a_node_that_was_stopped_blames_no_command() {
     node.signal(Signal::CONT);
     wait_until("it has noticed", || doctor(client).contains("not-running: a worker that did not run"));
     assert_eq!(call(client, "LATENCY HISTORY command").items(), []);
+}
+
+#[test]
+fn a_stop_is_named_as_the_reason_in_every_report() {
+    let directory = Scratch::new();
+    let log = directory.join("log");
+    let arguments = ["--workers", "1", "--http-listen", "127.0.0.1:0"];
+    let node = Process::start_logging(&arguments, File::create(&log).unwrap().into());
+    let log = std::fs::read_to_string(log).unwrap();
+    let http = log.split_once("http://").unwrap().1.split('/').next().unwrap().parse().unwrap();
+    let client = &mut Client::connect(node.address);
+    assert_eq!(client.info("worker_stalls_stopped"), 0);
+    // On a busy machine the worker may go on before another thread has handled SIGCONT.
+    wait_until("the stop is named", || {
+        call(client, "LATENCY RESET");
+        node.signal(Signal::STOP);
+        // The stall that is to be found, and the longest sleep of a worker.
+        std::thread::sleep(std::time::Duration::from_millis(400));
+        node.signal(Signal::CONT);
+        call(client, "PING");
+        // From here on no further stall is kept that could displace this one.
+        call(client, "CONFIG SET latency-monitor-threshold 0");
+        let is_named = doctor(client).lines().any(|line| line.ends_with("; reason: stopped"));
+        if !is_named {
+            call(client, "CONFIG SET latency-monitor-threshold 10");
+            call(client, "PING");
+        }
+        is_named
+    });
+    assert!(doctor(client).contains("\nstopped: A signal such as SIGSTOP"));
+    let cause =
+        call(client, "LATENCY HISTORY not-running WITHCAUSES").items().remove(0).items().remove(2).text();
+    assert!(cause.starts_with("a worker that did not run; reason: "), "{cause}");
+
+    let count = client.info("worker_stalls_stopped");
+    assert!(count > 0 && client.info("worker_stalls_stopped_usec") >= count * 10_000);
+    let metrics = ask_as(http, "GET /metrics HTTP/1.1", "localhost").1;
+    assert_eq!(value(&metrics, r#"annulus_worker_stalls_total{reason="stopped"}"#), count);
+    assert!(metrics.contains("\nannulus_cpu_throttled_seconds_total "), "{metrics}");
+
+    let parse = |line: String| serde_json::from_str::<serde_json::Value>(line.strip_prefix("data: ")?).ok();
+    let mut states = follow(http).1.lines().map(Result::unwrap).filter_map(parse);
+    let state = states.find(|state| state["answers"] == true).unwrap();
+    assert!(state["stalls"].as_array().unwrap().iter().any(|it| it["reason"] == "stopped"), "{state}");
+    assert!(state["latency"]["p999_us"].is_number(), "{state}");
 }
 
 /// Checks that the most frequent key of a cache stands out among others that are used too.

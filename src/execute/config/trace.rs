@@ -23,6 +23,9 @@ pub const WATCH_AFTER_STALL: Duration = Duration::from_secs(60);
 /// It then reads that so many times within the shortest stall that it records.
 pub const CPU_READINGS_PER_STALL: u64 = 4;
 
+/// A worker reads how long it has waited for a core once in so many times the shortest stall that it records.
+pub const STALLS_PER_BASELINE: u32 = 8;
+
 /// An absence is work if the thread ran for one part in so many of it: a busy machine slows a long command down.
 pub const WORK_STRETCH_MAX: u64 = 20;
 

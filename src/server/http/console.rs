@@ -29,6 +29,7 @@ use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::config::metrics::KEYS_SHOWN;
 use annulus_shared::description::culprits::own_culprits;
 use annulus_shared::description::survey::{health_of, own_report, survey};
+use annulus_shared::statistics::stall_reasons::StallReason;
 use annulus_shared::statistics::stalls::Stall;
 use annulus_worker::queries::info::stats_counters;
 
@@ -180,7 +181,7 @@ fn quantiles(all: &[&Vec<u64>]) -> Value {
         };
         STEP.powi(counts.iter().position(reaches).unwrap_or(STEPS) as i32)
     };
-    json!({ "count": count, "p50_us": at(0.5), "p99_us": at(0.99) })
+    json!({ "count": count, "p50_us": at(0.5), "p99_us": at(0.99), "p999_us": at(0.999) })
 }
 
 /// The state of the node, for the page.
@@ -223,6 +224,7 @@ fn state(
     state["requests_per_second"] = merged.totals.requests_per_second.into();
     state["waits"] = history.add_waits(&merged.wait_times);
     let added = history.add(&merged);
+    state["latency"] = quantiles(&added.values().collect::<Vec<_>>());
     let mut levels = BTreeMap::<_, Vec<_>>::new();
     let mut operations = BTreeMap::<_, Vec<_>>::new();
     for ((number, level), counts) in &added {
@@ -244,6 +246,8 @@ fn stall(shared: &Shared, Stall { cause, ended_at, took, waiting, .. }: &Stall) 
         "duration_us": took.as_micros() as u64,
         "cause": cause.describe(shared.cluster.as_deref()),
         "event": cause.event(),
+        "reason": cause.not_running().map(StallReason::name),
+        "advice": cause.not_running().map(StallReason::advice),
         "waits": waiting.count,
         "waited_us": waiting.sum.as_micros() as u64,
     })

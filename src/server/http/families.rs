@@ -36,14 +36,20 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 /// All metrics, in the order of `/metrics`.
-pub(super) static FAMILIES: [Family; 138] = [
+pub(super) static FAMILIES: [Family; 141] = [
     gauge("build_info", "Always 1; the label `version` is the version of the node."),
     gauge("uptime_seconds", "Seconds since the node started."),
     gauge("ready", "1 if requests can succeed through this node, as `/readyz` says, else 0."),
     gauge("health", "The verdict of `annulus cluster status`: 0 is healthy, 1 degraded and 2 failing."),
     gauge("health_problem", "1 for each kind of problem that the verdict on health finds, 0 for the others."),
     counter("cpu_seconds", "CPU time of the process in seconds, by mode: `user` or `system`."),
+    counter(
+        "cpu_throttled_seconds",
+        "Seconds for which CPU quotas held the node's control groups back, summed over the cores.",
+    ),
     gauge("workers", "Number of event loops."),
+    counter("worker_stalls", "Stalls of the event loops, by reason."),
+    counter("worker_stall_seconds", "Seconds that these stalls took, by reason."),
     counter("turns", "Iterations of all event loops."),
     histogram(
         "turn_duration_seconds",

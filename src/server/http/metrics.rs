@@ -87,6 +87,7 @@ fn encode(shared: &Shared, now: Timestamp, merged: &Recorder, health: &Health) -
     }
     add_latencies(&mut samples, merged);
     add_waits(&mut samples, shared, merged);
+    add_stalls(&mut samples, shared);
     if let (Some(handle), Some(cluster)) = (&shared.cluster, shared.described(now)) {
         samples.add("operations_under_way", merged.totals.operations_under_way);
         shared.programs.gauges().into_iter().for_each(|(name, value)| samples.add(name, value));
@@ -139,6 +140,17 @@ fn add_waits(samples: &mut Samples, shared: &Shared, merged: &Recorder) {
             let labels = vec![("node", node.name.to_string())];
             samples.add_labelled("node_wait_duration_seconds", labels, waits.into());
         }
+    }
+}
+
+/// The stalls of the workers by reason, and the throttling of the node.
+fn add_stalls(samples: &mut Samples, shared: &Shared) {
+    let throttled = Value::Fraction(shared.stall_reasons.throttled().as_secs_f64());
+    samples.add_labelled("cpu_throttled_seconds", Labels::new(), throttled);
+    for (reason, count, sum) in shared.stall_reasons.totals() {
+        let labels = vec![("reason", reason.name().to_owned())];
+        samples.add_labelled("worker_stalls", labels.clone(), Value::Whole(count));
+        samples.add_labelled("worker_stall_seconds", labels, Value::Fraction(sum.as_secs_f64()));
     }
 }
 

@@ -21,3 +21,11 @@ pub const SLOW_SYNC: Duration = Duration::from_millis(10);
 pub const STALLS_KEPT: usize = 160;
 /// See [`STALLS_KEPT`].
 pub const STALLS_DESCRIBED: usize = 10;
+
+/// How often the kernel's counters of the process and of the machine are read, and how many readings are kept.
+pub const COUNTER_READING_INTERVAL: Duration = Duration::from_secs(1);
+/// See [`COUNTER_READING_INTERVAL`].
+pub const COUNTER_READINGS_KEPT: usize = 4;
+
+/// The time within which such a reading normally ends.
+pub const COUNTER_READING_TIME: Duration = Duration::from_millis(10);

@@ -4,6 +4,7 @@ pub(crate) mod culprits;
 pub(crate) mod frequent_keys;
 pub mod key_samples;
 pub mod slow_log;
+pub mod stall_reasons;
 pub mod stalls;
 pub mod traces;
 pub mod turn_observer;

@@ -12,14 +12,17 @@ use std::time::Duration;
 
 use crate::cluster::ClusterHandle;
 use crate::config::trace::{STALLS_DESCRIBED, STALLS_KEPT, STALLS_OPEN};
+use crate::statistics::stall_reasons::StallReason;
 use annulus_core::types::{NodeNumber, Timestamp, WallTime};
-use annulus_protocol::message::trace::{Culprit, WaitReason};
+use annulus_protocol::message::trace::{Culprit, WaitReason, Work};
 
 /// What has taken long.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Cause {
     /// A request, or other work of this node.
     Work(Culprit),
+    /// A worker did not run.
+    NotRunning(StallReason),
     /// The answer of a follower or a replica.
     Member(NodeNumber),
     /// Something of which only the kind is known.
@@ -31,15 +34,22 @@ impl Cause {
     pub const fn event(&self) -> &'static str {
         match self {
             Self::Work(culprit) => culprit.work.event(),
+            Self::NotRunning(_) => Work::NotRunning.event(),
             Self::Member(_) => WaitReason::Replicas.event(),
             Self::Reason(reason) => reason.event(),
         }
+    }
+
+    /// Why a worker did not run, if that is the cause.
+    pub const fn not_running(&self) -> Option<StallReason> {
+        if let Self::NotRunning(reason) = self { Some(*reason) } else { None }
     }
 
     /// The cause in words, without a character that a terminal would act on.
     pub fn describe(&self, cluster: Option<&ClusterHandle>) -> String {
         match self {
             Self::Work(culprit) => culprit.to_string(),
+            Self::NotRunning(_) => Culprit::from(Work::NotRunning).to_string(),
             Self::Reason(reason) => reason.description().to_owned(),
             Self::Member(number) => {
                 let snapshot = cluster.map(ClusterHandle::snapshot);
@@ -221,7 +231,6 @@ impl Stalls {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_protocol::message::trace::Work;
 
     const LOG: Cause = Cause::Reason(WaitReason::Log);
 

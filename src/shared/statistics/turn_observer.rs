@@ -1,4 +1,5 @@
-//! Observes the turns of the workers, and publishes and logs which ones are stuck.
+//! Observes the turns of the workers, and publishes and logs which ones are stuck. It also takes the readings
+//! that explain their stalls.
 //!
 //! Invariant: one thread does this: the thread `heartbeats` in a mirror, the control thread in a ring, and a thread of
 //! its own on a standalone node. `cluster::worker_watch` decides.
@@ -7,16 +8,23 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::Shared;
+use crate::config::trace::COUNTER_READING_INTERVAL;
 use crate::statistics::turns::Turns;
 use annulus_cluster::config::turn::WATCH_INTERVAL;
 use annulus_cluster::worker_watch::WorkerWatch;
 use annulus_core::types::Timestamp;
 use annulus_machine::clock::Clock;
+use annulus_machine::kernel_counters::KernelCounters;
 use annulus_machine::threads;
 
 /// The state of the thread that observes the workers.
 #[derive(Default)]
-pub struct TurnObserver(Vec<WorkerWatch>);
+pub struct TurnObserver {
+    watches: Vec<WorkerWatch>,
+    /// When it next reads the counters that explain the workers' stalls, and the memory for that reading.
+    reads_counters_at: Timestamp,
+    spare_counters: KernelCounters,
+}
 
 impl TurnObserver {
     /// Renews the verdicts. It must be called at least once in each [`WATCH_INTERVAL`].
@@ -28,14 +36,18 @@ impl TurnObserver {
         }
         let may_sleep = locking_programs.load(Ordering::Relaxed) > 0;
         let excuse = if may_sleep { shared.settings.program_time_max() } else { Duration::ZERO };
-        self.0.resize_with(workers.len(), WorkerWatch::default);
-        for (worker, (watch, turns)) in self.0.iter_mut().zip(workers).enumerate() {
+        self.watches.resize_with(workers.len(), WorkerWatch::default);
+        for (worker, (watch, turns)) in self.watches.iter_mut().zip(workers).enumerate() {
             let is_stuck = watch.judge(turns.count.load(Ordering::Relaxed), excuse, now);
             match (turns.is_stuck.swap(is_stuck, Ordering::Relaxed), is_stuck) {
                 (false, true) => tracing::error!(worker, "a worker is stuck: its clients get no replies"),
                 (true, false) => tracing::info!(worker, "a worker that was stuck goes on"),
                 _ => {}
             }
+        }
+        if now >= self.reads_counters_at && !shared.settings.stall_threshold().is_zero() {
+            self.reads_counters_at = now.after(COUNTER_READING_INTERVAL);
+            shared.stall_reasons.take_reading(&mut self.spare_counters, now);
         }
     }
 

@@ -4,6 +4,7 @@
 //! then the primary's, so it resets both.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::sync::PoisonError;
 
@@ -97,7 +98,8 @@ pub(crate) fn latency(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
     let shared = &context.worker.shared;
     let session = &*context.session;
     let series_named = |name: &[u8]| shared.stalls.series().get(str::from_utf8(name).ok()?).cloned();
-    let cause = |stall: &Stall| Reply::text(describe(shared, session, &stall.cause));
+    let cause =
+        |stall: &Stall| Reply::text(describe(shared, session, &stall.cause) + &reason_suffix(&stall.cause));
     match LATENCY.choose(arguments)? {
         Subcommand::Help => context.help(HELP),
         Subcommand::Histogram => histogram(context, arguments)?,
@@ -197,17 +199,28 @@ fn advice(Context { worker, session, .. }: &Context<'_>) -> String {
             Those that have caused the most waiting come first.\n\n"
             .into(),
     };
+    let reasons: BTreeSet<_> = worst.iter().filter_map(|stall| stall.cause.not_running()).collect();
     for Stall { cause, ended_at, took, waiting, .. } in worst {
         let age_s = worker.time.wall().0.saturating_sub(ended_at.0) / 1000;
         let words = describe(&worker.shared, session, &cause);
         let _ = write!(text, "{} ms, {age_s} s ago, {}: {words}; ", took.as_millis(), cause.event());
         let _ = match waiting {
-            Waiting { count: 0, .. } => writeln!(text, "no other request is known to have waited"),
-            Waiting { count: 1, sum } => writeln!(text, "1 request waited {} ms", sum.as_millis()),
-            Waiting { count, sum } => writeln!(text, "{count} requests waited {} ms in all", sum.as_millis()),
+            Waiting { count: 0, .. } => write!(text, "no other request is known to have waited"),
+            Waiting { count: 1, sum } => write!(text, "1 request waited {} ms", sum.as_millis()),
+            Waiting { count, sum } => write!(text, "{count} requests waited {} ms in all", sum.as_millis()),
         };
+        text += &reason_suffix(&cause);
+        text.push('\n');
+    }
+    for reason in reasons {
+        let _ = write!(text, "\n{}: {}\n", reason.name(), reason.advice());
     }
     text
+}
+
+/// What ends the text of a stall in which a worker did not run.
+fn reason_suffix(cause: &Cause) -> String {
+    cause.not_running().map(|reason| format!("; reason: {}", reason.name())).unwrap_or_default()
 }
 
 /// A cause in words, with a key only if the user of the session may read it.

@@ -415,12 +415,18 @@ fn level_stats(text: &mut String, node: &Facts<'_>) {
     }
 }
 
-fn cpu(text: &mut String, _node: &Facts<'_>) {
+fn cpu(text: &mut String, node: &Facts<'_>) {
     let CpuTime { system, user } = CpuTime::of_process();
     // A node starts no other process.
     let of_children = ["used_cpu_sys_children", "used_cpu_user_children"].map(|name| (name, Duration::ZERO));
     for (name, time) in [("used_cpu_sys", system), ("used_cpu_user", user)].into_iter().chain(of_children) {
         line(text, name, format_args!("{:.6}", time.as_secs_f64()));
+    }
+    let reasons = &node.shared.stall_reasons;
+    line(text, "cpu_throttled_usec", reasons.throttled().as_micros());
+    for (reason, count, sum) in reasons.totals() {
+        line(text, &format!("worker_stalls_{}", reason.name()), count);
+        line(text, &format!("worker_stalls_{}_usec", reason.name()), sum.as_micros());
     }
 }
 

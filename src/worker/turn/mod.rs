@@ -191,6 +191,7 @@ impl Worker {
         self.poll_offloaded();
         let Self { context, layout, .. } = self;
         context.shared.turns.record(self.index);
+        context.renew_baseline();
         info::sample(context);
         self.balancing.measure(context, self.index);
         self.housekeeping.keep(context, connections, layout);
