@@ -256,6 +256,23 @@ groups:
           action: Its keys are not served. Bring back the replicas that `annulus cluster status` names.
 
       # The machine.
+      - alert: AnnulusCpuThrottled
+        expr: rate(annulus_cpu_throttled_seconds_total[5m]) / annulus_workers > 0.01
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A CPU quota holds {{ $labels.instance }} back for {{ $value | humanizePercentage }} of its time."
+          action: Raise the quota to a core for each worker, or remove it.
+      - alert: AnnulusWorkersStall
+        # A quota raises AnnulusCpuThrottled.
+        expr: >-
+          rate(annulus_worker_stall_seconds_total{reason!="cpu_quota"}[5m]) / ignoring (reason) group_left
+          annulus_workers > 0.01
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} stalls for {{ $value | humanizePercentage }} of its time: {{ $labels.reason }}."
+          action: LATENCY DOCTOR lists the worst stalls with their causes, and `annulus check-host` checks the machine.
       - alert: AnnulusClockWrong
         expr: abs(annulus_clock_offset_seconds) > 0.2
         for: 5m

@@ -187,3 +187,29 @@ tests:
       - expr: count by (job) (ALERTS{alertname="AnnulusRecoveryStuck", alertstate="firing"})
         eval_time: 15m
         exp_samples: [{labels: '{job="annulus-ring"}', value: 1}]
+  - name: lasting stalls are an alert with their reason, and rare ones or a single long one are none
+    interval: 1m
+    input_series:
+      - {series: 'annulus_workers{job="annulus", instance="a"}', values: 4x30}
+      - {series: 'annulus_worker_stall_seconds_total{job="annulus", instance="a", reason="stolen"}', values: 0+6x30}
+      - {series: 'annulus_worker_stall_seconds_total{job="annulus", instance="a", reason="work"}', values: 0+2x30}
+      - {series: 'annulus_worker_stall_seconds_total{job="annulus", instance="a", reason="stopped"}', values: 0x9 99x20}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 8m, exp_samples: []}
+      - expr: count by (alertname, instance, reason) (ALERTS{alertstate="firing"})
+        eval_time: 13m
+        exp_samples: [{labels: '{alertname="AnnulusWorkersStall", instance="a", reason="stolen"}', value: 1}]
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 21m, exp_samples: [{value: 1}]}
+  - name: lasting throttling is one alert, although it causes stalls too, and slight throttling is none
+    interval: 1m
+    input_series:
+      - {series: 'annulus_workers{job="annulus", instance="a"}', values: 4x30}
+      - {series: 'annulus_cpu_throttled_seconds_total{job="annulus", instance="a"}', values: 0+6x30}
+      - {series: 'annulus_worker_stall_seconds_total{job="annulus", instance="a", reason="cpu_quota"}', values: 0+6x30}
+      - {series: 'annulus_workers{job="annulus", instance="b"}', values: 4x30}
+      - {series: 'annulus_cpu_throttled_seconds_total{job="annulus", instance="b"}', values: 0+2x30}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 8m, exp_samples: []}
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{alertname="AnnulusCpuThrottled", instance="a"}', value: 1}]
