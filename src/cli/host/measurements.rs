@@ -17,6 +17,7 @@ use crate::clock::now;
 use crate::config::host::{
     GAP_MIN, JITTER_MAX, MEASURING_TIME, MEASURING_TIME_MAX, SYNC_BYTES, SYNC_TIME_MAX, SYNCS,
 };
+use annulus_machine::latency::pinning::pin;
 use annulus_protocol::node::CoreList;
 
 const JITTER_REMEDY: &str = "Keep other programs and interrupts off these cores. If nothing else runs there, the \
@@ -84,7 +85,7 @@ impl Jitter {
 
 /// Reads the clock on one core without a pause.
 fn watch_core(core: usize) -> io::Result<Jitter> {
-    pin_to(core)?;
+    pin([core])?;
     let mut gaps = Vec::with_capacity(1 << 16);
     let began = now();
     let mut last = began;
@@ -96,19 +97,6 @@ fn watch_core(core: usize) -> io::Result<Jitter> {
         last = time;
     }
     Ok(Jitter::of(gaps, last - began))
-}
-
-#[cfg(target_os = "linux")]
-fn pin_to(core: usize) -> io::Result<()> {
-    use rustix::thread::{CpuSet, sched_setaffinity};
-    let mut set = CpuSet::new();
-    set.set(core);
-    Ok(sched_setaffinity(None, &set)?)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn pin_to(_core: usize) -> io::Result<()> {
-    Err(io::ErrorKind::Unsupported.into())
 }
 
 pub(super) fn sync(directory: &Path) -> Result<Verdict, Unknown> {

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use crate::clock::pause;
 use crate::config::latency::{BUSY_SAMPLE_TIME, BUSY_SAMPLES};
+use crate::control_groups;
 use crate::latency::locking::{self, CannotLock};
 use crate::latency::pinning;
 use annulus_protocol::node::CoreList;
@@ -42,7 +43,7 @@ impl Resources {
         Self {
             cores: pinning::allowed().iter().map(read_core).collect(),
             busy: CoreList::default(),
-            quota: lowest_quota(&groups, |path| fs::read_to_string(path).ok()),
+            quota: lowest_quota(Path::new("/"), &groups),
             locking: locking::probe(),
         }
     }
@@ -82,29 +83,9 @@ fn read_core(number: usize) -> Core {
 }
 
 /// The lowest quota of the groups in `/proc/self/cgroup` and of their ancestors, in cores.
-fn lowest_quota(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<f64> {
-    let mut quotas = Vec::new();
-    for line in groups.lines() {
-        let mut parts = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(group)) = (parts.next(), parts.next()) else { continue };
-        let (mount, names): (_, &[_]) = match controllers {
-            "" => ("/sys/fs/cgroup", &["cpu.max"]),
-            several if several.split(',').any(|name| name == "cpu") => {
-                ("/sys/fs/cgroup/cpu", &["cpu.cfs_quota_us", "cpu.cfs_period_us"])
-            }
-            _ => continue,
-        };
-        for group in Path::new(group.trim_start_matches('/')).ancestors() {
-            let texts = names.iter().filter_map(|name| read(&Path::new(mount).join(group).join(name)));
-            let text = texts.collect::<Vec<_>>().join(" ");
-            // Without a quota, the first word is `max` or -1.
-            let mut numbers = text.split_whitespace().map(str::parse::<u64>);
-            if let (Some(Ok(time)), Some(Ok(period @ 1..))) = (numbers.next(), numbers.next()) {
-                quotas.push(time as f64 / period as f64);
-            }
-        }
-    }
-    quotas.into_iter().min_by(f64::total_cmp)
+fn lowest_quota(root: &Path, groups: &str) -> Option<f64> {
+    let folders = control_groups::folders(root, groups, "cpu");
+    folders.iter().filter_map(|folder| control_groups::quota_cores(folder).ok()?).min_by(f64::total_cmp)
 }
 
 /// How long a core has run programs, and how long it was idle.
@@ -136,20 +117,27 @@ mod tests {
 
     #[test]
     fn the_lowest_quota_of_a_group_and_its_ancestors_counts() {
-        let files = BTreeMap::from([
-            ("/sys/fs/cgroup/pods/a/cpu.max", "max 100000\n"),
-            ("/sys/fs/cgroup/pods/b/cpu.max", "50000 100000\n"),
-            ("/sys/fs/cgroup/pods/cpu.max", "400000 100000\n"),
-            ("/sys/fs/cgroup/cpu/cpu.cfs_quota_us", "-1\n"),
-            ("/sys/fs/cgroup/cpu/cpu.cfs_period_us", "100000\n"),
-            ("/sys/fs/cgroup/cpu/old/cpu.cfs_quota_us", "150000\n"),
-            ("/sys/fs/cgroup/cpu/old/cpu.cfs_period_us", "100000\n"),
-        ]);
-        let quota = |groups| lowest_quota(groups, |path| files.get(path.to_str()?).map(ToString::to_string));
+        let root = std::env::temp_dir().join(format!("annulus-quotas-{}", std::process::id()));
+        let files = [
+            ("pods/a/cpu.max", "max 100000\n"),
+            ("pods/b/cpu.max", "50000 100000\n"),
+            ("pods/cpu.max", "400000 100000\n"),
+            ("cpu/cpu.cfs_quota_us", "-1\n"),
+            ("cpu/cpu.cfs_period_us", "100000\n"),
+            ("cpu/old/cpu.cfs_quota_us", "150000\n"),
+            ("cpu/old/cpu.cfs_period_us", "100000\n"),
+        ];
+        for (name, text) in files {
+            let path = root.join("sys/fs/cgroup").join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        let quota = |groups| lowest_quota(&root, groups);
         assert_eq!(quota("0::/pods/a\n"), Some(4.0));
         assert_eq!(quota("0::/pods/b\n"), Some(0.5));
         assert_eq!(quota("3:cpuset:/\n2:cpu,cpuacct:/old\n0::/\n"), Some(1.5));
         assert_eq!(quota("3:cpuset:/old\n1:cpu:/\n0::/\n"), None);
+        fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]
