@@ -37,6 +37,7 @@ const LIMIT_KIB: u64 = 64 << 10;
 /// memory, and what is left of it after the drop.
 fn assert_memory_follows_the_limit(eviction: Eviction, lengths: &[usize]) {
     let before = kib("VmRSS:");
+    let anonymous_before = kib("RssAnon:");
     let engine = Engine::builder().memory_limit(LIMIT_KIB << 10).eviction(eviction).open().unwrap();
     let write = |writer: u64| {
         let mut stored = Vec::new();
@@ -55,7 +56,8 @@ fn assert_memory_follows_the_limit(eviction: Eviction, lengths: &[usize]) {
     assert!(peak > LIMIT_KIB * 3 / 4 && peak < LIMIT_KIB * 8 / 5, "{} MiB at the peak", peak >> 10);
     drop(engine);
     // The program's own code has become resident meanwhile, so only anonymous memory counts.
-    assert!(kib("RssAnon:") < LIMIT_KIB / 5, "{} MiB after the drop", kib("RssAnon:") >> 10);
+    let left = kib("RssAnon:").saturating_sub(anonymous_before);
+    assert!(left < LIMIT_KIB / 10, "{left} KiB are left after the drop");
 }
 
 #[test]
