@@ -12,6 +12,7 @@ pub mod socket;
 pub mod statistics;
 pub mod table;
 pub mod targets;
+pub mod tls;
 
 use annulus_client::arguments::values::{OutOfBounds, Size};
 use annulus_protocol::codec::FrameLimits;

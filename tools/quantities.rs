@@ -11,6 +11,22 @@ pub const RATE_MAX: f64 = 1e8;
 /// The longest duration.
 pub const DURATION_MAX: Duration = Duration::from_hours(24);
 
+/// The error for a number that [`is_grouped`].
+const GROUPED: &str = "a dot does not separate thousands here; write 100000, 100_000 or 100k, and a fraction with more \
+    or fewer digits than three";
+
+/// Whether `text` is written as many countries write thousands, as in `100.000`.
+pub(crate) fn is_grouped(text: &str) -> bool {
+    let are_digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
+    text.trim().split_once('.').is_some_and(|(head, tail)| {
+        (1..=3).contains(&head.len())
+            && !head.starts_with('0')
+            && tail.len() == 3
+            && are_digits(head)
+            && are_digits(tail)
+    })
+}
+
 /// A number, which may have `_` between its digits and end in `k`, `M` or `G`.
 fn number(text: &str) -> Option<f64> {
     let text = text.trim().replace('_', "").to_ascii_lowercase();
@@ -27,6 +43,9 @@ where
     T: TryFrom<u64> + PartialOrd + Display + Clone + Send + Sync,
 {
     move |text| {
+        if is_grouped(text) {
+            return Err(GROUPED.to_owned());
+        }
         let exact = |number: &f64| number.fract() == 0.0 && *number < 2_f64.powi(53);
         let whole = text.parse().ok().or_else(|| number(text).filter(exact).map(|number| number as u64));
         whole.and_then(|whole| T::try_from(whole).ok()).filter(|count| range.contains(count)).ok_or_else(
@@ -46,8 +65,12 @@ where
 /// # Errors
 /// The text is no rate from 0.001 to [`RATE_MAX`].
 pub fn rate(text: &str) -> Result<f64, &'static str> {
-    let rate = number(text.trim().strip_suffix("/s").unwrap_or(text));
-    rate.filter(|rate| (0.001..=RATE_MAX).contains(rate))
+    let text = text.trim().strip_suffix("/s").unwrap_or(text);
+    if is_grouped(text) {
+        return Err(GROUPED);
+    }
+    number(text)
+        .filter(|rate| (0.001..=RATE_MAX).contains(rate))
         .ok_or("expected requests a second from 0.001 to 100M, as in 500 or 50k")
 }
 
@@ -101,6 +124,15 @@ mod tests {
             assert!(any(text).is_err(), "{text}");
         }
         assert!(count(1..=65_536_u32)("66k").unwrap_err().contains("from 1 to 65536"));
+    }
+
+    #[test]
+    fn a_dot_before_three_digits_is_not_taken_for_a_fraction() {
+        for text in ["100.000", "1.000", "2.500"] {
+            assert_eq!(count(1..=u64::MAX)(text).unwrap_err(), GROUPED);
+            assert_eq!(rate(text), Err(GROUPED));
+        }
+        assert_eq!(["0.125", "2.5", "1.500k", "1234.500"].map(rate), [0.125, 2.5, 1500.0, 1234.5].map(Ok));
     }
 
     #[test]

@@ -138,9 +138,9 @@ pub struct LoadSettings {
 pub struct Phase {
     /// Number of replies, including errors.
     pub operations: u64,
-    /// Gets that returned a value.
+    /// Operations whose reads all found something.
     pub hits: u64,
-    /// Gets that returned none; with memcached also deletes and increments of missing keys.
+    /// Operations with a read that found nothing; with memcached also deletes of missing keys.
     pub misses: u64,
     /// Successful writes.
     pub stored: u64,
@@ -197,6 +197,9 @@ pub struct Phase {
     /// The long times in which requests waited or failed, and none succeeded.
     #[serde(default)]
     pub outages: Vec<Outage>,
+    /// The times in which a thread of the generator did not look at its sockets. The latencies include them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub generator_pauses: Vec<Outage>,
     /// CPU time of the servers per operation; absent without `--server-pid`.
     pub server_cpu_us_per_operation: Option<f64>,
     /// CPU time of the generator per operation.
@@ -210,9 +213,9 @@ pub struct Part {
     pub name: String,
     /// Number of replies, including errors.
     pub operations: u64,
-    /// Gets that returned a value.
+    /// Operations whose reads all found something.
     pub hits: u64,
-    /// Gets that returned none.
+    /// Operations with a read that found nothing.
     pub misses: u64,
     /// Successful writes.
     pub stored: u64,
@@ -299,6 +302,9 @@ pub struct ReplayReport {
     pub missing: u64,
     /// Whether there were more clients than connections.
     pub shared_connections: bool,
+    /// Whether the recording has clients of a Unix socket, which it does not tell apart.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unix_clients: bool,
 }
 
 /// The objectives of a phase, and whether it met them.
@@ -481,7 +487,7 @@ pub struct OpenLoop {
     pub short_of_rate: bool,
 }
 
-/// A time without a successful reply.
+/// A time without a successful reply, or a pause of the generator.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Outage {
     /// Its start, relative to the start of the phase.

@@ -77,6 +77,12 @@ impl Connection {
         self.0.get_ref().stream()
     }
 
+    /// The socket, in which no reply may be left.
+    #[must_use]
+    pub fn into_socket(self) -> BlockingSocket {
+        self.0.into_inner()
+    }
+
     /// Sends the commands as one pipeline, and returns a reply for each.
     pub fn call<Word: AsRef<[u8]>>(&mut self, commands: &[Vec<Word>]) -> io::Result<Vec<Reply>> {
         let mut bytes = Vec::new();

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use annulus_client::open_socket;
 use annulus_protocol::message::address::Address;
-use annulus_protocol::tls::TlsOptions;
 use mio::{Interest, Registry, Token};
 use rustls::{ClientConnection, StreamOwned};
+
+use crate::tls::Tls;
 
 const BOTH_WAYS: Interest = Interest::READABLE.add(Interest::WRITABLE);
 
@@ -39,11 +40,7 @@ pub struct Socket {
 
 impl BlockingSocket {
     /// Connects. `timeout` is that of connecting, and of each read and write afterwards.
-    pub fn open(
-        address: impl Into<Address>,
-        timeout: Duration,
-        tls: Option<&TlsOptions>,
-    ) -> io::Result<Self> {
+    pub fn open(address: impl Into<Address>, timeout: Duration, tls: Option<&Tls>) -> io::Result<Self> {
         let address = address.into();
         let socket = open_socket(address, timeout)?;
         socket.set_read_timeout(Some(timeout))?;
@@ -88,6 +85,12 @@ impl Socket {
     pub fn register(&mut self, registry: &Arc<Registry>, token: Token) -> io::Result<()> {
         self.registration = Some((Arc::clone(registry), token));
         registry.register(&mut self.stream, token, self.interest)
+    }
+
+    /// Has its event loop report its events under another token.
+    pub fn move_to(&mut self, token: Token) -> io::Result<()> {
+        self.registration = self.registration.take().map(|(registry, _)| (registry, token));
+        self.report_again()
     }
 
     /// Has the event loop report once more what the socket is ready for.

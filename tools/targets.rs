@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 use annulus_client::arguments::address::TargetAddress;
 use annulus_client::arguments::credentials::{self, TlsTarget};
 use annulus_protocol::message::address::Address;
-use annulus_protocol::tls::TlsOptions;
 use clap::Args;
+
+use crate::tls::Tls;
 
 /// Options about logging in.
 #[derive(Args, Debug, Clone)]
@@ -27,9 +28,12 @@ pub struct LoginOptions {
 }
 
 /// A server.
+#[derive(Clone)]
 pub struct Target {
     /// Its host and port, or its Unix socket.
     pub name: String,
+    /// Its host as it was named to this program; empty for a Unix socket.
+    pub host: String,
     /// The first address of its host.
     pub address: Address,
 }
@@ -42,7 +46,19 @@ pub struct Login {
     /// The password.
     pub password: Option<Vec<u8>>,
     /// How to connect with TLS.
-    pub tls: Option<TlsOptions>,
+    pub tls: Option<Tls>,
+}
+
+impl Login {
+    /// The login at `target`. A server that is known only by its address gets the name of the first target.
+    #[must_use]
+    pub fn to(&self, target: &Target) -> Self {
+        let mut login = self.clone();
+        if let Some(tls) = &mut login.tls {
+            tls.name_host(&target.host);
+        }
+        login
+    }
 }
 
 /// Resolves the values of `--target`, and combines the users and passwords in them with those of `options`.
@@ -51,11 +67,7 @@ pub struct Login {
 /// A line that says what is wrong with the command line or a file.
 pub fn resolve(given: &[String], options: &LoginOptions) -> Result<(Vec<Target>, Login), String> {
     let read = options.password_file.as_deref().map(password_in).transpose();
-    let mut login = Login {
-        user: options.user.clone(),
-        password: read?,
-        tls: options.tls.options().map_err(|error| error.to_string())?,
-    };
+    let mut login = Login { user: options.user.clone(), password: read?, tls: Tls::read(&options.tls)? };
     let mut targets = Vec::new();
     for given in given {
         let target: TargetAddress =
@@ -69,7 +81,11 @@ pub fn resolve(given: &[String], options: &LoginOptions) -> Result<(Vec<Target>,
         agree(&mut login.password, target.password.clone(), "passwords")?;
         let address =
             *target.resolve()?.first().ok_or_else(|| format!("{} names no address", target.name))?;
-        targets.push(Target { name: target.name, address });
+        let host = target.name.rsplit_once(':').filter(|_| !address.is_unix()).map_or("", |(host, _)| host);
+        targets.push(Target { host: host.to_owned(), name: target.name, address });
+    }
+    if let Some(first) = targets.first() {
+        login = login.to(first);
     }
     // Servers from before users were introduced refuse every name.
     login.user = login.user.filter(|user| user != "default");

@@ -242,6 +242,7 @@ impl<'l> Worker<'l> {
             let address = self.load.targets[self.tried % self.load.targets.len()];
             self.tried += 1;
             let Login { user, password, tls } = self.load.login.clone();
+            let tls = tls.map(|tls| tls.options);
             let usual = ClientOptions::default();
             let options = ClientOptions {
                 connect_timeout: PATIENCE,

@@ -8,7 +8,7 @@ use std::str::FromStr;
 use fastrand::Rng;
 use thiserror::Error;
 
-use crate::load::dialect::push_head;
+use crate::load::dialect::{Expected, push_head};
 
 /// The greatest `{number}`.
 const NUMBER_MAX: u64 = 999_999;
@@ -26,6 +26,8 @@ enum Part {
     Number(u64, u64),
     /// When the request was due, for a consumer.
     Time,
+    /// The number of a repetition in a disturbance.
+    Repetition,
 }
 
 /// What stands in the places of an operation, other than its keys.
@@ -36,6 +38,8 @@ pub(crate) struct Filling<'a> {
     pub(crate) time: &'a [u8],
     /// The seed of its numbers.
     pub(crate) seed: u64,
+    /// The digits of `{n}`.
+    pub(crate) repetition: &'a [u8],
 }
 
 /// One operation, such as `SET {key} {value} EX 60` or `pay=20: MULTI ; INCR {key} ; DECR {key} ; EXEC`.
@@ -47,7 +51,8 @@ pub(crate) struct Template {
     pub(crate) weight: f64,
     /// Its commands, their arguments, and the parts of these.
     commands: Vec<Vec<Vec<Part>>>,
-    /// Whether it has a `{number}`, a `{time}`, and any place.
+    pub(crate) expected: Expected,
+    /// Whether it has a `{number}`, a `{time}`, and any place but `{n}`.
     pub(crate) has_number: bool,
     pub(crate) has_time: bool,
     pub(crate) has_places: bool,
@@ -68,8 +73,13 @@ pub(crate) enum NoCommand {
     Weight,
     #[error("a name has up to 40 letters, digits, dots, hyphens and underscores")]
     Name,
-    #[error("put a space on both sides of a ; between commands, as in 'MULTI ; INCR {{key}} ; EXEC'")]
+    #[error(
+        "a ; stands between two commands, with a space on both sides, as in 'MULTI ; INCR {{key}} ; EXEC'; put an \
+         argument that has one in quotes"
+    )]
     Separator,
+    #[error("a MULTI needs its EXEC or DISCARD in the same operation, or the commands behind it never run")]
+    Transaction,
 }
 
 /// Whether `name` can stand in a table and as a tag in an HdrHistogram log.
@@ -82,29 +92,55 @@ impl FromStr for Template {
     type Err = NoCommand;
 
     fn from_str(text: &str) -> Result<Self, NoCommand> {
-        let (name, weight, mut rest) = weighted(text.trim_start())?;
-        let mut commands: Vec<Vec<Vec<Part>>> = vec![Vec::new()];
-        while let Some((word, is_quoted, behind)) = word(rest) {
-            rest = behind;
-            let command = commands.last_mut().expect("there is one from the start");
-            match word {
-                ";" if !is_quoted && begins_command(rest) => commands.push(Vec::new()),
-                _ if command.is_empty() && word.contains(';') => return Err(NoCommand::Separator),
-                _ => command.push(parts(word)?),
-            }
+        let (name, weight, rest) = weighted(text.trim_start())?;
+        let template = Self::of(text, commands(rest)?);
+        if template.commands.iter().flatten().flatten().any(|part| *part == Part::Repetition) {
+            return Err(NoCommand::Place);
         }
-        if commands.iter().any(Vec::is_empty) {
-            return Err(NoCommand::Empty);
+        if template.expected.is_in_transaction() {
+            return Err(NoCommand::Transaction);
         }
-        let has = |is: fn(&Part) -> bool| commands.iter().flatten().flatten().any(is);
-        let has_number = has(|it| matches!(it, Part::Number(..)));
-        let has_time = has(|it| *it == Part::Time);
-        let has_places = has(|it| !matches!(it, Part::Text(_)));
-        Ok(Self { text: text.to_owned(), name, weight, commands, has_number, has_time, has_places })
+        Ok(Self { name, weight, ..template })
     }
 }
 
-/// Whether the text after a `;` can be a command. Otherwise that `;` is an argument, as in `SET {key} ; EX 60`.
+/// Splits `text` into commands, at each `;` and each line break before the name of a command.
+fn commands(mut text: &str) -> Result<Vec<Vec<Vec<Part>>>, NoCommand> {
+    let mut commands: Vec<Vec<Vec<Part>>> = vec![Vec::new()];
+    while let Some((word, is_quoted, behind)) = word(text) {
+        let is_new_line = text[..text.len() - text.trim_start().len()].contains(['\n', '\r']);
+        let has_begun = commands.last().is_some_and(|command| !command.is_empty());
+        if is_new_line && has_begun && !is_quoted && word != ";" && begins_command(text) {
+            commands.push(Vec::new());
+        }
+        text = behind;
+        let command = commands.last_mut().expect("there is one from the start");
+        // It may be meant as an argument or as the end of a command, and the wrong guess would go unnoticed.
+        let is_doubtful = |after: &str| match after.trim_start_matches(';') {
+            "" => behind.trim().is_empty() || begins_command(behind),
+            after => after.starts_with(char::is_alphabetic),
+        };
+        match word {
+            _ if is_quoted && !command.is_empty() => command.push(parts(word)?),
+            ";" if begins_command(behind) => commands.push(Vec::new()),
+            _ if command.is_empty() && word.contains(';') => return Err(NoCommand::Separator),
+            _ if word.split(';').skip(1).any(is_doubtful) => return Err(NoCommand::Separator),
+            _ => command.push(parts(word)?),
+        }
+    }
+    if commands.iter().any(Vec::is_empty) { Err(NoCommand::Empty) } else { Ok(commands) }
+}
+
+/// The words of a command, with `*` for each place.
+fn outline(command: &[Vec<Part>]) -> Vec<String> {
+    let word = |parts: &Vec<Part>| {
+        parts.iter().map(|it| if let Part::Text(text) = it { text } else { "*" }).collect()
+    };
+    command.iter().map(word).collect()
+}
+
+/// Whether the text after a `;` or a line break can be a command. Otherwise the command before it goes on, as in
+/// `SET {key} ; EX 60`.
 fn begins_command(mut rest: &str) -> bool {
     const OPTIONS_OF_SET: [&str; 7] = ["ex", "px", "exat", "pxat", "nx", "xx", "keepttl"];
     while let Some((word, _, behind)) = word(rest) {
@@ -141,7 +177,7 @@ fn word(text: &str) -> Option<(&str, bool, &str)> {
             return Some((&inner[..close], true, &inner[close + 1..]));
         }
     }
-    let (word, behind) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
+    let (word, behind) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
     Some((word, false, behind))
 }
 
@@ -165,6 +201,7 @@ fn parts(mut word: &str) -> Result<Vec<Part>, NoCommand> {
             ("same-key", Some('}')) => Part::SameKey,
             ("value", Some('}')) => Part::Value,
             ("time", Some('}')) => Part::Time,
+            ("n", Some('}')) => Part::Repetition,
             ("number", Some('}')) => Part::Number(0, NUMBER_MAX),
             ("number", Some(':')) if let Some((least, most, rest)) = bounds(&behind[1..]) => {
                 behind = rest;
@@ -200,9 +237,44 @@ impl Display for Template {
 }
 
 impl Template {
+    fn of(text: &str, commands: Vec<Vec<Vec<Part>>>) -> Self {
+        let has = |is: fn(&Part) -> bool| commands.iter().flatten().flatten().any(is);
+        let has_number = has(|it| matches!(it, Part::Number(..)));
+        let has_time = has(|it| *it == Part::Time);
+        let has_places = has(|it| !matches!(it, Part::Text(_) | Part::Repetition));
+        let mut expected = Expected::default();
+        commands.iter().for_each(|command| expected.add(&outline(command)));
+        let text = text.to_owned();
+        Self { text, name: None, weight: 1.0, commands, expected, has_number, has_time, has_places }
+    }
+
+    /// Reads commands that may have `{n}`, and have neither a name nor a weight.
+    pub(crate) fn repeated(text: &str) -> Result<Self, NoCommand> {
+        Ok(Self::of(text, commands(text)?))
+    }
+
+    /// Reads words that may have `{n}`, as if they were one command.
+    pub(crate) fn arguments(mut text: &str) -> Result<Self, NoCommand> {
+        let whole = text;
+        let mut arguments = Vec::new();
+        while let Some((word, is_quoted, behind)) = word(text) {
+            if word.contains(';') && !is_quoted {
+                return Err(NoCommand::Separator);
+            }
+            arguments.push(parts(word)?);
+            text = behind;
+        }
+        if arguments.is_empty() { Err(NoCommand::Empty) } else { Ok(Self::of(whole, vec![arguments])) }
+    }
+
     /// Number of commands, and so of replies.
     pub(crate) const fn replies(&self) -> usize {
         self.commands.len()
+    }
+
+    /// The words of each command, with `*` for each place.
+    pub(crate) fn outlines(&self) -> impl Iterator<Item = Vec<String>> {
+        self.commands.iter().map(|command| outline(command))
     }
 
     /// The first word in lowercase, if it is fit to name results.
@@ -213,24 +285,6 @@ impl Template {
         }
     }
 
-    /// Replaces `name` by the argument that is most likely the first key, if the first `{key}` is `key`.
-    pub(crate) fn first_key(&self, key: &[u8], name: &mut Vec<u8>) -> Option<()> {
-        let words = self.commands.iter().find(|words| words.len() > 1)?;
-        let starts =
-            |verb: &str, with: &str| verb.get(..with.len()).is_some_and(|it| it.eq_ignore_ascii_case(with));
-        let is_script =
-            matches!(&words[0][..], [Part::Text(verb)] if starts(verb, "eval") || starts(verb, "fcall"));
-        name.clear();
-        words.get(if is_script { 3 } else { 1 })?.iter().try_for_each(|part| {
-            name.extend_from_slice(match part {
-                Part::Text(text) => text.as_bytes(),
-                Part::Key | Part::SameKey => key,
-                Part::Value | Part::Number(..) | Part::Time => return None,
-            });
-            Some(())
-        })
-    }
-
     /// Appends the commands, with the keys that `push_key` appends. Its first argument says whether the key is to be
     /// another one than the last.
     pub(crate) fn encode(
@@ -239,7 +293,7 @@ impl Template {
         mut push_key: impl FnMut(bool, &mut Vec<u8>),
         output: &mut Vec<u8>,
     ) {
-        let Filling { key_bytes, value, time, seed } = *filling;
+        let Filling { key_bytes, value, time, seed, repetition } = *filling;
         // Each number is drawn twice: for the length of its argument, and for its digits.
         let [mut measured, mut written] = [seed; 2].map(Rng::with_seed);
         let mut digits = itoa::Buffer::new();
@@ -249,6 +303,7 @@ impl Template {
             Part::Value => value.len(),
             Part::Number(least, most) => measured.u64(least..=most).max(1).ilog10() as usize + 1,
             Part::Time => time.len(),
+            Part::Repetition => repetition.len(),
         };
         for words in &self.commands {
             push_head(output, b'*', words.len());
@@ -264,6 +319,7 @@ impl Template {
                             output.extend_from_slice(digits.format(written.u64(least..=most)).as_bytes());
                         }
                         Part::Time => output.extend_from_slice(time),
+                        Part::Repetition => output.extend_from_slice(repetition),
                     }
                 }
                 output.extend_from_slice(b"\r\n");
@@ -285,7 +341,7 @@ mod tests {
             output.push(key);
         };
         text.parse::<Template>().unwrap().encode(
-            &Filling { key_bytes: 1, value: b"xy", time: b"now", seed: 1 },
+            &Filling { key_bytes: 1, value: b"xy", time: b"now", seed: 1, repetition: b"" },
             push_key,
             &mut output,
         );
@@ -319,10 +375,16 @@ mod tests {
 
     #[test]
     fn a_semicolon_that_no_command_follows_is_an_argument() {
-        assert_eq!(sent("APPEND {key} ; "), "*3|$6|APPEND|$1|1|$1|;|");
-        assert_eq!(sent("PING ; ECHO ;"), "*1|$4|PING|*2|$4|ECHO|$1|;|");
-        assert_eq!(sent("MSET {key} ; {key} ;"), "*5|$4|MSET|$1|1|$1|;|$1|2|$1|;|");
+        assert_eq!(sent("MSET {key} ; {key} ';'"), "*5|$4|MSET|$1|1|$1|;|$1|2|$1|;|");
         assert_eq!(sent("SET {key} ; ex 5"), "*5|$3|SET|$1|1|$1|;|$2|ex|$1|5|");
+    }
+
+    #[test]
+    fn a_line_break_ends_a_command_if_another_one_begins() {
+        for text in ["\nDEL a\n  DEL b\n", "DEL a ;\r\nDEL b", "DEL a\n; DEL b", "DEL a\r\n\r\nDEL b"] {
+            assert_eq!(sent(text), "*2|$3|DEL|$1|a|*2|$3|DEL|$1|b|", "{text:?}");
+        }
+        assert_eq!(sent("SET\n{key}\n'a\nb'\nEX 5"), "*5|$3|SET|$1|1|$3|a\nb|$2|EX|$1|5|");
     }
 
     #[test]
@@ -334,10 +396,12 @@ mod tests {
         assert_eq!(sent("read=80: PING"), "*1|$4|PING|");
         for (texts, error) in [
             (&["", " ", "5:", "PING ; ; PING"][..], NoCommand::Empty),
-            (&["GET {kye}", "GET {key"], NoCommand::Place),
+            (&["GET {kye}", "GET {key", "GET {n}"], NoCommand::Place),
             (&["-1: PING", "NaN: PING", "read: PING"], NoCommand::Weight),
             (&["a,b=1: PING", "=1: PING"], NoCommand::Name),
-            (&["MULTI; PING; EXEC"], NoCommand::Separator),
+            (&["MULTI; PING; EXEC", "DEL a; DEL b", "DEL a ;DEL b", "DEL a;DEL b"], NoCommand::Separator),
+            (&["DEL a ;", "DEL a;\n", "DEL a ; ;"], NoCommand::Separator),
+            (&["MULTI ; INCR a"], NoCommand::Transaction),
         ] {
             texts.iter().for_each(|text| assert_eq!(read(text).as_ref(), Err(&error), "{text}"));
         }

@@ -121,6 +121,8 @@ pub(crate) enum Kind {
     WritesNext,
     /// A recorded command that blocks. Its time is no latency.
     Wait,
+    /// An increment that has found no counter, and creates it first.
+    CreatesCounter,
 }
 
 impl UnderWay {
@@ -138,6 +140,8 @@ pub(crate) struct Connection<D> {
     pub(crate) target: usize,
     /// Indexes of the keys that this connection still has to preload.
     pub(crate) to_preload: Range<u64>,
+    /// Number of operations that it may still be given before it is replaced, with `--reconnect-every`.
+    pub(crate) operations_left: usize,
     /// Encoded requests that are not completely written.
     pub(crate) output: Vec<u8>,
     written: usize,
@@ -169,6 +173,7 @@ impl<D: Dialect> Connection<D> {
             stream,
             target,
             to_preload: 0..0,
+            operations_left: usize::MAX,
             output: Vec::new(),
             written: 0,
             drained: 0,
@@ -227,11 +232,6 @@ impl<D: Dialect> Connection<D> {
                 break;
             }
         }
-    }
-
-    /// Number of requests that it has been given.
-    pub(crate) fn given(&self) -> usize {
-        self.first as usize + self.under_way.len()
     }
 
     /// The reason for the failure: the last error reply, if the server closed the connection after it.

@@ -56,9 +56,12 @@ impl Stamps {
         let _ = write!(stamp, "{}{:0DIGITS$x}", self.tag, (due - self.origin).as_nanos());
     }
 
-    fn note(&self, reply: &Reply, now: Instant) {
-        if let Reply::Array(items) = reply {
-            return items.iter().for_each(|item| self.note(item, now));
+    /// Counts the stamps in a reply. An error in it is returned, also one within a transaction.
+    fn note(&self, reply: &Reply, now: Instant) -> io::Result<()> {
+        match reply {
+            Reply::Array(items) => return items.iter().try_for_each(|item| self.note(item, now)),
+            Reply::Error(error) => return Err(io::Error::other(error.escape_debug().to_string())),
+            _ => {}
         }
         let nanos = |rest: &str| u64::from_str_radix(rest.get(..DIGITS)?, 16).ok();
         for due in reply.text().split(&self.tag).skip(1).filter_map(nanos) {
@@ -69,6 +72,7 @@ impl Stamps {
                 tally.latency_ns.saturating_record((now - due).as_nanos() as u64);
             }
         }
+        Ok(())
     }
 }
 
@@ -96,7 +100,7 @@ impl Consumers {
         let copies = if subscribes { count as u64 } else { 1 };
         let mut all = Self { stamps: Arc::clone(stamps), sockets: Vec::new(), copies };
         for target in targets.iter().cycle().take(count) {
-            let mut connection = Connection::open(target.address, login)?;
+            let mut connection = Connection::open(target.address, &login.to(target))?;
             if *database > 0 {
                 connection.ask(&["SELECT", &database.to_string()])?;
             }
@@ -147,11 +151,7 @@ impl Consumers {
 }
 
 fn receive(connection: &mut Connection, stamps: &Stamps) -> io::Result<()> {
-    match connection.receive()? {
-        Reply::Error(error) => return Err(io::Error::other(error.escape_debug().to_string())),
-        reply => stamps.note(&reply, Instant::now()),
-    }
-    Ok(())
+    stamps.note(&connection.receive()?, Instant::now())
 }
 
 impl Drop for Consumers {

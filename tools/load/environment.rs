@@ -12,7 +12,7 @@ use crate::load::settings::Settings;
 use crate::report::Environment;
 use crate::resp::Connection;
 use crate::socket::BlockingSocket;
-use annulus_protocol::message::address::Address;
+use crate::targets::Target;
 
 /// Timeout of the query to a server.
 const ANSWERS_WITHIN: Duration = Duration::from_millis(500);
@@ -46,22 +46,23 @@ impl Beginning {
             kernel: of_kernel("osrelease"),
             cores: std::thread::available_parallelism().map_or(0, usize::from),
             generator: format!("annulus-load {}", env!("CARGO_PKG_VERSION")),
-            servers: servers.map(|target| server(target.address, settings).unwrap_or_default()).collect(),
+            servers: servers.map(|target| server(target, settings).unwrap_or_default()).collect(),
             arguments: settings.arguments.clone(),
         }
     }
 }
 
-/// Name and version of the server at `address`.
-fn server(address: Address, settings: &Settings) -> Option<String> {
+/// Name and version of the server.
+fn server(target: &Target, settings: &Settings) -> Option<String> {
+    let login = settings.login.to(target);
     if settings.protocol == Protocol::Memcached {
-        let mut stream = BlockingSocket::open(address, ANSWERS_WITHIN, settings.login.tls.as_ref()).ok()?;
+        let mut stream = BlockingSocket::open(target.address, ANSWERS_WITHIN, login.tls.as_ref()).ok()?;
         stream.write_all(b"version\r\n").ok()?;
         let mut line = String::new();
         BufReader::new(stream.take(ANSWER_BYTES_MAX)).read_line(&mut line).ok()?;
         return line.strip_prefix("VERSION ").map(|version| format!("memcached {}", version.trim()));
     }
-    let mut connection = Connection::with_patience(address, &settings.login, ANSWERS_WITHIN).ok()?;
+    let mut connection = Connection::with_patience(target.address, &login, ANSWERS_WITHIN).ok()?;
     let info = connection.ask(&["INFO", "server"]).ok()?;
     // Servers compatible with Redis report their own name after the version of Redis.
     let mut found = None;

@@ -18,6 +18,7 @@ use crate::load::distribution::Stream;
 use crate::load::explain::Follower;
 use crate::load::settings::Settings;
 use crate::socket::BlockingSocket;
+use crate::targets::Target;
 
 /// Timeout of connecting and of the greeting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -60,21 +61,21 @@ pub(crate) fn password_advice(reply: &str) -> &'static str {
     }
 }
 
-/// Connects to the server with the index `target`, which is now at `address`, and sends the greeting of `dialect`.
+/// Connects to the server with the index `target`, which is now `server`, and sends the greeting of `dialect`.
 /// With a `follower`, the connection gets a tap.
 pub(crate) fn connect<D: Dialect>(
     settings: &Settings,
     target: usize,
-    address: Address,
+    server: &Target,
     mut dialect: D,
     stream: Stream,
     follower: Option<&Arc<Follower>>,
 ) -> Result<Connection<D>, Unwelcome> {
-    let login = &settings.login;
+    let login = settings.login.to(server);
     let name = || settings.targets[target].name.clone();
     let unreachable = |source| Unwelcome::Unreachable { target: name(), source };
     let mut socket =
-        BlockingSocket::open(address, CONNECT_TIMEOUT, login.tls.as_ref()).map_err(unreachable)?;
+        BlockingSocket::open(server.address, CONNECT_TIMEOUT, login.tls.as_ref()).map_err(unreachable)?;
     let mut greeting = Vec::new();
     let expected = dialect.greet(login.password.as_deref(), &mut greeting);
     socket.write_all(&greeting).map_err(unreachable)?;

@@ -64,7 +64,12 @@ pub(crate) fn marks(result: &Report) -> Vec<String> {
         if phase.is_late() && !is_judged && result.search.is_none() {
             let share = 100.0 * open.late_share();
             let discredited = discredited(phase);
-            let advice = "give it cores of its own with --pin";
+            let advice = match result.load.reconnect_every {
+                Some(_) => {
+                    "give it more --connections if they are slow to open, or cores of its own with --pin"
+                }
+                None => "give it cores of its own with --pin",
+            };
             marks.push(format!(
                 "the generator sent {share:.1}% of what was due late, which discredits {discredited}: {advice}"
             ));

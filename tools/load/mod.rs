@@ -14,8 +14,8 @@
 //!
 //! `run_file` adds the options of a TOML file, and `ignored` names those without an effect. `rates` describes ramps and
 //! bursts, `replay` supplies recorded requests instead of generated ones, and `objective` judges a result. `primary`
-//! and `shards` find the servers of a mirror or a Redis Cluster, and `consumers` receive what the load produces.
-//! `disturb` does other things to the servers meanwhile.
+//! and `shards` find the servers of a mirror or a Redis Cluster, `routes` finds the keys of commands there, and
+//! `consumers` receive what the load produces. `disturb` does other things to the servers meanwhile.
 //!
 //! Invariant: each error is one line on standard error and a non-zero exit code; earlier results are printed
 //! nevertheless.
@@ -55,6 +55,7 @@ mod random;
 mod rates;
 mod reconnect;
 mod replay;
+mod routes;
 mod run;
 mod run_file;
 mod schedule;

@@ -26,7 +26,9 @@ impl FromStr for ErrorsMax {
     fn from_str(text: &str) -> Result<Self, &'static str> {
         let count = quantities::count(0..=u64::MAX)(text).map(Self::Count).ok();
         count
-            .or_else(|| quantities::share(text).map(Self::Share).ok())
+            .or_else(|| {
+                quantities::share(text).map(Self::Share).ok().filter(|_| !quantities::is_grouped(text))
+            })
             .ok_or("expected a number of requests as in 10, or a share of them as in 0.1%")
     }
 }

@@ -159,7 +159,7 @@ pub(crate) struct SendingOptions {
     /// Number of connections, over all servers and threads [default: 50, or one for each client of --replay].
     #[arg(long, value_parser = count(1..=65_536_u32))]
     pub(crate) connections: Option<u32>,
-    /// Close each connection after so many requests, and open another one.
+    /// Close each connection after so many operations, and open another one.
     #[arg(long, value_name = "REQUESTS", value_parser = count(1..=u32::MAX), conflicts_with = "replay")]
     pub(crate) reconnect_every: Option<u32>,
     /// Maximum number of outstanding requests per connection.
@@ -226,8 +226,8 @@ pub(crate) struct WorkOptions {
     pub(crate) read_ratio: Option<f64>,
     /// Send this command over RESP instead. Each {key} is replaced by another key, and {value} by a value, for example
     /// 'SET {key} {value} EX 60' or 'MGET {key} {key}'. Repeat the option for several commands, each with its own
-    /// results and a weight, as in '80: GET {key}' or 'read=80: GET {key}'. Commands with ' ; ' between them are one
-    /// operation. {number} is random, as is {number:1..100}, and {time} is for --consume.
+    /// results and a weight, as in '80: GET {key}' or 'read=80: GET {key}'. Commands with ' ; ' or a line break
+    /// between them are one operation. {number} is random, as is {number:1..100}, and {time} is for --consume.
     #[arg(long, conflicts_with_all = ["workload", "mix", "read_ratio"])]
     pub(crate) command: Vec<Template>,
     /// Have further connections repeat this command, as in 'BRPOP jobs 0', or subscribe with it, and measure how long

@@ -12,6 +12,7 @@ use crate::load::command::{Filling, Template};
 use crate::load::connection::{Connection, Kind, Times, UnderWay};
 use crate::load::consumers::Stamps;
 use crate::load::dialect::{Dialect, Request};
+use crate::load::distribution::Stream;
 use crate::load::inserts::Inserts;
 use crate::load::keys::KeyText;
 use crate::load::mix::{Mix, Operation};
@@ -26,7 +27,7 @@ pub(crate) const PRELOAD_PIPELINE_MIN: usize = 64;
 pub(crate) enum Plan {
     /// No new requests; outstanding ones are completed.
     Drain,
-    /// Each key is set once, split between the connections.
+    /// Each key is set once, split between the connections. Indexes beyond the keys are those of counters.
     Preload,
     /// Random operations of the mix.
     Mix,
@@ -69,7 +70,7 @@ pub(crate) struct Requests<'a> {
     shared: &'a Shared,
     keys: KeyText,
     counters: KeyText,
-    /// A stamp, or the name of a key.
+    /// The stamp of `{time}`.
     scratch: Vec<u8>,
     pub(crate) plan: Plan,
 }
@@ -115,6 +116,7 @@ impl<'a> Requests<'a> {
         sending: Option<Sending>,
     ) -> usize {
         let room = |pipeline| room(sending.unwrap_or(self.settings.sending), outstanding, clients * pipeline);
+        let allowed = || room(self.pipeline()).min(connection.operations_left);
         match self.plan {
             Plan::Drain | Plan::Replay | Plan::Borrowed => 0,
             Plan::Preload => {
@@ -122,8 +124,8 @@ impl<'a> Requests<'a> {
                 room(self.pipeline().max(PRELOAD_PIPELINE_MIN))
                     .min(usize::try_from(left).unwrap_or(usize::MAX))
             }
-            Plan::Mix => room(self.pipeline()),
-            Plan::MixOf => match room(self.pipeline()) {
+            Plan::Mix => allowed(),
+            Plan::MixOf => match allowed() {
                 0 => 0,
                 room => take(&self.shared.budget, room),
             },
@@ -153,6 +155,7 @@ impl<'a> Requests<'a> {
         if self.plan == Plan::Preload {
             return UnderWay::new(times, connection.to_preload.next().unwrap_or_default(), 0);
         }
+        connection.operations_left -= 1;
         let stream = &mut connection.stream;
         let place = self.mix.draw(&mut stream.rng);
         let operation = self.mix.operations()[place];
@@ -176,16 +179,22 @@ impl<'a> Requests<'a> {
         }
     }
 
-    /// The slot of a request's key in a Redis Cluster, if that is known.
-    pub(crate) fn slot(&mut self, request: &UnderWay) -> Option<u16> {
+    /// The commands of a request, if it has any, and their number; the command of the preload is the last.
+    pub(crate) fn commands(&self, request: &UnderWay) -> Option<(usize, &'a Template)> {
+        match self.operation(request) {
+            (Operation::Command(number), commands) => Some((number, commands?)),
+            (_, commands) => Some((self.settings.commands.len(), commands?)),
+        }
+    }
+
+    /// The slot in a Redis Cluster of a request that has no commands.
+    pub(crate) fn slot(&mut self, request: &UnderWay) -> u16 {
         let at = self.settings.load.first_key + request.index;
-        Some(match self.operation(request) {
-            (_, Some(commands)) => {
-                commands.first_key(self.keys.of(at), &mut self.scratch).map(|()| slot_of(&self.scratch))?
-            }
-            (Operation::Increment, _) => slot_of(self.counters.of(at)),
-            _ => slot_of(self.keys.of(at)),
-        })
+        slot_of(if self.is_increment(request) { self.counters.of(at) } else { self.keys.of(at) })
+    }
+
+    pub(crate) fn is_increment(&self, request: &UnderWay) -> bool {
+        self.operation(request).0 == Operation::Increment
     }
 
     /// Encodes a request.
@@ -193,12 +202,28 @@ impl<'a> Requests<'a> {
     pub(crate) fn encode<D: Dialect>(&mut self, connection: &mut Connection<D>, under_way: UnderWay) {
         let at = self.settings.load.first_key + under_way.index;
         let request = match self.operation(&under_way) {
-            (_, Some(commands)) => return self.command(commands, connection, under_way),
+            (_, Some(commands)) => {
+                self.write_commands(commands, &under_way, &mut connection.stream, &mut connection.output);
+                connection.dialect.expect(&commands.expected);
+                return connection.push(under_way);
+            }
             (operation, _) if operation == Operation::Get || under_way.kind == Kind::WritesNext => {
                 Request::Get { key: self.keys.of(at) }
             }
             (Operation::Delete, _) => Request::Delete { key: self.keys.of(at) },
-            (Operation::Increment, _) => Request::Increment { key: self.counters.of(at) },
+            (Operation::Increment, _) => {
+                let key = self.counters.of(at);
+                if !D::CREATES_COUNTERS && under_way.kind == Kind::CreatesCounter {
+                    connection.dialect.create_counter(key, &mut connection.output);
+                }
+                Request::Increment { key }
+            }
+            _ if !D::CREATES_COUNTERS
+                && self.plan == Plan::Preload
+                && under_way.index >= self.settings.load.keys =>
+            {
+                Request::Set { key: self.counters.of(at - self.settings.load.keys), value: b"0" }
+            }
             _ => return self.write(connection, under_way),
         };
         connection.dialect.encode(request, &mut connection.output);
@@ -206,16 +231,17 @@ impl<'a> Requests<'a> {
     }
 
     /// Encodes a `--command`. The first key was already drawn; further ones are drawn here.
-    fn command<D: Dialect>(
+    #[inline]
+    pub(crate) fn write_commands(
         &mut self,
         commands: &Template,
-        connection: &mut Connection<D>,
-        under_way: UnderWay,
+        under_way: &UnderWay,
+        stream: &mut Stream,
+        output: &mut Vec<u8>,
     ) {
         let Settings { values, distribution, load, .. } = self.settings;
         let keys = &mut self.keys;
         let inserts = &self.shared.inserts;
-        let Connection { stream, output, dialect, .. } = connection;
         let value = values.draw(&mut stream.rng);
         let seed = if commands.has_number { stream.rng.u64(..) } else { 0 };
         if commands.has_time {
@@ -231,12 +257,10 @@ impl<'a> Requests<'a> {
             output.extend_from_slice(keys.of(load.first_key + index));
         };
         commands.encode(
-            &Filling { key_bytes: load.key_bytes, value, time: &self.scratch, seed },
+            &Filling { key_bytes: load.key_bytes, value, time: &self.scratch, seed, repetition: b"" },
             push_key,
             output,
         );
-        dialect.expect(commands.replies());
-        connection.push(under_way);
     }
 
     fn write<D: Dialect>(&mut self, connection: &mut Connection<D>, under_way: UnderWay) {

@@ -63,7 +63,8 @@ fn other_protocol(error: &Broken, answered: u64) -> &'static str {
 fn cluster_advice(error: &str) -> &'static str {
     match error.split(' ').next() {
         Some("-MOVED") => {
-            "; for a Redis Cluster give --cluster, which follows MOVED between the primaries of the start"
+            "; for a Redis Cluster give --cluster, which follows MOVED between the primaries of the start \
+             unless a part of the operation has run"
         }
         Some("-ASK" | "-TRYAGAIN") => {
             "; if slots of a Redis Cluster are moving, allow for that with --errors-max"
@@ -197,16 +198,15 @@ impl<'a, D: Dialect> Maker<'a, '_, D> {
     ) -> io::Result<Worker<'a, D>> {
         let settings = self.settings;
         let Settings { reply_timeout, keep_going: keeps_going, ref load, .. } = *settings;
-        let requests_max = load.reconnect_every.filter(|_| number < load.threads);
+        let operations_max = load.reconnect_every.filter(|_| number < load.threads);
         let connection_limits =
-            ConnectionLimits { outstanding_max, reply_timeout, keeps_going, requests_max };
+            ConnectionLimits { outstanding_max, reply_timeout, keeps_going, operations_max };
         let lengths = &settings.values.lengths;
         let replies = replies_per_read(settings.sending, settings.load.pipeline);
         let buffer = ReadBuffer::new::<D>(lengths.mean(), replies);
         let requests = Requests::new(settings, mix, self.shared);
-        let replacements = reconnector.as_mut().map(Reconnector::worker);
         let mut worker =
-            Worker::new(number, connection_limits, requests, buffer, replacements, self.stop.flag())?;
+            Worker::new(number, connection_limits, requests, buffer, reconnector.as_mut(), self.stop.flag())?;
         settings.shards.iter().for_each(|shards| worker.shard(shards.clone()));
         Ok(worker)
     }
@@ -221,11 +221,19 @@ impl<'a, D: Dialect> Maker<'a, '_, D> {
         let follower = self.explainer.of(target).filter(|_| number < load.connections);
         let stream = distribution.stream(load.seed, number as u64, load.connections as u64);
         let mut connection =
-            connect(self.settings, target, targets[target].address, self.dialect.clone(), stream, follower)?;
+            connect(self.settings, target, &targets[target], self.dialect.clone(), stream, follower)?;
+        if let Some(operations) = load.reconnect_every.filter(|_| number < load.connections) {
+            // The connections of an open loop take turns. With equal shares, they would all be replaced at once.
+            let early =
+                if load.arrivals.is_some() { operations as usize * number / load.connections } else { 0 };
+            connection.operations_left = operations as usize - early;
+        }
         // The connection's part of the keys, among all connections to the same server.
         let place = number / targets.len();
         let places = (load.connections - target).div_ceil(targets.len());
-        let part = |place: usize| (u128::from(load.keys) * place as u128 / places as u128) as u64;
+        let part = |place: usize| {
+            (u128::from(self.settings.preloaded_keys()) * place as u128 / places as u128) as u64
+        };
         if self.settings.replay.is_none() {
             connection.to_preload = part(place)..part(place + 1);
         }
@@ -301,7 +309,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         let spares = Mutex::default();
         let interval = usual_interval(stage_plan.length.unwrap_or_default());
         let count_from = begin + stage_plan.warm_up;
-        let served = Served::from(count_from);
+        let served = Served::new(count_from, self.workers.len());
         let is_disturbed = !self.settings.disturbances.is_empty() && stage_plan.is_measured();
         let windows = is_disturbed.then(|| Arc::new(Windows::new(self.settings)));
         let stage = Stage {
@@ -361,7 +369,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         let stop = self.stop;
         let seed = settings.load.seed.wrapping_add(self.open_loops << 32);
         self.open_loops += u64::from(stage_plan.rate.is_some());
-        let live: usize = self.workers.iter().map(|worker| worker.live).sum();
+        let live: usize = self.workers.iter().map(Worker::connected).sum();
         let probed = Stage {
             plan: Plan::Mix,
             shape: Shape { targets: 1, operations: 1, open: true },
@@ -377,7 +385,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             for (number, worker) in self.workers.iter_mut().enumerate() {
                 let schedule = stage_plan.rate.map(|rate| {
                     let rates = settings.rates.clone().unwrap_or_else(|| Rates::steady(rate));
-                    let share = worker.live.max(1) as f64 / live.max(1) as f64;
+                    let share = worker.connected().max(1) as f64 / live.max(1) as f64;
                     let lane = Lane { share, turn: number, seed: seed.wrapping_add(number as u64) };
                     Schedule::new(rates, settings.arrivals, lane, begin..stage.count_from)
                 });
@@ -400,7 +408,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
                 scope.spawn(move || probe.run(stage, Some(schedule), &tell));
             }
             drop((tell, tell_probe));
-            if let Some(reconnector) = &mut self.reconnector {
+            if let Some(reconnector) = &self.reconnector {
                 scope.spawn(|| reconnector.run(settings, &self.explainer, stage.enough));
             }
             stage.windows.iter().for_each(|it| it.start(scope, settings, stage.count_from, stage.enough));
@@ -456,6 +464,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
                 explanation: explanation.filter(|_| stage_plan.plan != Plan::Preload),
                 delivery: delivery.as_ref().ok().and_then(Clone::clone),
                 series: watch.take_series(),
+                generator_pauses: served.pauses(),
                 longest_gap_ms: served.longest_gap(ended_at - count_from).as_secs_f64() * 1e3,
                 ..phase
             };
@@ -473,7 +482,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         }
         let name = |target: usize| self.settings.targets[target].name.clone();
         let answered = sum.answered();
-        if self.workers.iter().all(|worker| worker.live == 0)
+        if self.workers.iter().all(|worker| worker.connected() == 0)
             && let Some(last) = self.losses.last()
         {
             let target = name(last.target);
@@ -486,6 +495,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
                 let source = source.is_end().then(refusal).flatten().unwrap_or(source);
                 return Err(Failure::Broken { target: name(target), source, answered });
             }
+            Some(Failed::Unwelcome(error)) => return Err(error.into()),
             Some(Failed::Loop(error)) => return Err(error.into()),
             None => {}
         }

@@ -12,7 +12,7 @@ use annulus_protocol::message::address::Address;
 
 /// The nodes of a mirror or the Sentinels, and how to log in to them.
 pub(crate) struct PrimaryFinder {
-    nodes: Vec<Address>,
+    nodes: Vec<Target>,
     login: Login,
     /// The name by which Sentinels know the primary.
     name: Option<String>,
@@ -26,27 +26,28 @@ impl PrimaryFinder {
         name: Option<String>,
     ) -> Result<(Self, Target), String> {
         let option = if name.is_some() { "--sentinel" } else { "--primary" };
-        let nodes = targets.iter().map(|target| target.address).collect();
-        let mut finder = Self { nodes, login: login.clone(), name };
+        let mut finder = Self { nodes: targets.to_vec(), login: login.clone(), name };
         let (primary, nodes) = finder.ask().map_err(|why| format!("{option}: {why}"))?;
         finder.nodes.extend(nodes);
         Ok((finder, primary))
     }
 
-    /// The address of the present primary, if any node knows one.
-    pub(crate) fn find(&self) -> Option<Address> {
-        self.ask().ok().map(|(primary, _)| primary.address)
+    /// The present primary, if any node knows one.
+    pub(crate) fn find(&self) -> Option<Target> {
+        self.ask().ok().map(|(primary, _)| primary)
     }
 
-    /// The primary that the first node names, and the addresses of all nodes.
-    fn ask(&self) -> Result<(Target, Vec<Address>), String> {
+    /// The primary that the first node names, and all nodes.
+    fn ask(&self) -> Result<(Target, Vec<Target>), String> {
         let Login { user, password, tls } = self.login.clone();
+        let tls = tls.map(|tls| tls.options);
         let mut why = String::new();
         let options =
             ClientOptions { user: user.unwrap_or_default(), password, tls, ..ClientOptions::default() };
-        for node in &self.nodes {
+        for asked in &self.nodes {
+            let node = &asked.address;
             if let Some(name) = &self.name {
-                match self.ask_sentinel(*node, name) {
+                match self.ask_sentinel(asked, name) {
                     Ok(primary) => return Ok((primary, Vec::new())),
                     Err(error) => why = format!("{node}: {error}"),
                 }
@@ -63,20 +64,23 @@ impl PrimaryFinder {
             };
             let target = |node: &annulus_protocol::message::description::ClusterNode| {
                 let address = Address::Tcp(node.clients.to_socket_addrs().ok()?.next()?);
-                Some(Target { name: node.clients.to_string(), address })
+                Some(Target { name: node.clients.to_string(), host: String::new(), address })
             };
             if let Some(primary) = cluster.primary().and_then(target) {
-                return Ok((primary, cluster.nodes.iter().filter_map(target).map(|it| it.address).collect()));
+                return Ok((primary, cluster.nodes.iter().filter_map(target).collect()));
             }
             why = format!("{node} knows no primary");
         }
         Err(why)
     }
 
-    fn ask_sentinel(&self, sentinel: Address, name: &str) -> io::Result<Target> {
+    fn ask_sentinel(&self, sentinel: &Target, name: &str) -> io::Result<Target> {
         let question = [vec!["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]];
-        let ask =
-            |login: &Login| Ok::<_, io::Error>(Connection::open(sentinel, login)?.call(&question)?.remove(0));
+        let ask = |login: &Login| {
+            Ok::<_, io::Error>(
+                Connection::open(sentinel.address, &login.to(sentinel))?.call(&question)?.remove(0),
+            )
+        };
         // A Sentinel often has no password although its servers have one.
         let reply = match ask(&Login { tls: self.login.tls.clone(), ..Login::default() })? {
             Reply::Error(_) if self.login.password.is_some() => ask(&self.login)?,
@@ -84,12 +88,16 @@ impl PrimaryFinder {
         };
         let found = match &reply {
             Reply::Array(pair) if let [host, port] = &pair[..] => {
-                (host.text(), port.text().parse().unwrap_or(0)).to_socket_addrs()?.next()
+                (host.text(), port.text().parse().unwrap_or(0))
+                    .to_socket_addrs()?
+                    .next()
+                    .zip(Some(host.text()))
             }
             Reply::Error(error) => return Err(io::Error::other(error.escape_debug().to_string())),
             _ => None,
         };
-        let address = found.ok_or_else(|| io::Error::other(format!("it knows no primary {name:?}")))?;
-        Ok(Target { name: address.to_string(), address: Address::Tcp(address) })
+        let (address, host) =
+            found.ok_or_else(|| io::Error::other(format!("it knows no primary {name:?}")))?;
+        Ok(Target { name: address.to_string(), host: host.to_owned(), address: Address::Tcp(address) })
     }
 }

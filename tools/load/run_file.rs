@@ -14,8 +14,10 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, Command};
 use serde::Deserialize;
+use toml::de::{DeTable, DeValue};
 use toml::{Spanned, Value};
 
+use crate::quantities::is_grouped;
 use crate::targets::without_logins;
 
 /// Maximum length of the file.
@@ -62,7 +64,7 @@ pub(crate) fn with_file(
         let line = text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1;
         format!("{}, line {line}: {}", path.display(), reason.replace(char::is_control, " "))
     };
-    let entries: BTreeMap<Spanned<String>, Value> = toml::from_str(&text).map_err(|error| {
+    let mut entries: BTreeMap<Spanned<String>, Value> = toml::from_str(&text).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start);
         // Without quotes, `p99.9` conflicts with `p99`, and the error is at the later one.
         let line = text.get(..offset).and_then(|before| before.rfind('\n')).map_or(0, |end| end + 1);
@@ -71,6 +73,7 @@ pub(crate) fn with_file(
         let advice = if is_cause { "; write p99.9 as \"p99.9\", in quotes" } else { "" };
         at(offset, &format!("{}{advice}", error.message()))
     })?;
+    keep_grouped_numbers(&text, &mut entries);
     let mut added = Vec::new();
     for (key, value) in &entries {
         let at = |reason: String| at(key.span().start, &reason);
@@ -100,6 +103,25 @@ fn read(path: &Path) -> Result<String, String> {
         return Err("it is longer than 1 MiB; --config takes a TOML file, and --replay a recording".into());
     }
     String::from_utf8(bytes).map_err(|_| "it is not UTF-8; save it in that encoding".into())
+}
+
+/// TOML reads `100.000` as the number 100. Each option gets such a number as it was written, and judges it by itself.
+fn keep_grouped_numbers(text: &str, entries: &mut BTreeMap<Spanned<String>, Value>) {
+    fn keep(written: &DeValue<'_>, value: &mut Value) {
+        match (written, value) {
+            (DeValue::Float(number), value) if is_grouped(number.as_str()) => *value = number.as_str().into(),
+            (DeValue::Array(written), Value::Array(values)) => {
+                written.iter().zip(values).for_each(|(written, value)| keep(written.get_ref(), value));
+            }
+            _ => {}
+        }
+    }
+    let Ok(table) = DeTable::parse(text) else { return };
+    for (key, value) in entries {
+        if let Some(written) = table.get_ref().get(key.get_ref().as_str()) {
+            keep(written.get_ref(), value);
+        }
+    }
 }
 
 /// TOML reads `p99.9` without quotes as the key `9` of a table `p99`.

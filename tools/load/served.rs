@@ -1,9 +1,11 @@
 //! Measures the times without a successful reply: availability from the clients' point of view.
 //!
 //! Invariant: a gap lies between two successful replies on any connections, or between one and the start or end of the
-//! measurement. Error replies do not count as successful.
+//! measurement. Error replies do not count as successful. A gap in which the generator itself has mostly stood still is
+//! no outage of the server, except for the parts in which the generator ran.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -17,6 +19,8 @@ const OUTAGE_NS_MIN: u64 = 100_000_000;
 const OUTAGE_LATENCIES_MIN: f64 = 5.0;
 /// Maximum number of gaps that are kept; the shortest ones give way.
 const GAPS_MAX: usize = 1000;
+/// The same for the pauses of all workers.
+const PAUSES_MAX: usize = 10_000;
 
 /// The time of the last successful reply, and the longest gap so far.
 pub(crate) struct Served {
@@ -25,15 +29,26 @@ pub(crate) struct Served {
     longest_ns: AtomicU64,
     /// The length and the start of each gap that may be an outage.
     gaps_ns: Mutex<BTreeSet<(u64, u64)>>,
+    /// Number of the workers, without the probe.
+    workers: usize,
+    /// The length, the start and the worker of each pause.
+    pauses_ns: Mutex<BTreeSet<(u64, u64, usize)>>,
+}
+
+/// A time from its length and its start.
+fn time((length_ns, from_ns): (u64, u64)) -> Outage {
+    Outage { from_ms: from_ns as f64 / 1e6, duration_ms: length_ns as f64 / 1e6 }
 }
 
 impl Served {
-    pub(crate) const fn from(count_from: Instant) -> Self {
+    pub(crate) const fn new(count_from: Instant, workers: usize) -> Self {
         Self {
             count_from,
             last_ns: AtomicU64::new(0),
             longest_ns: AtomicU64::new(0),
             gaps_ns: Mutex::new(BTreeSet::new()),
+            workers,
+            pauses_ns: Mutex::new(BTreeSet::new()),
         }
     }
 
@@ -59,6 +74,44 @@ impl Served {
         }
     }
 
+    /// Records a time in which a worker did not look at its sockets.
+    pub(crate) fn note_pause(&self, worker: usize, pause: Range<Instant>) {
+        let [from_ns, until_ns] = [pause.start, pause.end]
+            .map(|at| at.saturating_duration_since(self.count_from).as_nanos() as u64);
+        if worker < self.workers && from_ns < until_ns {
+            let mut pauses_ns = locked(&self.pauses_ns);
+            pauses_ns.insert((until_ns - from_ns, from_ns, worker));
+            if pauses_ns.len() > PAUSES_MAX {
+                pauses_ns.pop_first();
+            }
+        }
+    }
+
+    /// The times in which at least so many `workers` have paused, in their order.
+    fn paused_ns(&self, workers: usize) -> Vec<Range<u64>> {
+        let ends =
+            |&(length_ns, from_ns, _): &(u64, u64, usize)| [(from_ns, true), (from_ns + length_ns, false)];
+        let mut changes: Vec<_> = locked(&self.pauses_ns).iter().flat_map(ends).collect();
+        changes.sort_unstable();
+        let mut times: Vec<Range<u64>> = Vec::new();
+        let mut paused = 0;
+        for (at_ns, begins) in changes {
+            paused += usize::from(begins);
+            match times.last_mut() {
+                _ if paused != workers => {}
+                Some(last) if !begins => last.end = at_ns,
+                _ => times.push(at_ns..at_ns),
+            }
+            paused -= usize::from(!begins);
+        }
+        times
+    }
+
+    /// The times in which any worker has paused.
+    pub(crate) fn pauses(&self) -> Vec<Outage> {
+        self.paused_ns(1).into_iter().map(|pause| time((pause.end - pause.start, pause.start))).collect()
+    }
+
     /// The outages of a finished phase that has its series, in the order of time.
     pub(crate) fn outages(&self, phase: &Phase) -> Vec<Outage> {
         let end_ns = (phase.duration_ms * 1e6) as u64;
@@ -68,12 +121,11 @@ impl Served {
         let within = |(gap_ns, from_ns): (u64, u64)| (gap_ns.min(end_ns.saturating_sub(from_ns)), from_ns);
         let has_served = phase.operations > phase.errors;
         let shortest_ms = phase.percentiles_us.first().filter(|_| has_served).map_or(0.0, |(_, us)| us / 1e3);
+        let paused_ns = self.paused_ns(self.workers);
         let mut outages: Vec<Outage> = (gaps_ns.iter().copied().chain([tail]).map(within))
+            .flat_map(|gap| without_pauses(gap, &paused_ns))
             .filter(|(gap_ns, _)| *gap_ns >= OUTAGE_NS_MIN)
-            .map(|(gap_ns, from_ns)| Outage {
-                from_ms: from_ns as f64 / 1e6,
-                duration_ms: gap_ns as f64 / 1e6,
-            })
+            .map(time)
             .filter(|gap| gap.duration_ms >= OUTAGE_LATENCIES_MIN * shortest_ms)
             .filter(|gap| phase.open_loop.is_none() || was_felt(gap, &phase.series))
             .collect();
@@ -86,6 +138,20 @@ impl Served {
         let tail_ns = (duration.as_nanos() as u64).saturating_sub(self.last_ns.load(Ordering::Relaxed));
         Duration::from_nanos(tail_ns.max(self.longest_ns.load(Ordering::Relaxed)))
     }
+}
+
+/// The lengths and starts of the parts of a gap in which the generator ran; the whole gap if it mostly did.
+fn without_pauses((gap_ns, from_ns): (u64, u64), paused_ns: &[Range<u64>]) -> Vec<(u64, u64)> {
+    let until_ns = from_ns + gap_ns;
+    let mut parts = Vec::new();
+    let mut at_ns = from_ns;
+    for pause in paused_ns.iter().filter(|pause| pause.end > from_ns && pause.start < until_ns) {
+        parts.push((pause.start.saturating_sub(at_ns), at_ns));
+        at_ns = pause.end;
+    }
+    parts.push((until_ns.saturating_sub(at_ns), at_ns));
+    let ran_ns: u64 = parts.iter().map(|(length_ns, _)| length_ns).sum();
+    if 2 * ran_ns > gap_ns { vec![(gap_ns, from_ns)] } else { parts }
 }
 
 /// Whether a request waited or failed during a gap. An open loop also has gaps in which nothing is due.
@@ -104,7 +170,7 @@ mod tests {
     #[test]
     fn an_outage_is_a_long_gap_that_neither_the_schedule_nor_a_slow_server_explains() {
         let start = Instant::now();
-        let served = Served::from(start);
+        let served = Served::new(start, 1);
         for ms in [10, 100, 500, 510, 590, 680, 700] {
             served.note(start + Duration::from_millis(ms));
         }
@@ -129,10 +195,27 @@ mod tests {
     }
 
     #[test]
+    fn a_gap_is_no_outage_while_all_workers_pause() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let served = Served::new(start, 2);
+        [10, 1010, 2010, 3010, 4010].into_iter().for_each(|ms| served.note(at(ms)));
+        for (workers, from, until) in
+            [(0..2, 20, 1000), (0..1, 1020, 2000), (0..2, 2500, 2550), (0..2, 3310, 4005)]
+        {
+            workers.for_each(|worker| served.note_pause(worker, at(from)..at(until)));
+        }
+        let pairs = |times: Vec<Outage>| Vec::from_iter(times.iter().map(|it| (it.from_ms, it.duration_ms)));
+        let outages = served.outages(&Phase { duration_ms: 4020.0, ..Phase::default() });
+        assert_eq!(pairs(outages), [(1010.0, 1000.0), (2010.0, 1000.0), (3010.0, 300.0)]);
+        assert_eq!(pairs(served.pauses()), [(20.0, 980.0), (1020.0, 980.0), (2500.0, 50.0), (3310.0, 695.0)]);
+    }
+
+    #[test]
     fn a_gap_is_between_successes_or_at_an_end() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let served = Served::from(at(100));
+        let served = Served::new(at(100), 1);
         for ms in [50, 90, 130, 200, 180, 210] {
             served.note(at(ms));
         }

@@ -15,7 +15,7 @@ use thiserror::Error;
 use crate::load::against::AgainstSettings;
 use crate::load::command::Template;
 use crate::load::distribution::Distribution;
-use crate::load::disturb::Disturbance;
+use crate::load::disturb::{Disturbance, DisturbanceOptions};
 use crate::load::keys::{KeyText, TooNarrow};
 use crate::load::mix::{Mix, Operation, Workload};
 use crate::load::objective::{ErrorsMax, Objective};
@@ -23,6 +23,7 @@ use crate::load::options::{ObjectiveOptions, RunOptions, ServerOptions, WorkOpti
 use crate::load::primary::PrimaryFinder;
 use crate::load::rates::Rates;
 use crate::load::replay::{Replay, Speed};
+use crate::load::routes;
 use crate::load::schedule::Arrivals;
 use crate::load::shards::Shards;
 use crate::load::values::{Lengths, Values};
@@ -138,6 +139,14 @@ pub(crate) enum Refused {
     Recording(String),
     #[error("{0}")]
     Disturbance(String),
+}
+
+impl Settings {
+    /// Number of the keys that the preload sets. memcached does not create a counter, so there it sets those too.
+    pub(crate) fn preloaded_keys(&self) -> u64 {
+        let has_counters = self.protocol == Protocol::Memcached && self.mix.has(Operation::Increment);
+        self.load.keys << u8::from(has_counters && !self.preload_only)
+    }
 }
 
 impl RunOptions {
@@ -280,13 +289,13 @@ impl RunOptions {
 
     /// Converts the options to settings.
     pub(crate) fn settings(&self) -> Result<Settings, Refused> {
-        let settings = self.settings_for(&self.servers)?;
+        let mut settings = self.settings_for(&self.servers)?;
+        if let Some(mut shards) = settings.shards.take() {
+            shards.routes = routes::find(&settings, &shards).map_err(Refused::Targets)?;
+            settings.shards = Some(shards);
+        }
         let against = self.against(&settings)?.map(Box::new);
-        let disturbances = self
-            .disturb
-            .iter()
-            .map(|asked| asked.of(&self.servers, self.objectives.errors_max))
-            .collect::<Result<_, _>>();
+        let disturbances = DisturbanceOptions::all(&self.disturb, &self.servers, self.objectives.errors_max);
         let disturbances = disturbances.map_err(Refused::Disturbance)?;
         Ok(Settings { against, disturbances, replay_preload: self.replay_preload(&settings)?, ..settings })
     }

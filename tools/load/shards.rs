@@ -4,6 +4,7 @@
 
 use std::net::ToSocketAddrs;
 
+use crate::load::routes::Route;
 use crate::resp::{Connection, Reply};
 use crate::targets::{Login, Target};
 use annulus_protocol::codec::resp::slot::SLOTS;
@@ -16,6 +17,8 @@ pub(crate) struct Shards {
     names: Vec<String>,
     /// Positions among those.
     owners: Vec<usize>,
+    /// The route of each command of the load, and then that of its preload.
+    pub(crate) routes: Vec<Option<Route>>,
 }
 
 impl Shards {
@@ -29,7 +32,7 @@ impl Shards {
             Reply::Error(error) => return Err(failed(&error.escape_debug())),
             _ => return Err(failed(&"it knows no slots")),
         };
-        let mut shards = Self { names: Vec::new(), owners: vec![0; SLOTS as usize] };
+        let mut shards = Self { names: Vec::new(), owners: vec![0; SLOTS as usize], routes: Vec::new() };
         let mut targets = Vec::new();
         for range in &ranges {
             let added = shards.add(range, node, &mut targets);
@@ -52,7 +55,11 @@ impl Shards {
                 Address::Tcp(address) if host.is_empty() => (address.ip(), port).into(),
                 _ => (host, port).to_socket_addrs().ok()?.next()?,
             };
-            targets.push(Target { name: address.to_string(), address: Address::Tcp(address) });
+            targets.push(Target {
+                name: address.to_string(),
+                host: host.to_owned(),
+                address: Address::Tcp(address),
+            });
             self.names.push(name.clone());
         }
         let owner = self.names.iter().position(|known| *known == name)?;

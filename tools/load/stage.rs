@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use crate::load::connection::Broken;
 use crate::load::counters::{Counters, Shape};
 use crate::load::disturb::Windows;
+use crate::load::greeting::Unwelcome;
 use crate::load::plan::Plan;
 use crate::load::served::Served;
 
@@ -48,6 +49,8 @@ pub(crate) enum WorkerMessage {
 pub(crate) enum Failed {
     /// A connection to the server with this index was lost.
     Target(usize, Broken),
+    /// No connection could be opened in the place of a spent one.
+    Unwelcome(Unwelcome),
     /// The event loop failed.
     Loop(io::Error),
 }

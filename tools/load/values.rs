@@ -47,7 +47,7 @@ impl FromStr for Lengths {
 }
 
 fn bytes(text: &str) -> Result<usize, NoLengths> {
-    value_bytes(text).map_err(|_| NoLengths)
+    value_bytes(text).ok().filter(|_| !crate::quantities::is_grouped(text)).ok_or(NoLengths)
 }
 
 impl Display for Lengths {

@@ -6,6 +6,7 @@
 //! connection ends the stage, or is left out until it is replaced; earlier counters are kept.
 
 mod recorded;
+mod replacing;
 mod sharded;
 
 use std::io;
@@ -24,7 +25,7 @@ use crate::load::dialect::{Dialect, Outcome};
 use crate::load::explain::Absences;
 use crate::load::locked;
 use crate::load::plan::{Plan, Requests};
-use crate::load::reconnect::{Missing, Replacements};
+use crate::load::reconnect::{Reconnector, Replacements};
 use crate::load::schedule::Schedule;
 use crate::load::served::Served;
 use crate::load::shards::Shards;
@@ -36,8 +37,11 @@ use sharded::Sharded;
 const READS_PER_TURN_MAX: usize = 16;
 /// Maximum number of scheduled requests that are sent before replies are read again.
 const DUE_PER_TURN_MAX: usize = 4096;
-/// Maximum wait for events, after which a worker checks whether the stage has ended.
-const WAIT_MAX: Duration = Duration::from_millis(50);
+/// Maximum wait for events, after which a worker checks whether the stage has ended. A pause of the worker that
+/// begins during a wait is noticed only from the end of the wait on.
+const WAIT_MAX: Duration = Duration::from_millis(10);
+/// A worker that does not look at its sockets for so long has paused.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// The loop polls without waiting if a request is due within this time.
 const TIMER: Duration = Duration::from_millis(2);
 
@@ -49,8 +53,8 @@ pub(crate) struct ConnectionLimits {
     pub(crate) reply_timeout: Duration,
     /// Whether a lost connection is replaced.
     pub(crate) keeps_going: bool,
-    /// Number of requests after which a connection is closed and replaced, if it is.
-    pub(crate) requests_max: Option<u32>,
+    /// Number of operations after which a connection is closed and replaced, if it is.
+    pub(crate) operations_max: Option<u32>,
 }
 
 /// A thread's share of the connections, and its counters.
@@ -60,9 +64,10 @@ pub(crate) struct Worker<'a, D> {
     poll: Poll,
     registry: Arc<Registry>,
     absences: Absences,
-    /// Connections by token; `None` for a lost one.
+    /// Connections by token; `None` for a lost one. Behind the first `places`, they only wait for their last replies.
     connections: Vec<Option<Connection<D>>>,
-    /// Number of open connections.
+    places: usize,
+    /// Number of the places with an open connection.
     pub(crate) live: usize,
     requests: Requests<'a>,
     buffer: ReadBuffer,
@@ -101,6 +106,8 @@ pub(crate) struct Worker<'a, D> {
     awaited: Option<Instant>,
     /// When the loop last learnt of replies.
     polled_at: Instant,
+    /// When it last read the clock.
+    active_at: Instant,
 }
 
 impl<'a, D: Dialect> Worker<'a, D> {
@@ -110,10 +117,11 @@ impl<'a, D: Dialect> Worker<'a, D> {
         connection_limits: ConnectionLimits,
         requests: Requests<'a>,
         buffer: ReadBuffer,
-        replacements: Option<Replacements<D>>,
+        reconnector: Option<&mut Reconnector<D>>,
         abort: &'a AtomicBool,
     ) -> io::Result<Self> {
         let poll = Poll::new()?;
+        let replacements = reconnector.map(|it| it.worker(poll.registry())).transpose()?;
         Ok(Self {
             number,
             connection_limits,
@@ -121,6 +129,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
             poll,
             absences: Absences::default(),
             connections: Vec::new(),
+            places: 0,
             live: 0,
             requests,
             buffer,
@@ -144,12 +153,13 @@ impl<'a, D: Dialect> Worker<'a, D> {
             sharded: None,
             awaited: None,
             polled_at: Instant::now(),
+            active_at: Instant::now(),
         })
     }
 
     /// Lets it send each request to the primary of its key.
     pub(crate) fn shard(&mut self, shards: Shards) {
-        self.sharded = Some(Sharded { shards, moved: Vec::new() });
+        self.sharded = Some(Sharded::new(shards));
     }
 
     /// Adds a connection.
@@ -158,6 +168,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
         connection.socket.register(&self.registry, token)?;
         connection.tap.iter().for_each(|_| self.absences.measure());
         self.connections.push(Some(connection));
+        self.places += 1;
         self.live += 1;
         Ok(())
     }
@@ -238,6 +249,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
 
     /// Sends and receives until the stage is over.
     fn drive(&mut self, stage: &Stage<'_>, tell: &Sender<WorkerMessage>) -> Result<(), Failed> {
+        self.active_at = Instant::now();
         if self.schedule.is_none() {
             for number in 0..self.connections.len() {
                 let sent = self.send(number);
@@ -247,6 +259,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
         let mut events = Events::with_capacity(1024);
         loop {
             let now = Instant::now();
+            self.watch_itself(now, Duration::ZERO, stage.served);
             if self.renewing > 0 && self.is_given_up(now) {
                 return Err(Failed::Target(
                     0,
@@ -263,12 +276,14 @@ impl<'a, D: Dialect> Worker<'a, D> {
             self.send_due(now, now)?;
             self.look_for_silence(now)?;
             let wait = self.absences.begin_poll(self.wait(stage.until, now));
-            match self.poll.poll(&mut events, Some(wait)) {
+            let polled = self.poll.poll(&mut events, Some(wait));
+            self.polled_at = Instant::now();
+            self.watch_itself(self.polled_at, wait, stage.served);
+            match polled {
                 Ok(()) => self.absences.end_poll(&events),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(Failed::Loop(error)),
             }
-            self.polled_at = Instant::now();
             if events.is_empty() {
                 // Yields, so that a server on the same core is not delayed by this busy loop.
                 thread::yield_now();
@@ -278,6 +293,23 @@ impl<'a, D: Dialect> Worker<'a, D> {
                 self.tend(event.token().0, turned)?;
             }
         }
+    }
+
+    /// Notices a pause of this thread before `now`, except for the time that it has meant to `wait`.
+    #[inline]
+    fn watch_itself(&mut self, now: Instant, wait: Duration, served: &Served) {
+        let before = std::mem::replace(&mut self.active_at, now);
+        if now - before >= PAUSE_MIN && now - before >= PAUSE_MIN + wait {
+            self.note_pause(before + wait, now, served);
+        }
+    }
+
+    /// Records a pause, which does not count toward the reply timeout: the replies may have come meanwhile.
+    #[cold]
+    fn note_pause(&mut self, from: Instant, now: Instant, served: &Served) {
+        served.note_pause(self.number, from..now);
+        let heard = self.connections.iter_mut().flatten().map(|connection| &mut connection.heard_at);
+        heard.chain(&mut self.idle_since).for_each(|at| *at = now.min(*at + (now - from)));
     }
 
     /// Whether the stage is over: its time has passed, it was ended, or the plan is finished and answered.
@@ -308,26 +340,10 @@ impl<'a, D: Dialect> Worker<'a, D> {
     fn is_given_up(&self, now: Instant) -> bool {
         let waits =
             |since: Instant| now.saturating_duration_since(since) < self.connection_limits.reply_timeout;
-        self.live == 0 && !(self.replacements.is_some() && self.idle_since.is_some_and(waits))
-    }
-
-    /// Adds connections that replace lost ones.
-    fn take_replacements(&mut self) -> Result<(), Failed> {
-        while let Some(Ok((number, mut connection))) =
-            self.replacements.as_ref().map(|replacements| replacements.made.try_recv())
-        {
-            let registered = connection.socket.register(&self.registry, Token(number));
-            registered.map_err(Failed::Loop)?;
-            match self.renewing {
-                0 => self.replaced.push(connection.target),
-                _ => self.renewing -= 1,
-            }
-            self.connections[number] = Some(connection);
-            self.live += 1;
-            let sent = self.send(number);
-            self.tend(number, sent)?;
-        }
-        Ok(())
+        // Without `--keep-going`, the thread that opens a connection says when it has given up, and why.
+        self.live == 0
+            && (self.renewing == 0 || self.connection_limits.keeps_going)
+            && !(self.replacements.is_some() && self.idle_since.is_some_and(waits))
     }
 
     /// How long to wait for events. The kernel's timer has a resolution of a millisecond, so the loop polls shortly
@@ -337,7 +353,8 @@ impl<'a, D: Dialect> Worker<'a, D> {
         let wait = wake_at.map_or(WAIT_MAX, |wake_at| WAIT_MAX.min(wake_at.saturating_duration_since(now)));
         let due = self.schedule.as_ref().map(|schedule| schedule.due().saturating_duration_since(now));
         match due.or_else(|| Some(self.replaying.as_ref()?.pause(now, self.outstanding))) {
-            _ if self.renewing > 0 => Duration::ZERO,
+            // Nothing can be sent before a new connection wakes the loop.
+            _ if self.live == 0 => wait,
             Some(pause) if pause < TIMER => Duration::ZERO,
             Some(pause) => wait.min(pause - TIMER / 2),
             None => wait,
@@ -369,31 +386,18 @@ impl<'a, D: Dialect> Worker<'a, D> {
         let mut connection = self.connections[number].take().expect("a connection breaks once");
         let target = connection.target;
         let reason = connection.explained(reason);
-        self.live -= 1;
         self.outstanding -= connection.outstanding;
         connection.lost().for_each(|lost| self.requests.settle(lost));
         give_up(&connection, &self.measurement, &mut self.counters, Instant::now());
         if !self.connection_limits.keeps_going {
+            self.live -= usize::from(number < self.places);
             return Err(Failed::Target(target, reason));
         }
         self.losses.push(Loss { target, reason, requests: connection.outstanding });
-        self.replace(number, connection);
-        Ok(())
-    }
-
-    /// Closes a connection that has left its place, and asks for another.
-    fn replace(&mut self, number: usize, Connection { target, stream, to_preload, .. }: Connection<D>) {
-        self.idle_since = Some(Instant::now());
-        if let Some(replacements) = &self.replacements {
-            // The receiver exists as long as the run.
-            let _ = replacements.missing.send(Missing {
-                worker: self.number,
-                number,
-                target,
-                stream,
-                to_preload,
-            });
+        if number < self.places {
+            self.replace(number, &connection, false);
         }
+        Ok(())
     }
 
     fn look_for_silence(&mut self, now: Instant) -> Result<(), Failed> {
@@ -418,7 +422,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
 
     fn turn(&mut self, event: &Event, served: &Served) -> Result<(), Broken> {
         let number = event.token().0;
-        let Some(connection) = &mut self.connections[number] else { return Ok(()) };
+        let Some(Some(connection)) = self.connections.get_mut(number) else { return Ok(()) };
         if event.is_writable() {
             connection.flush()?;
         }
@@ -448,6 +452,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
     /// Processes the replies that were read from a connection, and prepares the requests that follow.
     fn take_replies(&mut self, number: usize, served: &Served) -> Result<(), Broken> {
         let now = Instant::now();
+        self.watch_itself(now, Duration::ZERO, served);
         let mut succeeded = false;
         let mut counted = 0;
         let Some(connection) = &mut self.connections[number] else { return Ok(()) };
@@ -476,11 +481,20 @@ impl<'a, D: Dialect> Worker<'a, D> {
                     // Two primaries may name each other for a while.
                     let is_young = now - answered.times.sent < self.connection_limits.reply_timeout;
                     let sharded = self.sharded.as_mut().filter(|_| is_young);
-                    if sharded.is_some_and(|it| it.redirects(answered, &connection.dialect.describe(bytes))) {
+                    let has_run = connection.dialect.has_run_in_part();
+                    if sharded.is_some_and(|it| {
+                        it.redirects(answered, &connection.dialect.describe(bytes), has_run)
+                    }) {
                         continue;
                     }
                 }
-                (Kind::Plain, _) => {}
+                (Kind::Plain, Outcome::Miss)
+                    if !D::CREATES_COUNTERS && self.requests.is_increment(&answered) =>
+                {
+                    self.requests.encode(connection, UnderWay { kind: Kind::CreatesCounter, ..answered });
+                    continue;
+                }
+                (Kind::Plain | Kind::CreatesCounter, _) => {}
                 (Kind::WritesNext, _) => {
                     self.requests.encode(connection, UnderWay { kind: Kind::Plain, ..answered });
                     continue;
@@ -526,13 +540,9 @@ impl<'a, D: Dialect> Worker<'a, D> {
     fn send(&mut self, number: usize) -> Result<(), Broken> {
         self.fill_group(number);
         let Some(connection) = &mut self.connections[number] else { return Ok(()) };
-        let is_spent =
-            self.connection_limits.requests_max.is_some_and(|most| connection.given() >= most as usize);
-        if is_spent && self.requests.more() {
-            if let Some(connection) = self.connections[number].take_if(|it| it.outstanding == 0) {
-                self.live -= 1;
-                self.renewing += 1;
-                self.replace(number, connection);
+        if connection.operations_left == 0 {
+            if connection.outstanding == 0 {
+                self.close_spent(number);
             }
         } else if self.schedule.is_none() && self.sharded.is_none() {
             let encoded = self.requests.fill(connection);
@@ -548,7 +558,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
             && self.touched.len() < DUE_PER_TURN_MAX
             && self.live > 0
         {
-            let number = self.next_connection % self.connections.len();
+            let number = self.next_connection % self.places;
             let Some(connection) = &mut self.connections[number] else {
                 self.next_connection = number + 1;
                 continue;
@@ -563,7 +573,11 @@ impl<'a, D: Dialect> Worker<'a, D> {
                 self.counters.sent(now - times.due);
             }
             schedule.advance();
+            let is_spent = connection.operations_left == 0;
             self.enqueue(number, request, None);
+            if is_spent {
+                self.retire(number)?;
+            }
             self.next_connection = number + 1;
         }
         self.send_touched()

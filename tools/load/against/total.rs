@@ -20,6 +20,7 @@ pub(super) struct Total {
     duration: Duration,
     series: Vec<Slice>,
     outages: Vec<Outage>,
+    generator_pauses: Vec<Outage>,
     longest_gap_ms: f64,
     server_cpu_us: Option<f64>,
     generator_cpu_us: f64,
@@ -31,8 +32,9 @@ impl Total {
         let all = counters.all();
         let length = Duration::from_secs_f64(phase.duration_ms / 1e3);
         let start_ms = self.duration.as_secs_f64() * 1e3;
-        self.outages
-            .extend(phase.outages.iter().map(|&gap| Outage { from_ms: start_ms + gap.from_ms, ..gap }));
+        let shifted = |&time: &Outage| Outage { from_ms: start_ms + time.from_ms, ..time };
+        self.outages.extend(phase.outages.iter().map(shifted));
+        self.generator_pauses.extend(phase.generator_pauses.iter().map(shifted));
         self.duration += length;
         self.longest_gap_ms = self.longest_gap_ms.max(phase.longest_gap_ms);
         let operations = phase.operations as f64;
@@ -68,6 +70,7 @@ impl Total {
         Some(Phase {
             series: self.series,
             outages: self.outages,
+            generator_pauses: self.generator_pauses,
             longest_gap_ms: self.longest_gap_ms,
             server_cpu_us_per_operation: self.server_cpu_us.map(|cpu_us| cpu_us / operations),
             generator_cpu_us_per_operation: self.generator_cpu_us / operations,

@@ -1,4 +1,5 @@
-//! The text protocol of memcached: `get`, `set`, `delete` and `incr` with one key each.
+//! The text protocol of memcached: `get`, `set`, `delete` and `incr` with one key each, and `add` for
+//! a counter that is absent.
 //!
 //! Invariant: a reply is complete only with its last byte; a hit ends with `END`. Flags and passwords are not
 //! supported, and only a replay sends other commands.
@@ -15,6 +16,14 @@ pub(crate) struct Memcached;
 impl Dialect for Memcached {
     // `VALUE key 0 64\r\n` with a key of 16 bytes, and the end of the reply.
     const REPLY_OVERHEAD_BYTES: usize = 36;
+
+    const CREATES_COUNTERS: bool = false;
+
+    fn create_counter(&mut self, key: &[u8], output: &mut Vec<u8>) {
+        output.extend_from_slice(b"add ");
+        output.extend_from_slice(key);
+        output.extend_from_slice(b" 0 0 1 noreply\r\n0\r\n");
+    }
 
     fn greet(&mut self, _password: Option<&[u8]>, _output: &mut Vec<u8>) -> usize {
         0

@@ -5,13 +5,15 @@
 //! until the reply is complete, and then gets the same bytes with further ones. A dialect neither uses sockets nor
 //! counts replies. Each connection has its own, so it can number requests.
 
+mod expected;
 mod memcached;
 mod native;
 mod resp;
 
+pub(crate) use expected::{Expected, without_level};
 pub(crate) use memcached::Memcached;
 pub(crate) use native::Native;
-pub(crate) use resp::{Resp, element, push_command, push_head};
+pub(crate) use resp::{Resp, element, push_bulk, push_command, push_head};
 
 use thiserror::Error;
 
@@ -32,21 +34,22 @@ pub(crate) enum Request<'a> {
 #[derive(Default)]
 pub(crate) struct Recorded {
     pub(crate) bytes: Vec<u8>,
-    /// Number of commands in it, and so of replies.
-    pub(crate) replies: usize,
+    pub(crate) expected: Expected,
     /// The database that must be selected before it, and the one that it selects.
     pub(crate) database: Option<u32>,
     pub(crate) selects: Option<u32>,
     /// Whether it blocks until something happens.
     pub(crate) waits: bool,
+    /// Whether it blocks and its client is unknown, so that it may take any connection that is kept for such requests.
+    pub(crate) is_detached: bool,
 }
 
 /// The result in a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Outcome {
-    /// A get returned a value.
+    /// Each read found something.
     Hit,
-    /// A get returned none, or there was no key to change, if the protocol reports that.
+    /// A read found nothing, or there was no key to change, if the protocol reports that.
     Miss,
     /// A write succeeded.
     Stored,
@@ -72,9 +75,12 @@ pub(crate) struct Reply {
 pub(crate) struct Malformed;
 
 /// The protocol state of one connection.
-pub(crate) trait Dialect: Clone + Send {
+pub(crate) trait Dialect: Clone + Send + Sync {
     /// Approximate length of a hit without its value. It is used to limit the number of replies per read.
     const REPLY_OVERHEAD_BYTES: usize;
+
+    /// Whether an increment creates its counter. If not, [`create_counter`](Self::create_counter) does.
+    const CREATES_COUNTERS: bool = true;
 
     /// Appends the first messages of a connection, with the password if there is one, and returns the number of replies
     /// to them. The reply to a refused greeting is an error.
@@ -83,9 +89,17 @@ pub(crate) trait Dialect: Clone + Send {
     /// Appends a request.
     fn encode(&mut self, request: Request<'_>, output: &mut Vec<u8>);
 
-    /// Notes an operation of this many commands that was encoded elsewhere; their replies count as one. Only RESP has
-    /// such operations, and they are not outstanding together with those of [`encode`](Self::encode).
-    fn expect(&mut self, _replies: usize) {}
+    /// Appends a request without a reply that sets `key` to 0 if it is absent.
+    fn create_counter(&mut self, _key: &[u8], _output: &mut Vec<u8>) {}
+
+    /// Notes an operation that was encoded elsewhere; its replies count as one. Only RESP has such operations, and they
+    /// are not outstanding together with those of [`encode`](Self::encode).
+    fn expect(&mut self, _expected: &Expected) {}
+
+    /// Whether a part of the operation that has just failed may have run, so that it must not be sent again.
+    fn has_run_in_part(&self) -> bool {
+        false
+    }
 
     /// Appends an operation of a recording.
     fn pass(&mut self, recorded: &Recorded, output: &mut Vec<u8>) {

@@ -1,25 +1,26 @@
 //! RESP, the protocol of Redis, in its versions 2 and 3: commands as arrays of bulk strings.
 //!
-//! Invariant: a reply is complete only with its last byte, and each of its complete elements is parsed once.
+//! Invariant: a reply is complete only with its last byte, and each of its complete elements is parsed once. The
+//! pushes and attributes of version 3 answer nothing, and count toward the length of the reply behind them.
 
 use std::collections::VecDeque;
 
 use annulus_core::types::Level;
 
+use super::expected::{Expected, Meaning, Step};
 use super::{Dialect, Malformed, Outcome, Recorded, Reply, Request, decimal_line, line_bytes, push_decimal};
 
-/// The dialect with its consistency level, the number of replicas for WAIT after each write, and the state of the
-/// greeting.
+/// The dialect with its consistency level, and the number of replicas for WAIT after each write.
 #[derive(Clone, Default)]
 pub(crate) struct Resp {
     level: Option<Level>,
     /// The user that has the password, unless it is the default one.
     user: Option<String>,
     wait: Option<u8>,
-    /// Number of missing replies to the greeting.
-    greetings: usize,
-    /// Number of replies to each outstanding operation that was encoded elsewhere.
-    expected: VecDeque<usize>,
+    /// The outstanding replies, unless each operation is one GET, SET, DEL or INCR.
+    expected: VecDeque<Step>,
+    /// Whether a command of the last operation in `expected` may have run.
+    has_run: bool,
     /// The selected database.
     database: u32,
     is_version_3: bool,
@@ -30,11 +31,39 @@ pub(crate) struct Resp {
 #[derive(Clone, Copy, Default)]
 struct Parsed {
     bytes: usize,
-    /// Number of replies that have begun, and of the elements that the last one still lacks.
-    replies: usize,
+    /// The elements that the current reply still lacks, and those of a push or an attribute.
     missing: usize,
-    /// That of the last reply, or an error if any has contained one.
-    outcome: Option<Outcome>,
+    ignored: usize,
+    step: Option<Step>,
+    /// The outcomes of the elements of the current reply, and those of the complete replies.
+    elements: Outcomes,
+    replies: Outcomes,
+    has_run: bool,
+}
+
+/// A set of outcomes.
+#[derive(Clone, Copy, Default)]
+struct Outcomes(u8);
+
+impl Outcomes {
+    const fn add(&mut self, outcome: Outcome) {
+        self.0 |= 1 << outcome as u8;
+    }
+
+    const fn has(self, outcome: Outcome) -> bool {
+        self.0 & 1 << outcome as u8 != 0
+    }
+
+    /// An error, or else the `first` outcome if it is in the set, or else any read.
+    const fn summed(self, first: Outcome) -> Outcome {
+        match self {
+            _ if self.has(Outcome::Error) => Outcome::Error,
+            _ if self.has(first) => first,
+            _ if self.has(Outcome::Hit) => Outcome::Hit,
+            _ if self.has(Outcome::Miss) => Outcome::Miss,
+            _ => Outcome::Stored,
+        }
+    }
 }
 
 impl Resp {
@@ -52,36 +81,99 @@ impl Resp {
         Self { level, wait, ..Self::default() }
     }
 
-    /// Goes on with so many replies, which count as one.
-    #[inline]
-    fn replies(&mut self, bytes: &[u8], replies: usize) -> Result<Option<Reply>, Malformed> {
-        let parsed = &mut self.parsed;
-        while parsed.missing > 0 || parsed.replies < replies {
-            let Some((length, children, outcome)) = element(&bytes[parsed.bytes..])? else { return Ok(None) };
-            let is_first = parsed.missing == 0;
-            if outcome == Outcome::Error || is_first && parsed.outcome != Some(Outcome::Error) {
-                parsed.outcome = Some(outcome);
+    /// Goes on with the replies of the oldest operation, which count as one.
+    fn replies(&mut self, bytes: &[u8]) -> Result<Option<Reply>, Malformed> {
+        loop {
+            let rest = &bytes[self.parsed.bytes..];
+            let Some((length, children, usual)) = element(rest)? else { return Ok(None) };
+            let (text, behind) = rest.split_at(length);
+            if self.parsed.ignored > 0 || matches!(text[0], b'>' | b'|') {
+                let Some(is_ignored) = self.is_ignored(text[0], behind)? else { return Ok(None) };
+                if is_ignored {
+                    self.parsed.ignored = self.parsed.ignored.saturating_sub(1) + children;
+                    self.parsed.bytes += length;
+                    continue;
+                }
             }
-            parsed.replies += usize::from(is_first);
-            parsed.missing = parsed.missing.saturating_sub(1) + children;
+            let is_nested = self.parsed.missing > 0;
+            let step = match self.parsed.step {
+                Some(step) if is_nested => step,
+                _ => self.begin_reply(text, children, usual),
+            };
+            let parsed = &mut self.parsed;
             parsed.bytes += length;
+            if matches!(step.meaning, Meaning::Exec(_)) {
+                continue;
+            }
+            parsed.missing = parsed.missing.saturating_sub(1) + children;
+            if children == 0 {
+                parsed.elements.add(step.meaning.judge(text, usual, is_nested));
+            }
+            if parsed.missing > 0 {
+                continue;
+            }
+            let first = if step.meaning == Meaning::EachKey { Outcome::Miss } else { Outcome::Hit };
+            parsed.replies.add(std::mem::take(&mut parsed.elements).summed(first));
+            if step.is_last {
+                let Parsed { bytes, replies, has_run, .. } = std::mem::take(parsed);
+                self.has_run = has_run;
+                return Ok(Some(Reply { bytes, outcome: replies.summed(Outcome::Miss), answers: None }));
+            }
         }
-        let Parsed { bytes, outcome, .. } = std::mem::take(parsed);
-        Ok(Some(Reply { bytes, outcome: outcome.unwrap_or(Outcome::Stored), answers: None }))
     }
 
-    /// Parses the reply to a write, which has a length of `first_bytes`, and to the WAIT after it.
-    fn waited(&self, bytes: &[u8], first_bytes: usize, outcome: Outcome) -> Result<Option<Reply>, Malformed> {
-        let rest = &bytes[first_bytes..];
-        let Some(replicas_bytes) = line_bytes(rest) else { return Ok(None) };
-        let number = rest[..replicas_bytes].strip_prefix(b":").ok_or(Malformed)?;
-        let number = number.trim_ascii_end().iter().try_fold(0_u64, |sum, byte| {
-            let digit = byte.is_ascii_digit().then(|| u64::from(byte - b'0'))?;
-            sum.checked_mul(10)?.checked_add(digit)
-        });
-        let enough = number.ok_or(Malformed)? >= u64::from(self.wait.unwrap_or(0));
-        let outcome = if enough { outcome } else { Outcome::Error };
-        Ok(Some(Reply { bytes: first_bytes + replicas_bytes, outcome, answers: None }))
+    /// Whether an element of this `kind` is part of a push or an attribute; `None` until the bytes `behind` it tell.
+    #[cold]
+    fn is_ignored(&self, kind: u8, behind: &[u8]) -> Result<Option<bool>, Malformed> {
+        if self.parsed.ignored > 0 || kind == b'|' {
+            return Ok(Some(true));
+        }
+        if self.parsed.missing > 0 {
+            return Ok(Some(false));
+        }
+        if self.expected.front().is_none_or(|step| step.meaning != Meaning::Subscription) {
+            return Ok(Some(true));
+        }
+        Ok(element(behind)?.map(|(length, ..)| !behind[..length].ends_with(b"subscribe\r\n")))
+    }
+
+    /// Takes the step of the reply that begins with the element `text`. It stays that of an `EXEC` only if the
+    /// elements of the reply match the steps that follow.
+    #[inline]
+    fn begin_reply(&mut self, text: &[u8], children: usize, usual: Outcome) -> Step {
+        let mut step = self.expected.pop_front().unwrap_or(Step::ONLY);
+        let mut has_run = true;
+        match step.meaning {
+            Meaning::Exec(queued) if children != queued as usize || queued == 0 => {
+                let skipped = self.expected.drain(..queued as usize).next_back();
+                step = Step { meaning: Meaning::Write, ..skipped.unwrap_or(step) };
+            }
+            Meaning::Replicas => {
+                let replicas =
+                    str::from_utf8(&text[1..]).ok().and_then(|it| it.trim_end().parse::<u64>().ok());
+                if replicas < self.wait.map(u64::from) {
+                    self.parsed.replies.add(Outcome::Error);
+                }
+                has_run = false;
+            }
+            Meaning::Inert => has_run = false,
+            _ => {}
+        }
+        let is_refused =
+            usual == Outcome::Error && (text.starts_with(b"-MOVED ") || text.starts_with(b"-EXECABORT "));
+        self.parsed.has_run |= has_run && !is_refused;
+        self.parsed.step = Some(step);
+        step
+    }
+
+    /// Appends the WAIT behind a write, and notes the replies of a request.
+    fn add_wait(&mut self, replicas: u8, is_write: bool, output: &mut Vec<u8>) {
+        self.expected.push_back(Step { is_last: !is_write, ..Step::ONLY });
+        if is_write {
+            // The timeout is in milliseconds.
+            push_command(output, &["WAIT", itoa::Buffer::new().format(replicas), "1000"]);
+            self.expected.push_back(Step { meaning: Meaning::Replicas, is_last: true });
+        }
     }
 }
 
@@ -105,8 +197,7 @@ impl Dialect for Resp {
             push_command(output, &["SELECT", itoa::Buffer::new().format(self.database)]);
         }
         let sent = [password.is_some(), self.level.is_some(), self.is_version_3, self.database > 0];
-        self.greetings = sent.into_iter().map(usize::from).sum();
-        self.greetings
+        sent.into_iter().map(usize::from).sum()
     }
 
     fn encode(&mut self, request: Request<'_>, output: &mut Vec<u8>) {
@@ -121,58 +212,69 @@ impl Dialect for Resp {
         if let Request::Set { value, .. } = request {
             push_bulk(output, value);
         }
-        if let Some(replicas) = self.wait.filter(|_| !matches!(request, Request::Get { .. })) {
-            // The timeout is in milliseconds.
-            push_command(output, &["WAIT", itoa::Buffer::new().format(replicas), "1000"]);
+        if let Some(replicas) = self.wait {
+            self.add_wait(replicas, !matches!(request, Request::Get { .. }), output);
         }
     }
 
-    fn expect(&mut self, replies: usize) {
-        self.expected.push_back(replies);
+    #[inline]
+    fn expect(&mut self, expected: &Expected) {
+        let meanings = &expected.meanings[..];
+        for (place, &meaning) in meanings.iter().enumerate() {
+            self.expected.push_back(Step { meaning, is_last: place + 1 == meanings.len() });
+        }
+    }
+
+    fn has_run_in_part(&self) -> bool {
+        self.has_run
     }
 
     fn pass(&mut self, recorded: &Recorded, output: &mut Vec<u8>) {
         let other = recorded.database.filter(|database| *database != self.database);
         if let Some(database) = other {
             push_command(output, &["SELECT", itoa::Buffer::new().format(database)]);
+            self.expected.push_back(Step { meaning: Meaning::Inert, is_last: false });
         }
         output.extend_from_slice(&recorded.bytes);
         self.database = recorded.selects.or(other).unwrap_or(self.database);
-        self.expect(recorded.replies + usize::from(other.is_some()));
+        self.expect(&recorded.expected);
     }
 
     fn forget_beginning(&mut self) -> usize {
-        let is_needed = self.parsed.outcome == Some(Outcome::Error);
+        let is_needed = self.parsed.replies.has(Outcome::Error) || self.parsed.elements.has(Outcome::Error);
         if is_needed { 0 } else { std::mem::take(&mut self.parsed.bytes) }
     }
 
     fn describe(&self, reply: &[u8]) -> String {
-        let reply = if self.wait.is_some() { reply } else { from_first_error(reply) };
-        let mut lines =
-            reply.split(|&byte| byte == b'\r').map(|line| String::from_utf8_lossy(line.trim_ascii()));
-        let first = lines.next().unwrap_or_default();
-        match (self.wait, lines.next()) {
-            (Some(wanted), Some(replicas)) if !first.starts_with('-') => {
+        let error = from_first_error(reply);
+        let mut lines = if error.is_empty() { reply } else { error }
+            .trim_ascii_end()
+            .split(|&byte| byte == b'\r')
+            .map(|line| String::from_utf8_lossy(line.trim_ascii()));
+        match self.wait {
+            Some(wanted) if error.is_empty() => {
+                let replicas = lines.next_back().unwrap_or_default();
                 let having = replicas.trim_start_matches(':');
                 format!("WAIT: {having} of {wanted} replicas have the write; has the target so many?")
             }
-            _ => first.into_owned(),
+            _ if error.starts_with(b"!") => format!("-{}", lines.nth(1).unwrap_or_default()),
+            _ => lines.next().unwrap_or_default().into_owned(),
         }
     }
 
+    #[inline]
     fn reply(&mut self, bytes: &[u8]) -> Result<Option<Reply>, Malformed> {
-        let Some(reply) = self.replies(bytes, self.expected.front().copied().unwrap_or(1))? else {
-            return Ok(None);
-        };
-        if self.greetings > 0 {
-            self.greetings -= 1;
-        } else if self.expected.pop_front().is_none()
-            && self.wait.is_some()
-            && matches!(reply.outcome, Outcome::Stored | Outcome::Error)
-        {
-            return self.waited(bytes, reply.bytes, reply.outcome);
+        // Most replies are one element, which needs no state.
+        if self.parsed.bytes == 0 && self.parsed.step.is_none() && self.parsed.ignored == 0 {
+            let Some((length, children, usual)) = element(bytes)? else { return Ok(None) };
+            let step = self.expected.front().copied().unwrap_or(Step::ONLY);
+            if children == 0 && step.is_last && usual != Outcome::Error && !matches!(bytes[0], b'>' | b'|') {
+                self.expected.pop_front();
+                let outcome = step.meaning.judge(&bytes[..length], usual, false);
+                return Ok(Some(Reply { bytes: length, outcome, answers: None }));
+            }
         }
-        Ok(Some(reply))
+        self.replies(bytes)
     }
 }
 
@@ -189,8 +291,10 @@ pub(crate) fn element(bytes: &[u8]) -> Result<Option<(usize, usize, Outcome)>, M
                 decimal_line(rest)?.map(|(value_bytes, head)| (1 + head + value_bytes + 2, 0, outcome));
             Ok(whole.filter(|(length, ..)| *length <= bytes.len()))
         }
-        b'*' | b'~' | b'%' => Ok(decimal_line(rest)?
-            .map(|(count, head)| (1 + head, count << u8::from(kind == b'%'), Outcome::Hit))),
+        b'*' | b'~' | b'%' | b'>' | b'|' => Ok(decimal_line(rest)?.map(|(count, head)| {
+            let outcome = if count == 0 { Outcome::Miss } else { Outcome::Hit };
+            (1 + head, count << u8::from(matches!(kind, b'%' | b'|')), outcome)
+        })),
         b'_' => line(Outcome::Miss),
         b'+' | b':' | b'#' | b'(' => line(Outcome::Stored),
         b',' => line(Outcome::Hit),
@@ -201,7 +305,7 @@ pub(crate) fn element(bytes: &[u8]) -> Result<Option<(usize, usize, Outcome)>, M
 
 /// The rest of `replies` from the first error in them on.
 fn from_first_error(mut replies: &[u8]) -> &[u8] {
-    while !replies.starts_with(b"-")
+    while !matches!(replies, [b'-' | b'!', ..])
         && let Ok(Some((length, ..))) = element(replies)
     {
         replies = &replies[length..];
@@ -216,7 +320,8 @@ pub(crate) fn push_head(output: &mut Vec<u8>, kind: u8, length: usize) {
     output.extend_from_slice(b"\r\n");
 }
 
-fn push_bulk(output: &mut Vec<u8>, bytes: &[u8]) {
+/// Appends a bulk string.
+pub(crate) fn push_bulk(output: &mut Vec<u8>, bytes: &[u8]) {
     push_head(output, b'$', bytes.len());
     output.extend_from_slice(bytes);
     output.extend_from_slice(b"\r\n");
@@ -232,6 +337,72 @@ pub(crate) fn push_command(output: &mut Vec<u8>, words: &[impl AsRef<[u8]>]) {
 mod tests {
     use super::super::tests::outcomes_split_at;
     use super::*;
+
+    fn expected(commands: &str) -> Expected {
+        let mut expected = Expected::default();
+        commands.split(';').for_each(|command| expected.add(&command.split(' ').collect::<Vec<_>>()));
+        expected
+    }
+
+    /// Checks the outcome of each operation, whose replies have `/` for their line ends, wherever a read ends.
+    fn assert_outcomes(operations: &[(&str, &str, Outcome)]) {
+        let stream: String = operations.iter().map(|(_, replies, _)| replies.replace('/', "\r\n")).collect();
+        for split in 0..=stream.len() {
+            let mut resp = Resp::default();
+            operations.iter().for_each(|(commands, ..)| resp.expect(&expected(commands)));
+            let outcomes = outcomes_split_at(resp, stream.as_bytes(), split);
+            assert_eq!(outcomes.len(), operations.len());
+            for (operation, outcome) in operations.iter().zip(outcomes) {
+                assert_eq!(outcome, operation.2, "{operation:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_operation_misses_if_any_of_its_reads_does() {
+        assert_outcomes(&[
+            ("MGET a b", "*2/$1/x/$-1/", Outcome::Miss),
+            ("HMGET a f g", "*2/$1/x/$-1/", Outcome::Hit),
+            ("GET a;GET b", "$-1/$1/x/", Outcome::Miss),
+            ("GET a;EXPIRE a 9", "$1/x/:1/", Outcome::Hit),
+            ("AT one DURABLE EXISTS a", ":0/", Outcome::Miss),
+            ("SET a b NX;DEL a", "$-1/:1/", Outcome::Stored),
+            ("MULTI;TYPE a;INCR b;EXEC", "+OK/+QUEUED/+QUEUED/*2/+none/:1/", Outcome::Miss),
+            ("MULTI;INCR a;EXEC;GET a", "+OK/+QUEUED/*1/:1/$1/1/", Outcome::Hit),
+            ("MULTI;GET a;EXEC", "+OK/+QUEUED/*-1/", Outcome::Stored),
+            ("MULTI;EXEC", "+OK/*0/", Outcome::Stored),
+            ("MULTI;TTL a;DISCARD", "+OK/+QUEUED/+OK/", Outcome::Stored),
+        ]);
+    }
+
+    #[test]
+    fn pushes_and_attributes_answer_nothing() {
+        assert_outcomes(&[
+            ("GET a", ">2/$10/invalidate/*1/$1/a/_/", Outcome::Miss),
+            ("GET a;SET a b", ">0/$1/x/>2/$10/invalidate/_/+OK/", Outcome::Hit),
+            ("MGET a b", "|1/+ttl/_/*2/$1/x/|1/+ttl/_/$1/y/", Outcome::Hit),
+            ("SUBSCRIBE a b", ">2/$9/subscribe/:1/>2/$7/message/+x/>2/$9/subscribe/:2/", Outcome::Stored),
+            ("GET a", "_/", Outcome::Miss),
+        ]);
+    }
+
+    #[test]
+    fn an_operation_has_run_in_part_unless_all_its_commands_were_turned_away() {
+        for (commands, replies, has_run) in [
+            ("GET a", "-MOVED 1 a:1/", false),
+            ("PING;INCR a;GET a", "+PONG/-MOVED 1 a:1/-MOVED 1 a:1/", false),
+            ("MULTI;INCR a;EXEC", "+OK/-MOVED 1 a:1/-EXECABORT no/", false),
+            ("MULTI;INCR a;EXEC", "+OK/+QUEUED/-MOVED 1 a:1/", false),
+            ("INCR a;GET a", ":1/-MOVED 1 a:1/", true),
+            ("GET a;INCR b", "-MOVED 1 a:1/:1/", true),
+            ("MULTI;INCR a;EXEC;GET a", "+OK/+QUEUED/*1/:1/-MOVED 1 a:1/", true),
+        ] {
+            let mut resp = Resp::default();
+            resp.expect(&expected(commands));
+            let reply = resp.reply(replies.replace('/', "\r\n").as_bytes()).unwrap().unwrap();
+            assert_eq!((reply.outcome, resp.has_run_in_part()), (Outcome::Error, has_run), "{replies}");
+        }
+    }
 
     #[test]
     fn requests_to_the_byte() {
@@ -280,7 +451,9 @@ mod tests {
         let stream = [&b"+OK\r\n$1\r\na\r\n"[..], failed, b"-ERR no\r\n:1\r\n", b"$-1\r\n"].concat();
         for split in 0..=stream.len() {
             let mut resp = Resp::default();
-            [2, 3, 2, 1].into_iter().for_each(|replies| resp.expect(replies));
+            for commands in ["SET a b;GET a", "MULTI;GET a;EXEC", "NO;INCR a", "GET a"] {
+                resp.expect(&expected(commands));
+            }
             let expected = [Outcome::Hit, Outcome::Error, Outcome::Error, Outcome::Miss];
             assert_eq!(outcomes_split_at(resp, &stream, split), expected);
         }
@@ -333,11 +506,13 @@ mod tests {
             b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n",
         ];
         assert_eq!(output, expected.concat());
-        let stream = b"+OK\r\n+OK\r\n:2\r\n$1\r\nv\r\n+OK\r\n:1\r\n-ERR no\r\n:2\r\n";
-        let expected = [Outcome::Stored, Outcome::Stored, Outcome::Hit, Outcome::Error, Outcome::Error];
+        let stream = b"+OK\r\n:2\r\n$1\r\nv\r\n+OK\r\n:1\r\n-ERR no\r\n:2\r\n-ERR no\r\n";
+        let expected = [Outcome::Stored, Outcome::Hit, Outcome::Error, Outcome::Error, Outcome::Error];
         for split in 0..=stream.len() {
             let mut resp = Resp::new(Some(Level::One), Some(2));
-            resp.greet(None, &mut Vec::new());
+            let set = Request::Set { key: b"k", value: b"v" };
+            let get = Request::Get { key: b"k" };
+            [set, get, set, set, get].into_iter().for_each(|request| resp.encode(request, &mut Vec::new()));
             assert_eq!(outcomes_split_at(resp, stream, split), expected);
         }
     }

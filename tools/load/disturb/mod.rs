@@ -3,7 +3,9 @@
 //! Invariant: a request counts for every disturbance that goes on at some time between its due time and its reply. A
 //! disturbance that has failed, or has not ended within the run, is a mark of the result.
 
+mod guard;
 mod options;
+mod pipeline;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,7 +21,8 @@ use crate::load::stop::Stop;
 use crate::load::watch::Watch;
 use crate::load::{locked, run};
 use crate::report::Disturbed;
-use crate::resp::{Connection, Reply};
+use crate::resp::Connection;
+use crate::socket::BlockingSocket;
 
 use options::Action;
 pub(crate) use options::{Disturbance, DisturbanceOptions};
@@ -130,8 +133,8 @@ impl Windows {
         let began = *window.began.get_or_init(Instant::now);
         let done = match &disturbance.action {
             Action::Nothing => Ok(()),
-            Action::Send(bytes, replies) => {
-                open(settings, 0).and_then(|it| send(it, bytes, *replies)).map(drop)
+            Action::Send(pipeline) => {
+                open(settings, 0).and_then(|it| pipeline.send(it.into_socket(), settings.reply_timeout))
             }
             Action::Load(load) => self.load(load),
             Action::Connect(count) => connect(settings, *count),
@@ -184,31 +187,25 @@ impl Windows {
 /// A connection like the one of the load with this number.
 fn open(settings: &Settings, number: usize) -> io::Result<Connection> {
     let Settings { login, targets, database, reply_timeout, .. } = settings;
-    let mut connection =
-        Connection::with_patience(targets[number % targets.len()].address, login, *reply_timeout)?;
+    let target = &targets[number % targets.len()];
+    let mut connection = Connection::with_patience(target.address, &login.to(target), *reply_timeout)?;
     if *database > 0 {
         connection.ask(&["SELECT", &database.to_string()])?;
     }
     Ok(connection)
 }
 
-fn send(mut connection: Connection, bytes: &[u8], replies: usize) -> io::Result<Connection> {
-    connection.send(bytes)?;
-    for _ in 0..replies {
-        if let Reply::Error(error) = connection.receive()? {
-            return Err(io::Error::other(error.escape_debug().to_string()));
-        }
-    }
-    Ok(connection)
-}
-
 /// Opens so many connections at once, and closes them when each has got a reply.
 fn connect(settings: &Settings, count: usize) -> io::Result<()> {
-    let greeted = |number| send(open(settings, number)?, b"*1\r\n$4\r\nPING\r\n", 1);
+    let greeted = |number| {
+        let mut connection = open(settings, number)?;
+        connection.ask(&["PING"])?;
+        Ok(connection.into_socket())
+    };
     thread::scope(|scope| {
         let share = |first| scope.spawn(move || (first..count).step_by(OPENERS).map(greeted).collect());
         let openers: Vec<_> = (0..OPENERS.min(count)).map(share).collect();
         let opened = openers.into_iter().map(|opener| opener.join().expect("it does not panic"));
-        opened.collect::<io::Result<Vec<Vec<Connection>>>>().map(drop)
+        opened.collect::<io::Result<Vec<Vec<BlockingSocket>>>>().map(drop)
     })
 }

@@ -1,6 +1,6 @@
 //! What `--disturb` asks for.
 //!
-//! Invariant: a disturbance is checked, and its bytes are made, before anything is sent.
+//! Invariant: a disturbance is checked before anything is sent.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -9,29 +9,19 @@ use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches};
 use serde::Deserialize;
 
-use crate::Protocol;
-use crate::load::command::{Filling, Template, words};
+use super::guard::is_harmful;
+use super::pipeline::Pipeline;
+use crate::load::command::{Template, words};
 use crate::load::objective::ErrorsMax;
 use crate::load::options::{Options, ServerOptions};
 use crate::load::settings::Settings;
 use crate::quantities::duration;
+use crate::{Protocol, VALUE_BYTES_MAX};
 
-/// The most that one disturbance may send or open.
-const BYTES_MAX: usize = 256 << 20;
+/// Maximum number of disturbances. Each has a histogram, and may have a thread.
+const DISTURBANCES_MAX: usize = 1000;
+/// Maximum number of connections in a wave.
 const CONNECTIONS_MAX: usize = 65_536;
-/// The commands that would harm a server which others use, by their first words.
-const HARMFUL: [&str; 10] = [
-    "flushall",
-    "flushdb",
-    "swapdb",
-    "shutdown",
-    "debug",
-    "config set",
-    "client kill",
-    "script flush",
-    "function flush",
-    "acl deluser",
-];
 /// The options of a second load. The others are those of the first one.
 const OWN_HEADINGS: [&str; 3] = ["Load", "Length", "Work"];
 
@@ -63,8 +53,7 @@ pub(crate) struct Disturbance {
 
 pub(super) enum Action {
     Nothing,
-    /// A pipeline, and the number of its replies.
-    Send(Vec<u8>, usize),
+    Send(Box<Pipeline>),
     Load(Box<Settings>),
     Connect(usize),
 }
@@ -79,25 +68,35 @@ impl FromStr for DisturbanceOptions {
     }
 }
 
-fn is_harmful(command: &Template) -> bool {
-    let is_named = |words: &[String], name: &str| {
-        let named = |part: &[String]| part.join(" ").eq_ignore_ascii_case(name);
-        // AT and its level may stand before it.
-        let skipped = if words[0].eq_ignore_ascii_case("at") { 4 } else { 1 };
-        words.windows(name.split(' ').count()).take(skipped).any(named)
-    };
-    let words = words(&command.to_string().replace(": ", " ; "));
-    let mut commands = words.split(|word| word == ";").filter(|words| !words.is_empty());
-    commands.any(|words| HARMFUL.iter().any(|name| is_named(words, name)))
-}
-
 impl DisturbanceOptions {
-    /// The disturbance of these servers. A second load may have as many `errors` as the first.
-    pub(crate) fn of(
-        &self,
+    /// The disturbances of a run.
+    pub(crate) fn all(
+        asked: &[Self],
         servers: &ServerOptions,
         errors: Option<ErrorsMax>,
-    ) -> Result<Disturbance, String> {
+    ) -> Result<Vec<Disturbance>, String> {
+        if asked.len() > DISTURBANCES_MAX {
+            return Err(format!(
+                "a run has up to {DISTURBANCES_MAX} disturbances; repeat a command with count"
+            ));
+        }
+        let mut value_bytes = 0;
+        let checked = |asked: &Self| {
+            let disturbance = asked.of(servers, errors)?;
+            // Each second load keeps its longest value for the whole run.
+            if let Action::Load(settings) = &disturbance.action {
+                value_bytes += settings.values.lengths.most();
+            }
+            if value_bytes > 2 * VALUE_BYTES_MAX {
+                return Err("the longest values of the second loads have more than 1 GiB together; give smaller --value-bytes".into());
+            }
+            Ok(disturbance)
+        };
+        asked.iter().map(checked).collect()
+    }
+
+    /// The disturbance of these servers. A second load may have as many `errors` as the first.
+    fn of(&self, servers: &ServerOptions, errors: Option<ErrorsMax>) -> Result<Disturbance, String> {
         let named = |reason: String| format!("the disturbance {:?}: {reason}", self.name);
         let time = |text: &Option<String>| {
             text.as_deref().map(duration).transpose().map_err(|why| named(why.into()))
@@ -117,34 +116,17 @@ impl DisturbanceOptions {
             (None, ..) if self.append.is_some() || self.count.is_some() => {
                 Err("append and count are for send".into())
             }
-            (Some(command), None, None) => self.pipeline(command),
+            (Some(command), None, None) => {
+                let pipeline = Pipeline::new(command, self.append.as_deref(), self.count.unwrap_or(1))?;
+                let is_harmful = pipeline.is_harmful;
+                Ok((Action::Send(pipeline.into()), is_harmful))
+            }
             (None, Some(options), None) => second_load(options, servers),
             (None, None, Some(count @ 1..=CONNECTIONS_MAX)) => Ok((Action::Connect(count), false)),
             (None, None, Some(_)) => Err(format!("expected 1 to {CONNECTIONS_MAX} connections")),
             (None, None, None) if self.lasts.is_some() => Ok((Action::Nothing, false)),
             _ => Err("give one of send, load and connections, or only lasts".into()),
         }
-    }
-
-    /// The command `count` times, or once with so many times the words of `append`.
-    fn pipeline(&self, command: &str) -> Result<(Action, bool), String> {
-        let count = self.count.unwrap_or(1);
-        let repeated = self.append.as_deref().unwrap_or(command);
-        if !(1..=BYTES_MAX / (repeated.len() + 16)).contains(&count) {
-            return Err(format!("count must be at least 1, and give at most {} MiB", BYTES_MAX >> 20));
-        }
-        let each = (0..count).map(|number| repeated.replace("{n}", &number.to_string()));
-        let text = match self.append {
-            Some(_) => format!("{command} {}", each.collect::<Vec<_>>().join(" ")),
-            None => each.collect::<Vec<_>>().join(" ; "),
-        };
-        let template = Template::from_str(&text).map_err(|error| error.to_string())?;
-        if template.has_places {
-            return Err("the only place of send and append is {n}; a load has the others".into());
-        }
-        let mut bytes = Vec::new();
-        template.encode(&Filling::default(), |_, _| {}, &mut bytes);
-        Ok((Action::Send(bytes, template.replies()), is_harmful(&template)))
     }
 }
 
@@ -169,7 +151,8 @@ fn second_load(options: &str, servers: &ServerOptions) -> Result<(Action, bool),
     let settings =
         Settings { is_program: false, ..run.settings_for(&servers).map_err(|why| why.to_string())? };
     let consumed = settings.consume.iter().map(|(command, _)| command);
-    let is_harmful =
-        settings.commands.iter().chain(&settings.preload_command).chain(consumed).any(is_harmful);
+    let is_harmful = (settings.commands.iter().chain(&settings.preload_command).chain(consumed))
+        .flat_map(Template::outlines)
+        .any(|words| is_harmful(&words));
     Ok((Action::Load(settings.into()), is_harmful))
 }

@@ -11,9 +11,9 @@ use super::nanos;
 use crate::load::dialect::{Dialect, Resp};
 use crate::load::settings::Settings;
 use crate::socket::BlockingSocket;
+use crate::tls::Tls;
 use annulus_protocol::message::address::Address;
 use annulus_protocol::message::trace::{self, Head, TraceRecord, Unreadable};
-use annulus_protocol::tls::TlsOptions;
 use thiserror::Error;
 
 /// Maximum length of a line and of a trace; a node keeps half as much for a reader.
@@ -44,7 +44,7 @@ pub(super) enum NoTrace {
 /// What is needed to connect.
 pub(super) struct Source {
     address: Address,
-    tls: Option<TlsOptions>,
+    tls: Option<Tls>,
     /// The login, and the number of replies to it.
     greeting: (Vec<u8>, usize),
     request: &'static [u8],
@@ -67,7 +67,7 @@ impl Source {
         let mut dialect = Resp::default().of_user(settings.login.user.as_deref());
         let replies = dialect.greet(settings.login.password.as_deref(), &mut login);
         let address = settings.targets[target].address;
-        let tls = settings.login.tls.clone();
+        let tls = settings.login.to(&settings.targets[target]).tls;
         let request: &[u8] =
             if of_primary { b"LATENCY TRACE PRIMARY\r\n" } else { b"*2\r\n$7\r\nLATENCY\r\n$5\r\nTRACE\r\n" };
         Self { address, tls, greeting: (login, replies), request, reply_timeout: settings.reply_timeout }

@@ -147,7 +147,7 @@ fn lines(plotted: &[Plotted<'_>], axis: Axis, curves: &[Curve], due: Option<f64>
     })
 }
 
-/// Shades the disturbances and the outages, and marks the events of the nodes.
+/// Shades the disturbances, the generator's pauses and the outages, and marks the events of the nodes.
 pub(super) fn annotate(plotted: &[Plotted<'_>], canvas: &mut Canvas<'_, '_, '_>) {
     for (result, phase) in measured(plotted) {
         let (colour, name) = match plotted {
@@ -160,6 +160,10 @@ pub(super) fn annotate(plotted: &[Plotted<'_>], canvas: &mut Canvas<'_, '_, '_>)
             canvas.band(result.colour.mix(0.12), at_ms, at_ms + it.duration_ms.unwrap_or_default());
             canvas.caption(at_ms, number);
             canvas.name(GREY, "numbered bands: the disturbances");
+        }
+        for pause in &phase.generator_pauses {
+            canvas.band(GREY.mix(0.25), pause.from_ms, pause.from_ms + pause.duration_ms);
+            canvas.name(GREY, "grey bands: the generator stood still");
         }
         for outage in &phase.outages {
             canvas.band(colour.mix(0.2), outage.from_ms, outage.from_ms + outage.duration_ms);

@@ -97,6 +97,8 @@ struct Notes {
     missing: u64,
     /// Whether clients have had to share a connection.
     is_shared: bool,
+    /// Whether it has clients of a Unix socket, which it does not tell apart.
+    has_unix_clients: bool,
     /// Why the recording could not be read to its end.
     failure: Option<String>,
 }
@@ -288,6 +290,7 @@ impl Replay {
             skipped: notes.skipped.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect(),
             missing: notes.missing,
             shared_connections: notes.is_shared,
+            unix_clients: notes.has_unix_clients,
         };
         (report, notes.failure)
     }

@@ -2,6 +2,9 @@
 //!
 //! Invariant: every request gets exactly one reply for each of its commands, and leaves its connection fit for another
 //! client. A transaction is therefore one request, and commands that take over or end a connection are skipped.
+//!
+//! MONITOR gives all clients of a Unix socket one address. Their commands keep their order on one connection, except
+//! that each blocking command is detached from it, because the command that wakes it may be the next one.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
@@ -41,6 +44,8 @@ const SHORTENED_ABOVE: usize = 1 << 20;
 const OPEN_BYTES_MAX: usize = 64 << 20;
 /// If so many clients watch keys, all are taken to.
 const WATCHING_MAX: usize = 1 << 16;
+/// Maximum number of connections for the blocking commands of a Unix socket.
+const DETACHED_MAX: u64 = 64;
 
 /// Whether a recording with this first line is the output of MONITOR.
 pub(super) fn begins(line: &[u8]) -> bool {
@@ -65,16 +70,25 @@ struct Line {
     database: u32,
     /// A hash of the client's address; `None` for a command of a script.
     client: Option<u64>,
+    is_of_unix_socket: bool,
     /// At least one.
     words: Vec<Vec<u8>>,
+}
+
+/// A request, and the number of its commands so far.
+struct Transaction {
+    request: Recorded,
+    commands: usize,
 }
 
 /// The state between lines.
 #[derive(Default)]
 pub(super) struct Monitor {
     /// The transactions whose end has not been read, by client, and their length.
-    open: HashMap<u64, Recorded>,
+    open: HashMap<u64, Transaction>,
     open_bytes: usize,
+    /// Number of the blocking commands that were detached.
+    detached: u64,
     /// The clients that have watched keys.
     watching: HashSet<u64>,
     /// How many times as fast as they were recorded the requests are sent.
@@ -96,18 +110,32 @@ impl Monitor {
                 return Err(lines.fault("more than 64 MiB of commands follow a MULTI without its EXEC"));
             }
         }
-        self.open.drain().for_each(|(_, open)| notes.skip("incomplete", open.replies));
+        self.open.drain().for_each(|(_, open)| notes.skip("incomplete", open.commands));
         Ok(None)
     }
 
-    fn take_open(&mut self, client: u64) -> Option<Recorded> {
-        self.open.remove(&client).inspect(|open| self.open_bytes -= open.bytes.len())
+    fn take_open(&mut self, client: u64) -> Option<Transaction> {
+        self.open.remove(&client).inspect(|open| self.open_bytes -= open.request.bytes.len())
     }
 
     /// The request that `line` completes, if any.
     fn take(&mut self, line: Line, notes: &mut Notes) -> Option<Entry> {
-        let Line { at, database, client, mut words } = line;
+        let Line { at, database, mut client, is_of_unix_socket, mut words } = line;
         let waits = shorten_wait(&mut words, self.speed);
+        let is_detached = waits && is_of_unix_socket;
+        notes.has_unix_clients |= is_of_unix_socket;
+        if is_detached {
+            // No address has such a small hash.
+            client = Some(self.detached % DETACHED_MAX);
+            self.detached += 1;
+        }
+        // The commands behind the MULTI of a Unix socket may be those of other clients, and all of them have run.
+        let mixed = client.filter(|_| is_of_unix_socket).and_then(|client| self.open.get(&client));
+        let is_elsewhere = mixed.is_some_and(|open| open.request.database != Some(database));
+        let is_mixed = mixed.is_some();
+        if is_mixed && words[0].eq_ignore_ascii_case(b"discard") {
+            words[0] = b"EXEC".to_vec();
+        }
         let is = |place: usize, name: &str| {
             words.get(place).is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()))
         };
@@ -124,42 +152,48 @@ impl Monitor {
             // The script itself is replayed.
             None => Some("of scripts"),
             Some(client) if is_shortened || is_end && !self.open.contains_key(&client) => Some("incomplete"),
+            _ if is_mixed && (is(0, "multi") || is(0, "select")) => Some("incomplete"),
             _ if is(0, "client") && SKIPPED_OF_CLIENT.iter().any(|name| is(1, name)) => Some("client"),
             _ => SKIPPED.into_iter().find(|name| is(0, name)),
         };
         // Both end a transaction without running it.
-        if let Some(client) = client.filter(|_| is(0, "reset") || is(0, "quit"))
+        if let Some(client) = client.filter(|_| !is_mixed && (is(0, "reset") || is(0, "quit")))
             && let Some(open) = self.take_open(client)
         {
-            notes.skip("incomplete", open.replies);
+            notes.skip("incomplete", open.commands);
         }
         if let Some(kind) = skipped {
             notes.skip(kind, 1);
             return None;
         }
         let client = client?;
-        let mut open = self.take_open(client);
+        let mut open = if is_elsewhere && !is_end { None } else { self.take_open(client) };
         if let Some(unfinished) = open.take_if(|_| is(0, "multi")) {
-            notes.skip("incomplete", unfinished.replies);
+            notes.skip("incomplete", unfinished.commands);
         }
         let stays_open = is(0, "multi") || open.is_some() && !is_end;
         let database = (!is(0, "select")).then_some(database);
-        let mut request = open.unwrap_or(Recorded { database, waits, ..Recorded::default() });
+        let Transaction { mut request, mut commands } = open.unwrap_or(Transaction {
+            request: Recorded { database, waits, is_detached, ..Recorded::default() },
+            commands: 0,
+        });
         // The recording has the commands of a transaction only if that has committed, so it must commit here too.
         if is(0, "watch") && self.watching.len() < WATCHING_MAX {
             self.watching.insert(client);
         } else if is(0, "multi") && (self.watching.len() == WATCHING_MAX || self.watching.remove(&client)) {
             push_command(&mut request.bytes, &["UNWATCH"]);
-            request.replies += 1;
+            request.expected.add(&["UNWATCH"]);
+            commands += 1;
         }
         push_command(&mut request.bytes, &words);
-        request.replies += 1;
+        request.expected.add(&words);
+        commands += 1;
         if is(0, "select") || is(0, "discard") {
             request.selects = words.get(1).and_then(|database| number(database));
         }
         if stays_open {
             self.open_bytes += request.bytes.len();
-            self.open.insert(client, request);
+            self.open.insert(client, Transaction { request, commands });
             return None;
         }
         let place = notes.place(if is_end { b"multi" } else { &words[0] });
@@ -249,8 +283,15 @@ fn parse(text: &[u8]) -> Option<Line> {
         room = room.checked_sub(word.len())?;
         words.push(word);
         if behind.is_empty() {
+            let is_of_unix_socket = client.starts_with(b"unix:") || client.starts_with(b"/");
             let client = (client != b"lua").then(|| xxh3_64(client));
-            return Some(Line { at: seconds(time)?, database: number(database)?, client, words });
+            return Some(Line {
+                at: seconds(time)?,
+                database: number(database)?,
+                client,
+                is_of_unix_socket,
+                words,
+            });
         }
         rest = behind.strip_prefix(b" \"")?;
     }

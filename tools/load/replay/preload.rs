@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Entry, twitter};
 use crate::Protocol;
-use crate::load::dialect::Recorded;
+use crate::load::dialect::{Expected, Recorded};
 use crate::load::values::Values;
 
 /// What a request of a recording tells about a key.
@@ -100,7 +100,8 @@ impl Writes {
         let client = (self.sent % self.clients) as u64;
         self.sent += 1;
         let bytes = twitter::addition(&key.name, key.value_bytes, self.protocol);
-        let request = Recorded { bytes, replies: 1, database: Some(key.database), ..Recorded::default() };
+        let expected = Expected::of(&["SET"]);
+        let request = Recorded { bytes, expected, database: Some(key.database), ..Recorded::default() };
         Some(Entry { at: Duration::ZERO, client, place: 0, request })
     }
 }

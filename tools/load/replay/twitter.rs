@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::lines::Lines;
 use super::preload::{Survey, Use};
 use super::{Entry, Notes, number, seconds};
-use crate::load::dialect::{Recorded, push_command};
+use crate::load::dialect::{Expected, Recorded, push_command};
 use crate::{Protocol, VALUE_BYTES_MAX};
 
 /// Maximum memory for the rows of one second.
@@ -100,7 +100,8 @@ impl Twitter {
             self.read_second(lines, notes)?;
         }
         let Some(row) = self.second.pop_front() else { return Ok(None) };
-        let request = Recorded { bytes: row.encoded(self.protocol), replies: 1, ..Recorded::default() };
+        let expected = Expected::of(&[row.verb.resp]);
+        let request = Recorded { bytes: row.encoded(self.protocol), expected, ..Recorded::default() };
         Ok(Some(Entry {
             at: row.at,
             client: row.client,
@@ -122,6 +123,10 @@ impl Twitter {
             "incr" | "decr" => Use::Counts,
             _ => Use::Other,
         };
+        // memcached does not create a counter, so the trace has found it there.
+        if used == Use::Counts && self.protocol == Protocol::Memcached {
+            survey.note(0, &row.key, Use::Finds(Some(1)));
+        }
         survey.note(0, &row.key, used);
         Ok(Some(row.at))
     }

@@ -6,7 +6,8 @@ use crate::report::Report;
 
 pub(super) fn write(report: &Report, sheet: &mut Sheet) {
     let Some(replay) = &report.replay else { return };
-    if replay.skipped.is_empty() && replay.missing == 0 && !replay.shared_connections {
+    if replay.skipped.is_empty() && replay.missing == 0 && !replay.shared_connections && !replay.unix_clients
+    {
         return;
     }
     sheet.heading("Differences from the recording");
@@ -18,6 +19,13 @@ pub(super) fn write(report: &Report, sheet: &mut Sheet) {
         sheet.warning(
             "NOT RECORDED",
             format_args!("{} commands, which MONITOR has dropped", count(replay.missing)),
+        );
+    }
+    if replay.unix_clients {
+        sheet.warning(
+            "MERGED CLIENTS",
+            "MONITOR does not tell the clients of a Unix socket apart, so they have shared one connection for all \
+             commands that do not block; record over TCP to keep them apart",
         );
     }
     if replay.shared_connections {

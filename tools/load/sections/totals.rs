@@ -87,6 +87,20 @@ fn open_loop(phase: &Phase, open: &OpenLoop, sheet: &mut Sheet) {
 
 fn outages(phase: &Phase, sheet: &mut Sheet) {
     sheet.line("longest without success", latency(phase.longest_gap_ms * 1e3));
+    let pauses = &phase.generator_pauses;
+    if let Some(longest) = pauses.iter().max_by(|one, other| one.duration_ms.total_cmp(&other.duration_ms)) {
+        let length = latency(longest.duration_ms * 1e3);
+        let from = latency(longest.from_ms * 1e3);
+        let others = if pauses.len() > 1 {
+            format!(", the longest of {} pauses", pauses.len())
+        } else {
+            String::new()
+        };
+        sheet.warning(
+            "PAUSED GENERATOR",
+            format_args!("the generator itself stood still for {length} from {from} on{others}; the latencies include that"),
+        );
+    }
     for outage in phase.outages.iter().take(OUTAGES_MAX) {
         let length = latency(outage.duration_ms * 1e3);
         let from = latency(outage.from_ms * 1e3);

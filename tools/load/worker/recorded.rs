@@ -27,6 +27,8 @@ pub(super) struct Replaying {
     outstanding_max: usize,
     /// Whether the next request waits for room on its connection.
     is_held: bool,
+    /// The connections that detached requests have used.
+    for_detached: Vec<usize>,
 }
 
 impl Replaying {
@@ -51,7 +53,8 @@ impl Replaying {
 impl<D: Dialect> Worker<'_, D> {
     /// Lets the next stage send the requests of `feed` from `begin` on, with at most `outstanding_max` on a connection.
     pub(crate) fn replay(&mut self, feed: Feed, begin: Instant, outstanding_max: usize) {
-        self.replaying = Some(Replaying { feed, begin, outstanding_max, is_held: false });
+        self.replaying =
+            Some(Replaying { feed, begin, outstanding_max, is_held: false, for_detached: Vec::new() });
     }
 
     /// Whether no further reply is to be expected.
@@ -78,7 +81,16 @@ impl<D: Dialect> Worker<'_, D> {
                     && connection.output.len() < UNWRITTEN_BYTES_MAX
             };
             let mut numbers = (next.connection..self.connections.len()).chain(0..next.connection);
-            let number = numbers.find(|number| self.connections[*number].is_some()).unwrap_or_default();
+            let mut number = numbers.find(|number| self.connections[*number].is_some()).unwrap_or_default();
+            if next.request.is_detached {
+                let is_idle =
+                    |number: &usize| self.connections[*number].as_ref().is_some_and(|it| it.outstanding == 0);
+                if replaying.for_detached.contains(&number) {
+                    number = replaying.for_detached.iter().copied().find(is_idle).unwrap_or(number);
+                } else {
+                    replaying.for_detached.push(number);
+                }
+            }
             let Some(connection) =
                 self.connections[number].as_mut().filter(|connection| has_room(connection))
             else {

@@ -1,9 +1,15 @@
 //! `--disturb`: what is sent and when, whose latencies count, and what is refused.
 
+use std::io::{BufRead, BufReader};
+use std::sync::mpsc;
+use std::time::Duration;
+
 use annulus_tools::report::{Disturbed, Report};
 use support::harness::{Client, Reply, call};
+use support::mocks::serve;
+use support::programs::spawn_piped;
 
-use crate::load::processes::{Baseline, load};
+use crate::load::processes::{Baseline, load, load_command};
 
 fn run(node: &Baseline, more: &[&str], disturbances: &[&str]) -> (Option<i32>, Vec<Disturbed>, String) {
     let disturbances = disturbances.iter().flat_map(|table| ["--disturb", table]);
@@ -42,6 +48,7 @@ fn a_disturbance_that_fails_or_comes_too_late_is_no_success() {
     let node = Baseline::node(&[]);
     for (more, asked, says) in [
         (&[][..], "{name = 'x', send = 'NOSUCH'}", "unknown command"),
+        (&[], "{name = 'x', send = 'MULTI ; SET a b ; INCR a ; EXEC'}", "not an integer"),
         (&[], "{name = 'x', load = '--command NOSUCH --requests 1'}", "unknown command"),
         (&["--duration", "50ms"], "{name = 'x', at = '1h', send = 'PING'}", "the run has ended before it"),
         (&["--duration", "300ms"], "{name = 'x', at = '0s', load = '--duration 1h'}", "has ended before it"),
@@ -49,6 +56,42 @@ fn a_disturbance_that_fails_or_comes_too_late_is_no_success() {
         let (code, found, said) = run(&node, more, &[asked]);
         assert!(code == Some(3) && said.contains(says) && found[0].failure.is_some(), "{asked}: {said}");
     }
+}
+
+#[test]
+fn each_line_is_a_command_and_further_words_join_the_last() {
+    let node = Baseline::node(&[]);
+    let asked = [
+        r#"{name = 'lines', send = "\nRPUSH jobs a{n}\nRPUSH jobs b\n", count = 2}"#,
+        r#"{name = 'words', send = 'HELLO 3 ; RPUSH jobs', append = "c{n}\n'd e'", count = 2}"#,
+    ];
+    let (code, _, said) = run(&node, &[], &asked);
+    assert_eq!(code, Some(0), "{said}");
+    let jobs = call(&mut Client::connect(node.address.parse().unwrap()), "LRANGE jobs 0 -1");
+    assert_eq!(jobs.items(), ["a0", "b", "a1", "b", "c0", "d e", "c1", "d e"].map(Reply::bulk));
+}
+
+#[test]
+fn the_memory_of_a_disturbance_does_not_grow_with_its_count() {
+    let (arrived, first) = mpsc::channel();
+    let address = serve(move |_, socket| {
+        let is_sent = BufReader::new(&socket).lines().map_while(Result::ok).any(|line| line == "PING");
+        // The test keeps the socket open.
+        if is_sent {
+            arrived.send(socket).unwrap();
+        }
+        Ok(())
+    });
+    let mut command = load_command(&address.to_string(), "--connections 1 --reply-timeout 1h");
+    let mut child =
+        spawn_piped(command.args(["--disturb", "{name = 'x', send = 'PING', count = 13_000_000}"]));
+    let socket = first.recv_timeout(Duration::from_secs(60));
+    let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
+    child.kill().unwrap();
+    child.wait().unwrap();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
+    // The commands have 182 MB.
+    assert!(socket.is_ok() && peak.unwrap().parse::<u64>().unwrap() < 90_000, "{status}");
 }
 
 #[test]
@@ -67,6 +110,12 @@ fn a_wrong_or_harmful_disturbance_is_refused_before_anything_is_sent() {
     for (asked, says) in [
         ("{name = 'x', send = 'PING ; AT one flushall'}", "would flush"),
         ("{name = 'x', load = \"--command 'w=2: CONFIG SET maxmemory 1'\"}", "would flush"),
+        ("{name = 'x', load = '--command 2:FLUSHALL'}", "would flush"),
+        ("{name = 'x', send = 'REPLICAOF NO ONE'}", "would flush"),
+        ("{name = 'x', send = 'ACL', append = 'SETUSER default off'}", "would flush"),
+        ("{name = 'x', send = \"PING\\nSHUTDOWN\"}", "would flush"),
+        ("{name = 'x', send = 'DEL a; DEL b'}", "between two commands"),
+        ("{name = 'x', send = 'MULTI ; DEL a'}", "needs its EXEC"),
         ("{name = 'x', load = '--target elsewhere:1'}", "--target is not for a second load"),
         ("{name = 'x', send = 'GET {key}'}", "the only place"),
         ("{name = 'x', send = 'PING', count = 999999999999}", "at most 256 MiB"),

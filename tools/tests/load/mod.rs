@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod against;
+mod connections;
 mod delays;
 mod disturbances;
 mod explain;

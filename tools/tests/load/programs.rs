@@ -134,12 +134,59 @@ fn requests_reach_the_primaries_of_a_redis_cluster() {
         );
     }
     assert_eq!(sum(&["DBSIZE"]), 301);
+    for command in [
+        "MULTI ; SET own:{number:1..1}{key} 1 ; EXEC",
+        "INCR n:{number}",
+        "XREAD COUNT 1 STREAMS x:{key} 0",
+        "PUBLISH {key} 1 ; GET {key}",
+        "EVAL 'return 1' 1 {number:1..9} 1 2 3 4 5 6 7 8 9",
+        "BITOP NOT a{{key}} b{{same-key}} ; GET {same-key}",
+        "SPUBLISH {key} 1",
+    ] {
+        assert_eq!(measured(&target, &[&usual[..], &["--command", command]].concat())["errors"], 0);
+    }
+    // The first run has had its MOVED from the other primary.
     assert!(shards[0].ask(0, &["INFO", "errorstats"]).is_ok_and(|errors| !errors.contains("MOVED")));
-    // The generator cannot know the slots of these keys.
-    let unknown =
-        ["--command", "MULTI ; SET own:{number:1..1}{key} 1 ; EXEC", "--distribution", "sequential"];
-    assert_eq!(measured(&target, &[&usual[..], &unknown].concat())["errors"], 0);
-    assert!(shards[0].ask(0, &["INFO", "errorstats"]).unwrap().contains("MOVED") && sum(&["DBSIZE"]) > 400);
+    for command in ["INCR a ; GET b", "MULTI ; INCR a ; INCR {key} ; EXEC"] {
+        let output = load(&target, &[&usual[..], &["--command", command]].concat());
+        assert!(complaint(&output).contains("different primaries") && output.status.code() == Some(2));
+    }
+    assert_eq!(shards[1].ask(0, &["EXISTS", "a"]).unwrap(), "0");
+}
+
+#[test]
+fn an_operation_is_redirected_only_if_nothing_of_it_has_run() {
+    if !Need::Valkey.is_met() {
+        return;
+    }
+    let shards = two_shards();
+    // This user cannot ask which arguments are keys, so the generator learns it from MOVED.
+    for shard in &shards {
+        shard.ask(0, &["ACL", "SETUSER", "blind", "on", ">secret", "~*", "+@all", "-command"]).unwrap();
+    }
+    let target = format!("redis://blind:secret@{}", shards[0].address(0));
+    let run = |command| load(&target, &["--cluster", "--requests", "20", "--command", command]);
+    // The key `a` belongs to the second primary, and `b` to the first.
+    assert!(run("WAIT 0 1 ; MULTI ; INCR a ; EXEC").status.success());
+    assert!(run("SELECT 0 ; INCR b").status.success());
+    assert!(complaint(&run("INCR a ; GET b")).contains("20 error replies, the first: -MOVED"));
+    assert_eq!(
+        [shards[1].ask(0, &["GET", "a"]).unwrap(), shards[0].ask(0, &["GET", "b"]).unwrap()],
+        ["40", "20"]
+    );
+}
+
+#[test]
+fn the_clients_of_a_unix_socket_do_not_wait_for_each_other_and_lose_no_command() {
+    let node = Baseline::node(&[]);
+    let lines = ["BRPOP never 0", "MULTI", "INCR n", "BRPOP never 0", "MULTI", "DISCARD", "INCR n", "EXEC"];
+    let line = |(number, words): (usize, &&str)| {
+        format!("1.{number:03} [0 unix:/run/store.sock] \"{}\"\n", words.replace(' ', "\" \""))
+    };
+    let file = Input::of(lines.iter().enumerate().map(line).collect::<String>());
+    let output = load(&node.address, &["--replay", file.path(), "--reply-timeout", "20s"]);
+    assert_eq!(report(&output)["replay"]["unix_clients"], true);
+    assert_eq!(node.servers.ask(0, &["GET", "n"]).unwrap(), "2", "{output:?}");
 }
 
 #[test]

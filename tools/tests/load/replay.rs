@@ -1,12 +1,14 @@
 //! A replay sends what was recorded: the same operations, keys and sizes, in the order of each client.
 
 use std::fmt::Write as _;
-use std::io::Write as _;
+use std::io::{BufRead, BufReader, Write as _};
 use std::process::Output;
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use support::harness::{Client, Reply};
+use support::mocks::serve;
 use support::programs::spawn_piped;
 
 use crate::load::processes::{Baseline, complaint, is_done, load, load_command, report};
@@ -152,6 +154,22 @@ fn a_preload_adds_the_keys_that_a_trace_has_found_without_writing_them() {
             .concat()
             .contains("end")
     );
+}
+
+#[test]
+fn a_preload_adds_the_counters_that_memcached_would_not_create() {
+    let (said, heard) = mpsc::channel();
+    let address = serve(move |_, socket| {
+        for line in BufReader::new(&socket).lines().map_while(Result::ok).filter(|line| line != "1") {
+            (&socket).write_all(b"STORED\r\n")?;
+            let _ = said.send(line);
+        }
+        Ok(())
+    });
+    let file = Input::of("0,n,1,0,1,incr,0\n");
+    let arguments = ["--protocol", "memcached", "--replay", file.path(), "--preload-only"];
+    assert!(load(&address.to_string(), &arguments).status.success());
+    assert_eq!(heard.recv().unwrap(), "add n 0 0 1");
 }
 
 #[test]

@@ -238,6 +238,31 @@ fn operations_of_steps(report: &Value) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn a_generator_that_stands_still_blames_itself_and_not_the_server() {
+    let baseline = Baseline::start();
+    let progress = Progress::new();
+    let mut command = load_command(&baseline.address, "--duration 1h --threads 2 --reply-timeout 2s");
+    let child = spawn_piped(command.args(progress.arguments()));
+    progress.wait();
+    kill(child.id(), Signal::STOP);
+    // The pause that is to be measured, which is longer than the reply timeout.
+    std::thread::sleep(Duration::from_millis(2500));
+    let logged = || std::fs::read_to_string(&progress.0).unwrap().matches("Tag=get").count();
+    let before = logged();
+    kill(child.id(), Signal::CONT);
+    wait_until("it goes on", || logged() > before + 5);
+    kill(child.id(), Signal::INT);
+    let output = child.wait_with_output().unwrap();
+    assert!(complaint(&output).contains("interrupted"), "{output:?}");
+    let measured = &report(&output)["measured"];
+    let has_long =
+        |times: &Value| times.as_array().unwrap().iter().any(|it| it["duration_ms"].as_f64() > Some(2400.0));
+    assert!(has_long(&measured["generator_pauses"]) && !has_long(&measured["outages"]), "{measured}");
+    assert_eq!(measured["longest_gap_ms"].as_f64().map(|ms| ms >= 2500.0), Some(true));
+}
+
+#[test]
 fn a_url_names_the_user_and_its_password_appears_in_no_report() {
     let node = Baseline::node(&[]);
     let mut client = Client::connect(node.address.parse().unwrap());

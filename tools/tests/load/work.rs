@@ -1,10 +1,12 @@
 //! What is sent: mixes, YCSB's workloads, lengths of values, and the password before all of it.
 
-use std::io::{Read, Write};
+use std::collections::HashMap;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::Value;
-use support::mocks::serve_one;
+use support::mocks::{serve, serve_one};
 use support::scratch::Scratch;
 
 use crate::load::processes::{Baseline, complaint, is_done, load, report};
@@ -119,6 +121,75 @@ fn a_command_is_sent_as_it_was_given() {
     assert!(written["environment"]["servers"][0].as_str().unwrap().starts_with("annulus "), "{written}");
     assert_eq!(run("MGET {key} {key}")["measured"]["hits"], 500, "an array is one reply");
     assert_eq!(run("PERSIST {key}")["measured"]["stored"], 500);
+}
+
+#[test]
+fn each_kind_of_read_misses_a_missing_key_and_hits_one_that_is_there() {
+    let node = Baseline::node(&[]);
+    for write in ["SET s 1", "HSET h f 1", "RPUSH l f", "SADD m f", "ZADD z 1 f", "XADD x 1 f 1"] {
+        node.servers.ask(0, &write.split(' ').collect::<Vec<_>>()).unwrap();
+    }
+    let reads = "MGET s ?s|GETRANGE ?s 0 1|EXISTS ?s|STRLEN ?s|TTL ?s|TYPE ?s|GET ?s ; PERSIST s|MULTI ; GET ?s ; EXEC|\
+        HGETALL ?h|HMGET ?h f g|HSCAN ?h 0|HLEN ?h|LRANGE ?l 0 -1|LPOS ?l f|SMEMBERS ?m|SMISMEMBER ?m f|ZRANK ?z f|\
+        ZRANGE ?z 0 -1 WITHSCORES|XRANGE ?x - +";
+    for version in ["--database=0", "--resp3"] {
+        for (prefix, counted) in [("", "hits"), ("no-", "misses")] {
+            let commands = reads.split('|').map(|read| format!("--command={}", read.replace('?', prefix)));
+            let commands: Vec<String> = commands.collect();
+            let mut arguments = vec!["--requests", "1000", "--connections", "2", version];
+            arguments.extend(commands.iter().map(String::as_str));
+            let report = report(&load(&node.address, &arguments));
+            assert_eq!(
+                report["measured"][counted], 1000,
+                "{version}: {:#}",
+                report["measured"]["by_operation"]
+            );
+        }
+    }
+}
+
+#[test]
+fn invalidations_are_no_replies() {
+    let node = Baseline::node(&[]);
+    let command = "CLIENT TRACKING ON ; GET city ; SET city {value}";
+    let output =
+        load(&node.address, &["--resp3", "--connections", "3", "--requests", "300", "--command", command]);
+    assert!(output.status.success() && report(&output)["measured"]["operations"] == 300, "{output:?}");
+}
+
+#[test]
+fn increments_count_in_memcached_with_and_without_a_preload() {
+    for (preload, adds) in [("--preload", 0), ("--seed=1", 10)] {
+        // The numbers by their keys, and that of the `add` commands.
+        let state = Arc::new(Mutex::new((HashMap::<String, u64>::new(), 0)));
+        let shared = Arc::clone(&state);
+        let address = serve(move |_, socket| {
+            let mut lines = BufReader::new(&socket).lines().map_while(Result::ok);
+            while let Some(line) = lines.next() {
+                let words: Vec<&str> = line.split(' ').collect();
+                let (numbers, added) = &mut *shared.lock().unwrap();
+                let reply = match words[..] {
+                    ["incr", key, "1"] if let Some(number) = numbers.get_mut(key) => {
+                        *number += 1;
+                        format!("{number}\r\n")
+                    }
+                    [verb @ ("set" | "add"), key, ..] => {
+                        numbers.entry(key.to_owned()).or_insert(lines.next().unwrap().parse().unwrap_or(0));
+                        *added += u64::from(verb == "add");
+                        if line.ends_with("noreply") { String::new() } else { "STORED\r\n".to_owned() }
+                    }
+                    _ => "NOT_FOUND\r\n".to_owned(),
+                };
+                (&socket).write_all(reply.as_bytes())?;
+            }
+            Ok(())
+        });
+        let work = ["--protocol", "memcached", "--mix", "incr=1", "--keys", "10", "--requests", "300"];
+        let output = load(&address.to_string(), &[&work[..], &["--connections", "1", preload]].concat());
+        assert_eq!(report(&output)["measured"]["stored"], 300, "{output:?}");
+        let (numbers, added) = &*state.lock().unwrap();
+        assert_eq!((numbers.values().sum::<u64>(), *added), (300, adds));
+    }
 }
 
 #[test]

@@ -113,6 +113,9 @@ fn a_fault_in_a_file_is_named_with_its_line() {
     for (content, expected) in [
         ("keys = 5\nrat = 5", "line 2: rat is not an option"),
         ("\n\nrate = 'fast'", "line 3: invalid value 'fast' for '--rate <RATE>': expected requests a second"),
+        ("keys = 100.000", "a dot does not separate thousands"),
+        ("rate = [2.500]", "a dot does not separate thousands"),
+        ("value-bytes = 1.000", "expected bytes"),
         ("rate = 50k", "line 1: "),
         ("preload = 'yes'", "line 1: preload: expected true or false"),
         ("keys = [1, 2]", "cannot be used multiple times"),
