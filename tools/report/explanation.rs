@@ -35,7 +35,7 @@ pub struct HotKey {
 }
 
 /// What has held a request for much of its time.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct HeldBy {
     /// The name of its event in `LATENCY LATEST`, such as `command` or `not-running`.
     pub kind: String,
@@ -43,6 +43,9 @@ pub struct HeldBy {
     pub text: String,
     /// Whether it was on the primary to which the target has passed the request on.
     pub on_primary: bool,
+    /// Whether the server has no trace, so that only the times of this and of the request connect them.
+    #[serde(default, rename = "inferred")]
+    pub is_inferred: bool,
     /// The name of the command.
     pub command: Option<String>,
     /// Its first key, if the user may read it.

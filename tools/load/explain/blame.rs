@@ -42,6 +42,7 @@ fn described(culprit: &Culprit, on_primary: bool) -> HeldBy {
         kind: work.event().into(),
         text: format!("{culprit}{}", if on_primary { ", on the primary" } else { "" }),
         on_primary,
+        is_inferred: false,
         command,
         database: key.as_ref().map(|key| key.database),
         key: key.map(|key| String::from_utf8_lossy(&key.name).into()),

@@ -6,6 +6,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::inference::Cause;
+use super::stages::Stage;
 use crate::report::{Explanation, NodeEvent};
 use annulus_protocol::message::trace::{Culprit, EventKind, Work};
 
@@ -69,6 +71,19 @@ impl Events {
             _ => ("long_command", format!("{who} was busy with {culprit}.")),
         };
         self.keep(Event { time, kind, text, culprit: Some(culprit) });
+    }
+
+    /// Adds what an observer of a server without a trace has seen, at the end of its window.
+    pub(super) fn add_inferred(&mut self, cause: &Cause) {
+        let kind = match cause.stage {
+            _ if cause.length_ns < ABSENCE_NS_MIN => return,
+            _ if cause.held_by.kind == "fork" => "snapshot",
+            Stage::Queue => "stall",
+            Stage::Disk => "slow_sync",
+            _ => "long_command",
+        };
+        let time = cause.window.end - cause.length_ns..cause.window.end;
+        self.keep(Event { time, kind, text: format!("A delay: {}.", cause.held_by.text), culprit: None });
     }
 
     /// The culprits, each with the nanoseconds that it shares with this time.

@@ -8,9 +8,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::inference::{CAUSE_NS_MIN, Cause, INTERVAL, Observer};
 use super::joiner::Joiner;
+use super::kernel::Kernel;
 use super::nanos;
 use super::reader::{NoTrace, Reader, Source, line};
+use super::statistics::Statistics;
 use super::tap::{Client, Sample, Tap};
 use crate::Protocol;
 use crate::load::locked;
@@ -53,6 +56,7 @@ impl Follower {
         let mut joiner = Joiner::new(target, slowest);
         let opened =
             if settings.protocol == Protocol::Memcached { Err(NoTrace::Memcached) } else { source.open() };
+        let is_foreign = matches!(opened, Err(NoTrace::Unknown(_) | NoTrace::Memcached)) && !of_primary;
         let mut reader = None;
         let mut is_translated = false;
         match opened {
@@ -88,10 +92,75 @@ impl Follower {
             joiner: joiner.into(),
             has_ended,
         });
+        if is_foreign {
+            follower.start_observers(settings, target);
+        }
         let own = Arc::clone(&follower);
         // It is not joined: it may wait for a node that has stopped.
         thread::spawn(move || own.follow(had_trace.then_some(&source), reader));
         follower
+    }
+
+    /// Begins to observe a server that has no trace, as far as it and the kernel allow.
+    fn start_observers(self: &Arc<Self>, settings: &Settings, target: usize) {
+        let server = settings.targets[target].clone();
+        let login = settings.login.to(&server);
+        // It must outlast any stall that the load does.
+        let patience = 2 * settings.reply_timeout;
+        let open = move || Statistics::open(&server, &login, patience);
+        let mut statistics = (settings.protocol == Protocol::Resp).then(&open).and_then(Result::ok);
+        let pid = match (&settings.server_pids[..], &settings.targets[..]) {
+            ([only], [_]) => Some(*only),
+            ([], _) => None,
+            (pids, _) => {
+                statistics.as_mut().and_then(Statistics::process_id).filter(|pid| pids.contains(pid))
+            }
+        };
+        let mut sources = Vec::new();
+        if statistics.is_some() {
+            sources.push("SLOWLOG, LATENCY and INFO");
+            self.observe(Observer::Statistics, move || {
+                let mut opened = statistics.take().map_or_else(&open, Ok)?;
+                let seen = opened.look()?;
+                statistics = Some(opened);
+                Ok(seen)
+            });
+        }
+        if let Some(mut kernel) = pid.map(Kernel::new) {
+            sources.push("the kernel's counters");
+            self.observe(Observer::Kernel, move || kernel.look());
+        }
+        if let Some(obstacle) = locked(&self.joiner).obstacle.as_mut().filter(|_| !sources.is_empty()) {
+            *obstacle += &format!(
+                "; the causes of its stalls are inferred from the times of {}",
+                sources.join(", and of ")
+            );
+        }
+    }
+
+    /// Starts a thread that repeats `look` until the run ends. It is not joined: it may wait for a stopped server.
+    fn observe(
+        self: &Arc<Self>,
+        observer: Observer,
+        mut look: impl FnMut() -> io::Result<(Vec<Cause>, i64)> + Send + 'static,
+    ) {
+        locked(&self.joiner).inference.advance(observer, Some(nanos(Instant::now())));
+        let own = Arc::clone(self);
+        thread::spawn(move || {
+            while !own.has_ended.load(Ordering::Relaxed) {
+                let (causes, until) =
+                    look().map_or((Vec::new(), None), |(causes, until)| (causes, Some(until)));
+                let mut joiner = locked(&own.joiner);
+                for cause in causes.into_iter().filter(|cause| cause.length_ns >= CAUSE_NS_MIN) {
+                    joiner.events.add_inferred(&cause);
+                    joiner.inference.add(cause);
+                }
+                joiner.inference.advance(observer, until);
+                drop(joiner);
+                // A server that is down is not asked all the time.
+                thread::sleep(if until.is_some() { INTERVAL } else { RESUME_TIMEOUT });
+            }
+        });
     }
 
     /// Whether the target proxies its clients to the primary of a mirror.

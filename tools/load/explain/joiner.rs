@@ -13,6 +13,7 @@ use annulus_protocol::message::trace::{ConnectionStep, Culprit, TraceRecord, Wor
 
 use super::events::Events;
 use super::hot_keys::HotKeys;
+use super::inference::Inference;
 use super::reader::Fetched;
 use super::stages::{Stage, StageTimes};
 use super::tally::{Explained, Tally};
@@ -66,6 +67,8 @@ pub(super) struct Joiner {
     pub(super) tally: Tally,
     pub(super) events: Events,
     pub(super) hot_keys: HotKeys,
+    /// What is known instead of a trace.
+    pub(super) inference: Inference,
     /// Whether the node has been a follower of a mirror.
     pub(super) follows: bool,
     /// The last reason for which records were missing.
@@ -87,6 +90,7 @@ impl Joiner {
             tally: Tally::new(slowest),
             events: Events::default(),
             hot_keys: HotKeys::default(),
+            inference: Inference::default(),
             follows: false,
             obstacle: None,
         }
@@ -214,7 +218,8 @@ impl Joiner {
             while let Some(sample) = own.waiting.front() {
                 let may_come = match own.id.and_then(|id| self.tracks.get(&id)) {
                     Some(track) => !track.has_reached(sample.reply_end),
-                    None => self.transit.is_some() && self.asked_at < sample.received + CLAIM_WITHIN_NS,
+                    None if self.transit.is_none() => self.inference.awaits(sample.received),
+                    None => self.asked_at < sample.received + CLAIM_WITHIN_NS,
                 };
                 if may_come && self.waiting <= waiting_max {
                     return true;
@@ -240,11 +245,9 @@ impl Joiner {
         request.latency_ns = received - due;
         request.stages[Stage::Generator] += sample.write.start - since;
         let traced = own.id.and_then(|id| self.traced_stages(id, &sample, &mut request));
-        request.stages += traced.unwrap_or_else(|| {
-            let mut stages = StageTimes::default();
-            stages[Stage::Unexplained] = received - sample.write.start;
-            stages
-        });
+        let stages =
+            traced.unwrap_or_else(|| self.inference.stages(&(sample.write.start..received), &mut request));
+        request.stages += stages;
         if sample.goes_on {
             own.begun.push_back((request, received));
         } else if sample.counts {

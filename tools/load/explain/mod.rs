@@ -4,17 +4,21 @@
 //! trace through a `reader`, and its `joiner` finds each request in the `track` of its connection, and adds the stages
 //! to a `tally`. `events` keeps what happened on the node, in which `blame` finds what has held a request, and
 //! `hot_keys` counts the node's samples. Behind a member of a mirror, one more follower reads the primary's trace.
+//! A server without a trace is observed through its `statistics` and the `kernel`, and `inference` matches the times.
 //!
 //! Invariant: the load is the same with and without an explanation, except that event loops sleep for at most a
-//! millisecond. A server without a trace is measured all the same, and the report says why its time is not split.
+//! millisecond. A server without a trace is measured all the same, and the report says what was inferred instead.
 
 mod blame;
 mod events;
 mod follower;
 mod hot_keys;
+mod inference;
 mod joiner;
+mod kernel;
 mod reader;
 mod stages;
+mod statistics;
 mod tally;
 mod tap;
 mod track;
@@ -46,8 +50,8 @@ const LAST_RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
 #[command(next_help_heading = "Where the time went")]
 pub(crate) struct ExplainOptions {
     /// Split the latency into generator, socket, queue, execution, contention, replicas, disk and reply, and list the
-    /// culprits of slow requests, the hottest keys and the events of the nodes. The server must be Annulus, and the
-    /// user needs the permission +latency|trace.
+    /// culprits of slow requests, the hottest keys and the events of the nodes. On Annulus, the user needs the
+    /// permission +latency|trace. On other servers, causes are inferred from SLOWLOG, LATENCY, INFO and --server-pid.
     #[arg(long)]
     explain: bool,
     /// List the N slowest requests with their stages; implies --explain, which lists 10.
@@ -124,6 +128,7 @@ impl Explainer {
         explanation.hottest_keys = hot_keys.hottest();
         for slow in all.into_slowest() {
             let held_by = blame::held_by(&slow, &events[slow.target], events.get(self.targets.len()));
+            let held_by = held_by.or_else(|| slow.inferred.as_deref().cloned());
             let stages_us = slow.stages.mean_us(1.0);
             let own_command = slow.absence.and_then(|(culprit, _)| culprit.command.clone());
             explanation.slowest.push(SlowRequest {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use annulus_protocol::message::trace::Culprit;
 
 use super::stages::{Stage, StageTimes};
-use crate::report::RequestGroup;
+use crate::report::{HeldBy, RequestGroup};
 
 /// The groups, each with the number of requests of which it has one.
 const GROUPS: [(&str, u64); 5] =
@@ -28,6 +28,8 @@ pub(super) struct Explained {
     /// What its own worker was absent for longest, and for how many nanoseconds.
     pub(super) absence: Option<(Arc<Culprit>, i64)>,
     pub(super) key: Option<String>,
+    /// What has held it on a server without a trace.
+    pub(super) inferred: Option<Arc<HeldBy>>,
 }
 
 /// The requests of a stage.

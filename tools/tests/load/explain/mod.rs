@@ -2,6 +2,7 @@
 
 mod causes;
 mod culprits;
+mod inferred;
 
 use std::time::Duration;
 

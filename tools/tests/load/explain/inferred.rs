@@ -1,0 +1,66 @@
+//! `--explain` on a server without a trace: causes are inferred from its statistics, and from the kernel's.
+
+use std::time::Duration;
+
+use annulus_tools::report::{Explanation, Report};
+use annulus_tools::servers::{Servers, Setup, Software};
+use rustix::process::Signal;
+use support::harness::{Client, Reply, call, kill, wait_until};
+use support::needs::Need;
+use support::programs::spawn_piped;
+
+use crate::load::processes::load_command;
+
+/// Explains a load during which `stall` is done to Valkey.
+fn explained(stall: impl FnOnce(&Servers)) -> Explanation {
+    let setup = Setup::new(Software::Redis, "valkey-server", 1);
+    let valkey = setup.with(&["--enable-debug-command", "yes"]).start().unwrap();
+    let options = format!(
+        "--explain --duration 1h --connections 2 --reply-timeout 60s --server-pid {}",
+        valkey.pids()[0]
+    );
+    let child = spawn_piped(&mut load_command(&valkey.address(0).to_string(), &options));
+    let writes = || valkey.ask(0, &["DBSIZE"]).unwrap().parse::<u64>().unwrap();
+    wait_until("the load has begun", || writes() > 10);
+    stall(&valkey);
+    let before = writes();
+    wait_until("the load goes on", || writes() > before + 10);
+    kill(child.id(), Signal::INT);
+    let report: Report = serde_json::from_slice(&child.wait_with_output().unwrap().stdout).unwrap();
+    assert!(!valkey.ask(0, &["INFO", "commandstats"]).unwrap().contains("config|set"));
+    report.measured.unwrap().explanation.unwrap()
+}
+
+#[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn the_slow_log_names_a_command_and_its_client() {
+    if !Need::Valkey.is_met() {
+        return;
+    }
+    let Explanation { slowest, events, obstacles, .. } = explained(|valkey| {
+        let client = &mut Client::connect(valkey.address(0));
+        assert_eq!(
+            ["CLIENT SETNAME hog", "DEBUG SLEEP 3"].map(|line| call(client, line)),
+            [Reply::ok(), Reply::ok()]
+        );
+    });
+    let held_by = slowest[0].held_by.as_ref().unwrap();
+    assert!(held_by.is_inferred && slowest[0].blamed == "execution", "{slowest:#?}");
+    assert_eq!((held_by.command.as_deref(), held_by.client_name.as_deref()), (Some("debug"), Some("hog")));
+    assert!(events.iter().any(|event| event.text.contains("DEBUG")) && obstacles[0].contains("inferred"));
+}
+
+#[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn the_kernel_tells_that_the_server_was_stopped() {
+    if !Need::Valkey.is_met() {
+        return;
+    }
+    let Explanation { slowest, .. } = explained(|valkey| {
+        kill(valkey.pids()[0], Signal::STOP);
+        // The stop that is to be explained.
+        std::thread::sleep(Duration::from_secs(3));
+        kill(valkey.pids()[0], Signal::CONT);
+    });
+    assert!(slowest[0].held_by.as_ref().is_some_and(|it| it.text.contains("was stopped")), "{slowest:#?}");
+}
