@@ -109,7 +109,8 @@ impl Measurement {
             Some(until) => return (now - until).div_duration_f64(now - due).min(1.0),
             None => {}
         }
-        self.least_latency = Some(self.least_latency.map_or(now - due, |least| least.min(now - due)));
+        let latency = now - due;
+        self.least_latency = Some(self.least_latency.map_or(latency, |least| least.min(latency)));
         0.0
     }
 }

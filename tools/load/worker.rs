@@ -106,8 +106,9 @@ pub(crate) struct Worker<'a, D> {
     awaited: Option<Instant>,
     /// When the loop last learnt of replies.
     polled_at: Instant,
-    /// When it last read the clock.
+    /// When it last read the clock, and a time that is at most [`PAUSE_MIN`] later, before which it cannot have paused.
     active_at: Instant,
+    unpaused_until: Instant,
 }
 
 impl<'a, D: Dialect> Worker<'a, D> {
@@ -154,6 +155,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
             awaited: None,
             polled_at: Instant::now(),
             active_at: Instant::now(),
+            unpaused_until: Instant::now(),
         })
     }
 
@@ -299,14 +301,19 @@ impl<'a, D: Dialect> Worker<'a, D> {
     #[inline]
     fn watch_itself(&mut self, now: Instant, wait: Duration, served: &Served) {
         let before = std::mem::replace(&mut self.active_at, now);
-        if now - before >= PAUSE_MIN && now - before >= PAUSE_MIN + wait {
-            self.note_pause(before + wait, now, served);
+        // A comparison costs much less than a difference.
+        if now >= self.unpaused_until {
+            self.look_for_pause(before + wait, now, served);
         }
     }
 
     /// Records a pause, which does not count toward the reply timeout: the replies may have come meanwhile.
     #[cold]
-    fn note_pause(&mut self, from: Instant, now: Instant, served: &Served) {
+    fn look_for_pause(&mut self, from: Instant, now: Instant, served: &Served) {
+        self.unpaused_until = now + PAUSE_MIN;
+        if now < from + PAUSE_MIN {
+            return;
+        }
         served.note_pause(self.number, from..now);
         let heard = self.connections.iter_mut().flatten().map(|connection| &mut connection.heard_at);
         heard.chain(&mut self.idle_since).for_each(|at| *at = now.min(*at + (now - from)));

@@ -102,18 +102,22 @@ impl Resp {
             };
             let parsed = &mut self.parsed;
             parsed.bytes += length;
-            if matches!(step.meaning, Meaning::Exec(_)) {
-                continue;
-            }
-            parsed.missing = parsed.missing.saturating_sub(1) + children;
-            if children == 0 {
-                parsed.elements.add(step.meaning.judge(text, usual, is_nested));
-            }
-            if parsed.missing > 0 {
-                continue;
-            }
-            let first = if step.meaning == Meaning::EachKey { Outcome::Miss } else { Outcome::Hit };
-            parsed.replies.add(std::mem::take(&mut parsed.elements).summed(first));
+            let outcome = match step.meaning {
+                Meaning::Exec(_) => continue,
+                meaning if !is_nested && children == 0 => meaning.judge(text, usual, false),
+                meaning => {
+                    parsed.missing = parsed.missing.saturating_sub(1) + children;
+                    if children == 0 {
+                        parsed.elements.add(meaning.judge(text, usual, true));
+                    }
+                    if parsed.missing > 0 {
+                        continue;
+                    }
+                    let first = if meaning == Meaning::EachKey { Outcome::Miss } else { Outcome::Hit };
+                    std::mem::take(&mut parsed.elements).summed(first)
+                }
+            };
+            parsed.replies.add(outcome);
             if step.is_last {
                 let Parsed { bytes, replies, has_run, .. } = std::mem::take(parsed);
                 self.has_run = has_run;
@@ -139,31 +143,38 @@ impl Resp {
 
     /// Takes the step of the reply that begins with the element `text`. It stays that of an `EXEC` only if the
     /// elements of the reply match the steps that follow.
-    #[inline]
+    #[inline(always)]
     fn begin_reply(&mut self, text: &[u8], children: usize, usual: Outcome) -> Step {
         let mut step = self.expected.pop_front().unwrap_or(Step::ONLY);
-        let mut has_run = true;
         match step.meaning {
-            Meaning::Exec(queued) if children != queued as usize || queued == 0 => {
-                let skipped = self.expected.drain(..queued as usize).next_back();
-                step = Step { meaning: Meaning::Write, ..skipped.unwrap_or(step) };
-            }
-            Meaning::Replicas => {
-                let replicas =
-                    str::from_utf8(&text[1..]).ok().and_then(|it| it.trim_end().parse::<u64>().ok());
-                if replicas < self.wait.map(u64::from) {
-                    self.parsed.replies.add(Outcome::Error);
+            Meaning::Inert => {}
+            Meaning::Replicas => self.count_replicas(text),
+            meaning => {
+                self.parsed.has_run |= usual != Outcome::Error || !is_turned_away(text);
+                if let Meaning::Exec(queued) = meaning
+                    && (children != queued as usize || queued == 0)
+                {
+                    step = Step { meaning: Meaning::Write, ..self.skip(queued).unwrap_or(step) };
                 }
-                has_run = false;
             }
-            Meaning::Inert => has_run = false,
-            _ => {}
         }
-        let is_refused =
-            usual == Outcome::Error && (text.starts_with(b"-MOVED ") || text.starts_with(b"-EXECABORT "));
-        self.parsed.has_run |= has_run && !is_refused;
         self.parsed.step = Some(step);
         step
+    }
+
+    /// Removes the steps of a transaction that has not run, and returns the last one.
+    #[cold]
+    fn skip(&mut self, queued: u32) -> Option<Step> {
+        self.expected.drain(..queued as usize).next_back()
+    }
+
+    /// Fails the operation if the reply to its WAIT has too few replicas.
+    #[inline(never)]
+    fn count_replicas(&mut self, text: &[u8]) {
+        let replicas = str::from_utf8(&text[1..]).ok().and_then(|it| it.trim_end().parse::<u64>().ok());
+        if replicas < self.wait.map(u64::from) {
+            self.parsed.replies.add(Outcome::Error);
+        }
     }
 
     /// Appends the WAIT behind a write, and notes the replies of a request.
@@ -279,7 +290,7 @@ impl Dialect for Resp {
 }
 
 /// The length of a complete element without the elements in it, the number of those, and its outcome as a reply.
-#[inline]
+#[inline(always)]
 pub(crate) fn element(bytes: &[u8]) -> Result<Option<(usize, usize, Outcome)>, Malformed> {
     let Some((&kind, rest)) = bytes.split_first() else { return Ok(None) };
     let line = |outcome| Ok(line_bytes(bytes).map(|length| (length, 0, outcome)));
@@ -295,12 +306,21 @@ pub(crate) fn element(bytes: &[u8]) -> Result<Option<(usize, usize, Outcome)>, M
             let outcome = if count == 0 { Outcome::Miss } else { Outcome::Hit };
             (1 + head, count << u8::from(matches!(kind, b'%' | b'|')), outcome)
         })),
+        // The usual statuses need no search for their end.
+        b'+' if rest.first_chunk() == Some(b"OK\r\n") => Ok(Some((5, 0, Outcome::Stored))),
+        b'+' if rest.first_chunk() == Some(b"QUEUED\r\n") => Ok(Some((9, 0, Outcome::Stored))),
         b'_' => line(Outcome::Miss),
         b'+' | b':' | b'#' | b'(' => line(Outcome::Stored),
         b',' => line(Outcome::Hit),
         b'-' => line(Outcome::Error),
         _ => Err(Malformed),
     }
+}
+
+/// Whether an error says that its command has not run.
+#[cold]
+fn is_turned_away(error: &[u8]) -> bool {
+    error.starts_with(b"-MOVED ") || error.starts_with(b"-EXECABORT ")
 }
 
 /// The rest of `replies` from the first error in them on.

@@ -13,8 +13,8 @@ const MANAGING: [(&str, &str); 11] = [
     ("acl", "cat dryrun genpass getuser list log users whoami"),
     (
         "client",
-        "caching capa getname getredir id info list no-evict no-touch pause reply setinfo setname tracking trackinginfo \
-         unpause",
+        "caching capa getname getredir id info list no-evict no-touch pause reply setinfo setname tracking \
+         trackinginfo unpause",
     ),
     (
         "cluster",

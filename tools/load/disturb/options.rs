@@ -88,7 +88,9 @@ impl DisturbanceOptions {
                 value_bytes += settings.values.lengths.most();
             }
             if value_bytes > 2 * VALUE_BYTES_MAX {
-                return Err("the longest values of the second loads have more than 1 GiB together; give smaller --value-bytes".into());
+                return Err(
+                    "the values of the second loads exceed 1 GiB together; give smaller --value-bytes".into(),
+                );
             }
             Ok(disturbance)
         };

@@ -98,7 +98,7 @@ fn outages(phase: &Phase, sheet: &mut Sheet) {
         };
         sheet.warning(
             "PAUSED GENERATOR",
-            format_args!("the generator itself stood still for {length} from {from} on{others}; the latencies include that"),
+            format_args!("it stood still for {length} from {from} on{others}; the latencies include that"),
         );
     }
     for outage in phase.outages.iter().take(OUTAGES_MAX) {
