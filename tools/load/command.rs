@@ -118,7 +118,11 @@ fn commands(mut text: &str) -> Result<Vec<Vec<Vec<Part>>>, NoCommand> {
         // It may be meant as an argument or as the end of a command, and the wrong guess would go unnoticed.
         let is_doubtful = |after: &str| match after.trim_start_matches(';') {
             "" => behind.trim().is_empty() || begins_command(behind),
-            after => after.starts_with(char::is_alphabetic),
+            // A value such as `a=1;path=/` has no name of a command, and a last `a;b` is hardly meant as one.
+            after if after.chars().all(char::is_alphabetic) => {
+                begins_command(behind) || after.eq_ignore_ascii_case("exec") || after == after.to_uppercase()
+            }
+            _ => false,
         };
         match word {
             _ if is_quoted && !command.is_empty() => command.push(parts(word)?),
@@ -376,6 +380,8 @@ mod tests {
     #[test]
     fn a_semicolon_that_no_command_follows_is_an_argument() {
         assert_eq!(sent("MSET {key} ; {key} ';'"), "*5|$4|MSET|$1|1|$1|;|$1|2|$1|;|");
+        assert_eq!(sent("SET k a;b"), "*3|$3|SET|$1|k|$3|a;b|");
+        assert_eq!(sent("HSET k a=1;b=2 v"), "*4|$4|HSET|$1|k|$7|a=1;b=2|$1|v|");
         assert_eq!(sent("SET {key} ; ex 5"), "*5|$3|SET|$1|1|$1|;|$2|ex|$1|5|");
     }
 
@@ -399,7 +405,17 @@ mod tests {
             (&["GET {kye}", "GET {key", "GET {n}"], NoCommand::Place),
             (&["-1: PING", "NaN: PING", "read: PING"], NoCommand::Weight),
             (&["a,b=1: PING", "=1: PING"], NoCommand::Name),
-            (&["MULTI; PING; EXEC", "DEL a; DEL b", "DEL a ;DEL b", "DEL a;DEL b"], NoCommand::Separator),
+            (
+                &[
+                    "MULTI; PING; EXEC",
+                    "DEL a; DEL b",
+                    "DEL a ;DEL b",
+                    "DEL a;DEL b",
+                    "del a;del b",
+                    "DEL a;PING",
+                ],
+                NoCommand::Separator,
+            ),
             (&["DEL a ;", "DEL a;\n", "DEL a ; ;"], NoCommand::Separator),
             (&["MULTI ; INCR a"], NoCommand::Transaction),
         ] {
