@@ -105,6 +105,7 @@ fn new_connections_do_not_wait_for_each_other() {
 }
 
 #[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_connection_that_cannot_be_replaced_ends_the_run_with_the_reason() {
     let address = serve(|number, socket| {
         each(&socket, "HELLO", || if number < 3 { "+OK\r\n" } else { "-ERR full\r\n" })
