@@ -93,7 +93,7 @@ impl FromStr for Template {
 
     fn from_str(text: &str) -> Result<Self, NoCommand> {
         let (name, weight, rest) = weighted(text.trim_start())?;
-        let template = Self::of(text, commands(rest)?);
+        let template = Self::of(text, commands(rest, true)?);
         if template.commands.iter().flatten().flatten().any(|part| *part == Part::Repetition) {
             return Err(NoCommand::Place);
         }
@@ -104,8 +104,9 @@ impl FromStr for Template {
     }
 }
 
-/// Splits `text` into commands, at each `;` and each line break before the name of a command.
-fn commands(mut text: &str) -> Result<Vec<Vec<Vec<Part>>>, NoCommand> {
+/// Splits `text` into commands, at each `;` and each line break before the name of a command. If a single
+/// command `may_end_in_semicolon`, that is its last argument, as in `APPEND {key} ;`.
+fn commands(mut text: &str, may_end_in_semicolon: bool) -> Result<Vec<Vec<Vec<Part>>>, NoCommand> {
     let mut commands: Vec<Vec<Vec<Part>>> = vec![Vec::new()];
     while let Some((word, is_quoted, behind)) = word(text) {
         let is_new_line = text[..text.len() - text.trim_start().len()].contains(['\n', '\r']);
@@ -114,6 +115,8 @@ fn commands(mut text: &str) -> Result<Vec<Vec<Vec<Part>>>, NoCommand> {
             commands.push(Vec::new());
         }
         text = behind;
+        let is_last_argument =
+            may_end_in_semicolon && commands.len() == 1 && word == ";" && behind.trim().is_empty();
         let command = commands.last_mut().expect("there is one from the start");
         // It may be meant as an argument or as the end of a command, and the wrong guess would go unnoticed.
         let is_doubtful = |after: &str| match after.trim_start_matches(';') {
@@ -125,7 +128,7 @@ fn commands(mut text: &str) -> Result<Vec<Vec<Vec<Part>>>, NoCommand> {
             _ => false,
         };
         match word {
-            _ if is_quoted && !command.is_empty() => command.push(parts(word)?),
+            _ if (is_quoted || is_last_argument) && !command.is_empty() => command.push(parts(word)?),
             ";" if begins_command(behind) => commands.push(Vec::new()),
             _ if command.is_empty() && word.contains(';') => return Err(NoCommand::Separator),
             _ if word.split(';').skip(1).any(is_doubtful) => return Err(NoCommand::Separator),
@@ -254,7 +257,7 @@ impl Template {
 
     /// Reads commands that may have `{n}`, and have neither a name nor a weight.
     pub(crate) fn repeated(text: &str) -> Result<Self, NoCommand> {
-        Ok(Self::of(text, commands(text)?))
+        Ok(Self::of(text, commands(text, false)?))
     }
 
     /// Reads words that may have `{n}`, as if they were one command.
@@ -379,7 +382,8 @@ mod tests {
 
     #[test]
     fn a_semicolon_that_no_command_follows_is_an_argument() {
-        assert_eq!(sent("MSET {key} ; {key} ';'"), "*5|$4|MSET|$1|1|$1|;|$1|2|$1|;|");
+        assert_eq!(sent("MSET {key} ; {key} ;"), "*5|$4|MSET|$1|1|$1|;|$1|2|$1|;|");
+        assert_eq!(Template::repeated("DEL a ;"), Err(NoCommand::Separator));
         assert_eq!(sent("SET k a;b"), "*3|$3|SET|$1|k|$3|a;b|");
         assert_eq!(sent("HSET k a=1;b=2 v"), "*4|$4|HSET|$1|k|$7|a=1;b=2|$1|v|");
         assert_eq!(sent("SET {key} ; ex 5"), "*5|$3|SET|$1|1|$1|;|$2|ex|$1|5|");
@@ -416,7 +420,7 @@ mod tests {
                 ],
                 NoCommand::Separator,
             ),
-            (&["DEL a ;", "DEL a;\n", "DEL a ; ;"], NoCommand::Separator),
+            (&["DEL a ; DEL b ;", "DEL a;\n"], NoCommand::Separator),
             (&["MULTI ; INCR a"], NoCommand::Transaction),
         ] {
             texts.iter().for_each(|text| assert_eq!(read(text).as_ref(), Err(&error), "{text}"));
