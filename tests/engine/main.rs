@@ -1,12 +1,13 @@
 //! The engine through its public interface. These tests need neither a node nor Linux, so they run on other systems.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "these are tests of real threads")]
 
 mod calls;
 mod common;
 mod directory;
-#[allow(dead_code, unreachable_pub, reason = "it is a part of the support of all tests")]
+#[allow(dead_code, unreachable_pub, unfulfilled_lint_expectations, reason = "it is shared with other tests")]
 #[path = "../support/scratch.rs"]
 mod scratch;
-#[allow(dead_code, unreachable_pub, reason = "it is a part of the support of all tests")]
+#[allow(unreachable_pub, reason = "it is shared with other tests")]
 #[path = "../support/waiting.rs"]
 mod waiting;
 

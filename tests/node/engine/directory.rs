@@ -1,8 +1,8 @@
 //! The directory of an engine: what a node makes of it, and what is refused.
 
+use std::fs;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
-use std::{fs, thread};
 
 use annulus::space::IMPORT_KEY;
 use annulus::{Durability, Engine, EngineError, Eviction, WallTime, WriteBatch};
