@@ -4,7 +4,8 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus::{Engine, EngineEvent};
+use annulus::{Change, Durability, Engine, EngineEvent};
+use support::scratch::Scratch;
 
 use super::in_memory;
 
@@ -15,8 +16,14 @@ fn the_guide_shows_the_code_that_runs_here() {
     let dense = |text: &str| String::from_iter(text.split_whitespace());
     let guide = include_str!("../../../docs/guide/engine.md");
     let tested = dense(include_str!("guide.rs"));
-    let headings =
-        ["Compute a missing value", "Statistics", "Evicted and expired keys", "Typed values", "From tokio"];
+    let headings = [
+        "Compute a missing value",
+        "Statistics",
+        "Evicted and expired keys",
+        "Typed values",
+        "From tokio",
+        "With a directory",
+    ];
     for heading in headings {
         let (_, section) = guide.split_once(&format!("## {heading}\n")).unwrap();
         let example = section.split("```").nth(1).unwrap().strip_prefix("rust").unwrap();
@@ -38,7 +45,8 @@ fn statistics_are_printed() -> Outcome {
     let cache = Engine::builder().latencies().open()?;
     cache.get("page:7")?;
     let statistics = cache.statistics().expect("the builder has asked for them");
-    println!("{} misses, p99 {:?}", statistics.misses, statistics.latencies["read"].quantile(0.99));
+    let p99 = statistics.latencies.get("read").map(|latencies| latencies.quantile(0.99));
+    println!("{} misses, p99 {p99:?}", statistics.misses);
     assert_eq!(statistics.misses, 1);
     Ok(())
 }
@@ -47,8 +55,10 @@ fn statistics_are_printed() -> Outcome {
 fn a_listener_brings_no_statistics_with_it() -> Outcome {
     let cache = Engine::builder()
         .listener(|event| match event {
+            EngineEvent::Evicted(key) => println!("evicted {}", key.escape_ascii()),
+            EngineEvent::Expired(key) => println!("expired {}", key.escape_ascii()),
             EngineEvent::Dropped(count) => println!("{count} events are missing here"),
-            event => println!("{event:?}"),
+            _ => {}
         })
         .open()?;
     assert!(cache.statistics().is_none());
@@ -80,4 +90,19 @@ fn a_task_of_tokio_counts_a_visit() -> Outcome {
         assert_eq!(visits, 1);
         Ok(())
     })
+}
+
+#[test]
+fn a_session_is_saved_and_updated() -> Outcome {
+    let directory = Scratch::unused();
+    let path = directory.as_path();
+    let sessions = Engine::builder().directory(path, Durability::Always).open()?;
+    sessions.put_for("session:7", "ada", Duration::from_secs(60))?;
+    sessions.update("session:7", |value| match value {
+        Some(name) => Change::SetFor([name, b" lovelace"].concat(), Duration::from_secs(3600)),
+        None => Change::Keep,
+    })?;
+    sessions.close()?;
+    assert_eq!(super::open(path)?.get("session:7")?, Some(b"ada lovelace".into()));
+    Ok(())
 }
