@@ -7,10 +7,10 @@ use std::time::Duration;
 use annulus_core::config::{Durability, Eviction};
 use annulus_core::space::Space;
 use annulus_engine::{Change, Engine, EngineError, WriteBatch};
+use support::engine::{HOUR, in_memory};
+use support::waiting::wait_until;
 
-use crate::common::{HOUR, in_memory};
 use crate::number_in;
-use crate::waiting::wait_until;
 
 #[test]
 fn it_returns_what_was_stored_at_any_length() {

@@ -9,11 +9,11 @@ use std::{env, fs, thread};
 
 use annulus_core::config::{Durability, Eviction};
 use annulus_engine::{Engine, EngineError, WriteBatch};
+use support::engine::{CHILD, files, open, this_test};
+use support::scratch::Scratch;
+use support::waiting::wait_until;
 
-use crate::common::{CHILD, files, open, this_test};
 use crate::number_in;
-use crate::scratch::Scratch;
-use crate::waiting::wait_until;
 
 #[test]
 fn a_cache_that_is_opened_again_has_no_expired_keys_and_evicts_none_for_them() {

@@ -3,8 +3,6 @@
 mod changes;
 mod children;
 mod clock;
-#[path = "../engine/common.rs"]
-mod common;
 mod compute;
 mod directory;
 mod failures;
@@ -17,9 +15,8 @@ mod statistics;
 
 use std::time::Duration;
 
-use annulus::{Change, Durability, Engine, EngineError, WriteBatch};
-
-use common::{HOUR, files, in_memory, open};
+use annulus::{Change, Engine, EngineError, WriteBatch};
+use support::engine::{HOUR, files, in_memory, open};
 
 /// The results of all kinds of writes of a key.
 fn every_write(engine: &Engine, key: &str) -> [Result<(), EngineError>; 12] {

@@ -4,25 +4,39 @@
 // A test's deadlines are in real time.
 #![allow(clippy::disallowed_methods, clippy::missing_panics_doc)]
 
+#[cfg(feature = "node")]
 pub mod decoders;
+#[cfg(feature = "node")]
 pub mod disk;
+pub mod engine;
+#[cfg(feature = "node")]
 pub mod forks;
+#[cfg(feature = "node")]
 pub mod harness;
+#[cfg(feature = "node")]
 pub mod histories;
+#[cfg(feature = "node")]
 pub mod mocks;
+#[cfg(feature = "node")]
 pub mod needs;
+#[cfg(feature = "node")]
 pub mod power;
+#[cfg(feature = "node")]
 pub mod programs;
 pub mod scratch;
 #[cfg(all(feature = "simulation", debug_assertions))]
 pub mod seeded_bug;
+#[cfg(feature = "node")]
 pub mod stops;
-mod waiting;
+pub mod waiting;
+#[cfg(feature = "node")]
 pub mod workload;
 
+#[cfg(feature = "node")]
 use annulus::message::consensus::MessageKind;
 
 /// The kinds of messages of the topology log.
+#[cfg(feature = "node")]
 pub const MESSAGE_KINDS: [MessageKind; 10] = [
     MessageKind::Append,
     MessageKind::Appended,

@@ -4,10 +4,9 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
+use support::engine::{CHILD, this_test};
 use support::needs::{Need, faketime};
 use support::scratch::Scratch;
-
-use super::common::{CHILD, this_test};
 
 /// Passes an empty directory to `test`, in a new process.
 pub(super) fn alone(test: impl FnOnce(&Path)) {

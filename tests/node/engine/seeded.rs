@@ -14,11 +14,11 @@ use std::{env, io};
 use annulus::{Change, Durability, Engine, EngineError, WriteBatch};
 use fastrand::Rng;
 use rustix::process::Signal;
+use support::engine::{CHILD, this_test};
 use support::harness::{Process, wait_until};
 use support::needs::Need;
 use support::scratch::Scratch;
 
-use super::common::{CHILD, this_test};
 use super::process::{failing, own_clock, set_clock};
 
 const KEYS: usize = 8;
