@@ -161,6 +161,10 @@ fn configure(site: &mut Site) {
     site.offline(&format!("{check} --running"), 0);
     // The running node has the ports.
     site.offline(&check, 2);
+    // Whether there is a warning depends on the machine.
+    let host = site.command("check-host --skip-measurements --json").output().unwrap();
+    let report: Value = serde_json::from_slice(&host.stdout).unwrap();
+    assert_eq!(host.status.code(), Some(if report["ok"] == true { 0 } else { 3 }), "{report}");
     assert!(site.offline("completions bash", 0).contains("ok-to-stop"));
 }
 
