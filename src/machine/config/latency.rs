@@ -14,6 +14,8 @@ pub const BUSY_SAMPLE_TIME: Duration = Duration::from_millis(100);
 
 /// A polling thread checks at this interval whether it has waited for its core for most of the time.
 pub const CONTENTION_WINDOW: Duration = Duration::from_millis(5);
+/// It pauses only after so many such windows. A pause would come too late for a single burst of another thread.
+pub const CONTENDED_WINDOWS_MIN: u32 = 3;
 /// The first pause of polling on such a core.
 pub const POLLING_PAUSE_MIN: Duration = Duration::from_millis(50);
 /// Each further pause is so many times as long, …
@@ -22,7 +24,7 @@ pub const POLLING_PAUSE_FACTOR: u32 = 4;
 pub const POLLING_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// From a pause of this length on, the core counts as shared.
 pub const SHARED_PAUSE_MIN: Duration = Duration::from_millis(800);
-/// After so many windows without contention, pauses are short again.
+/// After so many windows without contention, the earlier ones are forgotten.
 pub const CALM_WINDOWS: u32 = 20;
 
 /// The pause after memory was touched ahead, …

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use crate::clock::Clock;
 use crate::config::latency::{
-    CALM_WINDOWS, CONTENTION_WINDOW, POLLING_PAUSE_FACTOR, POLLING_PAUSE_MAX, POLLING_PAUSE_MIN,
-    SHARED_PAUSE_MIN,
+    CALM_WINDOWS, CONTENDED_WINDOWS_MIN, CONTENTION_WINDOW, POLLING_PAUSE_FACTOR, POLLING_PAUSE_MAX,
+    POLLING_PAUSE_MIN, SHARED_PAUSE_MIN,
 };
 use crate::latency::pinning;
 use crate::process::CpuQueue;
@@ -156,20 +156,26 @@ struct Backoff {
     /// The last pause; zero if the core has been calm since.
     pause: Duration,
     calm_windows: u32,
+    /// Windows with contention since the core was calm.
+    contended_windows: u32,
 }
 
 impl Backoff {
-    /// Returns the pause that begins, if the thread has waited for its core for most of a window.
+    /// Returns the pause that begins, if the thread has waited for its core for most of several windows.
     fn end_window(&mut self, now: Timestamp, window_ns: u64, waited_ns: u64) -> Option<Duration> {
         // Two threads that poll on one core get half of it each, and must notice that too.
         if waited_ns < window_ns / 5 * 2 {
             self.calm_windows = self.calm_windows.saturating_add(1);
             if self.calm_windows >= CALM_WINDOWS {
-                self.pause = Duration::ZERO;
+                (self.pause, self.contended_windows) = (Duration::ZERO, 0);
             }
             return None;
         }
         self.calm_windows = 0;
+        self.contended_windows = self.contended_windows.saturating_add(1);
+        if self.contended_windows < CONTENDED_WINDOWS_MIN {
+            return None;
+        }
         self.pause = (self.pause * POLLING_PAUSE_FACTOR).clamp(POLLING_PAUSE_MIN, POLLING_PAUSE_MAX);
         self.paused_until = now.after(self.pause);
         Some(self.pause)
@@ -185,7 +191,7 @@ mod tests {
         let mut backoff = Backoff::default();
         let mut window = |waited_ns| backoff.end_window(Timestamp::default(), 1000, waited_ns);
         let mut pauses = Vec::new();
-        for _ in 0..7 {
+        for _ in 0..9 {
             // The first window after a pause measures nothing.
             assert_eq!(window(0), None);
             pauses.extend(window(500));
@@ -196,7 +202,15 @@ mod tests {
         );
         assert!(pauses.contains(&SHARED_PAUSE_MIN), "the warning is logged at this pause");
         assert!((0..CALM_WINDOWS).all(|_| window(300).is_none()));
-        assert_eq!(window(900), Some(POLLING_PAUSE_MIN));
+        assert_eq!([900; 3].map(window), [None, None, Some(POLLING_PAUSE_MIN)]);
+    }
+
+    #[test]
+    fn rare_bursts_of_another_thread_cause_no_pause() {
+        let mut backoff = Backoff::default();
+        let bursts = (0..5).flat_map(|_| [1000; 2].into_iter().chain([0; CALM_WINDOWS as usize]));
+        let pauses = bursts.filter_map(|waited_ns| backoff.end_window(Timestamp::default(), 1000, waited_ns));
+        assert_eq!(pauses.count(), 0);
     }
 
     #[test]
@@ -223,7 +237,9 @@ mod tests {
         let mut polling = Polling { spin: Duration::from_millis(10), yielding, ..Polling::default() };
         polling.on_events(at(1));
         assert_eq!([1, 10, 11].map(|ms| polling.is_on(at(ms))), [true, true, false]);
-        polling.yielding.as_mut().unwrap().backoff.end_window(at(5), 1000, 1000);
+        for _ in 0..CONTENDED_WINDOWS_MIN {
+            polling.yielding.as_mut().unwrap().backoff.end_window(at(5), 1000, 1000);
+        }
         polling.on_events(at(50));
         assert_eq!([50, 55].map(|ms| polling.is_on(at(ms))), [false, true]);
     }
