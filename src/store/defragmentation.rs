@@ -44,16 +44,14 @@ impl Defragmentation {
         self.hole_bytes.load(Ordering::Relaxed)
     }
 
-    /// Takes steps of the running pass while it `has_time`, unless another worker does.
-    pub fn advance(&self, store: &Store, has_time: impl Fn() -> bool) {
-        let Some(mut pass) = self.pass.try_lock().ok().filter(|_| self.is_running()) else { return };
+    /// Takes a step of the running pass, unless another worker does. Returns whether the next one may follow at once.
+    pub fn step(&self, store: &Store) -> bool {
+        let Some(mut pass) = self.pass.try_lock().ok().filter(|_| self.is_running()) else { return false };
         let before = pass.moved;
-        let mut step = store.defragment(&mut pass);
-        while step == Defragmented::Partly && has_time() {
-            step = store.defragment(&mut pass);
-        }
+        let step = store.defragment(&mut pass);
         self.moved.fetch_add(pass.moved - before, Ordering::Relaxed);
         self.is_running.store(step != Defragmented::Wholly, Ordering::Relaxed);
+        step == Defragmented::Partly
     }
 
     /// Measures the slabs if they may have changed, and begins a pass if one is due. `unused_bytes` is the resident

@@ -53,6 +53,7 @@ mod table;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
 
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
@@ -403,7 +404,16 @@ impl Store {
 
     /// Takes a short step that moves the recent keys of quiet shards into their tables. Returns whether more are due.
     pub fn settle(&self, settler: &mut Settler) -> bool {
-        settler.step(&self.table)
+        loop {
+            if let Poll::Ready(has_more) = self.settle_next(settler) {
+                return has_more;
+            }
+        }
+    }
+
+    /// Takes the next piece of such a step, which settles at most one shard.
+    pub fn settle_next(&self, settler: &mut Settler) -> Poll<bool> {
+        settler.advance(&self.table)
     }
 
     /// Number of cells, including expired ones that were not swept yet.
@@ -423,6 +433,12 @@ impl Store {
     pub fn greatest_shard(&self) -> (usize, usize, usize) {
         let (shard, cells) = self.table.greatest();
         (shard, cells, self.table.shards())
+    }
+
+    /// A shard with at least so many cells, and their number. The search reads only tables that are large enough.
+    #[must_use]
+    pub fn shard_with_cells(&self, cells_min: usize) -> Option<(usize, usize)> {
+        self.table.shard_with_cells(cells_min)
     }
 
     /// The numbers of cells of these spaces.

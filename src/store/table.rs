@@ -41,7 +41,7 @@ use crate::cell::{Cell, CellRef};
 use crate::config::store::QUEUE_PASSES_MAX;
 use crate::key_locks::table::KeyLocks;
 use crate::lock_free::processor::prefetch;
-use crate::lock_free::slots::Slot;
+use crate::lock_free::slots::{Slot, keys_max};
 use crate::lock_free::undo::SeqLock;
 use crate::observe::absences::Absences;
 use crate::observe::announcements::Announcements;
@@ -332,6 +332,15 @@ impl Table {
     pub(crate) fn greatest(&self) -> (usize, usize) {
         let lengths = (0..self.shards()).map(|index| self.try_reading(index).map_or(0, |shard| shard.len()));
         lengths.enumerate().max_by_key(|(_, length)| *length).unwrap_or((0, 0))
+    }
+
+    /// The greatest shard with at least so many cells, and their number. Shards that are being written are left out.
+    pub(crate) fn shard_with_cells(&self, cells_min: usize) -> Option<(usize, usize)> {
+        let may_hold = |buckets| keys_max(buckets) >= cells_min;
+        let large =
+            (0..self.shards()).filter(|index| self.heads[*index].published.buckets().is_some_and(may_hold));
+        let lengths = large.filter_map(|index| Some((index, self.try_reading(index)?.len())));
+        lengths.filter(|(_, cells)| *cells >= cells_min).max_by_key(|(_, cells)| *cells)
     }
 
     /// Records a stamp that was issued for a cell, before the cell is stored.

@@ -146,6 +146,33 @@ fn a_worker_pauses_polling_on_a_core_that_another_program_uses() {
 }
 
 #[test]
+fn a_polling_worker_removes_expired_keys_and_fields_and_evicts_in_slices() {
+    const KEYS: u64 = 5000;
+    let node = Process::start(&[
+        "--workers",
+        "2",
+        "--spin",
+        "100",
+        "--memory-policy",
+        "allkeys",
+        "--memory-max",
+        "1GiB",
+    ]);
+    let mut client = Client::connect(node.address);
+    let write = "for i = 1, ARGV[1] do
+        redis.call('SET', 'brief:' .. i, 'v', 'PX', 100)
+        redis.call('HSETEX', 'fields:' .. i, 'PX', 100, 'FIELDS', 1, 'f', 'v')
+        redis.call('SET', 'lasting:' .. i, string.rep('v', 4000))
+    end return 1";
+    assert_eq!(client.call(&["EVAL", write, "0", &KEYS.to_string()]), Reply::Integer(1));
+    wait_until("they are gone without a read", || call(&mut client, "DBSIZE") == Reply::Integer(KEYS as i64));
+    assert_eq!(client.info("expired_keys"), KEYS);
+    assert_eq!(call(&mut client, "CONFIG SET maxmemory 16mb"), Reply::ok());
+    wait_until("the excess is evicted", || client.info("used_memory") <= 16 << 20);
+    assert!(client.info("evicted_keys") > 0);
+}
+
+#[test]
 fn memory_is_touched_before_any_write() {
     let [default, touching] = [&[][..], &["--touch-ahead"]].map(Process::start);
     // The pages of the program come and go.

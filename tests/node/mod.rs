@@ -41,6 +41,7 @@ pub(crate) mod programs;
 mod redis_rs;
 pub(crate) mod redis_settings;
 pub(crate) mod rights;
+mod samples;
 mod saving;
 mod serving;
 mod slow;

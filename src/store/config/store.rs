@@ -70,7 +70,9 @@ pub const SPARE_LUMPS_MAX: i64 = 2;
 
 /// A step of the work that settles recent keys looks at so many shards, …
 pub const SETTLING_LOOKS: usize = 512;
-/// … and ends after tables with so many buckets, which takes about a tenth of a millisecond.
+/// … at so many of them without a break, …
+pub const SETTLING_LOOKS_AT_ONCE: usize = 32;
+/// … and ends after tables with so many buckets, which takes less than a millisecond.
 pub const SETTLED_BUCKETS_MAX: usize = 16 << 10;
 /// After tables of so many bytes were settled without a pause, idle slabs are returned to the system, …
 pub const SETTLED_WAVE_BYTES_MIN: usize = 1 << 20;

@@ -98,6 +98,11 @@ fn recent_slots(buckets: usize) -> usize {
     (buckets / BUCKETS_PER_RECENT).max((buckets / 2).clamp(RECENT_MIN, RECENT_OF_SMALL_TABLES))
 }
 
+/// A view with so many buckets has no more keys than this.
+pub(crate) fn keys_max(buckets: usize) -> usize {
+    buckets + recent_slots(buckets)
+}
+
 /// Bytes of the slots of a view with so many buckets. A table without keys has one bucket, which is static.
 #[inline]
 pub(crate) fn bytes_of(buckets: usize) -> usize {

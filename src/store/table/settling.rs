@@ -3,9 +3,13 @@
 //! Invariant: no table grows for that, so no account changes, and no observer is told. A step never waits for a shard.
 #![allow(unsafe_code)]
 
+use std::task::Poll;
+
 use super::{LockMode, Table};
 use crate::allocation::slabs;
-use crate::config::store::{PURGED_SLABS_MAX, SETTLED_BUCKETS_MAX, SETTLED_WAVE_BYTES_MIN, SETTLING_LOOKS};
+use crate::config::store::{
+    PURGED_SLABS_MAX, SETTLED_BUCKETS_MAX, SETTLED_WAVE_BYTES_MIN, SETTLING_LOOKS, SETTLING_LOOKS_AT_ONCE,
+};
 use crate::lock_free::grace::pin;
 use crate::lock_free::slots::View;
 use crate::table::writer::Exclusive;
@@ -16,6 +20,9 @@ use annulus_core::cell_size::SLOT_BYTES;
 pub struct Settler {
     next: usize,
     stride: usize,
+    /// The shards that the present step has looked at, and the buckets that it has settled.
+    looks: usize,
+    buckets: usize,
     /// About the bytes of the tables that it has replaced, and whose slabs may be idle now.
     replaced_bytes: usize,
 }
@@ -24,25 +31,27 @@ impl Settler {
     /// Settler `index` of `settlers`, which share the shards.
     #[must_use]
     pub fn new(index: usize, settlers: usize) -> Self {
-        Self { next: index, stride: settlers.max(1), replaced_bytes: 0 }
+        Self { next: index, stride: settlers.max(1), looks: 0, buckets: 0, replaced_bytes: 0 }
     }
 
-    /// Takes a short step. Returns whether that was too short for the shards that it has met.
-    pub(crate) fn step(&mut self, table: &Table) -> bool {
-        let mut looks = SETTLING_LOOKS.min(table.shards()).div_ceil(self.stride);
-        let mut buckets = 0;
-        while let Some(index) = self.next_due(table, &mut looks) {
+    /// Takes the next piece of a short step, which settles at most one shard. At the end of the step, returns whether
+    /// that was too short for the shards that it has met.
+    pub(crate) fn advance(&mut self, table: &Table) -> Poll<bool> {
+        let looks_max = SETTLING_LOOKS.min(table.shards()).div_ceil(self.stride);
+        if let Some(index) = self.next_due(table, looks_max.min(self.looks + SETTLING_LOOKS_AT_ONCE)) {
             let settled = table.settle_if_quiet(index).unwrap_or(0);
             self.replaced_bytes += settled * SLOT_BYTES;
-            buckets += settled;
-            if buckets >= SETTLED_BUCKETS_MAX {
-                return true;
-            }
+            self.buckets += settled;
         }
-        if buckets == 0 {
+        let is_too_short = self.buckets >= SETTLED_BUCKETS_MAX;
+        if !is_too_short && self.looks < looks_max {
+            return Poll::Pending;
+        }
+        if self.buckets == 0 {
             self.purge_idle_slabs();
         }
-        false
+        (self.looks, self.buckets) = (0, 0);
+        Poll::Ready(is_too_short)
     }
 
     /// Returns to the system what a wave of settling has emptied. Nothing would reuse that in a store that has stopped
@@ -54,11 +63,11 @@ impl Settler {
         }
     }
 
-    /// The next shard whose recent keys have stayed since the last look, if so many `looks` find one.
-    fn next_due(&mut self, table: &Table, looks: &mut usize) -> Option<usize> {
+    /// The next shard whose recent keys have stayed since the last look, if the step finds one within `looks_max`.
+    fn next_due(&mut self, table: &Table, looks_max: usize) -> Option<usize> {
         let _pinned = pin();
-        loop {
-            *looks = looks.checked_sub(1)?;
+        while self.looks < looks_max {
+            self.looks += 1;
             let index = if self.next < table.shards() { self.next } else { self.next % self.stride };
             self.next = index + self.stride;
             // SAFETY: the thread is pinned.
@@ -67,6 +76,7 @@ impl Settler {
                 return Some(index);
             }
         }
+        None
     }
 }
 

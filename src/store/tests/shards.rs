@@ -50,6 +50,10 @@ fn the_shard_that_holds_most_is_named() {
     }
     assert!(kept > 100);
     assert_eq!(store.greatest_shard(), (chosen, kept, SHARDS));
+    assert_eq!(
+        [1, kept, kept + 1].map(|cells| store.shard_with_cells(cells)),
+        [Some((chosen, kept)), Some((chosen, kept)), None]
+    );
 }
 
 #[test]

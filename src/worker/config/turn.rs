@@ -16,12 +16,18 @@ pub const LONG_READ_BYTES: usize = 512 << 10;
 pub const INPUT_BYTES: usize = 512 << 10;
 /// Maximum number of requests of all connections that are collected before they are executed.
 pub const REQUESTS_MAX: usize = 512;
+/// The length from which one request of a pipeline is blamed for a lap, if it has most of the bytes.
+pub const BLAMED_REQUEST_BYTES_MIN: usize = 16 << 10;
 /// Interval at which the store is checked for a shard with far more cells than the others.
 pub const SHARDS_INTERVAL: Duration = Duration::from_secs(10);
 /// A shard is logged if it holds this many times the mean and at least [`SHARD_CELLS_MIN`] cells.
 pub const SHARD_EXCESS: usize = 16;
 /// See [`SHARD_EXCESS`].
 pub const SHARD_CELLS_MIN: usize = 1024;
+/// A polling worker looks for requests after so much housekeeping, unless its clients have just had more time.
+pub const SLICE_MIN: Duration = Duration::from_micros(5);
+/// Slots that a step of its sweeps examines. A step still takes a whole shard.
+pub const SLICED_SWEEP_SLOTS: usize = 256;
 /// Number of housekeeping rounds in which the deadlines of all connections are checked once.
 pub const DEADLINE_ROUNDS: usize = 8;
 

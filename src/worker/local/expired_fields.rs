@@ -8,7 +8,6 @@ use std::sync::{Arc, Weak};
 use crate::local::command_task::poll_attempt;
 use crate::local::tries::FurtherTries;
 use crate::state::features::{Features, TaskContext};
-use annulus_core::config::turn::SWEEP_SLOTS;
 use annulus_core::types::KeyHash;
 use annulus_execute::carry_out::{ExecutionMode, carry_out};
 use annulus_execute::stop::Stop;
@@ -57,13 +56,18 @@ pub(crate) struct LocalRemovals {
 }
 
 impl LocalRemovals {
-    /// Makes the removals for the sweeper's next shards. The result has the hashes for which that has succeeded.
-    pub(crate) fn step(&mut self, worker: &mut WorkerContext, sweeper: &mut Sweeper) -> DueHashes {
+    /// Makes the removals for the sweeper's next `slots`. The result has the hashes for which that has succeeded.
+    pub(crate) fn step(
+        &mut self,
+        worker: &mut WorkerContext,
+        sweeper: &mut Sweeper,
+        slots: usize,
+    ) -> DueHashes {
         self.under_way.retain(|(_, lasts)| lasts.strong_count() > 0);
         let is_wanted = |hash| self.under_way.iter().all(|(other, _)| *other != hash);
         let store = &worker.shared.store;
         let now = worker.clock.wall();
-        let mut due = store.expiry().find_expired(Expiring::Fields, sweeper, now, SWEEP_SLOTS, is_wanted);
+        let mut due = store.expiry().find_expired(Expiring::Fields, sweeper, now, slots, is_wanted);
         self.remove_found(worker, &mut due.found);
         due
     }

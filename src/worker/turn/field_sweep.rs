@@ -5,9 +5,13 @@
 //! sweep takes a bounded time, and continues soon only while it finds enough for the cells that it examines, or
 //! until it has come round if subscribers wait for what it finds. Neither the search nor a removal spins on a shard.
 
+use std::mem;
+use std::task::{Poll, ready};
+
 use crate::local::expired_fields::{LocalRemovals, Removal};
 use crate::state::layout::Layout;
-use annulus_cluster::background::{Job, OtherWork};
+use crate::turn::slices::Slices;
+use annulus_cluster::background::Job;
 use annulus_core::notification::KeyEvent;
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
@@ -24,6 +28,9 @@ pub(crate) struct FieldSweep {
     sweeper: Sweeper,
     /// When it next looks. Rounds of housekeeping that other work brings forward do not.
     next_at: Timestamp,
+    /// The expired fields that it has found in this round, and the cells that it has examined.
+    fields: usize,
+    cells: usize,
     local: LocalRemovals,
     proposed: ProposedRemovals,
 }
@@ -34,6 +41,8 @@ impl FieldSweep {
             expiring,
             sweeper: Sweeper::new(index, workers),
             next_at: Timestamp::default(),
+            fields: 0,
+            cells: 0,
             local: LocalRemovals::default(),
             proposed: ProposedRemovals::default(),
         }
@@ -41,7 +50,7 @@ impl FieldSweep {
 
     /// Takes the removals that go on as tasks.
     pub(crate) fn take_tasks(&mut self) -> Vec<Removal> {
-        std::mem::take(&mut self.local.new_tasks)
+        mem::take(&mut self.local.new_tasks)
     }
 
     /// A sweeper for a helper, if shards were skipped too often.
@@ -55,7 +64,13 @@ impl FieldSweep {
     }
 
     /// Sweeps for a while, as a part of this job; returns `true` if it should continue soon.
-    pub(crate) fn run(&mut self, worker: &mut WorkerContext, layout: &mut Layout, job: Job) -> bool {
+    pub(crate) fn run(
+        &mut self,
+        worker: &mut WorkerContext,
+        layout: &mut Layout,
+        job: Job,
+        slices: &mut Slices,
+    ) -> Poll<bool> {
         let store = &worker.shared.store;
         let classes = worker.shared.store.listeners().announcements().classes();
         let (is_needed, is_announced) = match self.expiring {
@@ -63,46 +78,39 @@ impl FieldSweep {
             Expiring::Keys => (!worker.has_all_keys && classes.include(KeyEvent::Expired), true),
         };
         if !is_needed || worker.now < self.next_at {
-            return false;
+            return Poll::Ready(false);
         }
-        let begun = worker.time.now();
-        let mut fields = 0;
-        let mut cells = 0;
         let mut is_unfinished = false;
         self.sweeper.set_lock_mode(worker.lock_mode);
         let awaits_removals = self.proposed.settle(&worker.shared.store, worker.now);
-        loop {
+        let slots = slices.sweep_slots();
+        let worked = ready!(slices.run(worker, |worker| {
             let due = match layout.ring_mut() {
                 Some(ring) => {
                     self.proposed.step(self.expiring, ring, &worker.shared.store, &mut self.sweeper)
                 }
-                None => Some(skipping(worker, |worker| self.local.step(worker, &mut self.sweeper))),
+                None => Some(skipping(worker, |worker| self.local.step(worker, &mut self.sweeper, slots))),
             };
-            let Some(due) = due else { break };
-            fields += due.found.iter().map(|due| due.fields).sum::<usize>();
-            cells += due.cells;
+            let Some(due) = due else { return false };
+            self.fields += due.found.iter().map(|due| due.fields).sum::<usize>();
+            self.cells += due.cells;
             is_unfinished = !self.sweeper.has_come_round();
-            if !is_unfinished || worker.time.now() >= begun.after(turn::SWEEP_TIME_MAX) {
-                break;
-            }
-        }
-        let continues =
-            awaits_removals || fields * CELLS_PER_FIELD_MAX > cells || is_announced && is_unfinished;
-        let now = worker.time.now();
-        let background_ns = now.nanos_since(begun);
-        worker.client_waits.record_other_work(OtherWork { peers_waited_ns: 0, background_ns });
+            is_unfinished
+        }));
+        let is_fruitful = mem::take(&mut self.fields) * CELLS_PER_FIELD_MAX > mem::take(&mut self.cells);
+        let continues = awaits_removals || is_fruitful || is_announced && is_unfinished;
         if continues {
-            worker.shared.background.spent(job, now, background_ns);
+            worker.shared.background.spent(job, worked.until, worked.ns);
         } else {
             self.next_at = worker.now.after(turn::HOUSEKEEPING_INTERVAL / 2);
         }
-        continues
+        Poll::Ready(continues)
     }
 }
 
 /// Runs removals that give up at once if their shard is locked. They then become tasks, as requests do.
 fn skipping<R>(worker: &mut WorkerContext, remove: impl FnOnce(&mut WorkerContext) -> R) -> R {
-    let lock_mode = std::mem::replace(&mut worker.lock_mode, LockMode::Skips);
+    let lock_mode = mem::replace(&mut worker.lock_mode, LockMode::Skips);
     let result = remove(worker);
     worker.lock_mode = lock_mode;
     result

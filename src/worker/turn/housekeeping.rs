@@ -2,11 +2,14 @@
 //! closes connections at their timeouts, and logs warnings.
 //!
 //! Invariant: each round handles a bounded number of slots and connections; a timeout is noticed within about a second.
+//! A polling worker serves clients between the [slices](super::slices) of a round.
 //! A round skips the shards that are locked, and leaves those that are always taken to a [helper](overdue).
 
 mod overdue;
 
+use std::mem;
 use std::sync::atomic::Ordering;
+use std::task::{Poll, ready};
 
 use self::overdue::{OverdueJob, OverdueWork};
 use crate::clients::connection::is_late;
@@ -14,7 +17,8 @@ use crate::config::turn::{DEADLINE_ROUNDS, SHARD_CELLS_MIN, SHARD_EXCESS, SHARDS
 use crate::state::features::Connections;
 use crate::state::layout::{Frees, Layout};
 use crate::turn::field_sweep::FieldSweep;
-use annulus_cluster::background::{Job, OtherWork};
+use crate::turn::slices::Slices;
+use annulus_cluster::background::Job;
 use annulus_core::config::turn::{SWEEP_SLOTS, SWEEP_YIELD_MIN};
 use annulus_core::notification::KeyEvent;
 use annulus_core::types::Timestamp;
@@ -26,6 +30,47 @@ use annulus_store::config::store::SKIPS_MAX;
 use annulus_store::expiry::expired_fields::Expiring;
 use annulus_store::{LockMode, Settler, Store, Sweeper};
 
+#[derive(Clone, Copy)]
+enum Stage {
+    Purge,
+    AnnounceKeys,
+    CollectDead,
+    FreeExpired,
+    RemoveFields,
+    PollOverdue,
+    Evict,
+    FreeRetired,
+    Settle,
+    Defragment,
+}
+
+/// The stages of a round, in their order, with the work as which a stall in them is reported.
+const STAGES: [(Stage, Work); 10] = [
+    (Stage::Purge, Work::Other),
+    (Stage::AnnounceKeys, Work::Expiry),
+    (Stage::CollectDead, Work::Expiry),
+    (Stage::FreeExpired, Work::Expiry),
+    (Stage::RemoveFields, Work::Expiry),
+    (Stage::PollOverdue, Work::Expiry),
+    (Stage::Evict, Work::Eviction),
+    (Stage::FreeRetired, Work::Defragmentation),
+    (Stage::Settle, Work::Defragmentation),
+    (Stage::Defragment, Work::Defragmentation),
+];
+
+/// The progress of a round.
+#[derive(Default)]
+struct Round {
+    /// Number of stages that have ended, once it has begun.
+    stages: Option<usize>,
+    /// Whether the present stage has found much to do.
+    is_fruitful: bool,
+    /// Whether an earlier one has, so that the next round should come soon.
+    continues: bool,
+    /// Whether those have freed much.
+    has_freed: bool,
+}
+
 /// The state of the periodic work.
 pub(super) struct Housekeeping {
     /// Index of the worker.
@@ -33,6 +78,8 @@ pub(super) struct Housekeeping {
     /// Its part of the sweeps.
     job: Job,
     pub(super) next_at: Timestamp,
+    round: Round,
+    slices: Slices,
     sweeper: Sweeper,
     /// When it next looks for expired cells. Rounds that other work brings forward do not.
     sweeps_at: Timestamp,
@@ -62,6 +109,8 @@ impl Housekeeping {
             index,
             job: Job::Sweep(index as u16),
             next_at: Timestamp::default(),
+            round: Round::default(),
+            slices: Slices::default(),
             sweeper: Sweeper::new(index, workers),
             sweeps_at: Timestamp::default(),
             settler: Settler::new(index, workers),
@@ -78,38 +127,74 @@ impl Housekeeping {
         }
     }
 
-    /// Runs one round.
+    /// Whether a round has begun and not ended.
+    pub(super) const fn is_in_round(&self) -> bool {
+        self.round.stages.is_some()
+    }
+
+    /// Runs a round, or its next slice. While that is pending, [`next_at`](Self::next_at) stays due.
     pub(super) fn keep(
         &mut self,
         worker: &mut WorkerContext,
         connections: &mut Connections,
         layout: &mut Layout,
-    ) {
+    ) -> Poll<()> {
+        if !worker.shared.spin.is_zero() {
+            self.slices.begin(worker.time.now());
+        }
         let frees = layout.frees(worker, connections);
-        let unused_bytes = worker.shared.freeing.unused_bytes.load(Ordering::Relaxed);
-        let freeing = &worker.shared.freeing;
-        let looks = self.purge.look(worker.now, unused_bytes, freeing.last(), worker.time);
-        freeing.follow(self.index, self.purge.followed());
-        worker.lap(Work::Other);
-        let mut sweeps = (frees != Frees::Nothing && self.keys.run(worker, layout, self.job))
-            | self.sweep(worker, frees)
-            | (frees != Frees::Nothing && self.fields.run(worker, layout, self.job));
-        self.poll_overdue(worker, connections, frees);
-        worker.lap(Work::Expiry);
-        sweeps |= frees == Frees::Cells && self.evict_excess(worker);
-        worker.lap(Work::Eviction);
-        if sweeps {
-            worker.shared.freeing.step();
+        let first = *self.round.stages.get_or_insert(0);
+        for (place, (stage, work)) in STAGES.into_iter().enumerate().skip(first) {
+            let continues = self.run_stage(stage, frees, worker, connections, layout);
+            worker.lap(work);
+            let continues = ready!(continues);
+            self.round.continues |= continues;
+            self.round.has_freed |= continues && matches!(work, Work::Expiry | Work::Eviction);
+            self.round.is_fruitful = false;
+            self.round.stages = Some(place + 1);
+            self.slices.end_stage();
+            if self.slices.pauses(|| worker.time.now()) {
+                return Poll::Pending;
+            }
         }
-        worker.shared.store.memory().free_retired();
-        if worker.now >= self.settles_at {
-            worker.shared.store.settle(&mut self.settler);
-            self.settles_at = worker.now.after(turn::HOUSEKEEPING_INTERVAL / 2);
+        self.end_round(worker, connections);
+        Poll::Ready(())
+    }
+
+    /// Returns `true` if the stage should run again soon.
+    fn run_stage(
+        &mut self,
+        stage: Stage,
+        frees: Frees,
+        worker: &mut WorkerContext,
+        connections: &mut Connections,
+        layout: &mut Layout,
+    ) -> Poll<bool> {
+        match stage {
+            Stage::Purge => return Poll::Ready(self.purge(worker)),
+            Stage::AnnounceKeys | Stage::RemoveFields if frees == Frees::Nothing => {}
+            Stage::AnnounceKeys => return self.keys.run(worker, layout, self.job, &mut self.slices),
+            Stage::CollectDead => return Poll::Ready(self.collect_dead(worker, frees)),
+            Stage::FreeExpired => return self.free_expired(worker, frees),
+            Stage::RemoveFields => return self.fields.run(worker, layout, self.job, &mut self.slices),
+            Stage::PollOverdue => self.poll_overdue(worker, connections, frees),
+            Stage::Evict if frees == Frees::Cells => return self.evict_excess(worker),
+            Stage::Evict => {}
+            Stage::FreeRetired => {
+                if self.round.has_freed {
+                    worker.shared.freeing.step();
+                }
+                worker.shared.store.memory().free_retired();
+            }
+            Stage::Settle => ready!(self.settle(worker)),
+            Stage::Defragment => return self.defragment(worker),
         }
-        let defragments = self.defragment(worker);
-        worker.lap(Work::Defragmentation);
+        Poll::Ready(false)
+    }
+
+    fn end_round(&mut self, worker: &mut WorkerContext, connections: &mut Connections) {
         let idle_until = worker.now.after(turn::HOUSEKEEPING_INTERVAL);
-        self.next_at = if sweeps || looks || defragments {
+        self.next_at = if mem::take(&mut self.round).continues {
             // Writes wait for a crowded store, whatever the budget says.
             let budget = || worker.shared.background.next(self.job, worker.now);
             let next_at = if worker.shared.store.cache().is_crowded() { worker.now } else { budget() };
@@ -121,6 +206,15 @@ impl Housekeeping {
         self.log_dead_cells(&worker.shared.store);
         self.meet_deadlines(worker, connections);
         self.look_at_shards(worker);
+    }
+
+    /// Returns free memory to the system; returns `true` if it should continue soon.
+    fn purge(&mut self, worker: &WorkerContext) -> bool {
+        let freeing = &worker.shared.freeing;
+        let unused_bytes = freeing.unused_bytes.load(Ordering::Relaxed);
+        let looks = self.purge.look(worker.now, unused_bytes, freeing.last(), worker.time);
+        freeing.follow(self.index, self.purge.followed());
+        looks
     }
 
     /// Takes the result of the helper that has waited for overdue shards, and gives it the next ones. A worker that
@@ -146,44 +240,50 @@ impl Housekeeping {
 
     /// Evicts keys of a cache that holds more than its limit, because that was lowered or its saved values are
     /// larger; returns `true` if it should continue soon.
-    fn evict_excess(&mut self, worker: &mut WorkerContext) -> bool {
+    fn evict_excess(&mut self, worker: &mut WorkerContext) -> Poll<bool> {
         let begun = worker.time.now();
-        let deadline = begun.after(turn::SWEEP_TIME_MAX);
-        let mut has_evicted = false;
         loop {
             let evicted = worker.shared.store.cache().evict_excess(LockMode::Skips);
             self.blocked_evictions =
                 if evicted.is_err() { SKIPS_MAX.min(self.blocked_evictions + 1) } else { 0 };
-            has_evicted |= evicted == Ok(true);
-            if evicted != Ok(true) || worker.time.now() >= deadline {
-                break;
+            self.round.is_fruitful |= evicted == Ok(true);
+            // Nearly every round finds no excess, and that is no background work.
+            if !self.round.is_fruitful {
+                return Poll::Ready(false);
+            }
+            if let Some(end) = self.slices.after_step(worker, begun, evicted == Ok(true)) {
+                return end.map(|_| true);
             }
         }
-        if has_evicted {
-            let background_ns = worker.time.now().nanos_since(begun);
-            worker.client_waits.record_other_work(OtherWork { peers_waited_ns: 0, background_ns });
+    }
+
+    /// Moves the recent keys of some quiet shards into their tables.
+    fn settle(&mut self, worker: &WorkerContext) -> Poll<()> {
+        if worker.now >= self.settles_at {
+            // A step is bounded by its number of buckets, so only the end of a slice needs the clock.
+            while worker.shared.store.settle_next(&mut self.settler).is_pending() {
+                if self.slices.pauses(|| worker.time.now()) {
+                    return Poll::Pending;
+                }
+            }
+            self.settles_at = worker.now.after(turn::HOUSEKEEPING_INTERVAL / 2);
         }
-        has_evicted
+        Poll::Ready(())
     }
 
     /// Continues a pass that empties sparse slabs; returns `true` while one runs.
-    fn defragment(&self, worker: &mut WorkerContext) -> bool {
-        let defragmentation = &worker.shared.freeing.defragmentation;
-        if !defragmentation.is_running() {
-            return false;
+    fn defragment(&mut self, worker: &mut WorkerContext) -> Poll<bool> {
+        if !worker.shared.freeing.defragmentation.is_running() {
+            return Poll::Ready(false);
         }
         // Rounds that other work brings forward do not exceed the budget.
-        if worker.shared.background.next(self.job, worker.now) > worker.now {
-            return true;
+        if worker.shared.background.next(self.job, worker.now) <= worker.now {
+            let step =
+                |worker: &mut WorkerContext| worker.shared.freeing.defragmentation.step(&worker.shared.store);
+            let worked = ready!(self.slices.run(worker, step));
+            worker.shared.background.spent(self.job, worked.until, worked.ns);
         }
-        let begun = worker.time.now();
-        let deadline = begun.after(turn::SWEEP_TIME_MAX);
-        defragmentation.advance(&worker.shared.store, || worker.time.now() < deadline);
-        let now = worker.time.now();
-        let background_ns = now.nanos_since(begun);
-        worker.client_waits.record_other_work(OtherWork { peers_waited_ns: 0, background_ns });
-        worker.shared.background.spent(self.job, now, background_ns);
-        true
+        Poll::Ready(true)
     }
 
     /// Logs a shard that is much larger than the others: clients choose keys with colliding hashes, or the hash is bad.
@@ -194,9 +294,9 @@ impl Housekeeping {
         }
         self.shards_at = worker.now.after(SHARDS_INTERVAL);
         let store = &worker.shared.store;
-        let (shard, cells, shards) = store.greatest_shard();
+        let shards = store.shard_count();
         let mean = store.len() / shards;
-        if is_far_above(cells, mean) {
+        if let Some((shard, cells)) = store.shard_with_cells(far_above(mean)) {
             tracing::warn!(
                 "unbalanced shard {shard} of {shards}: it holds {cells} cells, the mean is {mean}; clients may have \
                  chosen keys that collide"
@@ -204,50 +304,44 @@ impl Housekeeping {
         }
     }
 
-    /// Removes expired cells or, in a cluster, frees their values; returns `true` if many had expired, so that it
-    /// should continue soon.
-    fn sweep(&mut self, worker: &mut WorkerContext, frees: Frees) -> bool {
-        self.sweeper.set_lock_mode(worker.lock_mode);
+    /// Drops dead cells of a replica; returns `true` if there were any, so that it should continue soon.
+    fn collect_dead(&mut self, worker: &WorkerContext, frees: Frees) -> bool {
         self.collector.set_lock_mode(worker.lock_mode);
-        let collected = matches!(frees, Frees::Values { .. })
-            && worker.shared.store.replica().collect(&mut self.collector, SWEEP_SLOTS) > 0;
-        let is_due = worker.shared.store.expiry().had_expiring() && worker.now >= self.sweeps_at;
-        is_due && self.free_expired(worker, frees) || collected
+        matches!(frees, Frees::Values { .. })
+            && worker.shared.store.replica().collect(&mut self.collector, SWEEP_SLOTS) > 0
     }
 
-    fn free_expired(&mut self, worker: &mut WorkerContext, frees: Frees) -> bool {
-        let begun = worker.time.now();
-        let deadline = begun.after(turn::SWEEP_TIME_MAX);
-        let mut fruitful = false;
-        loop {
-            let store = &worker.shared.store;
+    /// Removes expired cells or, in a cluster, frees their values; returns `true` if many had expired, so that it
+    /// should continue soon.
+    fn free_expired(&mut self, worker: &mut WorkerContext, frees: Frees) -> Poll<bool> {
+        let is_due = worker.shared.store.expiry().had_expiring() && worker.now >= self.sweeps_at;
+        if !is_due || frees == Frees::Nothing {
+            return Poll::Ready(false);
+        }
+        self.sweeper.set_lock_mode(worker.lock_mode);
+        let slots = self.slices.sweep_slots();
+        let worked = ready!(self.slices.run(worker, |worker| {
+            let expiry = worker.shared.store.expiry();
             let swept = match frees {
-                Frees::Nothing => return false,
-                Frees::Values { until } => store.expiry().free_expired(&mut self.sweeper, until, SWEEP_SLOTS),
-                Frees::Cells => store.expiry().sweep(&mut self.sweeper, worker.clock.wall(), SWEEP_SLOTS),
+                Frees::Values { until } => expiry.free_expired(&mut self.sweeper, until, slots),
+                _ => expiry.sweep(&mut self.sweeper, worker.clock.wall(), slots),
             };
             worker.recorder.totals.expired += swept;
-            fruitful |= swept * SWEEP_YIELD_MIN > SWEEP_SLOTS as u64;
+            self.round.is_fruitful |= swept * SWEEP_YIELD_MIN > slots as u64;
             // The few expired cells may be anywhere, so all slots are visited within seconds.
-            let now = worker.time.now();
-            if self.sweeper.has_come_round() || now >= deadline {
-                let worked_ns = now.nanos_since(begun);
-                worker
-                    .client_waits
-                    .record_other_work(OtherWork { peers_waited_ns: 0, background_ns: worked_ns });
-                // Subscribers wait for the expired keys in the other shards.
-                let is_announced = frees == Frees::Cells
-                    && store.listeners().announcements().classes().include(KeyEvent::Expired);
-                fruitful |= is_announced && !self.sweeper.has_come_round();
-                // Looking for expired cells takes little, and should not count as a job.
-                if fruitful {
-                    worker.shared.background.spent(self.job, now, worked_ns);
-                } else {
-                    self.sweeps_at = worker.now.after(turn::HOUSEKEEPING_INTERVAL / 2);
-                }
-                return fruitful;
-            }
+            !self.sweeper.has_come_round()
+        }));
+        // Subscribers wait for the expired keys in the other shards.
+        let is_announced = frees == Frees::Cells
+            && worker.shared.store.listeners().announcements().classes().include(KeyEvent::Expired);
+        let continues = self.round.is_fruitful || is_announced && !self.sweeper.has_come_round();
+        // Looking for expired cells takes little, and should not count as a job.
+        if continues {
+            worker.shared.background.spent(self.job, worked.until, worked.ns);
+        } else {
+            self.sweeps_at = worker.now.after(turn::HOUSEKEEPING_INTERVAL / 2);
         }
+        Poll::Ready(continues)
     }
 
     /// Logs a warning when dead cells exceed half of their limit: once, until they have fallen to a quarter.
@@ -291,9 +385,9 @@ impl Housekeeping {
     }
 }
 
-/// Whether a shard with this number of cells is logged.
-const fn is_far_above(cells: usize, mean: usize) -> bool {
-    cells >= SHARD_CELLS_MIN && cells >= SHARD_EXCESS * mean
+/// The number of cells from which a shard is logged.
+fn far_above(mean: usize) -> usize {
+    SHARD_CELLS_MIN.max(SHARD_EXCESS * mean)
 }
 
 #[cfg(test)]
@@ -302,9 +396,6 @@ mod tests {
 
     #[test]
     fn a_shard_of_sixteen_times_the_mean_is_told_and_one_of_few_cells_is_not() {
-        assert!(is_far_above(1600, 100));
-        assert!(!is_far_above(1599, 100));
-        assert!(!is_far_above(1023, 1), "so few are no reason to worry");
-        assert!(is_far_above(1024, 0));
+        assert_eq!([100, 1, 0].map(far_above), [1600, 1024, 1024]);
     }
 }

@@ -17,6 +17,7 @@ mod housekeeping;
 mod layout;
 mod ring_replies;
 mod ring_waits;
+mod slices;
 
 use std::io;
 use std::mem;
@@ -190,13 +191,18 @@ impl Worker {
     fn run_housekeeping(&mut self, connections: &mut Connections) {
         self.poll_offloaded();
         let Self { context, layout, .. } = self;
-        context.shared.turns.record(self.index);
-        context.renew_baseline();
-        info::sample(context);
-        self.balancing.measure(context, self.index);
-        self.housekeeping.keep(context, connections, layout);
+        if !self.housekeeping.is_in_round() {
+            context.shared.turns.record(self.index);
+            context.renew_baseline();
+            info::sample(context);
+            self.balancing.measure(context, self.index);
+        }
+        let round = self.housekeeping.keep(context, connections, layout);
         for removal in self.housekeeping.fields.take_tasks() {
             connections.spawn_background(context, removal);
+        }
+        if round.is_pending() {
+            return;
         }
         // The signal of a waker is lost if the mailbox is full.
         connections.tasks.receive_wakes();

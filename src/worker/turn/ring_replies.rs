@@ -3,13 +3,13 @@
 //! Invariant: all replies that arrive in a turn are written to a client at once, and then its further requests
 //! continue.
 
-use crate::clients::trace::{trace_replies, trace_step};
+use crate::clients::trace::trace_step;
 use crate::local::flushes;
 use crate::local::programs::publish;
 use crate::push::tracking::delivery::append_invalidations;
 use crate::requests::tracked::record_version;
 use crate::state::features::Connections;
-use crate::turn::ring_waits::record_ring_waits;
+use crate::turn::ring_waits::{record_ring_waits, trace_replies};
 use annulus_command::counted::{is_write, operation_name};
 use annulus_command::spec::{CommandId, ProgramCommand, Subject, entry};
 use annulus_command::{CommandError, Reply};

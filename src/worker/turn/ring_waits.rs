@@ -2,12 +2,14 @@
 //!
 //! Invariant: a short wait is only counted. A replica is named only if its answer was late.
 
+use crate::clients::trace::trace_step;
+use crate::state::features::Connections;
 use annulus_command::spec::{COMMANDS, Subject};
 use annulus_core::types::Timestamp;
 use annulus_execute::config::trace::LONG_WAIT_NS_MIN;
 use annulus_execute::waits::{Origin, Wait};
 use annulus_execute::worker_context::WorkerContext;
-use annulus_protocol::message::trace::WaitReason;
+use annulus_protocol::message::trace::{ConnectionStep, WaitReason};
 use annulus_protocol::metrics::Timing;
 use annulus_ring::{Finished, ReplyTo};
 
@@ -38,6 +40,22 @@ fn attribute_ring_waits(worker: &mut WorkerContext, alike: &[Finished], timing: 
             true => Wait { origin: Origin::OwnWork, ..wait },
             false => Wait { member: reply_to.awaited, ..wait },
         });
+    }
+}
+
+/// Traces for how long the operations that have ended waited for the disk and their replicas.
+#[cold]
+pub(crate) fn trace_replies(connections: &mut Connections, finished: &[Finished]) {
+    let waited = |Finished { reply_to, decided, .. }: &Finished| {
+        let time = reply_to.begun..*decided;
+        let disk_ns = reply_to.disk_ns(*decided);
+        let replica = reply_to.awaited.filter(|_| !may_work_long(reply_to));
+        (reply_to.client, ConnectionStep::Waited { time, disk_ns, replica })
+    };
+    // The requests of a pipeline mostly have the same times.
+    for alike in finished.chunk_by(|one, next| waited(one) == waited(next)) {
+        let (client, step) = waited(&alike[0]);
+        trace_step(connections, client, step);
     }
 }
 
