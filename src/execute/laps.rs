@@ -2,7 +2,8 @@
 //!
 //! Invariant: the laps of a turn follow each other without a gap. A short lap costs two comparisons, and its culprit is
 //! never computed. The thread's CPU time tells long work from a thread that did not run. To read it takes a system
-//! call, so a worker *watches* it only while it traces, and for a while after each stall.
+//! call, so a worker *watches* it only while it traces, and for a while after each stall. While it traces,
+//! it reads that time at the ticks of a fixed grid, and the short lap in which a tick falls is recorded as a sample.
 
 use std::mem;
 use std::ops::Range;
@@ -10,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::trace::{
-    ABSENCE_MIN, AFTER_STALL_NS, AFTER_STALL_PARTS, CPU_READINGS_PER_STALL, STALLS_PER_BASELINE,
-    WATCH_AFTER_STALL, WORK_STRETCH_MAX,
+    ABSENCE_MIN, AFTER_STALL_NS, AFTER_STALL_PARTS, CPU_READINGS_PER_STALL, SAMPLED_COMMAND_NS_MIN,
+    STALLS_PER_BASELINE, WATCH_AFTER_STALL, WORK_STRETCH_MAX,
 };
 use crate::thread_counters::{Baselines, ThreadCounters};
 use crate::worker_context::WorkerContext;
@@ -30,7 +31,11 @@ pub struct Laps {
     wakes_by: Option<Timestamp>,
     /// The time from which a lap is recorded.
     long_ns: u64,
+    /// The time from which a command is a lap of its own.
+    command_ns: u64,
     is_traced: bool,
+    /// The pipeline that a tracing worker serves. It is the culprit of the laps between and after its commands.
+    pub pipeline: Option<Culprit>,
     /// The thread's CPU time, when it is read again, and until when that goes on.
     cpu_time: Duration,
     reads_cpu_at: Timestamp,
@@ -74,7 +79,9 @@ impl Default for Laps {
             ended_at: Timestamp::default(),
             wakes_by: None,
             long_ns: u64::MAX,
+            command_ns: u64::MAX,
             is_traced: false,
+            pipeline: None,
             cpu_time: Duration::ZERO,
             reads_cpu_at: NEVER,
             watches_until: Timestamp::default(),
@@ -100,13 +107,7 @@ impl WorkerContext {
         let long = if is_traced { ABSENCE_MIN } else { threshold };
         let long_ns = if long.is_zero() { u64::MAX } else { long.as_nanos() as u64 };
         if (self.laps.long_ns, self.laps.is_traced) != (long_ns, is_traced) {
-            if self.laps.long_ns == u64::MAX {
-                self.reset_baseline();
-            }
-            self.laps = Laps { long_ns, is_traced, wakes_by: self.laps.wakes_by, ..Laps::default() };
-            if is_traced {
-                self.laps.judge(&(self.now..self.now));
-            }
+            self.restart_laps(long_ns, is_traced);
         }
         if !self.laps.stalled.is_empty() {
             self.laps.age_stalls();
@@ -115,6 +116,20 @@ impl WorkerContext {
         if let Some(due) = self.laps.wakes_by.filter(|due| self.now.nanos_since(*due) >= long_ns) {
             self.laps.judge(&(due..self.now));
             self.record_absence(due..self.now, Work::NotRunning.into());
+        }
+    }
+
+    #[cold]
+    fn restart_laps(&mut self, long_ns: u64, is_traced: bool) {
+        if self.laps.long_ns == u64::MAX {
+            self.reset_baseline();
+        }
+        let wakes_by = self.laps.wakes_by;
+        self.laps = Laps { long_ns, command_ns: long_ns, is_traced, wakes_by, ..Laps::default() };
+        if is_traced {
+            self.laps.command_ns = SAMPLED_COMMAND_NS_MIN;
+            self.laps.is_certain = true;
+            self.laps.judge(&(self.now..self.now));
         }
     }
 
@@ -133,16 +148,32 @@ impl WorkerContext {
         if (now >= self.laps.reads_cpu_at || now.nanos_since(time.start) >= self.laps.long_ns)
             && let Some(has_worked) = self.laps.judge(&time)
         {
-            self.record_absence(time, if has_worked { culprit(self) } else { Work::NotRunning.into() });
+            self.record_lap(time, if has_worked { culprit(self) } else { Work::NotRunning.into() });
         }
     }
 
     /// Makes a lap of one command, if that has taken long.
     #[inline(always)]
     pub fn lap_if_long(&mut self, time: Range<Timestamp>, culprit: impl FnOnce(&Self) -> Culprit) {
-        if time.end.nanos_since(time.start) >= self.laps.long_ns {
+        if time.end.nanos_since(time.start) >= self.laps.command_ns {
             self.lap_at(time.start, |_| Work::Requests.into());
             self.lap_at(time.end, culprit);
+        }
+    }
+
+    /// Records a long lap as an absence, and a short one as the sample of the ticks that it contains.
+    #[cold]
+    fn record_lap(&mut self, time: Range<Timestamp>, culprit: Culprit) {
+        let culprit = match &self.laps.pipeline {
+            Some(pipeline) if culprit.work == Work::Requests => pipeline.clone(),
+            _ => culprit,
+        };
+        if time.end.nanos_since(time.start) >= self.laps.long_ns {
+            return self.record_absence(time, culprit);
+        }
+        let ticks = self.laps.last_tick(time.start)..self.laps.last_tick(time.end);
+        if !ticks.is_empty() && culprit.work != Work::Other {
+            self.shared.traces.add(|| TraceRecord::Sample(self.publishing.worker, ticks, culprit));
         }
     }
 
@@ -199,7 +230,12 @@ impl Laps {
         self.stalled.retain_mut(|lap| lap.turn_ended_at.replace(self.ended_at).is_none());
     }
 
-    /// Reads the CPU time. If the lap was long, returns whether the thread has worked in it.
+    /// The last tick of the samples' grid up to this time.
+    const fn last_tick(&self, at: Timestamp) -> Timestamp {
+        Timestamp(at.0 - at.0 % (self.long_ns / CPU_READINGS_PER_STALL))
+    }
+
+    /// Reads the CPU time. If the lap was long or is a sample, returns whether the thread has worked in it.
     #[cold]
     fn judge(&mut self, time: &Range<Timestamp>) -> Option<bool> {
         let took_ns = time.end.nanos_since(time.start);
@@ -210,9 +246,13 @@ impl Laps {
             self.watches_until = time.end.after(WATCH_AFTER_STALL);
         }
         let watches = self.is_traced || time.end < self.watches_until;
-        self.reads_cpu_at = if watches { Timestamp(time.end.0.saturating_add(interval_ns)) } else { NEVER };
+        let last = if self.is_traced { self.last_tick(time.end) } else { time.end };
+        self.reads_cpu_at = if watches { Timestamp(last.0.saturating_add(interval_ns)) } else { NEVER };
+        if took_ns < self.long_ns {
+            return self.is_traced.then_some(true);
+        }
         // While it is watched, earlier laps have used at most one interval of it.
         let used_ns = (self.cpu_time.saturating_sub(before).as_nanos() as u64).saturating_sub(interval_ns);
-        (took_ns >= self.long_ns).then(|| used_ns >= interval_ns.max(took_ns / WORK_STRETCH_MAX))
+        Some(used_ns >= interval_ns.max(took_ns / WORK_STRETCH_MAX))
     }
 }

@@ -8,6 +8,12 @@ pub const PUBLISH_INTERVAL: Duration = Duration::from_millis(2);
 /// The time from which a stall or one piece of work is recorded as an absence of the worker.
 pub const ABSENCE_MIN: Duration = Duration::from_millis(1);
 
+/// The time from which a command is a lap of its own while its worker traces, so that a sample can name it.
+pub const SAMPLED_COMMAND_NS_MIN: u64 = 20_000;
+
+/// The time from which a turn is traced.
+pub const LONG_TURN_NS_MIN: u64 = 250_000;
+
 /// The time from which a wait is traced, and attributed to a member or a stall. Shorter ones are only counted.
 pub const LONG_WAIT_NS_MIN: u64 = 1_000_000;
 
@@ -20,7 +26,7 @@ pub const AFTER_STALL_PARTS: u64 = 16;
 /// For how long after a stall a worker watches its CPU time.
 pub const WATCH_AFTER_STALL: Duration = Duration::from_secs(60);
 
-/// It then reads that so many times within the shortest stall that it records.
+/// It then reads that so many times within the shortest stall that it records. A trace has a sample of each reading.
 pub const CPU_READINGS_PER_STALL: u64 = 4;
 
 /// A worker reads how long it has waited for a core once in so many times the shortest stall that it records.

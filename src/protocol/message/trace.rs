@@ -20,7 +20,7 @@ pub use lookout::Lookout;
 pub use wait::{RecordedWait, WaitReason};
 
 /// The first byte of a reply to `LATENCY TRACE`. It changes whenever the records do. Earlier ones only lack some.
-pub const FORMAT: u8 = 5;
+pub const FORMAT: u8 = 6;
 
 /// What precedes the records in a reply.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -54,6 +54,11 @@ pub enum TraceRecord {
     Follows,
     /// A request of any connection has waited for a millisecond or more. This may precede the connection's records.
     Wait(RecordedWait),
+    /// A sample of the short work of the worker with this index, which stands for this time.
+    Sample(usize, Range<Timestamp>, Culprit),
+    /// A long turn of the worker with this index. What a turn has for other threads and nodes leaves at its end, and
+    /// their answers are seen in a later one. The last field is the time since which its events may have waited.
+    Turn(usize, Range<Timestamp>, Timestamp),
 }
 
 /// What happened on a connection.
@@ -99,6 +104,13 @@ pub enum ConnectionStep {
         time: Range<Timestamp>,
         /// The name of the key, which is cut if it is long.
         key: String,
+    },
+    /// A follower began to proxy it. The primary traces it under the same id, and counts its bytes from here.
+    Proxied {
+        /// The position among the bytes of requests.
+        requests_from: u64,
+        /// The position among the bytes of replies.
+        replies_from: u64,
     },
 }
 

@@ -65,6 +65,23 @@ impl Tap {
         self.add(ConnectionStep::Read { bytes, at, unseen_ns: at.nanos_since(since.unwrap_or(at)) });
     }
 
+    /// Counts bytes that were read before the trace began, together with a proxied session. They may have waited
+    /// `since` this time.
+    pub fn record_earlier_read(&mut self, bytes: usize, since: Timestamp) {
+        if bytes > 0 {
+            self.unseen_since = Some(since);
+            self.record_read(&Ok(Read { bytes, is_full: false }));
+        }
+    }
+
+    /// Records that the primary gets all requests that have not run, and that its replies follow the unwritten ones.
+    pub fn record_proxied(&self, unexecuted_bytes: usize, unwritten_bytes: usize) {
+        self.add(ConnectionStep::Proxied {
+            requests_from: self.read_bytes.saturating_sub(unexecuted_bytes as u64),
+            replies_from: self.written_bytes + unwritten_bytes as u64,
+        });
+    }
+
     /// Times a write.
     pub fn write(&mut self, write: impl FnOnce() -> io::Result<usize>) -> io::Result<usize> {
         let begun = self.clock.now();

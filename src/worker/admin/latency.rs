@@ -1,7 +1,7 @@
 //! LATENCY: the stalls that the node has kept, its histograms, and its trace.
 //!
-//! Invariant: a user sees only the keys that it may read. A client of a follower reads first that member's stalls, and
-//! then the primary's, so it resets both.
+//! Invariant: a user sees only the keys and channels that it may read. A client of a follower reads first that
+//! member's stalls, and then the primary's, so it resets both.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -20,8 +20,9 @@ use annulus_core::space::Space;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::member::MemberQuestion;
+use annulus_protocol::message::peer::Subscription;
 use annulus_protocol::message::trace::{
-    self, ConnectionStep, Culprit, Head, RecordedWait, TraceRecord, UsedKey, WorkerAbsence,
+    self, ConnectionStep, Culprit, Head, RecordedWait, TraceRecord, UsedKey, Work, WorkerAbsence,
 };
 use annulus_shared::Shared;
 use annulus_shared::addressed::proxying_member;
@@ -238,8 +239,19 @@ fn may_see(session: &Session, key: Option<&UsedKey>) -> bool {
     session.restricted_user().is_none_or(|user| user.may_read(key, &mut Budget::new(STEPS_OF_PERMISSION)))
 }
 
+/// The same for a channel.
+fn may_see_channel(session: &Session, name: &[u8]) -> bool {
+    let is_whole = name.len() <= SLOW_ARGUMENT_BYTES_MAX;
+    let user = session.restricted_user().filter(|user| user.limits_channels());
+    user.is_none_or(|user| is_whole && user.may_keep(Subscription::Channel, name))
+}
+
 fn shown(session: &Session, culprit: Culprit) -> Culprit {
-    Culprit { key: culprit.key.filter(|key| may_see(session, Some(key))), ..culprit }
+    let is_shown = |key: &UsedKey| match culprit.work {
+        Work::Delivery => may_see_channel(session, &key.name),
+        _ => may_see(session, Some(key)),
+    };
+    Culprit { key: culprit.key.filter(is_shown), ..culprit }
 }
 
 /// Makes the client a reader of the trace, and returns the records that it has not taken yet.
@@ -247,7 +259,7 @@ fn take_trace(Context { worker, session, out, .. }: &mut Context<'_>) -> Result<
     session.trace = session.trace.take().or_else(|| worker.shared.traces.add_reader());
     let unread = session.trace.as_ref().ok_or(CommandError::TraceReaders(READERS_MAX))?;
     let mut records = std::mem::take(&mut *unread.lock().unwrap_or_else(PoisonError::into_inner));
-    if !may_see(session, None) {
+    if session.restricted_user().is_some() {
         records = without_foreign_keys(session, &records);
     }
     if worker.shared.mirror.as_ref().is_some_and(|mirror| matches!(mirror.role().0, WorkerRole::Passes(_))) {
@@ -276,8 +288,13 @@ fn without_foreign_keys(session: &Session, records: &[u8]) -> Vec<u8> {
             TraceRecord::Worker(worker, time, WorkerAbsence::Held(culprit)) => {
                 TraceRecord::Worker(worker, time, WorkerAbsence::Held(shown(session, culprit)))
             }
+            TraceRecord::Sample(worker, time, culprit) => {
+                TraceRecord::Sample(worker, time, shown(session, culprit))
+            }
             // This record does not say in which database its key is.
-            TraceRecord::Connection(id, ConnectionStep::Contended { time, .. }) => {
+            TraceRecord::Connection(id, ConnectionStep::Contended { time, .. })
+                if !may_see(session, None) =>
+            {
                 TraceRecord::Connection(id, ConnectionStep::Contended { time, key: String::new() })
             }
             other => other,

@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use crate::state::features::{Connection, Connections};
 use crate::state::tracer::Tracer;
-use annulus_execute::config::trace::PUBLISH_INTERVAL;
+use annulus_execute::config::trace::{LONG_TURN_NS_MIN, PUBLISH_INTERVAL};
 use annulus_execute::worker_context::WorkerContext;
-use annulus_protocol::message::trace::ConnectionStep;
+use annulus_protocol::message::trace::{ConnectionStep, TraceRecord};
 use annulus_reactor::connection::{BySession, ConnectionId};
 use annulus_reactor::net::tap::Tap;
-use annulus_ring::Finished;
 
 /// Whether a connection waits for a command on this node: one that takes several turns, a query, or a blocking one.
 pub(crate) fn has_unfinished(connection: &Connection) -> bool {
@@ -25,9 +24,10 @@ pub(crate) fn has_unfinished(connection: &Connection) -> bool {
 #[cold]
 pub(crate) fn begin_trace(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
     let tracer = connections.service.tracer.get_or_insert_with(|| Box::new(Tracer::new(worker.time.now())));
-    let Connection { stream, session, peer, .. } = &mut connections.slab[slot];
-    let tap = Tap::new(session.id, worker.time, tracer.recording.clone());
+    let Connection { stream, session, peer, input, .. } = &mut connections.slab[slot];
+    let mut tap = Tap::new(session.id, worker.time, tracer.recording.clone());
     tap.add(ConnectionStep::Opened { worker: connections.index, peer: *peer });
+    tap.record_earlier_read(input.len(), tracer.lookout.unseen_since());
     stream.set_tap(Some(tap));
 }
 
@@ -36,21 +36,6 @@ pub(crate) fn trace_step(connections: &mut Connections, client: ConnectionId, st
     let connection = connections.slab.client_mut(client);
     if let Some(tap) = connection.and_then(|connection| connection.stream.tap()) {
         tap.add(step);
-    }
-}
-
-/// Records for how long the operations that have ended waited for the disk and their replicas.
-#[cold]
-pub(crate) fn trace_replies(connections: &mut Connections, finished: &[Finished]) {
-    let waited = |Finished { reply_to, decided, .. }: &Finished| {
-        let time = reply_to.begun..*decided;
-        let disk_ns = reply_to.disk_ns(*decided);
-        (reply_to.client, ConnectionStep::Waited { time, disk_ns, replica: reply_to.awaited })
-    };
-    // The requests of a pipeline mostly have the same times.
-    for alike in finished.chunk_by(|one, next| waited(one) == waited(next)) {
-        let (client, step) = waited(&alike[0]);
-        trace_step(connections, client, step);
     }
 }
 
@@ -70,6 +55,14 @@ pub(crate) fn end_traced_turn(
         }
         goes_on
     });
+    tracer.delivered.clear();
+    if now.nanos_since(worker.now) >= LONG_TURN_NS_MIN {
+        tracer.recording.add(&TraceRecord::Turn(
+            connections.index,
+            worker.now..now,
+            tracer.lookout.unseen_since(),
+        ));
+    }
     if now >= tracer.published_at.after(PUBLISH_INTERVAL) {
         tracer.published_at = now;
         tracer.recording.drain(|records| worker.shared.traces.publish(records));

@@ -259,6 +259,10 @@ pub(crate) fn pass_on(
 ) {
     connections.leave_task(worker.now, slot);
     let connection = &mut connections.slab[slot];
+    if let Some(tap) = connection.stream.tap() {
+        let unwritten_bytes = connection.output.as_ref().map_or(0, |output| output.waiting_bytes());
+        tap.record_proxied(connection.input.len(), unwritten_bytes);
+    }
     let session = encode_proxied(connection, worker);
     connection.attachment.proxying =
         Some(Box::new(Proxying::Open(Upstream::new(transport, primary, session))));

@@ -4,7 +4,7 @@ use std::mem;
 
 use crate::clients::trace::{has_unfinished, trace_step};
 use crate::requests::intake::Intake;
-use crate::state::features::{Connection, Connections};
+use crate::state::features::{Connection, Connections, Features};
 use crate::state::layout::Layout;
 use crate::state::tracer::Tracer;
 use annulus_execute::config::trace::REQUESTS_PER_TRACED_KEY;
@@ -31,7 +31,13 @@ impl Tracer {
     }
 }
 
+fn tracer_of(features: &mut Features) -> &mut Tracer {
+    features.tracer.as_mut().expect("a trace ends only between turns")
+}
+
 /// Serves the connections with work one by one, so that each has its own times. None is left in the list.
+///
+/// The tracer stays in its place meanwhile, because a session that arrives from a follower joins it.
 #[cold]
 pub(crate) fn serve_traced(
     connections: &mut Connections,
@@ -40,31 +46,38 @@ pub(crate) fn serve_traced(
     intake: &mut Intake,
     events: &Events,
 ) {
-    let Some(mut tracer) = connections.service.tracer.take() else { return };
+    let Some(tracer) = &mut connections.service.tracer else { return };
     tracer.lookout.end_poll(worker.now, events.into_iter().count() >= turn::EVENTS);
+    let unseen_since = tracer.lookout.unseen_since();
     let mut active = mem::take(&mut connections.active);
     for slot in active.drain(..) {
         let readable = connections.slab.get_mut(slot).filter(|connection| connection.readable);
         if let Some(tap) = readable.and_then(|connection| connection.stream.tap()) {
-            tap.record_readable(tracer.lookout.unseen_since());
+            tap.record_readable(unseen_since);
         }
+        // To read and parse its requests is a part of a connection's lap.
+        worker.lap(Work::Other);
         intake.read(worker, connections, slot);
         if intake.batch.spans.is_empty() {
             continue;
         }
-        tracer.sample_keys(intake, &connections.slab[slot]);
+        tracer_of(&mut connections.service).sample_keys(intake, &connections.slab[slot]);
         let client = connections.slab[slot].id(slot);
-        let begun = worker.lap(Work::Other);
+        let connection = &connections.slab[slot];
+        let consumed = intake.batch.spans[0].consumed;
+        worker.laps.pipeline =
+            Some(intake.unexecuted(connection).culprit(&worker.shared, connection, consumed));
+        let begun = worker.time.glance();
         intake.execute(worker, layout, connections);
+        worker.laps.pipeline = None;
         let time = begun..worker.worked_until;
-        if let Some((earlier, since)) = tracer.unfinished.remove(&slot) {
+        if let Some((earlier, since)) = tracer_of(&mut connections.service).unfinished.remove(&slot) {
             trace_step(connections, earlier, ConnectionStep::Ran(since..time.start));
         }
         if connections.slab.get(slot).is_some_and(has_unfinished) {
-            tracer.unfinished.insert(slot, (client, time.end));
+            tracer_of(&mut connections.service).unfinished.insert(slot, (client, time.end));
         }
         trace_step(connections, client, ConnectionStep::Ran(time));
     }
     connections.active = active;
-    connections.service.tracer = Some(tracer);
 }

@@ -110,6 +110,8 @@ pub(crate) struct Deliveries {
     /// The connections that have got messages in this turn, and the number of these messages.
     pub(crate) written: BTreeSet<usize>,
     pub(crate) count: u64,
+    /// The slots and patterns of the subscribers of one message. Between messages it is empty, and keeps its memory.
+    pub(crate) receivers: Vec<(usize, Option<Bytes>)>,
 }
 
 impl Deliveries {

@@ -16,11 +16,19 @@ pub(crate) struct Tracer {
     pub(crate) unsampled: usize,
     /// By slot: the connections whose command goes on in later turns, and since when.
     pub(crate) unfinished: BTreeMap<usize, (ConnectionId, Timestamp)>,
+    /// By channel: the number of messages that this turn has handed to subscribers.
+    pub(crate) delivered: BTreeMap<Vec<u8>, u64>,
 }
 
 impl Tracer {
     pub(crate) fn new(now: Timestamp) -> Self {
-        let (recording, unfinished) = Default::default();
-        Self { recording, published_at: now, lookout: Lookout::new(now), unsampled: 0, unfinished }
+        Self {
+            recording: Recording::default(),
+            published_at: now,
+            lookout: Lookout::new(now),
+            unsampled: 0,
+            unfinished: BTreeMap::new(),
+            delivered: BTreeMap::new(),
+        }
     }
 }

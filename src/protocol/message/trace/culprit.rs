@@ -81,7 +81,7 @@ pub struct Culprit {
     pub work: Work,
     /// The name of its command, in lower case.
     pub command: Option<String>,
-    /// The first key of that command.
+    /// The first key of that command, or the channel of a delivery.
     pub key: Option<UsedKey>,
     /// The address of the client that has sent it.
     pub client: Option<String>,

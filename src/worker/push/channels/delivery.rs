@@ -3,6 +3,7 @@
 //! Invariant: a message is written between two replies. While a connection waits for a reply, its messages are held, in
 //! their order. A subscriber whose unsent and held messages exceed the output limit is closed; none is skipped.
 
+use std::collections::BTreeMap;
 use std::mem;
 use std::sync::atomic::Ordering;
 
@@ -17,7 +18,9 @@ use annulus_cluster::config::channels::MESSAGE_BYTES;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::message::peer::Publication;
+use annulus_protocol::message::trace::{Culprit, UsedKey, Work};
 use annulus_reactor::net::output::Output;
+use annulus_shared::statistics::slow_log::cut;
 use annulus_store::is_long;
 use annulus_value::budget::Budget;
 
@@ -30,8 +33,40 @@ pub(super) fn deliver_message(
 ) {
     // The message may be newer than the rules that this turn has adopted.
     adopt_users(connections, worker);
-    let mut receivers = Vec::new();
-    connections.service.channels.subscribers.audience.find(
+    if connections.service.tracer.is_some() {
+        return deliver_traced(connections, worker, publication, budget);
+    }
+    hand_to_subscribers(connections, worker, publication, budget);
+}
+
+/// Delivers a message in a lap of its own, which names its channel.
+#[cold]
+fn deliver_traced(
+    connections: &mut Connections,
+    worker: &mut WorkerContext,
+    publication: &Publication,
+    budget: &mut Budget,
+) {
+    worker.lap(Work::Delivery);
+    let before = connections.service.channels.deliveries.count;
+    hand_to_subscribers(connections, worker, publication, budget);
+    let written = connections.service.channels.deliveries.count - before;
+    if let Some(tracer) = &mut connections.service.tracer {
+        *tracer.delivered.entry(cut(publication.channel())).or_default() += written;
+    }
+    end_lap_of_channel(worker, Some(publication.channel()));
+}
+
+#[inline(always)]
+fn hand_to_subscribers(
+    connections: &mut Connections,
+    worker: &mut WorkerContext,
+    publication: &Publication,
+    budget: &mut Budget,
+) {
+    let channels = &mut connections.service.channels;
+    let receivers = &mut channels.deliveries.receivers;
+    channels.subscribers.audience.find(
         publication.channel(),
         publication.sharded,
         budget,
@@ -40,10 +75,22 @@ pub(super) fn deliver_message(
         },
     );
     let steps = STEPS_PER_DELIVERY + publication.bytes.len() / DELIVERED_BYTES_PER_STEP;
-    budget.charge(steps * receivers.len().max(1));
-    for (slot, pattern) in receivers {
+    if receivers.is_empty() {
+        budget.charge(steps);
+        return;
+    }
+    budget.charge(steps * receivers.len());
+    let mut receivers = mem::take(receivers);
+    for (slot, pattern) in receivers.drain(..) {
         hand_over(connections, worker, slot, pattern, publication);
     }
+    connections.service.channels.deliveries.receivers = receivers;
+}
+
+#[cold]
+fn end_lap_of_channel(worker: &mut WorkerContext, channel: Option<&[u8]>) {
+    let key = || channel.map(|name| UsedKey { database: 0, name: cut(name) });
+    worker.lap_at(worker.time.glance(), |_| Culprit { key: key(), ..Work::Delivery.into() });
 }
 
 /// Writes a message to one subscriber, holds it, or closes the connection.
@@ -115,7 +162,30 @@ pub(crate) fn send_messages(connections: &mut Connections, worker: &mut WorkerCo
     let count = mem::take(&mut connections.service.channels.deliveries.count);
     if count > 0 {
         worker.shared.channels.counts.delivered.fetch_add(count, Ordering::Relaxed);
+        if let Some(tracer) = &mut connections.service.tracer {
+            let delivered = mem::take(&mut tracer.delivered);
+            return send_traced(connections, worker, &delivered, count);
+        }
     }
+    send_written(connections, worker);
+}
+
+/// Sends `count` messages in a lap of their own, which names the channel that has most of them.
+#[cold]
+fn send_traced(
+    connections: &mut Connections,
+    worker: &mut WorkerContext,
+    delivered: &BTreeMap<Vec<u8>, u64>,
+    count: u64,
+) {
+    worker.lap(Work::Delivery);
+    send_written(connections, worker);
+    let chief = delivered.iter().find(|(_, messages)| 2 * **messages > count);
+    end_lap_of_channel(worker, chief.map(|(channel, _)| &channel[..]));
+}
+
+#[inline(always)]
+fn send_written(connections: &mut Connections, worker: &mut WorkerContext) {
     for slot in mem::take(&mut connections.service.channels.deliveries.written) {
         if let Some(output) = connections.slab.get_mut(slot).and_then(|connection| connection.output.take()) {
             let is_tracking = connections.slab[slot].session.tracking().is_some();
