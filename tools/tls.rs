@@ -9,18 +9,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use annulus_client::arguments::credentials::{CERTIFICATE, TlsTarget, read_file};
-use annulus_protocol::tls::TlsOptions;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::sign::CertifiedKey;
-use rustls::{
-    CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore,
-    SignatureScheme,
-};
+use annulus_protocol::tls::{TlsOptions, client_config};
+use rustls::pki_types::ServerName;
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, ClientConnection, Error};
 
 /// How to connect with TLS.
 #[derive(Clone)]
@@ -62,31 +54,8 @@ impl Tls {
         certificate: Option<(&[u8], &[u8])>,
     ) -> Result<Self, Box<dyn std::error::Error>> {
         let options = TlsOptions::new(authorities, name, certificate)?;
-        let provider = Arc::new(cryptography());
-        let mut trusted = RootCertStore::empty();
-        trusted.add_parsable_certificates(CertificateDer::pem_slice_iter(authorities).flatten());
-        let usual =
-            WebPkiServerVerifier::builder_with_provider(trusted.into(), Arc::clone(&provider)).build()?;
-        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-            .with_safe_default_protocol_versions()?
-            .dangerous()
-            .with_custom_certificate_verifier(if name.is_some() { usual } else { Arc::new(AnyName(usual)) });
-        let mut config = match certificate {
-            None => builder.with_no_client_auth(),
-            Some((chain, key)) => {
-                let mut chain: Vec<_> = CertificateDer::pem_slice_iter(chain).flatten().collect();
-                let key = PrivateKeyDer::from_pem_slice(key)?;
-                // Some tools write the authorities before the certificate of the key, which must be the first.
-                let has_key = |it: &CertificateDer<'static>| {
-                    CertifiedKey::from_der(vec![it.clone()], key.clone_key(), &provider).is_ok()
-                };
-                let own = chain.iter().position(has_key).unwrap_or_default();
-                chain[..=own].reverse();
-                builder.with_client_auth_cert(chain, key)?
-            }
-        };
-        config.resumption = Resumption::disabled();
         let given = name.map(|name| ServerName::try_from(name.to_owned())).transpose()?;
+        let config = client_config(authorities, given.clone(), certificate, &[&TLS13, &TLS12])?;
         let is_named = given.is_some();
         let name = given.unwrap_or_else(|| Ipv4Addr::UNSPECIFIED.into());
         Ok(Self { options, config: config.into(), name, is_named })
@@ -107,59 +76,5 @@ impl Tls {
     /// The operating system has no random numbers.
     pub fn connect(&self) -> Result<ClientConnection, Error> {
         ClientConnection::new(Arc::clone(&self.config), self.name.clone())
-    }
-}
-
-/// The algorithms of Annulus' own clients.
-#[expect(deprecated, reason = "it is the only provider that the workspace builds")]
-#[must_use]
-pub fn cryptography() -> CryptoProvider {
-    CryptoProvider {
-        kx_groups: vec![X25519, SECP256R1, SECP384R1],
-        ..rustls::crypto::ring::default_provider()
-    }
-}
-
-/// Checks everything about a certificate except its name, which rustls checks last.
-#[derive(Debug)]
-struct AnyName(Arc<WebPkiServerVerifier>);
-
-impl ServerCertVerifier for AnyName {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        match self.0.verify_server_cert(certificate, intermediates, name, ocsp_response, now) {
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
-            verified => verified,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, certificate, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, certificate, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
     }
 }

@@ -34,7 +34,9 @@ pub use reason::reason;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature};
+use rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
+};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -43,7 +45,7 @@ use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, DistinguishedName, Error, PeerIncompatible,
-    RootCertStore, SignatureScheme,
+    ProtocolVersion, RootCertStore, SignatureScheme, SupportedProtocolVersion,
 };
 
 /// How a client authenticates nodes, and itself.
@@ -71,24 +73,9 @@ impl TlsOptions {
         server_name: Option<&str>,
         certificate: Option<(&[u8], &[u8])>,
     ) -> Result<Self, IdentityError> {
-        let provider = Arc::new(cryptography());
-        let trusted = trusted(certificates_in(authorities).map_err(|_| IdentityError::NoAuthority)?)?;
         let server_name = server_name.map(|name| ServerName::try_from(name.to_owned())).transpose();
         let server_name = server_name.map_err(|_| IdentityError::ServerName)?;
-        let verifier = CertificateVerifier::new(trusted, server_name.clone(), &provider);
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&TLS13])
-            .map_err(IdentityError::Unusable)?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
-        let mut config = match certificate {
-            None => builder.with_no_client_auth(),
-            Some((chain, key)) => {
-                let (chain, key) = chain_and_key(chain, key)?;
-                builder.with_client_auth_cert(chain, key).map_err(IdentityError::of_certificate)?
-            }
-        };
-        config.resumption = Resumption::disabled();
+        let mut config = client_config(authorities, server_name.clone(), certificate, &[&TLS13])?;
         config.enable_sni = server_name.is_some();
         Ok(Self { config: Arc::new(config), server_name: server_name.unwrap_or_else(any_name) })
     }
@@ -100,6 +87,38 @@ impl TlsOptions {
     pub fn connect(&self) -> Result<ClientConnection, Error> {
         ClientConnection::new(Arc::clone(&self.config), self.server_name.clone())
     }
+}
+
+/// The configuration of a client that speaks these `versions` of TLS, with the checks of [`TlsOptions::new`].
+///
+/// # Errors
+/// [`IdentityError`].
+pub fn client_config(
+    authorities: &[u8],
+    server_name: Option<ServerName<'static>>,
+    certificate: Option<(&[u8], &[u8])>,
+    versions: &[&'static SupportedProtocolVersion],
+) -> Result<ClientConfig, IdentityError> {
+    let provider = Arc::new(cryptography());
+    let trusted = trusted(certificates_in(authorities).map_err(|_| IdentityError::NoAuthority)?)?;
+    let verifier = CertificateVerifier {
+        accepts_tls12: versions.iter().any(|it| it.version == ProtocolVersion::TLSv1_2),
+        ..CertificateVerifier::new(trusted, server_name, &provider)
+    };
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(versions)
+        .map_err(IdentityError::Unusable)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let mut config = match certificate {
+        None => builder.with_no_client_auth(),
+        Some((chain, key)) => {
+            let (chain, key) = chain_and_key(chain, key)?;
+            builder.with_client_auth_cert(chain, key).map_err(IdentityError::of_certificate)?
+        }
+    };
+    config.resumption = Resumption::disabled();
+    Ok(config)
 }
 
 /// Why certificates, keys or secrets cannot be used.
@@ -161,7 +180,8 @@ fn chain_and_key(
     deprecated,
     reason = "it builds in seconds on any machine; what it lacks is key exchange that resists quantum computers"
 )]
-fn cryptography() -> CryptoProvider {
+#[must_use]
+pub fn cryptography() -> CryptoProvider {
     CryptoProvider {
         kx_groups: vec![X25519, SECP256R1, SECP384R1],
         ..rustls::crypto::ring::default_provider()
@@ -200,6 +220,8 @@ struct CertificateVerifier {
     /// The name that a certificate must have, if any.
     name: Option<ServerName<'static>>,
     supported: WebPkiSupportedAlgorithms,
+    /// Only tools that connect to other servers do.
+    accepts_tls12: bool,
 }
 
 impl CertificateVerifier {
@@ -208,7 +230,7 @@ impl CertificateVerifier {
         name: Option<ServerName<'static>>,
         provider: &CryptoProvider,
     ) -> Self {
-        Self { trusted, name, supported: provider.signature_verification_algorithms }
+        Self { trusted, name, supported: provider.signature_verification_algorithms, accepts_tls12: false }
     }
 
     fn verify(
@@ -244,11 +266,14 @@ impl ServerCertVerifier for CertificateVerifier {
 
     fn verify_tls12_signature(
         &self,
-        _message: &[u8],
-        _certificate: &CertificateDer<'_>,
-        _signed: &DigitallySignedStruct,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(PeerIncompatible::Tls12NotOffered.into())
+        if !self.accepts_tls12 {
+            return Err(PeerIncompatible::Tls12NotOffered.into());
+        }
+        verify_tls12_signature(message, certificate, signed, &self.supported)
     }
 
     fn verify_tls13_signature(
