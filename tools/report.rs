@@ -5,13 +5,20 @@
 
 mod against;
 mod explanation;
+mod parts;
+mod verification;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 pub use against::{Against, Finding, Paired, PairedFigure, Pooled};
-pub use explanation::{Explanation, HeldBy, HotKey, NodeEvent, RequestGroup, SlowRequest, Stages};
+pub use explanation::{
+    CauseGroup, Explanation, HeldBy, HotKey, NodeEvent, RequestGroup, SlowRequest, Stages,
+};
+pub use parts::{LATE_MS, Merged, MergedPart, RunPart, SavedCounters, SavedReplies};
+pub(crate) use verification::EXAMPLES_MAX;
+pub use verification::Verification;
 
 /// Time, machine and command line of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -61,6 +68,18 @@ pub struct Report {
     /// The comparison with the servers of `--against`, and their results; the other fields are then those of A.
     #[serde(default)]
     pub against: Option<Against>,
+    /// With `--against` and `--disturb`, the run in which this side has met the disturbances.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disturbed: Option<Box<Report>>,
+    /// What `--verify` has found.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verification: Option<Verification>,
+    /// With `--part`, what `merge` needs. `load` is then that of the whole run, and the results are the part's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub part: Option<RunPart>,
+    /// The parts of a report that `merge` has made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub merged: Option<Merged>,
     /// Lost connections of a run with `--keep-going`.
     #[serde(default)]
     pub losses: Vec<TargetLoss>,
@@ -197,6 +216,9 @@ pub struct Phase {
     /// The long times in which requests waited or failed, and none succeeded.
     #[serde(default)]
     pub outages: Vec<Outage>,
+    /// With `--cluster`, the long times in which a shard had no primary that served, while the others may have.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shard_outages: Vec<ShardOutage>,
     /// The times in which a thread of the generator did not look at its sockets. The latencies include them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub generator_pauses: Vec<Outage>,
@@ -289,6 +311,23 @@ pub struct TargetLoss {
     pub requests: usize,
     /// Reason for the first lost connection.
     pub reason: String,
+}
+
+impl TargetLoss {
+    /// One entry for each server of these `losses`.
+    pub(crate) fn summed<'a>(losses: impl IntoIterator<Item = &'a Self>) -> Vec<Self> {
+        let mut sums: Vec<Self> = Vec::new();
+        for loss in losses {
+            let Some(sum) = sums.iter_mut().find(|sum| sum.target == loss.target) else {
+                sums.push(loss.clone());
+                continue;
+            };
+            sum.connections = sum.connections.saturating_add(loss.connections);
+            sum.reconnected = sum.reconnected.saturating_add(loss.reconnected);
+            sum.requests = sum.requests.saturating_add(loss.requests);
+        }
+        sums
+    }
 }
 
 /// Facts about the part of a recording that was read.
@@ -496,6 +535,16 @@ pub struct Outage {
     pub duration_ms: f64,
 }
 
+/// A time in which a shard of a Redis Cluster did not serve.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ShardOutage {
+    /// Address of its primary at the start of the run.
+    pub target: String,
+    /// The time from its last reply until its connections were replaced.
+    #[serde(flatten)]
+    pub time: Outage,
+}
+
 /// Number of bands of [`Slice::samples_up_to_ns`] in a power of ten.
 pub const BANDS_PER_DECADE: f64 = 8.0;
 
@@ -521,6 +570,9 @@ pub struct Slice {
     /// These numbers by the upper ends of bands of latency, without the empty bands.
     #[serde(default)]
     pub samples_up_to_ns: BTreeMap<u64, u64>,
+    /// With `--part`, the histogram of these latencies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub histogram: Option<String>,
     /// Error replies.
     #[serde(default)]
     pub errors: u64,

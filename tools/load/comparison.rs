@@ -60,7 +60,9 @@ pub(crate) fn compare(
     let paths = &names;
     if !force {
         for (path, result) in paths.iter().zip(&results) {
-            if let Some(what) = difference(&results[0].load, &result.load) {
+            let parts = |result: &Report| result.part.as_ref().map_or(1, |part| part.count);
+            let share = (parts(result) != parts(&results[0])).then_some("share of the load (--part)");
+            if let Some(what) = difference(&results[0].load, &result.load).or(share) {
                 return Err(Incomparable::OtherLoad { path: path.clone(), first: paths[0].clone(), what });
             }
         }
@@ -77,11 +79,16 @@ pub(crate) fn compare(
     printed.map_err(|source| Incomparable::Write { path: "the table".to_owned(), source })
 }
 
-fn read(path: &str) -> Result<Report, Incomparable> {
+/// Reads a result of `--json`.
+pub(crate) fn read_report(path: &str) -> Result<Report, Incomparable> {
     let text =
         fs::read_to_string(path).map_err(|source| Incomparable::Read { path: path.to_owned(), source })?;
-    let mut result: Report = serde_json::from_str(text.trim_start_matches('\u{feff}'))
-        .map_err(|source| Incomparable::NoResult { path: path.to_owned(), source })?;
+    serde_json::from_str(text.trim_start_matches('\u{feff}'))
+        .map_err(|source| Incomparable::NoResult { path: path.to_owned(), source })
+}
+
+fn read(path: &str) -> Result<Report, Incomparable> {
+    let mut result = read_report(path)?;
     let Some(phase) = &mut result.measured else {
         let failure = result.failure.unwrap_or_else(|| "only keys were set".to_owned());
         return Err(Incomparable::Unmeasured { path: path.to_owned(), failure });

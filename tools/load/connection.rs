@@ -40,6 +40,8 @@ pub(crate) enum Broken {
     Unasked,
     #[error("a reply is longer than {0} bytes")]
     TooLong(usize),
+    #[error("the target is no longer the primary of its shard")]
+    Demoted,
     #[error("no reply for {0} ms")]
     Silent(u128),
 }

@@ -4,6 +4,8 @@
 //! request is recorded in one histogram; all others are sums of these. Error replies have histograms of their own,
 //! because a server that refuses quickly must not look fast. This module does not read the clock.
 
+mod saved;
+
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -12,6 +14,7 @@ use hdrhistogram::Histogram;
 
 use crate::load::connection::{Kind, UnderWay};
 use crate::load::dialect::Outcome;
+pub(crate) use saved::{decoded, encoded};
 
 /// Delay from which a request counts as sent late, which means that the generator is the bottleneck.
 const LATE: Duration = Duration::from_micros(100);

@@ -89,7 +89,7 @@ impl Distribution {
     pub(crate) fn stream(&self, seed: u64, connection: u64, connections: u64) -> Stream {
         let own_seed = xxh3_64_with_seed(&connection.to_le_bytes(), seed);
         let start = u128::from(self.keys) * u128::from(connection) / u128::from(connections.max(1));
-        Stream { rng: Rng::with_seed(own_seed), position: start as u64 }
+        Stream { rng: Rng::with_seed(own_seed), position: start as u64, number: connection as u32 }
     }
 }
 
@@ -100,9 +100,18 @@ pub(crate) struct Stream {
     pub(crate) rng: Rng,
     /// The next index of a sequential distribution, or the only one of a fixed one.
     position: u64,
+    /// The number of the connection.
+    pub(crate) number: u32,
 }
 
 impl Stream {
+    /// The nearest index to a drawn one that this connection alone writes. There are at least as many `keys` as
+    /// `connections`.
+    pub(crate) fn own_index(&self, drawn: u64, keys: u64, connections: u64) -> u64 {
+        let own = drawn - drawn % connections + u64::from(self.number);
+        if own < keys { own } else { own - connections }
+    }
+
     /// The next index, below the current number of keys `keys_now`.
     #[inline]
     pub(crate) fn next_index(&mut self, distribution: &Distribution, keys_now: u64) -> u64 {

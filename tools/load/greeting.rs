@@ -77,6 +77,7 @@ pub(crate) fn connect<D: Dialect>(
     let mut socket =
         BlockingSocket::open(server.address, CONNECT_TIMEOUT, login.tls.as_ref()).map_err(unreachable)?;
     let mut greeting = Vec::new();
+    dialect.name_connection(stream.number);
     let expected = dialect.greet(login.password.as_deref(), &mut greeting);
     socket.write_all(&greeting).map_err(unreachable)?;
     let mut received = Vec::new();

@@ -10,24 +10,29 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::load::locked;
+use crate::load::parts::Share;
 
 /// The growing set of keys, shared by all connections. Indexes are relative to the first key.
 pub(crate) struct Inserts {
     next: AtomicU64,
+    /// The parts of a run take turns with the indexes.
+    step: u64,
     answered: AtomicU64,
     /// Answered indexes above one that is still outstanding.
     early: Mutex<BinaryHeap<Reverse<u64>>>,
 }
 
 impl Inserts {
-    /// Begins with `keys` existing keys.
-    pub(crate) fn from(keys: u64) -> Self {
-        Self { next: AtomicU64::new(keys), answered: AtomicU64::new(keys), early: Mutex::default() }
+    /// Begins with `keys` existing keys. With several parts, only this part's inserts are tracked.
+    pub(crate) fn new(keys: u64, share: Share) -> Self {
+        let first = keys + share.index as u64;
+        let step = share.count as u64;
+        Self { next: first.into(), step, answered: first.into(), early: Mutex::default() }
     }
 
     /// The index of the next insert.
     pub(crate) fn take(&self) -> u64 {
-        self.next.fetch_add(1, Ordering::Relaxed)
+        self.next.fetch_add(self.step, Ordering::Relaxed)
     }
 
     /// The insert of `index` was answered or has failed.
@@ -37,7 +42,7 @@ impl Inserts {
         let mut answered = self.answered.load(Ordering::Relaxed);
         while early.peek() == Some(&Reverse(answered)) {
             early.pop();
-            answered += 1;
+            answered += self.step;
         }
         self.answered.store(answered, Ordering::Release);
     }
@@ -55,7 +60,7 @@ mod tests {
 
     #[test]
     fn keys_are_there_once_all_below_them_are_answered() {
-        let inserts = Inserts::from(10);
+        let inserts = Inserts::new(10, Share::WHOLE);
         assert_eq!([inserts.take(), inserts.take(), inserts.take()], [10, 11, 12]);
         assert_eq!(inserts.answered(), 10);
         inserts.settle(12);
@@ -67,7 +72,7 @@ mod tests {
 
     #[test]
     fn threads_share_the_growth() {
-        let inserts = Inserts::from(0);
+        let inserts = Inserts::new(0, Share::WHOLE);
         std::thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| (0..1000).for_each(|_| inserts.settle(inserts.take())));

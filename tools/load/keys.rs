@@ -49,6 +49,11 @@ impl KeyText {
         Some(counters)
     }
 
+    /// The index of a `key` that was generated here.
+    pub(crate) fn number_of(&self, key: &[u8]) -> u64 {
+        key[self.digits_at..].iter().fold(0, |number, digit| number * 10 + u64::from(digit - b'0'))
+    }
+
     /// The key of `index`.
     #[inline]
     pub(crate) fn of(&mut self, mut index: u64) -> &[u8] {

@@ -5,7 +5,8 @@
 
 use crate::readable::{count, latency, percent, rate};
 use crate::report::{
-    Disturbed, ErrorObjective, Finding, LatencyObjective, Objectives, Phase, Report, SearchReport,
+    Disturbed, ErrorObjective, Finding, LATE_MS, LatencyObjective, Objectives, Phase, Report, SearchReport,
+    Verification,
 };
 
 /// The marks of a run. With `--against`, those are the marks of the comparison and of both sides.
@@ -30,6 +31,8 @@ pub(crate) fn all(report: &Report) -> Vec<String> {
 /// Warnings about the reliability of a result.
 pub(crate) fn marks(result: &Report) -> Vec<String> {
     let mut marks: Vec<String> = result.failure.iter().cloned().collect();
+    marks.extend(result.verification.iter().flat_map(unverified));
+    marks.extend(of_parts(result));
     let objectives = result.objectives.as_ref();
     marks.extend(objectives.and_then(missed).map(|missed| format!("missed the objective: {missed}")));
     for loss in &result.losses {
@@ -39,6 +42,8 @@ pub(crate) fn marks(result: &Report) -> Vec<String> {
         ));
     }
     marks.extend(result.search.as_ref().and_then(unmet));
+    let disturbed = result.disturbed.iter().flat_map(|disturbed| self::marks(disturbed));
+    marks.extend(disturbed.map(|mark| format!("with disturbances: {mark}")));
     let Some(phase) = &result.measured else { return marks };
     if phase.operations == 0 && phase.open_loop.is_none() {
         marks
@@ -75,6 +80,48 @@ pub(crate) fn marks(result: &Report) -> Vec<String> {
             ));
         }
     }
+    marks
+}
+
+/// What `--verify` has found lost or wrong, or could not check.
+fn unverified(found: &Verification) -> impl Iterator<Item = String> {
+    let [lost, once, rolled_back, wrong, unread] =
+        [found.lost, found.written_once, found.rolled_back, found.wrong_values, found.unread].map(count);
+    let reason = found.unread_reason.as_deref().unwrap_or_default();
+    let marks = [
+        (found.lost > 0, format!("lost {lost} of {once} acknowledged writes to keys that were written once")),
+        (
+            found.rolled_back > 0,
+            format!("{rolled_back} keys that were written several times lost their last write"),
+        ),
+        (found.wrong_values > 0, format!("{wrong} values were damaged, of another key, or never written")),
+        (
+            found.unread > 0,
+            format!("{unread} keys could not be read after the run, and may be lost: {reason}"),
+        ),
+        (found.acknowledged == 0, "nothing was verified, because no write was acknowledged".to_owned()),
+    ];
+    marks.into_iter().filter_map(|(is_so, mark)| is_so.then_some(mark))
+}
+
+/// The parts of a run on several machines that are missing or were late.
+pub(crate) fn of_parts(result: &Report) -> Vec<String> {
+    let late = |number: usize, late_ms: f64, is_clock: bool| {
+        let advice = if is_clock { "synchronize the machines' clocks" } else { "give a later --start-at" };
+        (late_ms > LATE_MS).then(|| format!("part {number} began {} late: {advice}", latency(late_ms * 1e3)))
+    };
+    let mut marks = Vec::from_iter(result.part.as_ref().and_then(|it| late(it.number, it.late_ms, false)));
+    let Some(merged) = &result.merged else { return marks };
+    if !merged.missing.is_empty() {
+        let numbers = merged.missing.iter().map(usize::to_string).collect::<Vec<_>>().join(", ");
+        let (parts, are) = if merged.missing.len() == 1 { ("part", "is") } else { ("parts", "are") };
+        marks.push(format!(
+            "{parts} {numbers} of {} {are} missing, so these figures are not those of the whole load",
+            merged.count()
+        ));
+    }
+    let parts = merged.parts.iter();
+    marks.extend(parts.filter_map(|it| late(it.number, it.late_ms, 2.0 * it.clock_behind_ms > it.late_ms)));
     marks
 }
 

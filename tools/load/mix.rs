@@ -101,6 +101,11 @@ impl Mix {
         &self.names
     }
 
+    /// Whether it sets keys that may have been set before.
+    pub(crate) fn overwrites(&self) -> bool {
+        self.has(Operation::Set) || self.has(Operation::ReadModifyWrite)
+    }
+
     pub(crate) fn has(&self, operation: Operation) -> bool {
         self.operations().contains(&operation)
     }

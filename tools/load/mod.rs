@@ -10,12 +10,13 @@
 //! progress, and `environment` records the circumstances. The [`report`](crate::report) is the result, and
 //! its `marks` decide the exit code. Its `sections` are written on a `sheet`, for the terminal or for a `page`.
 //! `against` compares two servers in one run, and `comparison` compares several results,
-//! which `sides` has grouped.
+//! which `sides` has grouped. `parts` divides a run between several machines, and merges their results.
 //!
 //! `run_file` adds the options of a TOML file, and `ignored` names those without an effect. `rates` describes ramps and
 //! bursts, `replay` supplies recorded requests instead of generated ones, and `objective` judges a result. `primary`
-//! and `shards` find the servers of a mirror or a Redis Cluster, `routes` finds the keys of commands there, and
-//! `consumers` receive what the load produces. `disturb` does other things to the servers meanwhile.
+//! and `shards` find the servers of a mirror or a Redis Cluster, `successors` those after its failovers, and `routes`
+//! the keys of commands there. `consumers` receive what the load produces. `disturb` does other things to the servers
+//! meanwhile, and `verify` checks that they keep what was written.
 //!
 //! Invariant: each error is one line on standard error and a non-zero exit code; earlier results are printed
 //! nevertheless.
@@ -46,6 +47,7 @@ mod mix;
 mod objective;
 mod options;
 mod page;
+mod parts;
 mod plan;
 mod pool;
 mod primary;
@@ -68,9 +70,11 @@ mod sheet;
 mod sides;
 mod stage;
 mod stop;
+mod successors;
 mod summary;
 mod timeline;
 mod values;
+mod verify;
 mod watch;
 mod weighted;
 mod worker;
@@ -82,7 +86,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::report::{Against, Report};
+use crate::report::{Against, Report, Verification};
 use crate::targets::without_logins;
 use clap::{CommandFactory, FromArgMatches, Parser};
 
@@ -115,11 +119,17 @@ pub fn main() -> ExitCode {
     let matches = Options::command().get_matches_from(&arguments);
     let Options { command, run: options } =
         Options::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    if let Some(Subcommand::Compare { results, html, baseline, force }) = command {
-        return match comparison::compare(&results, baseline.as_deref(), html.as_deref(), force) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) => fail(&error, 1),
-        };
+    match command {
+        Some(Subcommand::Compare { results, html, baseline, force }) => {
+            return match comparison::compare(&results, baseline.as_deref(), html.as_deref(), force) {
+                Ok(()) => ExitCode::SUCCESS,
+                Err(error) => fail(&error, 1),
+            };
+        }
+        Some(Subcommand::Merge { results, json, html }) => {
+            return merge(&results, &OutputOptions { json, html, ..OutputOptions::default() }, &arguments);
+        }
+        None => {}
     }
     let settings = options.settings().map_err(|refused| refused.to_string());
     match settings.and_then(|settings| disturb::check_harmless(&settings).map(|()| settings)) {
@@ -191,6 +201,25 @@ fn run(options: &RunOptions, settings: &Settings) -> ExitCode {
     reported.map_or_else(|error| fail(&error, 1), |report| outcome(&report))
 }
 
+fn merge(results: &[String], output: &OutputOptions, arguments: &[OsString]) -> ExitCode {
+    let is_result = |path: &&String| {
+        fs::canonicalize(path)
+            .is_ok_and(|file| results.iter().flat_map(fs::canonicalize).any(|it| it == file))
+    };
+    if let Some(path) = output.json.iter().chain(&output.html).find(is_result) {
+        return fail(
+            &format_args!("{path} is among the results to merge; write to another file"),
+            WRONG_OPTIONS,
+        );
+    }
+    let report = match parts::merge::merge(results, shown(arguments)) {
+        Ok(report) => report,
+        Err(error) => return fail(&error, 1),
+    };
+    let written = write_files(&report, output).and(print(&report, output));
+    written.map_or_else(|error| fail(&error, 1), |()| outcome(&report))
+}
+
 /// Runs the load. Returns its report, and whether its HdrHistogram log was written.
 fn watched(
     settings: &Settings,
@@ -218,12 +247,12 @@ fn outcome(report: &Report) -> ExitCode {
         return fail(failure, if report.interrupted { INTERRUPTED } else { 1 });
     }
     let misses = |side: &Report| side.objectives.as_ref().is_some_and(|objectives| !objectives.met);
-    let is_missed = report.sides().any(misses) || report.against.as_ref().is_some_and(Against::fails);
-    let code = if is_missed || report.sides().all(|side| side.losses.is_empty()) {
-        MISSED
-    } else {
-        LOST_CONNECTIONS
-    };
+    let is_missed = report.runs().any(misses)
+        || report.against.as_ref().is_some_and(Against::fails)
+        || report.runs().any(|side| side.verification.as_ref().is_some_and(Verification::fails))
+        || !marks::of_parts(report).is_empty();
+    let code =
+        if is_missed || report.runs().all(|side| side.losses.is_empty()) { MISSED } else { LOST_CONNECTIONS };
     // The first warning about the result determines the line and the code.
     marks::all(report).first().map_or(ExitCode::SUCCESS, |mark| fail(mark, code))
 }

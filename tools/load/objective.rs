@@ -63,6 +63,18 @@ pub(crate) struct Objective {
 }
 
 impl Objective {
+    /// The limits by which a result was judged.
+    pub(crate) fn of(judged: &Objectives) -> Self {
+        let limit = |(name, _): (&str, f64)| {
+            let objective = judged.latencies.iter().find(|it| it.percentile == name)?;
+            Some(Duration::from_nanos((objective.limit_us * 1e3).round() as u64))
+        };
+        Self {
+            latencies: PERCENTILES.map(limit),
+            errors: judged.errors.as_ref().and_then(|it| it.limit.parse().ok()),
+        }
+    }
+
     /// The quantile, name and maximum latency of each bounded percentile.
     pub(crate) fn bounds(&self) -> impl Iterator<Item = (f64, &'static str, Duration)> {
         let bounds = PERCENTILES.into_iter().zip(self.latencies);

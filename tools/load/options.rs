@@ -18,10 +18,12 @@ use crate::load::disturb::DisturbanceOptions;
 use crate::load::explain::ExplainOptions;
 use crate::load::mix::{Mix, Workload};
 use crate::load::objective::ErrorsMax;
+use crate::load::parts::PartOptions;
 use crate::load::rates::{Burst, Rates};
 use crate::load::replay::Speed;
 use crate::load::schedule::Arrivals;
 use crate::load::values::Lengths;
+use crate::load::verify::VerifyOptions;
 
 /// Generates load on key-value servers and measures latency and throughput.
 ///
@@ -32,8 +34,9 @@ use crate::load::values::Lengths;
 ///
 /// Exit codes: 0 for success; 1 if the run failed or ended early; 2 for an invalid command line; 3 if an objective was
 /// missed, or an open loop fell short of its rate by more than 1%, or the generator was too late for the latencies to
-/// be of use, or B is worse than --fail-above allows; 4 if connections were lost with --keep-going; 130 if the run was
-/// interrupted. The results until then are always printed.
+/// be of use, or B is worse than --fail-above allows, or --verify found lost writes, or a part is missing or was late;
+/// 4 if connections were lost with --keep-going; 130 if the run was interrupted. The results until then are always
+/// printed.
 #[derive(Parser)]
 #[command(name = "annulus-load", version, args_conflicts_with_subcommands = true, max_term_width = 110)]
 pub(crate) struct Options {
@@ -62,6 +65,18 @@ pub(crate) enum Subcommand {
         #[arg(long)]
         force: bool,
     },
+    /// Joins the results of the parts of one run (--part) to one report, and says if a part is missing or was late.
+    Merge {
+        /// The result files that the parts have written with --json.
+        #[arg(required = true, num_args = 1..)]
+        results: Vec<String>,
+        /// Write the report as JSON to this file; - writes it to standard output instead of the table.
+        #[arg(long, value_name = "FILE")]
+        json: Option<String>,
+        /// Write a self-contained HTML page with plots to this file.
+        #[arg(long, value_name = "FILE")]
+        html: Option<String>,
+    },
 }
 
 /// Options of a run.
@@ -88,9 +103,13 @@ pub(crate) struct RunOptions {
     #[command(flatten)]
     pub(crate) objectives: ObjectiveOptions,
     #[command(flatten)]
+    pub(crate) verify: VerifyOptions,
+    #[command(flatten)]
     pub(crate) search: SearchOptions,
     #[command(flatten)]
     pub(crate) against: AgainstOptions,
+    #[command(flatten)]
+    pub(crate) part: PartOptions,
     #[command(flatten)]
     pub(crate) output: OutputOptions,
     #[command(flatten)]
@@ -119,9 +138,9 @@ pub(crate) struct ServerOptions {
     #[arg(long, value_name = "NAME", conflicts_with = "primary")]
     pub(crate) sentinel: Option<String>,
     /// The target is a node of a Redis Cluster: connect to all its primaries, send each request to that of its key, and
-    /// follow MOVED.
+    /// follow MOVED; with --keep-going also to the replicas that take over.
     #[arg(long, conflicts_with_all = [
-        "primary", "sentinel", "keep_going", "reconnect_every", "probe", "replay", "consume", "explain", "slowest",
+        "primary", "sentinel", "reconnect_every", "probe", "replay", "consume", "explain", "slowest",
     ])]
     pub(crate) cluster: bool,
     /// Speak RESP3.
@@ -326,7 +345,7 @@ pub(crate) struct SearchOptions {
 }
 
 /// Options about the output.
-#[derive(Args)]
+#[derive(Args, Default)]
 #[command(next_help_heading = "Results")]
 pub(crate) struct OutputOptions {
     /// Name of the result in comparisons; results with the same label are repetitions. By default the servers'

@@ -36,6 +36,10 @@ pub(crate) fn page(sides: &[Side<'_>], baseline_us: Option<f64>) -> String {
         if let Some(longest_ms) = outages.map(|outage| outage.duration_ms).reduce(f64::max) {
             sheet.verdict(false, &format!("{name}: no successful reply for {}", latency(longest_ms * 1e3)));
         }
+        let of_shards = report.measured.iter().flat_map(|phase| &phase.shard_outages);
+        if let Some(longest_ms) = of_shards.map(|outage| outage.time.duration_ms).reduce(f64::max) {
+            sheet.verdict(false, &format!("{name}: a shard did not serve for {}", latency(longest_ms * 1e3)));
+        }
     }
     plotted.iter().for_each(|result| sections::against(result.report, &mut sheet));
     for_each(&plotted, VERDICTS, &mut sheet);
@@ -45,6 +49,7 @@ pub(crate) fn page(sides: &[Side<'_>], baseline_us: Option<f64>) -> String {
     over_time::draw(&plotted, &mut sheet);
     heat_map::draw(&plotted, &mut sheet);
     processor::draw(&plotted, baseline_us, &mut sheet);
+    disturbed(&plotted, &mut sheet);
     for_each(&plotted, &[SECTIONS, &[sections::circumstances]].concat(), &mut sheet);
     document(&sides.iter().map(|side| &*side.name).collect::<Vec<_>>().join(", "), sheet)
 }
@@ -65,6 +70,24 @@ fn for_each(plotted: &[Plotted<'_>], sections: &[Section], sheet: &mut Sheet) {
         sections.iter().for_each(|section| section(report, sheet));
     }
     sheet.set_subject(None);
+}
+
+/// The runs in which the sides of a comparison have met the disturbances.
+fn disturbed<'a>(plotted: &[Plotted<'a>], sheet: &mut Sheet) {
+    let of_side = |side: &Plotted<'a>| {
+        Some(Plotted {
+            name: format!("{}, disturbed", side.name),
+            report: side.report.disturbed.as_ref()?,
+            ..*side
+        })
+    };
+    let plotted: Vec<_> = plotted.iter().filter_map(of_side).collect();
+    if !plotted.is_empty() {
+        sheet.heading("With disturbances");
+        sheet.note("Each side has met them in a run of its own, after the slices.");
+        over_time::draw(&plotted, sheet);
+        for_each(&plotted, &[VERDICTS, SECTIONS].concat(), sheet);
+    }
 }
 
 /// A row for each result.

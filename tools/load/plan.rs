@@ -17,6 +17,7 @@ use crate::load::inserts::Inserts;
 use crate::load::keys::KeyText;
 use crate::load::mix::{Mix, Operation};
 use crate::load::settings::Settings;
+use crate::load::verify::Verifier;
 use annulus_protocol::codec::resp::slot::slot_of;
 
 /// Minimum pipeline length while preloading.
@@ -47,12 +48,20 @@ pub(crate) struct Shared {
     /// Number of those that may be borrowed.
     pub(crate) later: AtomicU64,
     pub(crate) stamps: Arc<Stamps>,
+    pub(crate) verifier: Option<Verifier>,
 }
 
 impl Shared {
-    /// The state at the start of a run with so many keys.
-    pub(crate) fn new(keys: u64) -> Self {
-        Self { inserts: Inserts::from(keys), budget: 0.into(), later: 0.into(), stamps: Stamps::new().into() }
+    /// The state at the start of a run with these settings.
+    pub(crate) fn new(settings: &Settings) -> Self {
+        let inserts = Inserts::new(settings.load.keys, settings.share());
+        Self {
+            inserts,
+            budget: 0.into(),
+            later: 0.into(),
+            stamps: Stamps::new().into(),
+            verifier: Verifier::start(settings),
+        }
     }
 }
 
@@ -151,7 +160,7 @@ impl<'a> Requests<'a> {
 
     /// The next key to preload, or a random operation.
     #[inline]
-    pub(crate) fn choose<D>(&self, connection: &mut Connection<D>, times: Times) -> UnderWay {
+    pub(crate) fn choose<D: Dialect>(&self, connection: &mut Connection<D>, times: Times) -> UnderWay {
         if self.plan == Plan::Preload {
             return UnderWay::new(times, connection.to_preload.next().unwrap_or_default(), 0);
         }
@@ -159,10 +168,13 @@ impl<'a> Requests<'a> {
         let stream = &mut connection.stream;
         let place = self.mix.draw(&mut stream.rng);
         let operation = self.mix.operations()[place];
-        let index = match operation {
+        let mut index = match operation {
             Operation::Insert => self.shared.inserts.take(),
             _ => stream.next_index(&self.settings.distribution, self.shared.inserts.answered()),
         };
+        if D::WRITES_OWN_KEYS && matches!(operation, Operation::Set | Operation::ReadModifyWrite) {
+            index = stream.own_index(index, self.settings.load.keys, self.settings.load.connections as u64);
+        }
         let kind = if operation == Operation::ReadModifyWrite { Kind::WritesNext } else { Kind::Plain };
         UnderWay { times, index, place, kind }
     }

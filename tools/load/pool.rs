@@ -28,7 +28,7 @@ use crate::load::plan::{PRELOAD_PIPELINE_MIN, Plan, Requests, Shared, replies_pe
 use crate::load::process::{Moment, Unreadable};
 use crate::load::rates::Rates;
 use crate::load::reconnect::Reconnector;
-use crate::load::replay::{Feed, Replay, Speed};
+use crate::load::replay::{Feed, Replay, ReplaySlice, Speed};
 use crate::load::schedule::{Arrivals, Lane, Schedule};
 use crate::load::served::Served;
 use crate::load::settings::Settings;
@@ -64,7 +64,7 @@ fn cluster_advice(error: &str) -> &'static str {
     match error.split(' ').next() {
         Some("-MOVED") => {
             "; for a Redis Cluster give --cluster, which follows MOVED between the primaries of the start \
-             unless a part of the operation has run"
+             unless a part of the operation has run, and with --keep-going follows a failover"
         }
         Some("-ASK" | "-TRYAGAIN") => {
             "; if slots of a Redis Cluster are moving, allow for that with --errors-max"
@@ -115,12 +115,22 @@ pub(crate) struct StagePlan {
     pub(crate) overrun: Duration,
     /// Latency objective. The stage ends early if it cannot be met any more.
     pub(crate) objective: Option<Objective>,
+    /// Its place in a replay that has several stages.
+    pub(crate) replay_slice: Option<ReplaySlice>,
 }
 
 impl StagePlan {
     /// A stage without a warm-up that ends by itself.
     pub(crate) const fn new(plan: Plan, rate: Option<f64>) -> Self {
-        Self { plan, rate, warm_up: Duration::ZERO, length: None, overrun: Duration::ZERO, objective: None }
+        Self {
+            plan,
+            rate,
+            warm_up: Duration::ZERO,
+            length: None,
+            overrun: Duration::ZERO,
+            objective: None,
+            replay_slice: None,
+        }
     }
 
     fn is_measured(&self) -> bool {
@@ -260,12 +270,16 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         }
         let mut routes = Vec::new();
         for number in 0..load.connections {
-            let (target, worker) = place(number, targets.len(), load.threads);
+            let Some(own) = settings.share().connection(number, targets.len()) else {
+                routes.push((load.threads, 0));
+                continue;
+            };
+            let (target, worker) = place(own, targets.len(), load.threads);
             routes.push((worker, workers[worker].live));
             workers[worker].add(maker.connection(number, target)?)?;
         }
         let mut probe = None;
-        if load.probes_per_second.is_some() {
+        if load.probes_per_second.is_some() && settings.share().index == 0 {
             let mut worker = maker.worker(load.threads, &settings.probe_mix, 1, &mut reconnector)?;
             worker.add(maker.connection(load.connections, 0)?)?;
             probe = Some(worker);
@@ -310,7 +324,9 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         let interval = usual_interval(stage_plan.length.unwrap_or_default());
         let count_from = begin + stage_plan.warm_up;
         let served = Served::new(count_from, self.workers.len());
-        let is_disturbed = !self.settings.disturbances.is_empty() && stage_plan.is_measured();
+        let is_disturbed = !self.settings.disturbances.is_empty()
+            && stage_plan.is_measured()
+            && self.settings.share().index == 0;
         let windows = is_disturbed.then(|| Arc::new(Windows::new(self.settings)));
         let stage = Stage {
             windows: windows.as_ref(),
@@ -342,6 +358,9 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         for (worker, feed) in self.workers.iter_mut().zip(feeds.drain(..)) {
             worker.replay(feed, begin, outstanding_max);
         }
+        if let Some(slice) = stage_plan.replay_slice {
+            self.workers.iter_mut().for_each(|worker| worker.resume_replay(slice, begin));
+        }
         self.consumers.iter().for_each(|consumers| consumers.begin(count_from));
         watch.begin(stage_plan, count_from);
         self.run_lanes(stage_plan, &stage, begin, &mut collected, watch);
@@ -349,7 +368,12 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             self.losses.append(&mut worker.losses);
             self.replaced.append(&mut worker.replaced);
         }
+        let ended_at = collected.ended_at;
+        let vacancies: Vec<_> = self.workers.iter_mut().flat_map(|it| it.take_vacancies(ended_at)).collect();
         let mut result = self.summed(stage_plan, &served, count_from, collected, watch)?;
+        if let Some(phase) = &mut result.phase {
+            phase.shard_outages = served.shard_outages(&vacancies, &self.settings.targets);
+        }
         if let Some((phase, windows)) = result.phase.as_mut().zip(windows) {
             phase.disturbances = windows.report(self.settings, count_from);
         }
@@ -385,8 +409,10 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             for (number, worker) in self.workers.iter_mut().enumerate() {
                 let schedule = stage_plan.rate.map(|rate| {
                     let rates = settings.rates.clone().unwrap_or_else(|| Rates::steady(rate));
-                    let share = worker.connected().max(1) as f64 / live.max(1) as f64;
-                    let lane = Lane { share, turn: number, seed: seed.wrapping_add(number as u64) };
+                    let part = settings.share();
+                    let share = worker.connected().max(1) as f64 / (live.max(1) * part.count) as f64;
+                    let turn = number * part.count + part.index;
+                    let lane = Lane { share, turn, seed: seed.wrapping_add(turn as u64) };
                     Schedule::new(rates, settings.arrivals, lane, begin..stage.count_from)
                 });
                 let tell = tell.clone();

@@ -9,6 +9,7 @@ use crate::load::plan::Shared;
 use crate::load::pool::{Failure, Pool, WorkerPool};
 use crate::load::settings::Settings;
 use crate::load::stop::Stop;
+use crate::load::verify::Verifying;
 
 /// Checks that the threads can be pinned, and creates all connections and the probe.
 pub(crate) fn connect<'a>(
@@ -24,7 +25,11 @@ pub(crate) fn connect<'a>(
             let resp = Resp::new(level, settings.load.wait)
                 .of_user(user)
                 .in_database(settings.database, settings.load.resp3);
-            Box::new(WorkerPool::connect(settings, &resp, shared, stop)?)
+            let Some(verifier) = &shared.verifier else {
+                return Ok(Box::new(WorkerPool::connect(settings, &resp, shared, stop)?));
+            };
+            let verifying = Verifying::new(resp, verifier.ledger.clone(), settings.key_text.clone());
+            Box::new(WorkerPool::connect(settings, &verifying, shared, stop)?)
         }
         Protocol::Memcached => Box::new(WorkerPool::connect(settings, &Memcached, shared, stop)?),
         Protocol::Native => Box::new(WorkerPool::connect(settings, &Native::new(level, user), shared, stop)?),

@@ -134,7 +134,11 @@ impl<D: Dialect> Openers<'_, D> {
 
     fn replace(&self, missing: Missing) {
         let Self { reconnector, settings, .. } = self;
-        let primary = self.primary();
+        let successor = settings.shards.as_ref().map(|it| it.successors.primary_of(missing.target));
+        if let Some(None) = successor {
+            return self.postpone(missing);
+        }
+        let primary = successor.unwrap_or_else(|| self.primary());
         let server = primary.as_ref().unwrap_or(&settings.targets[missing.target]);
         let follower = self.explainer.of(missing.target);
         let open = || {
@@ -153,16 +157,17 @@ impl<D: Dialect> Openers<'_, D> {
             Err(error) if !settings.keep_going && missing.since.elapsed() >= settings.reply_timeout => {
                 Err(error)
             }
-            Err(_) => {
-                thread::sleep(PAUSE); // A server that is down is not asked all the time.
-                // The receiver exists as long as the run.
-                let _ = reconnector.tell_missing.send(missing);
-                return;
-            }
+            Err(_) => return self.postpone(missing),
         };
-        // So does this one, and a worker that is not woken finds the connection after its next wait.
+        // The receiver exists as long as the run. A worker that is not woken finds the connection after its wait.
         let _ = give.send(made);
         let _ = waker.wake();
+    }
+
+    fn postpone(&self, missing: Missing) {
+        thread::sleep(PAUSE); // A server that is down is not asked all the time.
+        // The receiver exists as long as the run.
+        let _ = self.reconnector.tell_missing.send(missing);
     }
 
     /// The present primary, if the run follows one. Threads that want it together share one question.

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use crate::report::{Bound, Objectives, Phase, Report, SearchReport, Step, Verdict};
 
 use crate::load::environment::Beginning;
+use crate::load::parts::clock_behind_ms;
 use crate::load::plan::{Plan, Shared};
 use crate::load::pool::{Failure, Pool, StagePlan, StageResult};
 use crate::load::protocols::connect;
@@ -20,22 +21,28 @@ pub(crate) fn run(settings: &Settings, stop: &Stop, watch: &mut Watch<'_>) -> Re
     let beginning = Beginning::now();
     let mut report =
         Report { label: settings.label.clone(), load: settings.load.clone(), ..Report::default() };
-    let shared = Shared::new(settings.load.keys);
-    let mut run = Run { settings, shared: &shared, watch, report: &mut report };
+    let shared = Shared::new(settings);
+    report.part = settings.part.map(|part| part.report(settings));
+    let mut run = Run { settings, shared: &shared, stop, watch, report: &mut report };
     let outcome = connect(settings, &shared, stop).and_then(|mut pool| {
         let outcome = run.stages(&mut *pool);
         run.report.losses = pool.losses();
         outcome
     });
+    report.verification = shared.verifier.as_ref().map(|verifier| verifier.conclude(settings));
     report.interrupted = stop.is_interrupted();
     report.failure = outcome.err().map(|failure| failure.to_string());
     report.environment = beginning.environment(settings, report.failure.is_none());
+    if let Some(part) = report.part.as_mut().filter(|_| report.measured.is_some()) {
+        part.clock_behind_ms = clock_behind_ms(settings);
+    }
     report
 }
 
 struct Run<'a, 'w> {
     settings: &'a Settings,
     shared: &'a Shared,
+    stop: &'a Stop,
     watch: &'a mut Watch<'w>,
     report: &'a mut Report,
 }
@@ -47,6 +54,7 @@ impl Run<'_, '_> {
         if self.settings.preload {
             let staged = pool.run(&StagePlan::new(Plan::Preload, None), self.watch);
             self.report.preload = staged.phase;
+            self.shared.verifier.iter().for_each(|verifier| verifier.ledger.end_preload());
             staged.failure.map_or(Ok(()), Err)?;
         }
         if self.settings.preload_only {
@@ -54,6 +62,9 @@ impl Run<'_, '_> {
         }
         if let Some(search) = &self.settings.search {
             return self.search(pool, search);
+        }
+        if let Some((part, report)) = self.settings.part.zip(self.report.part.as_mut()) {
+            report.late_ms = part.wait(self.stop)?.as_secs_f64() * 1e3;
         }
         let stage_plan = match self.settings.until {
             Until::Elapsed(length) => StagePlan { warm_up, length: Some(length), ..stage_plan },
@@ -64,16 +75,22 @@ impl Run<'_, '_> {
                     let warm_up = StagePlan::warming_up(warm_up, stage_plan.rate);
                     pool.run(&warm_up, self.watch).failure.map_or(Ok(()), Err)?;
                 }
-                self.shared.budget.store(requests, Ordering::Relaxed);
+                self.shared.budget.store(self.settings.share().of(requests), Ordering::Relaxed);
                 StagePlan { plan: Plan::MixOf, ..stage_plan }
+            }
+            Until::Disturbed if self.settings.replay.is_some() => {
+                StagePlan { plan: Plan::Replay, warm_up, ..stage_plan }
             }
             Until::Disturbed => StagePlan { warm_up, ..stage_plan },
             Until::Replayed(length) => StagePlan { plan: Plan::Replay, warm_up, length, ..stage_plan },
         };
         let staged = pool.run(&stage_plan, self.watch);
         self.report.objectives = self.judge(&staged);
+        if let Some(part) = self.report.part.as_mut().filter(|_| staged.phase.is_some()) {
+            part.counters = Some(staged.sum.saved(self.settings.mix.names()));
+        }
         self.report.measured = staged.phase;
-        let replayed = self.conclude_replay();
+        let replayed = conclude_replay(self.settings, self.report);
         staged.failure.map_or(replayed, Err)
     }
 
@@ -81,20 +98,6 @@ impl Run<'_, '_> {
     fn judge(&self, staged: &StageResult) -> Option<Objectives> {
         let first_error = staged.sum.first_error.as_ref().map(|(_, first)| first.as_str());
         self.settings.objective.judge(staged.phase.as_ref()?, first_error)
-    }
-
-    /// Adds what is known about the recording to the report, if there is one.
-    fn conclude_replay(&mut self) -> Result<(), Failure> {
-        let Some(replay) = &self.settings.replay else { return Ok(()) };
-        let (report, failure) = replay.report();
-        self.report.replay = Some(report);
-        if let Some(measured) = &mut self.report.measured {
-            measured.by_operation.retain(|part| part.operations + part.unanswered > 0);
-        }
-        let is_empty = self.report.measured.is_none();
-        let too_short =
-            || is_empty.then(|| "the recording has ended within --warm-up; give a shorter one".to_owned());
-        failure.or_else(too_short).map(Failure::Recording).map_or(Ok(()), Err)
     }
 
     fn search(&mut self, pool: &mut dyn Pool, settings: &SearchSettings) -> Result<(), Failure> {
@@ -138,6 +141,20 @@ impl Run<'_, '_> {
         self.report.search = Some(report);
         outcome
     }
+}
+
+/// Adds what is known about the recording to the report, if there is one.
+pub(crate) fn conclude_replay(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
+    let Some(replay) = &settings.replay else { return Ok(()) };
+    let (facts, failure) = replay.report();
+    report.replay = Some(facts);
+    if let Some(measured) = &mut report.measured {
+        measured.by_operation.retain(|part| part.operations + part.unanswered > 0);
+    }
+    let is_empty = report.measured.is_none();
+    let too_short =
+        || is_empty.then(|| "the recording has ended within --warm-up; give a shorter one".to_owned());
+    failure.or_else(too_short).map(Failure::Recording).map_or(Ok(()), Err)
 }
 
 fn verdict(staged: &StageResult, objectives: Option<&Objectives>) -> Verdict {

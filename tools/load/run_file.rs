@@ -184,6 +184,7 @@ fn scalar(value: &Value) -> Result<String, String> {
         Value::String(text) => Ok(text.clone()),
         Value::Integer(number) => Ok(number.to_string()),
         Value::Float(number) => Ok(number.to_string()),
+        Value::Datetime(time) => Ok(time.to_string()),
         _ => Err(format!("expected a string or a number, not this {}", value.type_str())),
     }
 }

@@ -11,7 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::load::locked;
-use crate::report::{Outage, Phase, Slice};
+use crate::load::summary::overlaps;
+use crate::report::{Outage, Phase, ShardOutage, Slice};
+use crate::targets::Target;
 
 /// A shorter gap is no outage.
 const OUTAGE_NS_MIN: u64 = 100_000_000;
@@ -88,28 +90,14 @@ impl Served {
     }
 
     /// The times in which at least so many `workers` have paused, in their order.
-    fn paused_ns(&self, workers: usize) -> Vec<Range<u64>> {
-        let ends =
-            |&(length_ns, from_ns, _): &(u64, u64, usize)| [(from_ns, true), (from_ns + length_ns, false)];
-        let mut changes: Vec<_> = locked(&self.pauses_ns).iter().flat_map(ends).collect();
-        changes.sort_unstable();
-        let mut times: Vec<Range<u64>> = Vec::new();
-        let mut paused = 0;
-        for (at_ns, begins) in changes {
-            paused += usize::from(begins);
-            match times.last_mut() {
-                _ if paused != workers => {}
-                Some(last) if !begins => last.end = at_ns,
-                _ => times.push(at_ns..at_ns),
-            }
-            paused -= usize::from(!begins);
-        }
-        times
+    fn paused(&self, workers: usize) -> Vec<Outage> {
+        let pauses_ns = locked(&self.pauses_ns);
+        overlaps(pauses_ns.iter().map(|&(length_ns, from_ns, _)| time((length_ns, from_ns))), workers)
     }
 
     /// The times in which any worker has paused.
     pub(crate) fn pauses(&self) -> Vec<Outage> {
-        self.paused_ns(1).into_iter().map(|pause| time((pause.end - pause.start, pause.start))).collect()
+        self.paused(1)
     }
 
     /// The outages of a finished phase that has its series, in the order of time.
@@ -121,7 +109,9 @@ impl Served {
         let within = |(gap_ns, from_ns): (u64, u64)| (gap_ns.min(end_ns.saturating_sub(from_ns)), from_ns);
         let has_served = phase.operations > phase.errors;
         let shortest_ms = phase.percentiles_us.first().filter(|_| has_served).map_or(0.0, |(_, us)| us / 1e3);
-        let paused_ns = self.paused_ns(self.workers);
+        let nanos = |ms: f64| (ms * 1e6).round() as u64;
+        let range_ns = |pause: Outage| nanos(pause.from_ms)..nanos(pause.from_ms + pause.duration_ms);
+        let paused_ns: Vec<_> = self.paused(self.workers).into_iter().map(range_ns).collect();
         let mut outages: Vec<Outage> = (gaps_ns.iter().copied().chain([tail]).map(within))
             .flat_map(|gap| without_pauses(gap, &paused_ns))
             .filter(|(gap_ns, _)| *gap_ns >= OUTAGE_NS_MIN)
@@ -130,6 +120,25 @@ impl Served {
             .filter(|gap| phase.open_loop.is_none() || was_felt(gap, &phase.series))
             .collect();
         outages.sort_by(|one, other| one.from_ms.total_cmp(&other.from_ms));
+        outages
+    }
+
+    /// The outages of the shards of a Redis Cluster, from the times for which connections to them were `missing`.
+    pub(crate) fn shard_outages(
+        &self,
+        missing: &[(usize, Range<Instant>)],
+        shards: &[Target],
+    ) -> Vec<ShardOutage> {
+        let ms = |at: Instant| at.saturating_duration_since(self.count_from).as_secs_f64() * 1e3;
+        let mut outages = Vec::new();
+        for (place, shard) in shards.iter().enumerate() {
+            let own = missing.iter().filter(|(its, _)| *its == place);
+            let times =
+                own.map(|(_, it)| Outage { from_ms: ms(it.start), duration_ms: ms(it.end) - ms(it.start) });
+            let long =
+                overlaps(times, 1).into_iter().filter(|it| it.duration_ms * 1e6 >= OUTAGE_NS_MIN as f64);
+            outages.extend(long.map(|time| ShardOutage { target: shard.name.clone(), time }));
+        }
         outages
     }
 

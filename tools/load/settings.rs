@@ -20,6 +20,7 @@ use crate::load::keys::{KeyText, TooNarrow};
 use crate::load::mix::{Mix, Operation, Workload};
 use crate::load::objective::{ErrorsMax, Objective};
 use crate::load::options::{ObjectiveOptions, RunOptions, ServerOptions, WorkOptions};
+use crate::load::parts::{PartSettings, Share};
 use crate::load::primary::PrimaryFinder;
 use crate::load::rates::Rates;
 use crate::load::replay::{Replay, Speed};
@@ -27,6 +28,7 @@ use crate::load::routes;
 use crate::load::schedule::Arrivals;
 use crate::load::shards::Shards;
 use crate::load::values::{Lengths, Values};
+use crate::load::verify::{VerifyOptions, VerifySettings};
 
 /// Room for inserted keys: more than a day with a million per second.
 const INSERTS_MAX: u64 = 100_000_000_000;
@@ -111,6 +113,8 @@ pub(crate) struct Settings {
     pub(crate) preload_only: bool,
     pub(crate) search: Option<SearchSettings>,
     pub(crate) against: Option<Box<AgainstSettings>>,
+    pub(crate) part: Option<PartSettings>,
+    pub(crate) verify: Option<VerifySettings>,
 }
 
 /// The command line is invalid; an error of the user.
@@ -139,9 +143,16 @@ pub(crate) enum Refused {
     Recording(String),
     #[error("{0}")]
     Disturbance(String),
+    #[error("--verify: {0}")]
+    Verification(String),
 }
 
 impl Settings {
+    /// This generator's share of the load.
+    pub(crate) fn share(&self) -> Share {
+        self.part.map_or(Share::WHOLE, |part| part.share)
+    }
+
     /// Number of the keys that the preload sets. memcached does not create a counter, so there it sets those too.
     pub(crate) fn preloaded_keys(&self) -> u64 {
         let has_counters = self.protocol == Protocol::Memcached && self.mix.has(Operation::Increment);
@@ -153,6 +164,11 @@ impl RunOptions {
     /// Whether this is an open loop at a rate.
     const fn is_open(&self) -> bool {
         self.sending.rate.is_some() || self.search.find_max
+    }
+
+    /// Whether disturbances happen during the measurement. Those of a comparison follow it.
+    fn is_disturbed(&self) -> bool {
+        !self.disturb.is_empty() && !self.against.is_given()
     }
 
     /// The name of the arrivals of an open loop.
@@ -238,7 +254,7 @@ impl RunOptions {
         let until = match length.requests {
             _ if self.replay.replay.is_some() => Until::Replayed(length.duration),
             Some(requests) => Until::Answered(requests),
-            None if !self.disturb.is_empty() && length.duration.or(own_length).is_none() => Until::Disturbed,
+            None if self.is_disturbed() && length.duration.or(own_length).is_none() => Until::Disturbed,
             None => Until::Elapsed(duration),
         };
         let Some(rates) = sending.rate.clone() else {
@@ -272,7 +288,7 @@ impl RunOptions {
         replay: Option<&Replay>,
         is_sharded: bool,
     ) -> Result<usize, Refused> {
-        let threads = self.sending.threads as usize;
+        let threads = self.sending.threads as usize * self.part.share().count;
         // More clients may appear behind the beginning of a long recording.
         let for_clients = |replay: &Replay| {
             let least = if replay.span.is_some() { 1 } else { CONNECTIONS };
@@ -294,14 +310,24 @@ impl RunOptions {
             shards.routes = routes::find(&settings, &shards).map_err(Refused::Targets)?;
             settings.shards = Some(shards);
         }
-        let against = self.against(&settings)?.map(Box::new);
-        let disturbances = DisturbanceOptions::all(&self.disturb, &self.servers, self.objectives.errors_max);
-        let disturbances = disturbances.map_err(Refused::Disturbance)?;
+        settings.part = self.part.settings(&settings)?;
+        let against = self.against(&mut settings)?.map(Box::new);
+        let disturbances = if self.is_disturbed() { self.disturbances(&self.servers)? } else { Vec::new() };
         Ok(Settings { against, disturbances, replay_preload: self.replay_preload(&settings)?, ..settings })
     }
 
+    pub(crate) fn disturbances(&self, servers: &ServerOptions) -> Result<Vec<Disturbance>, Refused> {
+        let all = DisturbanceOptions::all(&self.disturb, servers, self.objectives.errors_max);
+        let all = all.map_err(Refused::Disturbance)?;
+        if self.verify.verify && all.iter().any(|it| it.writes_keys_of(&self.as_given(servers))) {
+            let fault = "a second load would write the same keys; give it other --key-bytes";
+            return Err(Refused::Verification(fault.to_owned()));
+        }
+        Ok(all)
+    }
+
     /// Reads the recording for the keys of `--preload`.
-    fn replay_preload(&self, settings: &Settings) -> Result<Option<Replay>, Refused> {
+    pub(crate) fn replay_preload(&self, settings: &Settings) -> Result<Option<Replay>, Refused> {
         let Some(replay) = settings.replay.as_ref().filter(|_| settings.preload) else { return Ok(None) };
         replay.preload(settings, self.length.requests, self.length.duration).map_err(Refused::Recording)
     }
@@ -335,7 +361,8 @@ impl RunOptions {
         let Resolved { targets, primary, shards, login } = servers.resolve()?;
         let Pace { duration, until, mean, rates } = self.pace()?;
         let replay = self.recording()?;
-        let Work { mix, mix_text, shape, lengths, key_text, counter_text } = work.meant(replay.as_ref())?;
+        let Work { mix, mix_text, shape, lengths, key_text, counter_text } =
+            work.meant(replay.as_ref(), self.verify.verify)?;
         let find_max = search.find_max;
         let start_rate = search.start_rate;
         let precision = search.precision;
@@ -351,7 +378,7 @@ impl RunOptions {
             replay_speed: replay.as_ref().map(|replay| replay.speed.to_string()),
             ..self.as_given(servers)
         };
-        Ok(Settings {
+        let settings = Settings {
             label: output.label.clone().unwrap_or_else(|| load.target.clone()),
             load,
             is_program: true,
@@ -392,8 +419,11 @@ impl RunOptions {
             preload: work.preload || work.preload_only || work.preload_command.is_some(),
             preload_only: work.preload_only,
             against: None,
+            part: None,
+            verify: None,
             search: find_max.then_some(SearchSettings { length: duration, start_rate, precision }),
-        })
+        };
+        Ok(Settings { verify: self.verify.settings(&settings)?, ..settings })
     }
 }
 
@@ -478,7 +508,7 @@ impl WorkOptions {
         Ok(named)
     }
 
-    fn meant(&self, replay: Option<&Replay>) -> Result<Work, Refused> {
+    fn meant(&self, replay: Option<&Replay>, is_verified: bool) -> Result<Work, Refused> {
         const CONSTANT: &str = "defaults are constants that can be read";
         let commands = match replay {
             Some(replay) => replay.names.iter().map(|name| (name.clone(), 1.0)).collect(),
@@ -489,6 +519,9 @@ impl WorkOptions {
                 .ok_or(Refused::Combination("--command: give one a weight above 0"))?,
             (Some(mix), _) => mix.clone(),
             (None, Some(workload)) => workload.mix().parse().expect(CONSTANT),
+            (None, None) if is_verified && self.read_ratio.is_none() => {
+                VerifyOptions::MIX.parse().expect(CONSTANT)
+            }
             (None, None) => Mix::reads(self.read_ratio.unwrap_or(0.9)),
         };
         let shape = self.workload.map_or("uniform", Workload::distribution);

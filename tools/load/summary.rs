@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::report::{BANDS_PER_DECADE, OpenLoop, Phase, Probe, Slice, samples_min};
+use crate::report::{BANDS_PER_DECADE, OpenLoop, Outage, Phase, Probe, Slice, samples_min};
 use crate::targets::Target;
 use hdrhistogram::Histogram;
 
@@ -45,17 +45,16 @@ pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[String], targ
     Phase {
         server_cpu_us_per_operation: ends.end.server_nanos_since(ends.start).map(per_operation_us),
         generator_cpu_us_per_operation: per_operation_us(ends.end.own_nanos_since(ends.start)),
-        ..counted(sum, ends.duration, operations, targets)
+        ..counted(sum, ends.duration, operations, &names(targets))
     }
 }
 
+pub(crate) fn names(targets: &[Target]) -> Vec<&str> {
+    targets.iter().map(|target| &*target.name).collect()
+}
+
 /// The results that follow from the counters alone.
-pub(crate) fn counted(
-    sum: &Counters,
-    duration: Duration,
-    operations: &[String],
-    targets: &[Target],
-) -> Phase {
+pub(crate) fn counted(sum: &Counters, duration: Duration, operations: &[String], targets: &[&str]) -> Phase {
     let all = sum.all();
     let total = all.part("", duration);
     let by_operation = operations.iter().enumerate();
@@ -75,7 +74,7 @@ pub(crate) fn counted(
         by_operation: by_operation
             .map(|(place, operation)| sum.of_operation(place).part(operation, duration))
             .collect(),
-        by_target: by_target.map(|(place, it)| sum.of_target(place).part(&it.name, duration)).collect(),
+        by_target: by_target.map(|(place, it)| sum.of_target(place).part(it, duration)).collect(),
         open_loop: sum.service_ns.as_ref().map(|service_ns| OpenLoop {
             due: sum.due,
             sent_late: sum.sent_late,
@@ -114,6 +113,7 @@ pub(crate) fn slice(all: &Replies, at: Duration, length: Duration, server_cpu_us
         max_us: all.latency_ns.max() as f64 / 1e3,
         samples: Some(all.latency_ns.len()),
         samples_up_to_ns: bands(&all.latency_ns),
+        histogram: None,
         errors: all.of(Outcome::Error),
         server_cpu_us_per_operation: server_cpu_us,
     }
@@ -126,6 +126,26 @@ pub(crate) fn percentile_us(mut latencies_ns: Vec<(u64, u64)>, quantile: f64) ->
     let at =
         latencies_ns.iter().rfind(|(_, count)| above.checked_sub(*count).map(|rest| above = rest).is_none());
     at.map_or(0.0, |(nanos, _)| *nanos as f64 / 1e3)
+}
+
+/// The times in which at least so many of `times` go on at once, in order.
+pub(crate) fn overlaps(times: impl IntoIterator<Item = Outage>, least: usize) -> Vec<Outage> {
+    let ends = |time: Outage| [(time.from_ms, true), (time.from_ms + time.duration_ms, false)];
+    let mut changes: Vec<_> = times.into_iter().filter(|it| it.duration_ms > 0.0).flat_map(ends).collect();
+    changes.sort_by(|one, other| one.0.total_cmp(&other.0));
+    let mut overlaps: Vec<Outage> = Vec::new();
+    let mut going_on = 0;
+    for (at_ms, begins) in changes {
+        going_on += usize::from(begins);
+        match overlaps.last_mut() {
+            _ if going_on != least => {}
+            Some(last) if !begins => last.duration_ms = at_ms - last.from_ms,
+            _ => overlaps.push(Outage { from_ms: at_ms, duration_ms: 0.0 }),
+        }
+        going_on -= usize::from(!begins);
+    }
+    overlaps.retain(|overlap| overlap.duration_ms > 0.0);
+    overlaps
 }
 
 /// The numbers of latencies by the upper ends of their bands.

@@ -61,6 +61,14 @@ impl Display for Lengths {
 }
 
 impl Lengths {
+    /// The shortest length.
+    pub(crate) fn least(&self) -> usize {
+        match self {
+            Self::Fixed(least) | Self::Uniform(least, _) => *least,
+            Self::Histogram(weighted) => weighted.things().iter().copied().min().unwrap_or(0),
+        }
+    }
+
     /// The longest length.
     pub(crate) fn most(&self) -> usize {
         match self {

@@ -15,7 +15,7 @@ use hdrhistogram::serialization::interval_log::{
 };
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::load::counters::Counters;
+use crate::load::counters::{Counters, encoded};
 use crate::load::plan::Plan;
 use crate::load::pool::StagePlan;
 use crate::load::process::Moment;
@@ -63,6 +63,8 @@ pub(crate) struct Watch<'w> {
     seen_until: Instant,
     servers: Option<Moment>,
     series: Vec<Slice>,
+    /// Whether the series has histograms, for a merge.
+    has_histograms: bool,
 }
 
 impl<'w> Watch<'w> {
@@ -93,6 +95,7 @@ impl<'w> Watch<'w> {
             seen_until: now,
             servers: None,
             series: Vec::new(),
+            has_histograms: settings.part.is_some(),
         })
     }
 
@@ -147,7 +150,8 @@ impl<'w> Watch<'w> {
         if length >= stage.interval.mul_f64(WHOLE)
             || !length.is_zero() && (all.overdue > 0.0 || all.unanswered > 0)
         {
-            self.series.push(slice);
+            let is_saved = self.has_histograms && stage.plan != Plan::Preload;
+            self.series.push(Slice { histogram: is_saved.then(|| encoded(&all.latency_ns)), ..slice });
         }
         self.seen_until = end;
         self.servers = servers;

@@ -5,6 +5,7 @@
 //! it is sent, which hides requests delayed by a stall. In an open loop it is due at its scheduled time. A lost
 //! connection ends the stage, or is left out until it is replaced; earlier counters are kept.
 
+mod parked;
 mod recorded;
 mod replacing;
 mod sharded;
@@ -28,7 +29,7 @@ use crate::load::plan::{Plan, Requests};
 use crate::load::reconnect::{Reconnector, Replacements};
 use crate::load::schedule::Schedule;
 use crate::load::served::Served;
-use crate::load::shards::Shards;
+use crate::load::shards::{Moved, Shards};
 use crate::load::stage::{Failed, Loss, Measurement, Stage, WorkerMessage};
 use recorded::Replaying;
 use sharded::Sharded;
@@ -77,6 +78,10 @@ pub(crate) struct Worker<'a, D> {
     schedule: Option<Schedule>,
     /// The requests of a recording.
     replaying: Option<Replaying>,
+    /// The same between the slices of a comparison.
+    paused_replay: Option<Replaying>,
+    /// Whether a later stage goes on with the replay.
+    replay_goes_on: bool,
     /// The connection for the next scheduled request.
     next_connection: usize,
     /// Connections with new scheduled requests; empty between turns.
@@ -137,6 +142,8 @@ impl<'a, D: Dialect> Worker<'a, D> {
             abort,
             schedule: None,
             replaying: None,
+            paused_replay: None,
+            replay_goes_on: false,
             next_connection: 0,
             touched: Vec::new(),
             outstanding: 0,
@@ -161,7 +168,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
 
     /// Lets it send each request to the primary of its key.
     pub(crate) fn shard(&mut self, shards: Shards) {
-        self.sharded = Some(Sharded::new(shards));
+        self.sharded = Some(Sharded::new(shards, self.connection_limits.keeps_going));
     }
 
     /// Adds a connection.
@@ -207,8 +214,11 @@ impl<'a, D: Dialect> Worker<'a, D> {
         let failed = driven.and_then(|()| self.drain(stage, tell)).err();
         let drained_at = Instant::now();
         for connection in self.connections.iter().flatten() {
-            give_up(connection, &self.measurement, &mut self.counters, drained_at);
+            if !self.waits_for_later(connection) {
+                give_up(connection, &self.measurement, &mut self.counters, drained_at);
+            }
         }
+        self.give_up_parked(drained_at, drained_at);
         if let Some(schedule) = unsent {
             let owed = schedule.owed(at).saturating_sub(schedule.owed(stage.count_from));
             self.counters.owe(owed, schedule.due().max(stage.count_from)..at, drained_at);
@@ -241,7 +251,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
 
     /// Waits for the outstanding replies, which are the slowest of a stage, unless the run is aborted.
     fn drain(&mut self, stage: &Stage<'_>, tell: &Sender<WorkerMessage>) -> Result<(), Failed> {
-        if self.outstanding == 0 || self.abort.load(Ordering::Relaxed) {
+        if self.outstanding == 0 && !self.has_parked() || self.abort.load(Ordering::Relaxed) {
             return Ok(());
         }
         self.requests.plan = Plan::Drain;
@@ -325,18 +335,18 @@ impl<'a, D: Dialect> Worker<'a, D> {
         {
             return true;
         }
-        if let Some(replaying) = &self.replaying {
-            return replaying.is_finished() && self.is_answered(now)
-                || stage.until.is_some_and(|until| now >= until);
-        }
         let is_awaited = |since| {
             self.connections
                 .iter()
                 .flatten()
-                .any(|it| it.lost().next().is_some_and(|it| it.times.due < since))
+                .any(|it| it.lost().next().is_some_and(|it| it.times.due < since && it.kind != Kind::Wait))
         };
         if self.awaited.is_some_and(|since| !is_awaited(since)) {
             return true;
+        }
+        if let Some(replaying) = &self.replaying {
+            return replaying.is_finished() && self.is_answered(now)
+                || stage.until.is_some_and(|until| now >= until);
         }
         let more_due = (self.schedule.is_some() || self.renewing > 0) && self.requests.more();
         let may_overrun = self.schedule.is_some() && !stage.overrun.is_zero();
@@ -403,6 +413,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
         self.losses.push(Loss { target, reason, requests: connection.outstanding });
         if number < self.places {
             self.replace(number, &connection, false);
+            self.vacate(number, &connection);
         }
         Ok(())
     }
@@ -414,6 +425,9 @@ impl<'a, D: Dialect> Worker<'a, D> {
         }
         let timeout = self.connection_limits.reply_timeout;
         self.look_at = now + LOOK_MAX.min(timeout / 8);
+        if let Some(before) = now.checked_sub(timeout) {
+            self.give_up_parked(before, now);
+        }
         for number in 0..self.connections.len() {
             let Some(connection) = &mut self.connections[number] else { continue };
             // What it waits for may be still to come.
@@ -488,11 +502,10 @@ impl<'a, D: Dialect> Worker<'a, D> {
                     // Two primaries may name each other for a while.
                     let is_young = now - answered.times.sent < self.connection_limits.reply_timeout;
                     let sharded = self.sharded.as_mut().filter(|_| is_young);
-                    let has_run = connection.dialect.has_run_in_part();
-                    if sharded.is_some_and(|it| {
-                        it.redirects(answered, &connection.dialect.describe(bytes), has_run)
-                    }) {
-                        continue;
+                    match sharded.and_then(|it| it.redirect(connection, answered, bytes)) {
+                        Some(Moved::To(_)) => continue,
+                        Some(Moved::ToSuccessor) => break Err(Broken::Demoted),
+                        None => {}
                     }
                 }
                 (Kind::Plain, Outcome::Miss)

@@ -26,7 +26,7 @@ pub struct Against {
 /// A figure of both sides.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PairedFigure {
-    /// A percentile such as `p99`, or `rate` or `server_cpu`.
+    /// A percentile such as `p99`, or `rate` or `server_cpu`, or `max during` and the name of a disturbance.
     pub name: String,
     /// How B compares with A.
     pub verdict: Finding,
@@ -123,5 +123,10 @@ impl Report {
     /// This report, and that of B if there is one.
     pub fn sides(&self) -> impl Iterator<Item = &Self> {
         [self].into_iter().chain(self.against.as_ref().map(|against| &*against.b))
+    }
+
+    /// The reports of all sides, and of their runs with disturbances.
+    pub(crate) fn runs(&self) -> impl Iterator<Item = &Self> {
+        self.sides().flat_map(|side| [side].into_iter().chain(side.disturbed.as_deref()))
     }
 }

@@ -14,6 +14,10 @@ pub struct Explanation {
     pub groups: Vec<RequestGroup>,
     /// The slowest requests, the slowest first.
     pub slowest: Vec<SlowRequest>,
+    /// The slowest hundredth of the requests by cause, the greatest sum of latencies first. These are at least the
+    /// listed requests, and otherwise at most 1,000.
+    #[serde(default)]
+    pub causes: Vec<CauseGroup>,
     /// What happened on the nodes, in the order of time.
     pub events: Vec<NodeEvent>,
     /// Number of further events; the shortest ones are left out.
@@ -32,6 +36,41 @@ pub struct HotKey {
     pub database: u8,
     /// Its share of the sampled requests.
     pub share: f64,
+}
+
+/// Slow requests to one target that have the same cause.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct CauseGroup {
+    /// What has held them; absent if that is unknown.
+    pub held_by: Option<HeldBy>,
+    /// The name of the longest stage of the slowest one, and of all if the cause is unknown.
+    pub blamed: String,
+    /// The server that they were sent to.
+    pub target: String,
+    /// Their number.
+    pub requests: u64,
+    /// Their mean latency.
+    pub latency_us: f64,
+    /// The latency of the slowest one.
+    pub longest_us: f64,
+    /// When the first one was due, since the start of the measurement.
+    pub first_at_ms: f64,
+    /// When the last one was due.
+    pub last_at_ms: f64,
+}
+
+impl CauseGroup {
+    /// The cause in words.
+    #[must_use]
+    pub fn cause(&self) -> &str {
+        HeldBy::text_of(self.held_by.as_ref())
+    }
+
+    /// The sum of their latencies.
+    #[must_use]
+    pub fn sum_us(&self) -> f64 {
+        self.latency_us * self.requests as f64
+    }
 }
 
 /// What has held a request for much of its time.
@@ -56,6 +95,23 @@ pub struct HeldBy {
     pub client: Option<String>,
     /// The name of that client.
     pub client_name: Option<String>,
+    /// The host of the clients, if many have sent such commands and none of them most.
+    #[serde(default)]
+    pub pool: Option<String>,
+    /// The channel whose messages were delivered, if the user may subscribe to it.
+    #[serde(default)]
+    pub channel: Option<String>,
+    /// The name of the node whose answer the request has waited for.
+    #[serde(default)]
+    pub member: Option<String>,
+}
+
+impl HeldBy {
+    /// The words for a cause that may be unknown.
+    #[must_use]
+    pub fn text_of(held_by: Option<&Self>) -> &str {
+        held_by.map_or("unknown", |it| &it.text)
+    }
 }
 
 /// The time in each stage, in microseconds.
@@ -138,7 +194,7 @@ pub struct SlowRequest {
     pub blamed: String,
     /// The name of the node that it waited for longest in the stage `replicas`.
     pub replica: Option<String>,
-    /// The long command, its own or another client's, that took most of the stage `execution`.
+    /// The command that has held it, or else the one that took half of the stage `execution`.
     pub command: Option<String>,
     /// The key that it waited for longest in the stage `contention`.
     #[serde(default)]

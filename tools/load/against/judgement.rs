@@ -63,15 +63,20 @@ pub(super) fn judge(pairs: &[[Sample; 2]], fail_above: Option<f64>) -> (Finding,
             heed(figure, pooled, fail_above);
         }
     }
-    let has = |finding| figures.iter().any(|figure| figure.verdict == finding);
-    let verdict = match (has(Finding::Better), has(Finding::Worse)) {
+    (together(figures.iter().map(|figure| figure.verdict)), figures)
+}
+
+/// What several `findings` say together.
+pub(super) fn together(findings: impl Iterator<Item = Finding>) -> Finding {
+    let findings: Vec<Finding> = findings.collect();
+    let has = |finding| findings.contains(&finding) || findings.contains(&Finding::Mixed);
+    match (has(Finding::Better), has(Finding::Worse)) {
         (true, true) => Finding::Mixed,
         (true, false) => Finding::Better,
         (false, true) => Finding::Worse,
         (false, false) if has(Finding::NoDifference) => Finding::NoDifference,
         (false, false) => Finding::Unknown,
-    };
-    (verdict, figures)
+    }
 }
 
 /// A percentile of both sides, in each run of pairs that is just long enough for it.

@@ -4,8 +4,10 @@
 //! requests from the same seeds. The first failure of either side ends the run, and its slice is not compared.
 //! In an open loop, a slice overruns until its server has caught up, in all for at most the length of a side.
 
+mod disturbed;
 mod judgement;
 mod options;
+mod recording;
 mod total;
 
 use std::sync::atomic::Ordering;
@@ -17,12 +19,15 @@ use crate::load::environment::Beginning;
 use crate::load::plan::{Plan, Shared};
 use crate::load::pool::{Failure, Pool, StagePlan, StageResult};
 use crate::load::protocols::connect;
+use crate::load::replay::ReplaySlice;
+use crate::load::run::conclude_replay;
 use crate::load::settings::{Settings, Until};
 use crate::load::stop::Stop;
 use crate::load::watch::Watch;
-use crate::report::{Against, Environment, Report};
-use judgement::{CHANCE_MAX, Sample, judge};
+use crate::report::{Against, Environment, Finding, Report};
+use judgement::{CHANCE_MAX, Sample, judge, together};
 pub(crate) use options::{AgainstOptions, AgainstSettings};
+use recording::Cutting;
 use total::Total;
 
 /// A or B, and its results so far.
@@ -36,24 +41,41 @@ struct Contender<'a> {
     /// The requests of `--requests` that it has not sent, and the time for which its slices may still overrun.
     requests_left: u64,
     overrun_left: Duration,
+    /// How its recording is cut, and the time of the slices that it has replayed.
+    cutting: Option<Cutting>,
+    replayed: Duration,
 }
 
 /// Runs both sides. Returns the report of A with that of B in it, even if they fail.
 pub(crate) fn run(a: &Settings, against: &AgainstSettings, stop: &Stop, watch: &mut Watch<'_>) -> Report {
     let beginning = Beginning::now();
-    let shared = [(); 2].map(|()| Shared::new(a.load.keys));
-    let mut sides = [Contender::new('A', a, &shared[0]), Contender::new('B', &against.b, &shared[1])];
+    let shared = [a, &against.b].map(Shared::new);
+    let mut sides = [('A', a, &shared[0]), ('B', &against.b, &shared[1])]
+        .map(|(name, settings, shared)| Contender::new(name, settings, shared, against.cutting));
     let mut pairs = Vec::new();
     let outcome = (sides.iter_mut().try_for_each(|side| side.connect(stop)))
         .and_then(|()| alternate(&mut sides, against.slices, &mut pairs, watch));
-    let [a, b] = sides.map(|side| {
-        let environment = beginning.clone().environment(side.settings, outcome.is_ok() && a.is_program);
-        side.report(Environment { arguments: a.arguments.clone(), ..environment })
+    let mut failure = outcome.err().map(|failure| failure.to_string());
+    let [mut a, mut b] = sides.map(|side| {
+        let settings = side.settings;
+        let environment = beginning.clone().environment(settings, failure.is_none() && a.is_program);
+        let mut report = side.report(Environment { arguments: a.arguments.clone(), ..environment });
+        let replayed = conclude_replay(settings, &mut report);
+        failure = failure.take().or(replayed.err().map(|failure| failure.to_string()));
+        report
     });
-    let (verdict, figures) = judge(&pairs, against.fail_above);
+    if let Some(sides) = against.disturbed.as_ref().filter(|_| failure.is_none()) {
+        failure = disturbed::run_both(sides, [&mut a, &mut b], stop, watch);
+    }
+    let (verdict, mut figures) = judge(&pairs, against.fail_above);
+    let of_disturbances = disturbed::figures([&a, &b], against.fail_above);
+    // A disturbance without a difference does not make up for too few slices.
+    let differences = of_disturbances.iter().map(|it| it.verdict).filter(|it| *it != Finding::NoDifference);
+    let verdict = together(differences.chain([verdict]));
+    figures.extend(of_disturbances);
     Report {
         interrupted: stop.is_interrupted(),
-        failure: outcome.err().map(|failure| failure.to_string()),
+        failure,
         against: Some(Against {
             verdict,
             slices: pairs.len(),
@@ -77,16 +99,21 @@ fn alternate(
     for side in sides.iter_mut().filter(|_| *preload) {
         let staged = side.run("preloading", &StagePlan::new(Plan::Preload, None), watch);
         side.report.preload = staged.phase;
+        side.shared.verifier.iter().for_each(|verifier| verifier.ledger.end_preload());
         staged.failure.map_or(Ok(()), Err)?;
     }
     for side in sides.iter_mut().filter(|_| !warm_up.is_zero()) {
-        let stage_plan = StagePlan::warming_up(*warm_up, load.rate_per_second);
+        let mut stage_plan = StagePlan::warming_up(*warm_up, load.rate_per_second);
+        if side.cutting.is_some() {
+            stage_plan.plan = Plan::Replay;
+            stage_plan.replay_slice = Some(ReplaySlice { from: Duration::ZERO, is_last: false });
+        }
         side.run("warming up", &stage_plan, watch).failure.map_or(Ok(()), Err)?;
     }
     for (number, order) in (0..slices).zip(orders(load.seed)) {
         let mut pair = [None, None];
         for place in order {
-            let staged = sides[place].run_slice(number, slices, watch);
+            let Some(staged) = sides[place].run_slice(number, slices, watch) else { continue };
             pair[place] = staged.phase.map(|phase| sides[place].total.add(&phase, staged.sum));
             staged.failure.map_or(Ok(()), Err)?;
         }
@@ -105,7 +132,7 @@ fn orders(seed: u64) -> impl Iterator<Item = [usize; 2]> {
 }
 
 impl<'a> Contender<'a> {
-    fn new(name: char, settings: &'a Settings, shared: &'a Shared) -> Self {
+    fn new(name: char, settings: &'a Settings, shared: &'a Shared, cutting: Option<Cutting>) -> Self {
         let report =
             Report { label: settings.label.clone(), load: settings.load.clone(), ..Report::default() };
         let (requests_left, overrun_left) = match (settings.until, settings.load.rate_per_second) {
@@ -114,6 +141,7 @@ impl<'a> Contender<'a> {
                 (requests, length.unwrap_or_default())
             }
             (Until::Elapsed(length), Some(_)) => (0, length),
+            _ if let Some(Cutting::ByTime { length, .. }) = cutting => (0, length),
             _ => (0, Duration::ZERO),
         };
         Self {
@@ -125,6 +153,8 @@ impl<'a> Contender<'a> {
             report,
             requests_left,
             overrun_left,
+            cutting,
+            replayed: Duration::ZERO,
         }
     }
 
@@ -133,7 +163,20 @@ impl<'a> Contender<'a> {
         Ok(())
     }
 
-    fn run_slice(&mut self, number: u32, slices: u32, watch: &mut Watch<'_>) -> StageResult {
+    /// Runs a slice, unless an earlier one has overrun its part of a recording.
+    fn run_slice(&mut self, number: u32, slices: u32, watch: &mut Watch<'_>) -> Option<StageResult> {
+        let Some(cutting) = self.cutting else { return Some(self.generate_slice(number, slices, watch)) };
+        let stage_plan = cutting.stage(number, slices, self.settings.warm_up, self.replayed)?;
+        let stage_plan = StagePlan { overrun: self.overrun_left, ..stage_plan };
+        let staged = self.run(&format!("{}/{slices}", number + 1), &stage_plan, watch);
+        let took =
+            Duration::from_secs_f64(staged.phase.as_ref().map_or(0.0, |phase| phase.duration_ms / 1e3));
+        // An overrun takes its time from the next slices, so the recording bounds all overruns.
+        self.replayed += took.max(stage_plan.length.unwrap_or_default());
+        Some(staged)
+    }
+
+    fn generate_slice(&mut self, number: u32, slices: u32, watch: &mut Watch<'_>) -> StageResult {
         let rate = self.settings.load.rate_per_second;
         let after = u64::from(slices - number - 1);
         let requests = self.requests_left.div_ceil(after + 1);
@@ -169,6 +212,7 @@ impl<'a> Contender<'a> {
                 .as_ref()
                 .and_then(|phase| self.settings.objective.judge(phase, first_error.as_deref())),
             measured,
+            verification: self.shared.verifier.as_ref().map(|it| it.conclude(self.settings)),
             losses: self.pool.map(|pool| pool.losses()).unwrap_or_default(),
             ..self.report
         }

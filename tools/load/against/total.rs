@@ -8,7 +8,7 @@ use super::judgement::Sample;
 use crate::load::counters::Counters;
 use crate::load::settings::Settings;
 use crate::load::summary;
-use crate::report::{Outage, Phase, Slice};
+use crate::report::{Outage, Phase, ShardOutage, Slice};
 
 /// Maximum share of the requests that may be answered after the end of their slices without being a backlog.
 const IN_FLIGHT_MAX: f64 = 0.1;
@@ -20,6 +20,7 @@ pub(super) struct Total {
     duration: Duration,
     series: Vec<Slice>,
     outages: Vec<Outage>,
+    shard_outages: Vec<ShardOutage>,
     generator_pauses: Vec<Outage>,
     longest_gap_ms: f64,
     server_cpu_us: Option<f64>,
@@ -34,6 +35,8 @@ impl Total {
         let start_ms = self.duration.as_secs_f64() * 1e3;
         let shifted = |&time: &Outage| Outage { from_ms: start_ms + time.from_ms, ..time };
         self.outages.extend(phase.outages.iter().map(shifted));
+        let of_shard = |it: &ShardOutage| ShardOutage { target: it.target.clone(), time: shifted(&it.time) };
+        self.shard_outages.extend(phase.shard_outages.iter().map(of_shard));
         self.generator_pauses.extend(phase.generator_pauses.iter().map(shifted));
         self.duration += length;
         self.longest_gap_ms = self.longest_gap_ms.max(phase.longest_gap_ms);
@@ -58,7 +61,8 @@ impl Total {
     /// The phase of all slices; `None` without any.
     pub(super) fn phase(self, settings: &Settings) -> Option<Phase> {
         let sum = self.sum?;
-        let mut phase = summary::counted(&sum, self.duration, settings.mix.names(), &settings.targets);
+        let targets = summary::names(&settings.targets);
+        let mut phase = summary::counted(&sum, self.duration, settings.mix.names(), &targets);
         if let Some(open) = &mut phase.open_loop {
             // Each slice ends with requests in flight, even if the server keeps up.
             let slice_us = phase.duration_ms * 1e3 / self.series.len() as f64;
@@ -70,6 +74,7 @@ impl Total {
         Some(Phase {
             series: self.series,
             outages: self.outages,
+            shard_outages: self.shard_outages,
             generator_pauses: self.generator_pauses,
             longest_gap_ms: self.longest_gap_ms,
             server_cpu_us_per_operation: self.server_cpu_us.map(|cpu_us| cpu_us / operations),

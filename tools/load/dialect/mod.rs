@@ -82,6 +82,12 @@ pub(crate) trait Dialect: Clone + Send + Sync {
     /// Whether an increment creates its counter. If not, [`create_counter`](Self::create_counter) does.
     const CREATES_COUNTERS: bool = true;
 
+    /// Whether each connection writes only keys of its own.
+    const WRITES_OWN_KEYS: bool = false;
+
+    /// Tells a new connection its number among those of the run. A replacement has that of the one before it.
+    fn name_connection(&mut self, _number: u32) {}
+
     /// Appends the first messages of a connection, with the password if there is one, and returns the number of replies
     /// to them. The reply to a refused greeting is an error.
     fn greet(&mut self, password: Option<&[u8]>, output: &mut Vec<u8>) -> usize;

@@ -4,6 +4,7 @@
 //! pushes and attributes of version 3 answer nothing, and count toward the length of the reply behind them.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use annulus_core::types::Level;
 
@@ -79,6 +80,17 @@ impl Resp {
 
     pub(crate) fn new(level: Option<Level>, wait: Option<u8>) -> Self {
         Self { level, wait, ..Self::default() }
+    }
+
+    /// Appends a write whose value expires after `ttl`.
+    pub(crate) fn encode_expiring(&mut self, key: &[u8], value: &[u8], ttl: Duration, output: &mut Vec<u8>) {
+        push_command(
+            output,
+            &[b"SET", key, value, b"PX", itoa::Buffer::new().format(ttl.as_millis()).as_bytes()],
+        );
+        if let Some(replicas) = self.wait {
+            self.add_wait(replicas, true, output);
+        }
     }
 
     /// Goes on with the replies of the oldest operation, which count as one.

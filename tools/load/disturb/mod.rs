@@ -38,7 +38,10 @@ const NICENESS: i32 = 10;
 
 /// Refuses disturbances that may only be tried on servers which the caller has started.
 pub(crate) fn check_harmless(settings: &Settings) -> Result<(), String> {
-    let Some(Disturbance { name, .. }) = settings.disturbances.iter().find(|it| it.is_harmful) else {
+    let of_a = settings.against.as_ref().and_then(|against| against.disturbed.as_ref()).map(|[a, _]| a);
+    let Some(Disturbance { name, .. }) =
+        of_a.unwrap_or(settings).disturbances.iter().find(|it| it.is_harmful)
+    else {
         return Ok(());
     };
     Err(format!(

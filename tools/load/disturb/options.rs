@@ -12,10 +12,12 @@ use serde::Deserialize;
 use super::guard::is_harmful;
 use super::pipeline::Pipeline;
 use crate::load::command::{Template, words};
+use crate::load::mix::Operation;
 use crate::load::objective::ErrorsMax;
 use crate::load::options::{Options, ServerOptions};
 use crate::load::settings::Settings;
 use crate::quantities::duration;
+use crate::report::LoadSettings;
 use crate::{Protocol, VALUE_BYTES_MAX};
 
 /// Maximum number of disturbances. Each has a histogram, and may have a thread.
@@ -49,6 +51,19 @@ pub(crate) struct Disturbance {
     pub(super) action: Action,
     /// Whether it flushes, kills or reconfigures.
     pub(super) is_harmful: bool,
+}
+
+impl Disturbance {
+    /// Whether it is a second load that generates writes to the keys of `load`, or to those that it may insert.
+    pub(crate) fn writes_keys_of(&self, load: &LoadSettings) -> bool {
+        let Action::Load(own) = &self.action else { return false };
+        let writes = own.mix.overwrites()
+            || own.mix.has(Operation::Delete)
+            || own.preload && own.preload_command.is_none();
+        let reaches =
+            own.mix.has(Operation::Insert) || writes && own.load.first_key + own.load.keys > load.first_key;
+        reaches && own.load.key_bytes == load.key_bytes
+    }
 }
 
 pub(super) enum Action {

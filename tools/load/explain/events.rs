@@ -33,7 +33,6 @@ pub(super) struct Events {
 
 impl Events {
     pub(super) fn add(&mut self, time: Range<i64>, kind: EventKind, text: String) {
-        let culprit = (kind == EventKind::SlowSync).then(|| Arc::new(Work::Sync.into()));
         let kind = match kind {
             EventKind::Election => "election",
             EventKind::Recovery => "recovery",
@@ -41,7 +40,7 @@ impl Events {
             EventKind::Snapshot => "snapshot",
             EventKind::SlowSync => "slow_sync",
         };
-        self.keep(Event { time, kind, text, culprit });
+        self.keep(Event { time, kind, text, culprit: None });
     }
 
     /// Adds a time in which a request has waited for a command or a pause. Waits that overlap are one event.
@@ -86,12 +85,6 @@ impl Events {
         self.keep(Event { time, kind, text: format!("A delay: {}.", cause.held_by.text), culprit: None });
     }
 
-    /// The culprits, each with the nanoseconds that it shares with this time.
-    pub(super) fn during(&self, time: Range<i64>) -> impl Iterator<Item = (&Arc<Culprit>, i64)> {
-        let shared = move |it: &Event| it.time.end.min(time.end) - it.time.start.max(time.start);
-        self.kept.iter().filter_map(move |event| Some((event.culprit.as_ref()?, shared(event))))
-    }
-
     fn keep(&mut self, event: Event) {
         self.kept.push(event);
         if self.kept.len() > EVENTS_MAX {
@@ -131,8 +124,9 @@ mod tests {
         for ms in [50..200, 0..201, 199..201, 300..400] {
             events.add_wait(ms.start * 1_000_000..ms.end * 1_000_000, Work::Pause.into());
         }
-        let shared: Vec<i64> = events.during(0..i64::MAX).map(|(_, ns)| ns / 1_000_000).collect();
-        assert_eq!(shared, [201, 100]);
+        let lengths: Vec<i64> =
+            events.kept.iter().map(|it| (it.time.end - it.time.start) / 1_000_000).collect();
+        assert_eq!(lengths, [201, 100]);
     }
 
     #[test]

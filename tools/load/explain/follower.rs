@@ -4,7 +4,7 @@
 
 use std::io::{self, BufReader, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -46,6 +46,8 @@ pub(crate) struct Follower {
     had_trace: bool,
     inbox: Mutex<Inbox>,
     joiner: Mutex<Joiner>,
+    /// The follower of the primary to which the target proxies its clients. Its joiner is locked after this one's.
+    primary: OnceLock<Arc<Self>>,
     has_ended: AtomicBool,
 }
 
@@ -90,6 +92,7 @@ impl Follower {
             had_trace,
             inbox,
             joiner: joiner.into(),
+            primary: OnceLock::new(),
             has_ended,
         });
         if is_foreign {
@@ -168,6 +171,15 @@ impl Follower {
         locked(&self.joiner).follows
     }
 
+    /// Has its requests looked up in the trace of that primary too.
+    pub(super) fn set_primary(&self, primary: &Arc<Self>) {
+        self.primary.get_or_init(|| Arc::clone(primary));
+    }
+
+    fn joiner_of_primary(&self) -> Option<MutexGuard<'_, Joiner>> {
+        self.primary.get().map(|primary| locked(&primary.joiner))
+    }
+
     /// Reads the trace until the run ends. It is opened again at `source` if the node restarts.
     fn follow(&self, source: Option<&Source>, mut reader: Option<Reader>) {
         while !self.has_ended.load(Ordering::Relaxed) {
@@ -201,7 +213,7 @@ impl Follower {
         let samples = std::mem::take(&mut inbox.samples);
         let closed = std::mem::take(&mut inbox.closed);
         drop(inbox);
-        joiner.join(samples, &closed);
+        joiner.join(samples, &closed, self.joiner_of_primary().as_deref_mut());
     }
 
     /// Opens a connection with `open`. If the node has restarted, and its trace begins only after that, the connection
@@ -264,7 +276,7 @@ impl Follower {
             let mut joiner = locked(&self.joiner);
             self.empty_inbox(&mut joiner);
             if joiner.is_settled(nanos(ended)) || Instant::now() >= deadline {
-                joiner.give_up();
+                joiner.give_up(self.joiner_of_primary().as_deref_mut());
                 return joiner;
             }
             drop(joiner);

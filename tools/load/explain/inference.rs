@@ -110,7 +110,7 @@ impl Inference {
             shared.iter().filter(|(it, _)| it.held_by.text == of.held_by.text).map(|it| it.1).sum()
         };
         let is_chief = |cause: &&Cause| request.latency_ns / 2 <= total(cause);
-        request.inferred =
+        request.held_by =
             shared.iter().map(|(cause, _)| *cause).find(is_chief).map(|it| Arc::clone(&it.held_by));
         stages
     }
@@ -139,7 +139,7 @@ mod tests {
         let mut explained =
             Explained { latency_ns: (request.end - request.start) * MS, ..Explained::default() };
         let stages = inference.stages(&(request.start * MS..request.end * MS), &mut explained);
-        (explained.inferred.map(|it| it.kind.clone()), stages[Stage::Unexplained] / MS)
+        (explained.held_by.map(|it| it.kind.clone()), stages[Stage::Unexplained] / MS)
     }
 
     #[test]

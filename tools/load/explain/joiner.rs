@@ -3,6 +3,9 @@
 //! Invariant: the clocks of the generator and the node need not agree. The quickest request so far tells when a later
 //! one could have arrived at the earliest, and the quickest reply tells the same for the way back. Every answered
 //! request is tallied once, as unexplained if the trace lacks it. Nothing here reads a clock or a socket.
+//!
+//! A request through a follower has the stages of the follower's trace. The primary's joiner finds the same request in
+//! its own trace, and its evidence replaces the follower's wait for the primary.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -11,6 +14,8 @@ use std::sync::Arc;
 use annulus_core::types::NodeNumber;
 use annulus_protocol::message::trace::{ConnectionStep, Culprit, TraceRecord, WorkerAbsence};
 
+use super::activity::Activity;
+use super::blame::{self, Cause, Evidence};
 use super::events::Events;
 use super::hot_keys::HotKeys;
 use super::inference::Inference;
@@ -19,17 +24,19 @@ use super::stages::{Stage, StageTimes};
 use super::tally::{Explained, Tally};
 use super::tap::{Client, Sample};
 use super::traced_nanos;
-use super::track::{Absences, Cause, Track, range};
+use super::track::{Proxied, Track, range};
 
 /// The clocks drift apart by at most one part in so many.
 const DRIFT: i64 = 5000;
-/// Maximum number of absences that are kept of a worker, and of requests that wait for their records.
-const ABSENCES_MAX: usize = 1 << 14;
+/// Maximum number of requests that wait for their records.
 const WAITING_MAX: usize = 1 << 20;
 /// The time within which the trace and the generator must both have reported a new connection.
 const CLAIM_WITHIN_NS: i64 = 2_000_000_000;
 /// The time within which a worker that runs has published its records.
 const PUBLISHED_WITHIN_NS: i64 = 5_000_000;
+
+/// Number of a worker's absences that are summed for one request.
+const ABSENCES_SUMMED_MAX: usize = 1024;
 
 /// The least differences between a time of the receiver and the time at which the other side sent.
 #[derive(Clone, Copy)]
@@ -43,11 +50,21 @@ struct Transit {
 struct Own {
     /// Its id in the trace.
     id: Option<u64>,
+    /// The id under which it was added to the primary's joiner.
+    on_primary: Option<Client>,
     /// Answered requests whose records have not come.
     waiting: VecDeque<Sample>,
     /// The first requests of operations that go on, and when they were answered.
     begun: VecDeque<(Explained, i64)>,
     is_closed: bool,
+}
+
+/// A request that was found in a trace.
+struct Traced {
+    stages: StageTimes,
+    /// The time in which it can have been on the node, and the part of that in which it is known to have been.
+    whole: Range<i64>,
+    known: Range<i64>,
 }
 
 /// The state of one target.
@@ -58,7 +75,7 @@ pub(super) struct Joiner {
     /// When the trace was last asked for.
     asked_at: i64,
     nodes: Vec<(NodeNumber, String)>,
-    absences: HashMap<usize, Absences>,
+    workers: HashMap<usize, Activity>,
     tracks: HashMap<u64, Track>,
     /// The ids of the connections that may belong to this run, and since when they are known.
     unclaimed: HashMap<Client, (u64, i64)>,
@@ -82,7 +99,7 @@ impl Joiner {
             transit: None,
             asked_at: 0,
             nodes: Vec::new(),
-            absences: HashMap::new(),
+            workers: HashMap::new(),
             tracks: HashMap::new(),
             unclaimed: HashMap::new(),
             own: HashMap::new(),
@@ -128,9 +145,16 @@ impl Joiner {
                 TraceRecord::Worker(worker, time, absence) => {
                     let absence = Arc::new(Culprit::from(absence));
                     self.events.add_culprit(own_time(&range(&time)), Some(worker), Arc::clone(&absence));
-                    let absences = self.absences.entry(worker).or_default();
-                    absences.drain(..absences.len().saturating_sub(ABSENCES_MAX));
-                    absences.push_back((range(&time), absence));
+                    self.workers.entry(worker).or_default().add_absence(range(&time), absence);
+                }
+                TraceRecord::Sample(worker, time, culprit) => {
+                    self.workers.entry(worker).or_default().add_sample(range(&time), culprit);
+                }
+                TraceRecord::Turn(worker, time, unseen_since) => {
+                    self.workers
+                        .entry(worker)
+                        .or_default()
+                        .add_turn(range(&time), traced_nanos(unseen_since));
                 }
                 TraceRecord::Event(time, kind, text) => self.events.add(own_time(&range(&time)), kind, text),
                 TraceRecord::Helper(time, name) => {
@@ -141,6 +165,9 @@ impl Joiner {
                     self.events.add_culprit(own_time(&range(&time)), None, it.into());
                 }
                 TraceRecord::Wait(wait) => {
+                    if let Some(track) = self.tracks.get_mut(&wait.connection) {
+                        track.add_wait(&wait);
+                    }
                     if let Some(culprit) = wait.culprit {
                         self.events.add_wait(own_time(&range(&wait.time)), culprit);
                     }
@@ -178,12 +205,13 @@ impl Joiner {
     pub(super) fn end_trace(&mut self, why: String) {
         self.transit = None;
         self.obstacle = Some(why);
-        (self.tracks, self.unclaimed, self.absences) = Default::default();
+        (self.tracks, self.unclaimed, self.workers) = Default::default();
         self.own.values_mut().for_each(|own| own.id = None);
     }
 
-    /// Adds answered requests and closed connections, and tallies the requests whose records have come.
-    pub(super) fn join(&mut self, samples: Vec<Sample>, closed: &[Client]) {
+    /// Adds answered requests and closed connections, and tallies the requests whose records have come, also
+    /// those of the `primary` behind the target.
+    pub(super) fn join(&mut self, samples: Vec<Sample>, closed: &[Client], primary: Option<&mut Self>) {
         for sample in samples {
             if let Some(own) = self.own.get_mut(&sample.client) {
                 own.waiting.push_back(sample);
@@ -195,7 +223,7 @@ impl Joiner {
                 own.is_closed = true;
             }
         }
-        self.tally_waiting(WAITING_MAX);
+        self.tally_waiting(WAITING_MAX, primary);
     }
 
     pub(super) const fn has_trace(&self) -> bool {
@@ -208,33 +236,61 @@ impl Joiner {
     }
 
     /// Tallies the requests whose records have not come.
-    pub(super) fn give_up(&mut self) {
-        self.tally_waiting(0);
+    pub(super) fn give_up(&mut self, primary: Option<&mut Self>) {
+        self.tally_waiting(0, primary);
     }
 
-    fn tally_waiting(&mut self, waiting_max: usize) {
+    fn tally_waiting(&mut self, waiting_max: usize, mut primary: Option<&mut Self>) {
         let mut all = std::mem::take(&mut self.own);
         all.retain(|_, own| {
+            if let Some(primary) = &mut primary
+                && own.on_primary.is_none()
+                && let Some(id) = own.id
+            {
+                primary.open(*own.on_primary.insert(Client::Id(id)));
+            }
             while let Some(sample) = own.waiting.front() {
-                let may_come = match own.id.and_then(|id| self.tracks.get(&id)) {
-                    Some(track) => !track.has_reached(sample.reply_end),
-                    None if self.transit.is_none() => self.inference.awaits(sample.received),
-                    None => self.asked_at < sample.received + CLAIM_WITHIN_NS,
-                };
-                if may_come && self.waiting <= waiting_max {
+                if self.awaits(own.id, sample, primary.as_deref()) && self.waiting <= waiting_max {
                     return true;
                 }
-                self.tally_next(own);
+                self.tally_next(own, primary.as_deref_mut());
             }
-            if let Some(id) = own.id.filter(|_| own.is_closed) {
-                drop(self.tracks.remove(&id));
+            if own.is_closed {
+                self.forget(own.id);
+                if let Some(primary) = &mut primary {
+                    let id = own.on_primary.and_then(|client| primary.own.remove(&client)?.id);
+                    primary.forget(id);
+                }
             }
             !own.is_closed
         });
         self.own = all;
     }
 
-    fn tally_next(&mut self, own: &mut Own) {
+    fn forget(&mut self, id: Option<u64>) {
+        if let Some(id) = id {
+            self.tracks.remove(&id);
+        }
+    }
+
+    /// Whether records of a request may still come.
+    fn awaits(&self, id: Option<u64>, sample: &Sample, primary: Option<&Self>) -> bool {
+        let Some((id, track)) = id.and_then(|id| Some((id, self.tracks.get(&id)?))) else {
+            return match self.transit {
+                None => self.inference.awaits(sample.received),
+                Some(_) => self.asked_at < sample.received + CLAIM_WITHIN_NS,
+            };
+        };
+        let is_late = |(primary, sample): (&Self, Sample)| {
+            primary.has_trace()
+                && primary.asked_at < sample.received + CLAIM_WITHIN_NS
+                && primary.tracks.get(&id).is_none_or(|track| !track.has_reached(sample.reply_end))
+        };
+        !track.has_reached(sample.reply_end)
+            || primary.and_then(|primary| Some((primary, proxied(sample, track)?))).is_some_and(is_late)
+    }
+
+    fn tally_next(&mut self, own: &mut Own, primary: Option<&mut Self>) {
         let Some(sample) = own.waiting.pop_front() else { return };
         self.waiting -= 1;
         let Sample { due, place, received, .. } = sample;
@@ -244,30 +300,111 @@ impl Joiner {
         let (mut request, since) = own.begun.pop_front_if(is_begun).unwrap_or_else(new);
         request.latency_ns = received - due;
         request.stages[Stage::Generator] += sample.write.start - since;
-        let traced = own.id.and_then(|id| self.traced_stages(id, &sample, &mut request));
+        let traced = own.id.and_then(|id| self.traced_stages(id, &sample, &mut request, primary));
         let stages =
             traced.unwrap_or_else(|| self.inference.stages(&(sample.write.start..received), &mut request));
         request.stages += stages;
         if sample.goes_on {
             own.begun.push_back((request, received));
         } else if sample.counts {
+            let evidence = std::mem::take(&mut request.evidence);
+            if !evidence.is_empty() {
+                request.held_by = blame::held_by(&evidence, &request.stages, &self.nodes).map(Arc::new);
+                request.command = blame::executed_command(&evidence, &request.stages);
+            }
             self.tally.add(request);
         }
     }
 
-    /// The stages from the write of a request to its reply. A `request` that may be listed gets its causes.
-    fn traced_stages(&mut self, id: u64, sample: &Sample, request: &mut Explained) -> Option<StageTimes> {
+    /// The stages from the write of a request to its reply. A `request` that may be listed gets its evidence.
+    fn traced_stages(
+        &mut self,
+        id: u64,
+        sample: &Sample,
+        request: &mut Explained,
+        primary: Option<&mut Self>,
+    ) -> Option<StageTimes> {
+        let traced = self.find(id, sample, false)?;
+        let track = &self.tracks[&id];
+        let on_primary = primary.and_then(|primary| {
+            let traced = primary.find(id, &proxied(sample, track)?, true)?;
+            Some((&*primary, traced))
+        });
+        if !self.tally.may_list(request.latency_ns) {
+            return Some(traced.stages);
+        }
+        for (cause, _) in track.causes(&(traced.whole.start..traced.known.end)) {
+            match cause {
+                Cause::Member(node) | Cause::MemberOrWorker(node) => {
+                    request.replica.get_or_insert_with(|| blame::name_of(*node, &self.nodes));
+                }
+                Cause::Key(key) if !key.is_empty() => _ = request.key.get_or_insert_with(|| key.clone()),
+                _ => {}
+            }
+        }
+        let mut link = None;
+        for evidence in track.evidence(traced.known, &self.workers[&track.worker]) {
+            match evidence.cause {
+                Cause::Member(node) if track.proxied.is_some() => {
+                    link.get_or_insert((node, 0)).1 += evidence.ns;
+                }
+                _ => request.evidence.push(evidence),
+            }
+        }
+        if let (Some((primary, traced)), Some((node, waited_ns))) = (on_primary, link) {
+            primary.add_evidence_of_primary(id, &traced, node, waited_ns, &mut request.evidence);
+        }
+        Some(traced.stages)
+    }
+
+    /// Explains the time for which a follower has waited for this primary, whose number is `node`.
+    fn add_evidence_of_primary(
+        &self,
+        id: u64,
+        traced: &Traced,
+        node: NodeNumber,
+        waited_ns: i64,
+        evidence: &mut Vec<Evidence>,
+    ) {
+        let Traced { stages, whole, known } = traced;
+        let track = &self.tracks[&id];
+        let worker = &self.workers[&track.worker];
+        let stage = Stage::Replicas;
+        evidence.extend(track.evidence(known.clone(), worker).map(|it| Evidence {
+            stage,
+            is_on_primary: true,
+            ..it
+        }));
+        // The worker may not have seen or sent the link's bytes while it was absent.
+        let absent_ns = |time: Range<i64>| {
+            let absences = worker.absences(time.clone()).take(ABSENCES_SUMMED_MAX);
+            absences.map(|(it, _)| (it.end.min(time.end) - it.start.max(time.start)).max(0)).sum::<i64>()
+        };
+        let ns = waited_ns
+            - stages.on_node()
+            - absent_ns(whole.start..known.start)
+            - absent_ns(known.end..whole.end);
+        if ns > 0 {
+            evidence.push(Evidence { stage, cause: Cause::Link(node), ns, is_on_primary: false });
+        }
+    }
+
+    /// Finds a request in the trace, and divides its time. The reply to one that `is_proxied` leaves after its turn.
+    fn find(&mut self, id: u64, sample: &Sample, is_proxied: bool) -> Option<Traced> {
         let track = self.tracks.get_mut(&id)?;
         let transit = self.transit.as_mut()?;
         let (read, write) = track.find(sample.request_end, sample.reply_end)?;
         transit.there = transit.there.min(read.at - sample.write.start);
         transit.back = transit.back.min(sample.received - write.start);
+        let worker = &*self.workers.entry(track.worker).or_default();
+        let sent = if is_proxied { worker.end_of_turn(write.end) } else { write.end };
         // The node may be preempted in its write, when the client has the reply already.
         let arrival = sample.write.start + transit.there;
         let departure = sample.received - transit.back;
-        let written = write.end.min(departure).max(arrival);
+        let written = sent.min(departure).max(arrival);
         let unseen_since = read.unseen_since.clamp(arrival, written);
-        track.divide(arrival, &read, &write, self.absences.entry(track.worker).or_default());
+        track.divide(arrival, &read, &write, worker);
+        track.await_flush(written, worker);
 
         let mut stages = track.stages(arrival..unseen_since, Stage::Socket);
         stages.shift(Stage::Socket, Stage::Generator, sample.write.end - sample.write.start);
@@ -275,28 +412,16 @@ impl Joiner {
         let late_ns = (departure - written).max(0);
         stages[Stage::Socket] += (transit.there + transit.back).max(0) + late_ns;
         stages.shift(Stage::Socket, Stage::Generator, late_ns.min(sample.unseen_ns));
-
-        if self.tally.may_list(request.latency_ns) {
-            for (cause, ns) in track.causes(&(arrival..written)) {
-                match cause {
-                    Cause::Replica(number) => {
-                        let name = self
-                            .nodes
-                            .iter()
-                            .find(|(known, _)| known == number)
-                            .map(|(_, name)| name.clone());
-                        request
-                            .replica
-                            .get_or_insert_with(|| name.unwrap_or_else(|| format!("node {}", number.0)));
-                    }
-                    Cause::Key(key) if key.is_empty() => {}
-                    Cause::Key(key) => _ = request.key.get_or_insert_with(|| key.clone()),
-                    Cause::Absence(it) => _ = request.absence.get_or_insert_with(|| (Arc::clone(it), ns)),
-                }
-            }
-        }
-        Some(stages)
+        Some(Traced { stages, whole: arrival..departure, known: unseen_since..written })
     }
+}
+
+/// A request with the positions that the primary counts; `None` if the target has answered it itself.
+fn proxied(sample: &Sample, track: &Track) -> Option<Sample> {
+    let Proxied { requests_from, replies_from } = track.proxied?;
+    let request_end = sample.request_end.checked_sub(requests_from).filter(|end| *end > 0)?;
+    let reply_end = sample.reply_end.checked_sub(replies_from).filter(|end| *end > 0)?;
+    Some(Sample { request_end, reply_end, ..sample.clone() })
 }
 
 #[cfg(test)]

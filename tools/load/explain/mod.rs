@@ -2,16 +2,19 @@
 //!
 //! A `tap` records the generator's times of each request of a connection. For each target a `follower` fetches the
 //! trace through a `reader`, and its `joiner` finds each request in the `track` of its connection, and adds the stages
-//! to a `tally`. `events` keeps what happened on the node, in which `blame` finds what has held a request, and
-//! `hot_keys` counts the node's samples. Behind a member of a mirror, one more follower reads the primary's trace.
+//! to a `tally`. The track and the `activity` of its worker give the evidence from which `blame` names a culprit, and
+//! `grouping` sums the slowest requests by culprit. `events` keeps what happened on the node, and `hot_keys` counts the
+//! node's samples. Behind a member of a mirror, one more follower reads the primary's trace.
 //! A server without a trace is observed through its `statistics` and the `kernel`, and `inference` matches the times.
 //!
 //! Invariant: the load is the same with and without an explanation, except that event loops sleep for at most a
 //! millisecond. A server without a trace is measured all the same, and the report says what was inferred instead.
 
+mod activity;
 mod blame;
 mod events;
 mod follower;
+mod grouping;
 mod hot_keys;
 mod inference;
 mod joiner;
@@ -86,16 +89,22 @@ pub(crate) struct Explainer {
     targets: Vec<Arc<Follower>>,
     /// That of a mirror's primary, if a target proxies its clients to it.
     primary: Option<Arc<Follower>>,
+    /// Number of the slowest requests to list.
+    listed: usize,
 }
 
 impl Explainer {
     /// Begins the traces. A node traces only the connections that are opened afterwards.
     pub(crate) fn start(settings: &Settings) -> Self {
-        let Some(slowest) = settings.slowest else { return Self::default() };
-        let start = |target| Follower::start(settings, target, slowest, false);
+        let Some(listed) = settings.slowest else { return Self::default() };
+        let start = |target| Follower::start(settings, target, listed.max(grouping::GROUPED_MAX), false);
         let targets: Vec<_> = (0..settings.targets.len()).map(start).collect();
         let passing = targets.iter().position(|target| target.has_primary());
-        Self { targets, primary: passing.map(|target| Follower::start(settings, target, 0, true)) }
+        let primary = passing.map(|target| Follower::start(settings, target, 0, true));
+        if let Some(primary) = &primary {
+            targets.iter().filter(|it| it.has_primary()).for_each(|target| target.set_primary(primary));
+        }
+        Self { targets, primary, listed }
     }
 
     /// The follower of the target with this index.
@@ -126,11 +135,10 @@ impl Explainer {
         }
         explanation.groups = all.groups();
         explanation.hottest_keys = hot_keys.hottest();
-        for slow in all.into_slowest() {
-            let held_by = blame::held_by(&slow, &events[slow.target], events.get(self.targets.len()));
-            let held_by = held_by.or_else(|| slow.inferred.as_deref().cloned());
+        let requests = explanation.groups.first().map_or(0, |all| all.requests);
+        for slow in all.into_slowest().into_iter().take(grouping::grouped_count(requests, self.listed)) {
+            let held_by = slow.held_by.as_deref().cloned();
             let stages_us = slow.stages.mean_us(1.0);
-            let own_command = slow.absence.and_then(|(culprit, _)| culprit.command.clone());
             explanation.slowest.push(SlowRequest {
                 at_ms: (slow.due - from_ns) as f64 / 1e6,
                 operation: operations.get(slow.place).cloned().unwrap_or_default(),
@@ -139,11 +147,13 @@ impl Explainer {
                 stages_us,
                 blamed: stages_us.longest().0.to_owned(),
                 replica: slow.replica,
-                command: held_by.as_ref().and_then(|it| it.command.clone()).or(own_command),
+                command: held_by.as_ref().and_then(|it| it.command.clone()).or(slow.command),
                 key: slow.key,
                 held_by,
             });
         }
+        explanation.causes = grouping::by_cause(&explanation.slowest);
+        explanation.slowest.truncate(self.listed);
         for (follower, mut events) in self.targets.iter().chain(&self.primary).zip(events).take(reported) {
             events.report(&follower.name, from_ns, &mut explanation);
         }

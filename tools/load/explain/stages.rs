@@ -18,6 +18,11 @@ pub(super) enum Stage {
     Unexplained,
 }
 
+impl Stage {
+    const ON_NODE: [Self; 6] =
+        [Self::Queue, Self::Execution, Self::Contention, Self::Replicas, Self::Disk, Self::Reply];
+}
+
 /// Nanoseconds by stage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct StageTimes([i64; 9]);
@@ -28,6 +33,23 @@ impl StageTimes {
         let moved = self[from].min(most).max(0);
         self[from] -= moved;
         self[to] += moved;
+    }
+
+    pub(super) fn sum(&self) -> i64 {
+        self.0.iter().sum()
+    }
+
+    pub(super) fn longest(&self) -> Stage {
+        Stage::ON_NODE
+            .into_iter()
+            .chain([Stage::Generator, Stage::Socket, Stage::Unexplained])
+            .max_by_key(|stage| self[*stage])
+            .unwrap_or(Stage::Unexplained)
+    }
+
+    /// The time that a node has accounted for.
+    pub(super) fn on_node(&self) -> i64 {
+        Stage::ON_NODE.into_iter().map(|stage| self[stage]).sum()
     }
 
     /// The means, if these are the sums of `count` requests.

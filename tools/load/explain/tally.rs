@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use annulus_protocol::message::trace::Culprit;
-
+use super::blame::Evidence;
 use super::stages::{Stage, StageTimes};
 use crate::report::{HeldBy, RequestGroup};
 
@@ -25,11 +24,11 @@ pub(super) struct Explained {
     pub(super) target: usize,
     pub(super) stages: StageTimes,
     pub(super) replica: Option<String>,
-    /// What its own worker was absent for longest, and for how many nanoseconds.
-    pub(super) absence: Option<(Arc<Culprit>, i64)>,
+    pub(super) command: Option<String>,
     pub(super) key: Option<String>,
-    /// What has held it on a server without a trace.
-    pub(super) inferred: Option<Arc<HeldBy>>,
+    /// It is collected until the last request of the operation is answered, and then gives way to the verdict.
+    pub(super) evidence: Vec<Evidence>,
+    pub(super) held_by: Option<Arc<HeldBy>>,
 }
 
 /// The requests of a stage.

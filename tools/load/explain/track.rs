@@ -3,14 +3,19 @@
 //! Invariant: at each moment a connection is in one stage: that of its oldest unanswered request, unless its worker is
 //! absent. A request is charged with the stages of its connection while it is on the node, so one that waits behind
 //! another is blamed on what that one waits for. Times are those of the node, and every queue is bounded.
+//!
+//! The work of the worker counts only while it can have delayed the request: while the request lay unread, in the turn
+//! that began a wait for others, and in the turn before the worker saw their answer. In between, the wait counts.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use annulus_core::types::{NodeNumber, Timestamp};
-use annulus_protocol::message::trace::{ConnectionStep, Culprit, Work};
+use annulus_core::types::Timestamp;
+use annulus_protocol::message::trace::{ConnectionStep, RecordedWait, WaitReason, Work};
 
+use super::activity::Activity;
+use super::blame::{Cause, Evidence};
 use super::stages::{Stage, StageTimes};
 use super::traced_nanos;
 
@@ -19,18 +24,18 @@ const KEPT_MAX: usize = 1 << 17;
 const KEPT_UNCLAIMED_MAX: usize = 8;
 /// A wait that ends within this time after an absence of the worker, or within half its length, was prolonged by it.
 const AFTER_ABSENCE_NS: i64 = 2_000_000;
-/// Number of pieces of a request's time in which its replica and its command are looked for.
+/// Number of pieces of a request's time in which its replica and its key are looked for.
 const CAUSES_MAX: usize = 256;
+/// The evidence of a request is taken at so many moments of its time, so a long request costs no more than a short one.
+const MOMENTS: i64 = 64;
+/// The samples of a worker are too few to explain a shorter time.
+const SAMPLED_NS_MIN: i64 = 1_000_000;
 
-/// The absences of a worker, in the order of time.
-pub(super) type Absences = VecDeque<(Range<i64>, Arc<Culprit>)>;
-
-/// What a piece of time was spent on.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Cause {
-    Replica(NodeNumber),
-    Absence(Arc<Culprit>),
-    Key(String),
+/// The positions at which the primary's count of a proxied connection's bytes begins.
+#[derive(Clone, Copy)]
+pub(super) struct Proxied {
+    pub(super) requests_from: u64,
+    pub(super) replies_from: u64,
 }
 
 /// A read that returned the end of a request.
@@ -65,11 +70,14 @@ pub(super) struct Track {
     pub(super) worker: usize,
     /// Whether it is known to belong to this run.
     pub(super) is_claimed: bool,
+    pub(super) proxied: Option<Proxied>,
     reads: VecDeque<(Range<u64>, Read)>,
     writes: VecDeque<(Range<u64>, Range<i64>)>,
     /// What is not divided into pieces yet, by its beginning and its number.
     spans: BTreeMap<(i64, u64), Span>,
     added: u64,
+    /// The waits of its tasks that are not divided yet. They come before the spans of its work, which contain them.
+    waits: VecDeque<(Range<i64>, Cause)>,
     pieces: VecDeque<Piece>,
     /// The end of the last piece, and the sums of all.
     divided_until: i64,
@@ -101,14 +109,17 @@ impl Track {
                     range(&time),
                     Stage::Replicas,
                     traced_nanos(Timestamp(disk_ns)),
-                    replica.map(Cause::Replica),
+                    replica.map(Cause::Member),
                 );
             }
             ConnectionStep::Contended { time, key } => {
                 self.add_span(range(&time), Stage::Contention, 0, Some(Cause::Key(key)));
             }
+            ConnectionStep::Proxied { requests_from, replies_from } => {
+                self.proxied = Some(Proxied { requests_from, replies_from });
+            }
         }
-        let most = if self.is_claimed { KEPT_MAX } else { KEPT_UNCLAIMED_MAX };
+        let most = self.kept_max();
         self.reads.drain(..self.reads.len().saturating_sub(most));
         self.writes.drain(..self.writes.len().saturating_sub(most));
         if self.spans.len() > 2 * most {
@@ -116,6 +127,21 @@ impl Track {
             let lost = self.spans.pop_first().map_or(0, |(_, span)| span.end);
             while self.reads.pop_front_if(|(_, read)| read.at <= lost).is_some() {}
         }
+    }
+
+    const fn kept_max(&self) -> usize {
+        if self.is_claimed { KEPT_MAX } else { KEPT_UNCLAIMED_MAX }
+    }
+
+    pub(super) fn add_wait(&mut self, wait: &RecordedWait) {
+        let cause = match (&wait.culprit, wait.reason) {
+            // The connection's own steps have these.
+            (_, WaitReason::Log | WaitReason::Replicas) => return,
+            (Some(culprit), _) => Cause::Work(culprit.clone().into()),
+            (None, reason) => Cause::Reason(reason),
+        };
+        self.waits.drain(..self.waits.len().saturating_sub(self.kept_max()));
+        self.waits.push_back((range(&wait.time), cause));
     }
 
     fn add_span(&mut self, time: Range<i64>, stage: Stage, disk_ns: i64, cause: Option<Cause>) {
@@ -126,7 +152,8 @@ impl Track {
 
     /// Forgets the requests so far, because a part of the trace is missing.
     pub(super) fn clear(&mut self) {
-        *self = Self { worker: self.worker, is_claimed: self.is_claimed, ..Self::default() };
+        let Self { worker, is_claimed, proxied, .. } = *self;
+        *self = Self { worker, is_claimed, proxied, ..Self::default() };
     }
 
     /// Whether the trace has come as far as the reply that ends at this position.
@@ -141,10 +168,14 @@ impl Track {
 
     /// Divides the time from the arrival of a request to the `write` of its reply. All earlier requests have ended by
     /// then, so the trace has their spans.
-    pub(super) fn divide(&mut self, arrival: i64, read: &Read, write: &Range<i64>, absences: &Absences) {
+    pub(super) fn divide(&mut self, arrival: i64, read: &Read, write: &Range<i64>, worker: &Activity) {
         while self.pieces.pop_front_if(|piece| piece.time.end <= arrival).is_some() {}
         self.pieces.drain(..self.pieces.len().saturating_sub(4 * KEPT_MAX));
         self.divided_until = self.divided_until.max(arrival);
+        // The worker has looked at the socket until then, so nothing that it did has delayed this request.
+        self.push(read.unseen_since, Stage::Socket, None);
+        // The earlier requests are answered, so nothing was waited for before this one was read.
+        self.fill(read.at, Stage::Socket, None, None, worker);
         while let Some((start, span)) = self
             .spans
             .first_key_value()
@@ -152,18 +183,66 @@ impl Track {
             .map(|((at, _), it)| (*at, it.clone()))
         {
             let end = span.end.min(write.start);
-            let waits_until = (span.stage != Stage::Execution).then_some(span.end);
-            // The earlier requests are answered, so nothing was waited for before this one was read.
-            self.fill(start.max(read.at), Stage::Socket, None, None, absences);
-            self.fill(span.disk_end.min(end), Stage::Disk, None, waits_until, absences);
-            self.fill(end, span.stage, span.cause, waits_until, absences);
+            let start = start.max(read.at);
+            self.fill_around_waits(start, Stage::Socket, None, worker);
+            if span.stage == Stage::Execution {
+                self.fill_around_waits(end, Stage::Execution, None, worker);
+            } else {
+                self.fill(worker.end_of_turn(start).min(end), Stage::Queue, None, None, worker);
+                let seen_from = worker.busy_since(span.end).min(end);
+                if span.disk_end > self.divided_until {
+                    let sync = Some(Cause::Work(Arc::new(Work::Sync.into())));
+                    self.fill(span.disk_end.min(seen_from), Stage::Disk, sync, Some(span.end), worker);
+                }
+                let mut cause = span.cause;
+                if let Some(Cause::Member(node)) = cause {
+                    self.fill(
+                        worker.unseen_since(span.end).min(end),
+                        span.stage,
+                        cause,
+                        Some(span.end),
+                        worker,
+                    );
+                    cause = Some(Cause::MemberOrWorker(node));
+                }
+                self.fill(seen_from, span.stage, cause, Some(span.end), worker);
+                self.fill(end, Stage::Queue, None, None, worker);
+            }
             if span.end > write.end {
                 break;
             }
             self.spans.pop_first();
         }
-        self.fill(read.at, Stage::Socket, None, None, absences);
-        self.fill(write.end, Stage::Reply, None, None, absences);
+        self.fill_around_waits(write.end, Stage::Reply, Some(write.end), worker);
+    }
+
+    /// Gives the time until `end` to a stage, except that in which a task of the connection has waited.
+    fn fill_around_waits(&mut self, end: i64, stage: Stage, waits_until: Option<i64>, worker: &Activity) {
+        while let Some((wait, cause)) = self.waits.front().filter(|(wait, _)| wait.start < end).cloned() {
+            self.fill(wait.start, stage, None, waits_until, worker);
+            if cause == Cause::Reason(WaitReason::Turn) {
+                self.fill(wait.end.min(end), Stage::Execution, Some(cause), None, worker);
+            } else {
+                self.fill(
+                    worker.busy_since(wait.end).min(end),
+                    Stage::Execution,
+                    Some(cause),
+                    Some(wait.end),
+                    worker,
+                );
+                self.fill(wait.end.min(end), Stage::Queue, None, None, worker);
+            }
+            if wait.end > end {
+                return;
+            }
+            self.waits.pop_front();
+        }
+        self.fill(end, stage, None, waits_until, worker);
+    }
+
+    /// Adds the time in which a reply for a follower waits for the end of the primary's turn.
+    pub(super) fn await_flush(&mut self, until: i64, worker: &Activity) {
+        self.fill(until, Stage::Queue, None, None, worker);
     }
 
     /// Gives the time until `end` to a stage, except that in which the worker was absent. A wait that would have gone
@@ -174,13 +253,12 @@ impl Track {
         stage: Stage,
         cause: Option<Cause>,
         waits_until: Option<i64>,
-        absences: &Absences,
+        worker: &Activity,
     ) {
         if end <= self.divided_until {
             return;
         }
-        let first = absences.partition_point(|(time, _)| time.end <= self.divided_until);
-        for (time, absence) in absences.range(first..).take_while(|(time, _)| time.start < end) {
+        for (time, absence) in worker.absences(self.divided_until..end) {
             if waits_until
                 .is_some_and(|until| until - time.end > AFTER_ABSENCE_NS.max((time.end - time.start) / 2))
             {
@@ -188,7 +266,7 @@ impl Track {
             }
             self.push(time.start, stage, cause.clone());
             let stage = if absence.work == Work::NotRunning { Stage::Queue } else { Stage::Execution };
-            self.push(time.end.min(end), stage, Some(Cause::Absence(Arc::clone(absence))));
+            self.push(time.end.min(end), stage, Some(Cause::Work(Arc::clone(absence))));
         }
         self.push(end, stage, cause);
     }
@@ -214,11 +292,28 @@ impl Track {
     /// The stages of a time that was divided. Whatever the node had nothing to do in is given to `idle`.
     pub(super) fn stages(&self, time: Range<i64>, idle: Stage) -> StageTimes {
         let mut stages = self.sums_until(time.end) - self.sums_until(time.start);
-        let known =
-            [Stage::Queue, Stage::Execution, Stage::Contention, Stage::Replicas, Stage::Disk, Stage::Reply];
         stages[Stage::Socket] = 0;
-        stages[idle] += time.end - time.start - known.map(|stage| stages[stage]).iter().sum::<i64>();
+        stages[idle] += time.end - time.start - stages.on_node();
         stages
+    }
+
+    /// What a request has waited for in a time in which it was on the node, and which was divided.
+    pub(super) fn evidence(&self, time: Range<i64>, worker: &Activity) -> impl Iterator<Item = Evidence> {
+        let ns = (time.end - time.start) / MOMENTS;
+        (0..MOMENTS).filter_map(move |moment| {
+            let at = time.start + moment * ns + ns / 2;
+            let piece = self.pieces.get(self.pieces.partition_point(|piece| piece.time.end <= at))?;
+            let stage = if piece.stage == Stage::Socket { Stage::Queue } else { piece.stage };
+            let cause = match (&piece.cause, stage) {
+                (Some(Cause::Reason(WaitReason::Turn)), _) | (None, Stage::Queue) => {
+                    let sample = worker.sample(at).filter(|_| time.end - time.start >= SAMPLED_NS_MIN);
+                    Cause::Work(Arc::clone(sample?))
+                }
+                (Some(Cause::MemberOrWorker(_)), _) => return None,
+                (cause, _) => cause.clone()?,
+            };
+            Some(Evidence { stage, cause, ns, is_on_primary: false })
+        })
     }
 
     /// The causes within a time, each with its nanoseconds, the longest first.

@@ -43,6 +43,11 @@ impl FigurePage {
         self.sheet.heading(title);
     }
 
+    /// A name and its value.
+    pub fn line(&mut self, name: &str, value: &str) {
+        self.sheet.line(name, value);
+    }
+
     /// A sentence that stands out.
     pub fn verdict(&mut self, is_good: bool, text: &str) {
         self.sheet.verdict(is_good, text);

@@ -9,11 +9,12 @@ use super::axes::{Axis, latency_label, rate_label};
 use super::canvas::{Canvas, GREY, Plotted, colour, measured, plot};
 use crate::load::sheet::Sheet;
 use crate::load::summary::percentile_us;
-use crate::report::{Phase, Slice, samples_min};
+use crate::report::{Phase, ShardOutage, Slice, samples_min};
 
 const POINTS_MAX: usize = 480;
 const DUE: &str = "the rate that was due";
 const OUTAGE: RGBColor = RGBColor(220, 60, 50);
+const SHARD_OUTAGE: RGBColor = RGBColor(250, 215, 140);
 
 /// A figure of an interval, if the interval has it.
 type Figure = fn(&Slice) -> Option<f64>;
@@ -68,7 +69,7 @@ pub(super) fn draw(plotted: &[Plotted<'_>], sheet: &mut Sheet) {
         let (Plotted { report, .. }, phase) = measured(plotted).next()?;
         let steady =
             report.load.rate_per_second.or(report.search.as_ref().and_then(|search| search.found_per_second));
-        let due = steady.filter(|_| report.load.rates.is_none());
+        let due = steady.filter(|_| report.load.rates.is_none() && report.part.is_none());
         if due.is_none() {
             let points = points(phase, |slice| slice.due_per_second, f64::min);
             curves.insert(0, Curve { colour: GREY, name: DUE.to_owned(), points });
@@ -164,6 +165,10 @@ pub(super) fn annotate(plotted: &[Plotted<'_>], canvas: &mut Canvas<'_, '_, '_>)
         for pause in &phase.generator_pauses {
             canvas.band(GREY.mix(0.25), pause.from_ms, pause.from_ms + pause.duration_ms);
             canvas.name(GREY, "grey bands: the generator stood still");
+        }
+        for ShardOutage { time, .. } in &phase.shard_outages {
+            canvas.band(SHARD_OUTAGE.mix(0.35), time.from_ms, time.from_ms + time.duration_ms);
+            canvas.name(SHARD_OUTAGE, "outage of a shard");
         }
         for outage in &phase.outages {
             canvas.band(colour.mix(0.2), outage.from_ms, outage.from_ms + outage.duration_ms);

@@ -14,7 +14,7 @@ use crate::load::dialect::Recorded;
 use crate::load::locked;
 
 /// Maximum number and length of the requests in one batch for each worker, taken together.
-const BATCH_MAX: usize = 1024;
+const BATCH_MAX: u64 = 1024;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of batches that wait for a worker.
 const BATCHES_MAX: usize = 64;
@@ -32,9 +32,16 @@ pub(crate) struct Routed {
     pub(crate) request: Recorded,
 }
 
+/// What a worker gets from the reading thread.
+enum Dealt {
+    Batch(VecDeque<Routed>),
+    /// The end of a slice.
+    Cut,
+}
+
 /// The requests of one worker.
 pub(crate) struct Feed {
-    batches: Receiver<VecDeque<Routed>>,
+    batches: Receiver<Dealt>,
     batch: VecDeque<Routed>,
     is_finished: bool,
 }
@@ -42,9 +49,10 @@ pub(crate) struct Feed {
 impl Feed {
     /// The next request, if it has been read.
     pub(crate) fn peek(&mut self) -> Option<&Routed> {
-        while self.batch.is_empty() {
+        while self.batch.is_empty() && !self.is_finished {
             match self.batches.try_recv() {
-                Ok(batch) => self.batch = batch,
+                Ok(Dealt::Batch(batch)) => self.batch = batch,
+                Ok(Dealt::Cut) => self.is_finished = true,
                 Err(error) => {
                     self.is_finished = error == TryRecvError::Disconnected;
                     break;
@@ -63,7 +71,12 @@ impl Feed {
         self.batch.pop_front();
     }
 
-    /// Whether the last look has found the end of the recording.
+    /// Goes on behind the end of a slice.
+    pub(crate) const fn resume(&mut self) {
+        self.is_finished = false;
+    }
+
+    /// Whether the last look has found the end of the recording, or of a slice.
     pub(crate) const fn is_finished(&self) -> bool {
         self.is_finished
     }
@@ -71,7 +84,7 @@ impl Feed {
 
 impl Replay {
     /// Begins to read the recording, and returns the feeds of `workers` once each has its first batch. `routes` has the
-    /// worker of each connection, and its number there.
+    /// worker of each connection, and its number there. The connections of other parts have the worker behind the last.
     pub(crate) fn feeds(&self, workers: usize, routes: Vec<(usize, usize)>) -> io::Result<Vec<Feed>> {
         let recording = locked(&self.recording).take();
         let recording = recording.ok_or_else(|| io::Error::other("a recording can be replayed only once"))?;
@@ -83,13 +96,14 @@ impl Replay {
             routes,
             clients: HashMap::new(),
             times: None,
+            cuts: self.cuts.clone(),
             senders,
         };
         let notes = Arc::clone(&self.notes);
         // Nobody waits for the thread, because it may wait for standard input for ever.
         thread::Builder::new().name("replay".to_owned()).spawn(move || dealer.run(&notes))?;
         let feed = |batches: Receiver<_>| Feed {
-            batch: batches.recv().unwrap_or_default(),
+            batch: if let Ok(Dealt::Batch(first)) = batches.recv() { first } else { VecDeque::new() },
             batches,
             is_finished: false,
         };
@@ -107,17 +121,21 @@ struct Dealer {
     clients: HashMap<u64, usize>,
     /// The recorded times of the first request and of the latest.
     times: Option<(Duration, Duration)>,
-    senders: Vec<SyncSender<VecDeque<Routed>>>,
+    cuts: VecDeque<u64>,
+    senders: Vec<SyncSender<Dealt>>,
 }
 
 impl Dealer {
     fn run(mut self, notes: &Mutex<Notes>) {
         let mut is_finished = false;
+        let mut dealt = 0;
         while !is_finished {
-            let mut batches: Vec<VecDeque<Routed>> = self.senders.iter().map(|_| VecDeque::new()).collect();
+            let count_max = self.cuts.front().map_or(BATCH_MAX, |cut| BATCH_MAX.min(cut - dealt));
+            let mut batches: Vec<VecDeque<Routed>> =
+                (0..=self.senders.len()).map(|_| VecDeque::new()).collect();
             let mut count = 0;
             let mut bytes = 0;
-            while count < BATCH_MAX && bytes < BATCH_BYTES_MAX {
+            while count < count_max && bytes < BATCH_BYTES_MAX {
                 let Some(entry) = self.next() else {
                     is_finished = true;
                     break;
@@ -129,10 +147,15 @@ impl Dealer {
             }
             locked(notes).clone_from(&self.recording.notes);
             for (sender, batch) in self.senders.iter().zip(batches) {
-                is_finished |= sender.send(batch).is_err();
+                is_finished |= sender.send(Dealt::Batch(batch)).is_err();
+            }
+            dealt += count;
+            if self.cuts.pop_front_if(|cut| *cut == dealt).is_some() {
+                is_finished |= self.senders.iter().any(|sender| sender.send(Dealt::Cut).is_err());
             }
             for _ in 0..(bytes / LONG_BYTES).min(BATCHES_MAX) {
-                is_finished |= self.senders.iter().any(|sender| sender.send(VecDeque::new()).is_err());
+                is_finished |=
+                    self.senders.iter().any(|sender| sender.send(Dealt::Batch(VecDeque::new())).is_err());
             }
         }
     }

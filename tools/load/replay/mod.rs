@@ -75,6 +75,14 @@ impl Display for Speed {
     }
 }
 
+/// A stage of a replay that pauses between its stages.
+#[derive(Clone, Copy)]
+pub(crate) struct ReplaySlice {
+    /// The time of a paced replay at which it begins.
+    pub(crate) from: Duration,
+    pub(crate) is_last: bool,
+}
+
 /// A request of the recording.
 struct Entry {
     /// When it was recorded, from any origin.
@@ -187,6 +195,8 @@ pub(crate) struct Replay {
     pub(crate) clients: usize,
     /// The recorded time from the first request to the last, if the beginning is the whole recording.
     pub(crate) span: Option<Duration>,
+    /// The numbers of requests after which the feeds pause.
+    cuts: VecDeque<u64>,
     /// Taken by the thread that reads the rest.
     recording: Mutex<Option<Recording>>,
     /// That thread's notes.
@@ -228,6 +238,7 @@ impl Replay {
             names,
             clients: ahead.iter().map(|entry| entry.client).collect::<HashSet<u64>>().len(),
             span,
+            cuts: VecDeque::new(),
             notes: Arc::new(Mutex::new(notes.clone())),
             recording: Mutex::new(Some(recording)),
         })
@@ -268,9 +279,40 @@ impl Replay {
             names: vec!["set".to_owned()],
             clients: load.connections,
             span: None,
+            cuts: VecDeque::new(),
             notes: Arc::default(),
             recording: Mutex::new(Some(Recording { format: Format::Preload(writes), ..recording })),
         }))
+    }
+
+    /// Reads the recording once more, until it ends, has had so many `requests`, or has exceeded a `length` of the
+    /// replay. Returns the number of those requests, and the time that a paced replay takes for them.
+    ///
+    /// # Errors
+    /// As for [`Self::open`].
+    pub(crate) fn extent(
+        &self,
+        protocol: Protocol,
+        requests: Option<u64>,
+        length: Option<Duration>,
+    ) -> Result<(u64, Option<Duration>), String> {
+        let mut recording = Recording::open(&self.path, self.speed, protocol, requests.unwrap_or(u64::MAX))?;
+        let mut count = 0;
+        let mut first = None;
+        let mut time = None;
+        while time.zip(length).is_none_or(|(time, length)| time <= length)
+            && let Some(Entry { at, .. }) = recording.read()?
+        {
+            count += 1;
+            let recorded = at.saturating_sub(*first.get_or_insert(at));
+            time = time.max(self.speed.factor().map(|times| recorded.div_f64(times)));
+        }
+        Ok((count, time))
+    }
+
+    /// Lets the feeds pause after each of so many equal `slices` of the recording's `requests`.
+    pub(crate) fn cut(&mut self, requests: u64, slices: u32) {
+        self.cuts = (1..slices).map(|slice| requests * u64::from(slice) / u64::from(slices)).collect();
     }
 
     /// The length of the intervals in the report, unless it is the shortest usual one.

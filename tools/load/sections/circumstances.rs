@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use crate::load::sheet::Sheet;
 use crate::readable::{count, latency, rate};
-use crate::report::{Environment, LoadSettings, Report};
+use crate::report::{Environment, LoadSettings, Report, RunPart};
 
 pub(crate) fn write(report: &Report, sheet: &mut Sheet) {
     let Report { load, environment, .. } = report;
@@ -20,6 +20,9 @@ pub(crate) fn write(report: &Report, sheet: &mut Sheet) {
     let has_load = report.preload.is_none() || report.measured.is_some() || report.search.is_some();
     if has_load {
         sheet.line("load", sending(load));
+    }
+    if let Some(RunPart { number, count, start_at, .. }) = &report.part {
+        sheet.line("part", format_args!("{number}/{count} of that load, from {start_at} on"));
     }
     let LoadSettings { key_bytes, first_key, distribution, seed, value_bytes, .. } = load;
     let keys = format!("{} of {key_bytes} bytes from {first_key}", count(load.keys));

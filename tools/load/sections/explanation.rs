@@ -1,13 +1,20 @@
-//! The sections of `--explain`: where the time went, the slowest requests, the hottest keys and the events.
+//! The sections of `--explain`: the causes, where the time went, the slowest requests, the hottest keys and the events.
 
 use super::or_dash;
 use crate::load::sheet::Sheet;
 use crate::readable::{count, latency, percent};
-use crate::report::{Explanation, HotKey, NodeEvent, Report, SlowRequest, Stages};
+use crate::report::{CauseGroup, Explanation, HeldBy, HotKey, NodeEvent, Report, SlowRequest, Stages};
 use crate::table::Table;
 
 /// Maximum number of events in a terminal.
 const EVENTS_SHOWN: usize = 12;
+
+/// Maximum number of causes in a table.
+const CAUSES_SHOWN: usize = 8;
+
+const CAUSES: &str = "A cause is named only if a node has recorded that the request waited for it, or that its worker \
+    ran it while the request lay unread, and only if it took half of the longest stage. A server without a trace has \
+    only inferred causes.";
 
 const STAGES: &str = "Mean times. Generator: it sent late, or did not read the reply. Socket: the kernels and the \
     network. Queue: the node served other connections, or did not run. Execution: the request, or a long command that \
@@ -67,7 +74,7 @@ fn write_slowest(slowest: &[SlowRequest], has_targets: bool, sheet: &mut Sheet) 
     for request in slowest {
         let target = or_dash(has_targets.then(|| request.target.clone()));
         let first = [seconds(request.at_ms), request.operation.clone(), target, latency(request.latency_us)];
-        let held_by = or_dash(request.held_by.as_ref().map(|it| it.text.clone()));
+        let held_by = HeldBy::text_of(request.held_by.as_ref()).to_owned();
         let last = [or_dash(request.replica.clone()), blame(request), held_by];
         table.row(first.into_iter().chain(cells(&request.stages_us)).chain(last));
     }
@@ -110,9 +117,44 @@ fn write_events(explanation: &Explanation, sheet: &mut Sheet) {
     }
 }
 
-/// Names the longest stage of the slowest share that has ten requests, or else of all.
+/// Lists the causes of the slowest requests, and names their longest stage.
 pub(super) fn write_verdict(report: &Report, sheet: &mut Sheet) {
-    let Some(Explanation { groups, obstacles, .. }) = explanation(report) else { return };
+    let Some(explanation) = explanation(report) else { return };
+    write_causes(&explanation.causes, report.load.target.contains(','), sheet);
+    write_longest_stage(explanation, sheet);
+}
+
+fn write_causes(causes: &[CauseGroup], has_targets: bool, sheet: &mut Sheet) {
+    let requests = |causes: &[CauseGroup]| causes.iter().map(|it| it.requests).sum::<u64>();
+    match requests(causes) {
+        0 => return,
+        1 => sheet.heading("What held the slowest request"),
+        all => sheet.heading(&format!("What held the {} slowest requests", count(all))),
+    }
+    let (shown, others) = causes.split_at(causes.len().min(CAUSES_SHOWN));
+    let mut table =
+        Table::new(["cause", "stage", "target", "requests", "mean", "max", "first due", "last due"]);
+    for group in shown {
+        table.row([
+            group.cause().to_owned(),
+            group.blamed.clone(),
+            or_dash(has_targets.then(|| group.target.clone())),
+            count(group.requests),
+            latency(group.latency_us),
+            latency(group.longest_us),
+            seconds(group.first_at_ms),
+            seconds(group.last_at_ms),
+        ]);
+    }
+    sheet.table(&table.without_empty_columns());
+    if !others.is_empty() {
+        sheet.line("with other causes", count(requests(others)));
+    }
+    sheet.note(CAUSES);
+}
+
+/// Names the longest stage of the slowest share that has ten requests, or else of all.
+fn write_longest_stage(Explanation { groups, obstacles, .. }: &Explanation, sheet: &mut Sheet) {
     let Some(group) = groups.iter().rfind(|group| group.requests >= 10).or(groups.first()) else { return };
     let (stage, us) = group.stages_us.longest();
     let who = if group.name == "all" {

@@ -8,11 +8,13 @@ mod circumstances;
 mod disturbances;
 mod explanation;
 mod losses;
+mod machines;
 mod objectives;
 mod parts;
 mod replay;
 mod search;
 mod totals;
+mod verification;
 
 use crate::load::sheet::Sheet;
 use crate::readable;
@@ -33,6 +35,8 @@ pub(crate) const SECTIONS: &[Section] = &[
 
 /// The answers to what the user has asked: the last lines in a terminal, and the first ones on a page.
 pub(crate) const VERDICTS: &[Section] = &[
+    machines::write,
+    verification::write,
     objectives::write,
     explanation::write_verdict,
     search::write,
@@ -49,6 +53,10 @@ pub(crate) fn text(report: &Report) -> String {
     for (name, side) in ["A", "B"].into_iter().zip(report.sides()) {
         sheet.set_subject(report.against.is_some().then_some(name));
         SECTIONS.iter().chain(VERDICTS).for_each(|section| section(side, &mut sheet));
+        if let Some(disturbed) = &side.disturbed {
+            sheet.set_subject(Some(&format!("{name}, disturbed")));
+            SECTIONS.iter().chain(VERDICTS).for_each(|section| section(disturbed, &mut sheet));
+        }
     }
     sheet.set_subject(None);
     against(report, &mut sheet);

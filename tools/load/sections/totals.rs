@@ -6,7 +6,7 @@ use super::percentiles;
 use crate::load::marks::discredited;
 use crate::load::sheet::Sheet;
 use crate::readable::{count, latency, percent};
-use crate::report::{Delivery, OpenLoop, PERCENTILES, Phase, Report, samples_min};
+use crate::report::{Delivery, OpenLoop, PERCENTILES, Phase, Report, ShardOutage, samples_min};
 
 /// Number of outages that are listed.
 const OUTAGES_MAX: usize = 5;
@@ -105,6 +105,14 @@ fn outages(phase: &Phase, sheet: &mut Sheet) {
         let length = latency(outage.duration_ms * 1e3);
         let from = latency(outage.from_ms * 1e3);
         sheet.warning("OUTAGE", format_args!("no successful reply for {length}, from {from} on"));
+    }
+    for ShardOutage { target, time } in phase.shard_outages.iter().take(OUTAGES_MAX) {
+        let length = latency(time.duration_ms * 1e3);
+        let from = latency(time.from_ms * 1e3);
+        sheet.warning(
+            "OUTAGE",
+            format_args!("the shard of {target} did not serve for {length}, from {from} on"),
+        );
     }
     if phase.outages.len() > OUTAGES_MAX {
         sheet.warning("OUTAGE", format_args!("{} more", phase.outages.len() - OUTAGES_MAX));

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::{DUE_PER_TURN_MAX, WAIT_MAX, Worker};
 use crate::load::connection::{Connection, Kind, Times, UnderWay};
 use crate::load::dialect::Dialect;
-use crate::load::replay::Feed;
+use crate::load::replay::{Feed, ReplaySlice};
 use crate::load::stage::Failed;
 
 /// A connection with more unwritten bytes takes no further request.
@@ -57,11 +57,30 @@ impl<D: Dialect> Worker<'_, D> {
             Some(Replaying { feed, begin, outstanding_max, is_held: false, for_detached: Vec::new() });
     }
 
+    /// Lets the next stage, which starts at `begin`, send a `slice` of the replay.
+    pub(crate) fn resume_replay(&mut self, slice: ReplaySlice, begin: Instant) {
+        let Some(mut replaying) = self.replaying.take().or(self.paused_replay.take()) else { return };
+        replaying.feed.resume();
+        // This worker may have stopped earlier than another one, and skips nothing.
+        let next = replaying.feed.peek().and_then(|next| next.after);
+        replaying.begin = begin - next.map_or(slice.from, |next| next.min(slice.from));
+        self.replay_goes_on = !slice.is_last;
+        self.replaying = Some(replaying);
+        self.connections.iter_mut().flatten().for_each(|connection| connection.heard_at = Instant::now());
+    }
+
+    /// Whether a connection is blocked by a command whose end may be in a later slice of the replay.
+    pub(super) fn waits_for_later(&self, connection: &Connection<D>) -> bool {
+        self.replay_goes_on && connection.waits()
+    }
+
     /// Whether no further reply is to be expected.
     pub(super) fn is_answered(&self, now: Instant) -> bool {
-        let is_idle =
-            |connection: &Connection<D>| !connection.lacks_reply() && now > connection.heard_at + GRACE;
-        self.outstanding == 0 || self.connections.iter().flatten().all(is_idle)
+        let is_idle = |connection: &Connection<D>| {
+            (!connection.lacks_reply() || self.waits_for_later(connection))
+                && now > connection.heard_at + GRACE
+        };
+        (self.outstanding == 0 || self.connections.iter().flatten().all(is_idle)) && !self.has_parked()
     }
 
     /// Sends the recorded requests that are due `until` this time.
@@ -113,8 +132,9 @@ impl<D: Dialect> Worker<'_, D> {
         self.send_touched()
     }
 
-    /// Ends the replay `at` this time, and counts the requests that were due and have not been sent.
+    /// Ends the replay `at` this time, and counts the requests that were due and have not been sent; or pauses it.
     pub(super) fn end_replay(&mut self, at: Instant) {
+        self.paused_replay = self.replaying.take_if(|_| self.replay_goes_on);
         let Some(Replaying { mut feed, begin, .. }) = self.replaying.take() else { return };
         let mut unsent = 0;
         let mut first = None;

@@ -86,6 +86,7 @@ impl<D: Dialect> Worker<'_, D> {
             }
             self.connections[number] = Some(connection);
             self.live += 1;
+            self.unpark(number);
             let sent = self.send(number);
             self.tend(number, sent)?;
         }

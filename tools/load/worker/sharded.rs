@@ -7,10 +7,12 @@
 use std::time::Instant;
 
 use super::Worker;
+use super::parked::Parked;
 use crate::Sending;
-use crate::load::connection::{Times, UnderWay};
+use crate::load::connection::{Connection, Times, UnderWay};
 use crate::load::dialect::Dialect;
-use crate::load::shards::Shards;
+use crate::load::plan::Plan;
+use crate::load::shards::{Moved, Shards};
 
 /// A worker's view of the cluster.
 pub(super) struct Sharded {
@@ -21,17 +23,44 @@ pub(super) struct Sharded {
     encoded: Vec<u8>,
     /// The primary of the last operation without keys.
     turn: usize,
+    keeps_going: bool,
+    pub(super) parked: Parked,
 }
 
 impl Sharded {
-    pub(super) const fn new(shards: Shards) -> Self {
-        Self { shards, moved: Vec::new(), encoded: Vec::new(), turn: 0 }
+    pub(super) fn new(shards: Shards, keeps_going: bool) -> Self {
+        Self {
+            shards,
+            moved: Vec::new(),
+            encoded: Vec::new(),
+            turn: 0,
+            keeps_going,
+            parked: Parked::default(),
+        }
     }
 
-    /// Returns whether an error reply has redirected its request.
-    pub(super) fn redirects(&mut self, request: UnderWay, error: &str, has_run_in_part: bool) -> bool {
-        let owner = self.shards.follow(error).filter(|_| !has_run_in_part);
-        owner.map(|owner| self.moved.push((request, owner))).is_some()
+    pub(super) const fn count(&self) -> usize {
+        self.shards.count()
+    }
+
+    /// The shard of the connection `number`.
+    pub(super) const fn shard_of(&self, number: usize) -> usize {
+        number % self.count()
+    }
+
+    /// Returns where an error reply on this connection has redirected its request, if it has.
+    #[cold]
+    pub(super) fn redirect<D: Dialect>(
+        &mut self,
+        connection: &Connection<D>,
+        request: UnderWay,
+        error: &[u8],
+    ) -> Option<Moved> {
+        let moved =
+            self.shards.follow(&connection.dialect.describe(error), connection.target, self.keeps_going);
+        let moved = moved.filter(|_| !connection.dialect.has_run_in_part())?;
+        self.moved.push((request, if let Moved::To(owner) = moved { owner } else { connection.target }));
+        Some(moved)
     }
 
     /// The primary of the `encoded` operation of the command with this number, to which MOVED may have `named` one.
@@ -51,7 +80,10 @@ impl<D: Dialect> Worker<'_, D> {
         let mut encoded = None;
         if let Some(sharded) = &mut self.sharded {
             let owner = if let Some((command, template)) = self.requests.commands(&request) {
-                let Some(connection) = &mut self.connections[number] else { return };
+                // A request that was redirected may have lost the connection that had drawn it.
+                let Some(connection) = self.connections[number..].iter_mut().flatten().next() else {
+                    return sharded.parked.add(number, request);
+                };
                 sharded.encoded.clear();
                 self.requests.write_commands(
                     template,
@@ -67,7 +99,9 @@ impl<D: Dialect> Worker<'_, D> {
             };
             number = number - number % sharded.shards.count() + owner;
         }
-        let Some(connection) = &mut self.connections[number] else { return };
+        let Some(connection) = &mut self.connections[number] else {
+            return self.sharded.iter_mut().for_each(|sharded| sharded.parked.add(number, request));
+        };
         if let Some((bytes, template)) = encoded {
             connection.output.extend_from_slice(bytes);
             connection.dialect.expect(&template.expected);
@@ -87,11 +121,20 @@ impl<D: Dialect> Worker<'_, D> {
         for (request, owner) in std::mem::take(moved) {
             self.enqueue(number, request, Some(owner));
         }
-        let outstanding =
-            self.connections[first..first + size].iter().flatten().map(|it| it.outstanding).sum();
-        let Some(leader) = self.connections[first].as_ref().filter(|_| self.schedule.is_none()) else {
+        if self.schedule.is_some() {
             return;
-        };
+        }
+        let group = first..first + size;
+        let mut outstanding = self.connections[group.clone()].iter().flatten().map(|it| it.outstanding).sum();
+        let mut first = first;
+        if self.live < self.places {
+            outstanding += self.sharded.as_ref().map_or(0, |sharded| sharded.parked.count(group.clone()));
+            // Only the first connection of a group knows how far its preload is.
+            let can_lead =
+                |number: &usize| self.connections[*number].is_some() && self.requests.plan != Plan::Preload;
+            first = group.into_iter().find(can_lead).unwrap_or(first);
+        }
+        let Some(leader) = &self.connections[first] else { return };
         // Clients without a pipeline do not wait for each other.
         let sending = (self.requests.pipeline() == 1).then_some(Sending::Window);
         let batch = self.requests.batch(leader, outstanding, size, sending);
@@ -99,7 +142,7 @@ impl<D: Dialect> Worker<'_, D> {
         for _ in 0..batch {
             let Some(leader) = &mut self.connections[first] else { return };
             let request = self.requests.choose(leader, times);
-            self.enqueue(number, request, None);
+            self.enqueue(first, request, None);
         }
     }
 }

@@ -13,6 +13,7 @@ use support::mocks::serve;
 use support::programs::command_of;
 
 use crate::load::processes::{Baseline, complaint, load, report};
+use crate::load::recorder::{Input, command};
 
 /// The gets that servers have received, in order: the server's name, the number of its connection, and the key.
 type Received = Arc<Mutex<Vec<(char, usize, String)>>>;
@@ -212,4 +213,145 @@ fn a_closed_loop_reports_no_more_than_its_latency_allows_however_short_a_slice_i
         let rate = report["measured"]["operations_per_second"].as_f64().unwrap();
         assert!(rate <= 2.0 / 0.007, "{rate} with {more:?}");
     }
+}
+
+/// A recording of two clients with 120 gets in 240 ms.
+fn recording() -> Input {
+    let line = |number: u32| format!("1.{:03} [0 a:{}] \"GET\" \"{number:03}\"\n", 2 * number, number % 2);
+    Input::of((0..120).map(line).collect::<String>())
+}
+
+#[test]
+fn both_sides_get_the_whole_recording_in_alternating_slices() {
+    let file = recording();
+    for more in [&["--speed", "max"][..], &["--speed", "max", "--threads", "2"], &["--threads", "2"], &[]] {
+        let received = Received::default();
+        let [a, b] = ['A', 'B'].map(|name| mock(name, Duration::ZERO, Some(&received)));
+        let usual = ["--replay", file.path(), "--against", &b, "--slices", "12"];
+        let report = report(&load(&a, &[&usual, more].concat()));
+        for side in [&report, &report["against"]["b"]] {
+            assert!(side["failure"].is_null() && side["replay"]["format"] == "monitor", "{side}");
+            assert_eq!(
+                (&side["measured"]["operations"], &side["measured"]["unanswered"]),
+                (&120.into(), &0.into())
+            );
+        }
+        let received = received.lock().unwrap();
+        for (name, client) in [('A', 0), ('A', 1), ('B', 0), ('B', 1)] {
+            let keys = received.iter().filter(|get| get.0 == name).map(|get| get.2.parse::<u32>().unwrap());
+            let own: Vec<u32> = keys.filter(|key| key % 2 == client).collect();
+            assert_eq!(own, Vec::from_iter((client..120).step_by(2)), "{name} with {more:?}");
+        }
+        // On a busy machine, the slices of a paced replay overrun each other.
+        if more.contains(&"max") {
+            let turns: Vec<usize> = received.chunk_by(|one, next| one.0 == next.0).map(<[_]>::len).collect();
+            assert!(turns.iter().all(|turn| [10, 20].contains(turn)), "{turns:?}");
+            assert_eq!(report["against"]["slices"], 12);
+        }
+    }
+}
+
+#[test]
+fn a_slower_side_fails_the_limit_with_a_recording() {
+    let quick = mock('A', Duration::ZERO, None);
+    let slow = mock('B', Duration::from_millis(80), None);
+    let file = recording();
+    let replay = ["--replay", file.path(), "--speed", "max", "--requests", "64", "--slices", "16"];
+    let output = load(&quick, &[&replay[..], &["--against", &slow, "--fail-above", "5%"]].concat());
+    assert!(
+        output.status.code() == Some(3) && complaint(&output).contains("B is worse than A"),
+        "{output:?}"
+    );
+    for (more, says) in [
+        (&["--speed", "max", "--duration", "1s"][..], "give --requests"),
+        (&["--speed", "1000"], "at a lower --speed"),
+        (&["--speed", "max", "--requests", "5"], "replay more of them"),
+    ] {
+        let output = load(&quick, &[&["--replay", file.path(), "--against", &slow], more].concat());
+        assert!(output.status.code() == Some(2) && complaint(&output).contains(says), "{output:?}");
+    }
+}
+
+#[test]
+fn a_recording_preloads_both_sides_and_its_blocking_commands_wait_across_slices() {
+    let nodes = [(); 2].map(|()| Baseline::node(&[]));
+    let mut lines = vec!["[0 a:1] \"BLPOP\" \"jobs\" \"0\"", "[0 a:1] \"INCR\" \"done\""];
+    lines.extend(["[0 a:2] \"GET\" \"old\""; 4]);
+    lines.push("[0 a:2] \"RPUSH\" \"jobs\" \"1\"");
+    lines.extend(["[0 a:2] \"GET\" \"old\""; 17]);
+    let file = Input::of(lines.iter().map(|line| format!("1.0 {line}\n")).collect::<String>());
+    let replay = ["--replay", file.path(), "--speed", "max", "--preload", "--slices", "12"];
+    let report = report(&load(&nodes[0].address, &[&replay[..], &["--against", &nodes[1].address]].concat()));
+    for (side, node) in [&report, &report["against"]["b"]].into_iter().zip(&nodes) {
+        let measured = &side["measured"];
+        assert!(
+            side["failure"].is_null() && measured["unanswered"] == 0 && measured["misses"] == 0,
+            "{side}"
+        );
+        assert_eq!(node.servers.ask(0, &["LLEN", "jobs"]).unwrap(), "0");
+    }
+}
+
+#[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn the_recorded_requests_that_are_due_during_a_stall_are_sent() {
+    let line = |number: u32| format!("{:.3} [0 a:1] \"GET\" \"k\"\n", 1.0 + f64::from(number) / 200.0);
+    let file = Input::of((0..400).map(line).collect::<String>());
+    let stalling = mock_with('B', |number| Duration::from_millis(if number == 50 { 800 } else { 0 }), None);
+    let replay = ["--replay", file.path(), "--against", &stalling, "--warm-up", "97ms"];
+    let report = report(&load(&mock('A', Duration::ZERO, None), &replay));
+    let measured = &report["against"]["b"]["measured"];
+    // A slice has 8 requests, and 160 are due during the stall.
+    assert!(measured["latency_us"]["p90"].as_f64() > Some(300_000.0), "{measured}");
+    assert_eq!([&report["measured"]["operations"], &measured["operations"]], [380, 380]);
+}
+
+#[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn each_side_meets_the_disturbances_and_a_longer_stall_fails_the_limit() {
+    let stalls = Arc::new(Mutex::new(Vec::new()));
+    let [a, b] = [('A', 0), ('B', 3)].map(|(name, seconds)| {
+        let stalls = Arc::clone(&stalls);
+        let turn = Arc::new(Mutex::new(()));
+        let address = serve(move |_, mut socket| {
+            let mut bytes = Vec::new();
+            while let Some(line) = command(&mut socket, &mut bytes) {
+                let _turn = turn.lock().unwrap();
+                if line == "STALL" {
+                    stalls.lock().unwrap().push(name);
+                    // The stall that is to be found.
+                    thread::sleep(Duration::from_secs(seconds));
+                }
+                socket.write_all(if line == "NOSUCH" { b"-ERR\r\n" } else { b"$-1\r\n" })?;
+            }
+            Ok(())
+        });
+        address.to_string()
+    });
+    let page = Input::of("");
+    let file = recording();
+    let run = |work: &[&str], disturbance: &str| {
+        let gate = ["--against", &b, "--slices", "12", "--fail-above", "100%", "--reply-timeout", "60s"];
+        let disturbance = format!("{{name = 'x', at = '0s', lasts = '50ms', send = '{disturbance}'}}");
+        load(&a, &[&gate, work, &["--html", page.path(), "--disturb", &disturbance]].concat())
+    };
+    let generated = ["--requests", "240", "--connections", "2"];
+    let output = run(&generated, "STALL");
+    assert!(output.status.code() == Some(3) && complaint(&output).contains("max during x +"), "{output:?}");
+    assert_eq!(*stalls.lock().unwrap(), ['A', 'B']);
+    assert!(std::fs::read_to_string(page.path()).unwrap().contains("With disturbances"));
+
+    let output = run(&generated, "FLUSHALL");
+    assert!(output.status.code() == Some(2) && complaint(&output).contains("would flush"), "{output:?}");
+    let output = run(&["--replay", file.path()], "NOSUCH");
+    let report = report(&output);
+    for side in [&report, &report["against"]["b"]] {
+        let disturbed = &side["disturbed"];
+        assert!(disturbed["measured"]["disturbances"][0]["failure"].is_string(), "{disturbed}");
+        assert!(
+            disturbed["replay"]["format"] == "monitor" && side["measured"]["operations"] == 120,
+            "{side}"
+        );
+    }
+    assert_eq!(output.status.code(), Some(3));
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use annulus_client::local::Proxy;
 use annulus_protocol::tls::authority::{Authority, Holder, Validity};
-use annulus_tools::tls::cryptography;
+use annulus_protocol::tls::cryptography;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::version::{TLS12, TLS13};

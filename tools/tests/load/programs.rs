@@ -88,16 +88,16 @@ fn a_sentinel_names_the_target() {
     assert!(complaint(&load(&Baseline::node(&[]).address, &["--sentinel", "other"])).contains("--sentinel"));
 }
 
+/// A node of a Redis Cluster that knows no other yet, with the port of its `bus`.
+pub(crate) fn cluster_node(bus: &str) -> Servers {
+    let setup = Setup::new(Software::Redis, "valkey-server", 1);
+    setup.with(&["--cluster-enabled", "yes", "--cluster-port", bus]).start().unwrap()
+}
+
 /// A Redis Cluster of two primaries.
-fn two_shards() -> [Servers; 2] {
+pub(crate) fn two_shards() -> [Servers; 2] {
     let buses = free_addresses(2).unwrap().iter().map(|it| it.port().to_string()).collect::<Vec<_>>();
-    let start = |bus: &str| {
-        Setup::new(Software::Redis, "valkey-server", 1)
-            .with(&["--cluster-enabled", "yes", "--cluster-port", bus])
-            .start()
-            .unwrap()
-    };
-    let shards = [start(&buses[0]), start(&buses[1])];
+    let shards = [cluster_node(&buses[0]), cluster_node(&buses[1])];
     shards[0].ask(0, &["CLUSTER", "ADDSLOTSRANGE", "0", "8191"]).unwrap();
     shards[1].ask(0, &["CLUSTER", "ADDSLOTSRANGE", "8192", "16383"]).unwrap();
     shards[0]

@@ -69,7 +69,7 @@ impl Recorder {
 }
 
 /// The next command, which has the form of a reply with a list of strings.
-fn command(socket: &mut TcpStream, bytes: &mut Vec<u8>) -> Option<String> {
+pub(crate) fn command(socket: &mut TcpStream, bytes: &mut Vec<u8>) -> Option<String> {
     let words = Reply::take(bytes, &mut |bytes| read_more(socket, bytes)).ok()?.items();
     let escaped = |word| match word {
         Reply::Bulk(word) => word.escape_ascii().to_string(),

@@ -5,6 +5,8 @@ use annulus_protocol::message::trace::{Head, WorkerAbsence};
 
 use super::*;
 
+mod blame;
+
 const MS: i64 = 1_000_000;
 const CLIENT: Client = Client::Id(1);
 
@@ -56,30 +58,45 @@ fn sample(number: u64, [due, sent, received, unseen]: [i64; 4]) -> Sample {
     }
 }
 
-/// The stages and causes of the requests, the slowest first. The samples come before their records.
-fn explained(samples: Vec<Sample>, records: Vec<TraceRecord>) -> Vec<String> {
-    let fetched = |records| {
-        let head = Head { now: at(1), peer: None, nodes: vec![(NodeNumber(2), "two".to_owned())] };
-        Fetched { time: 0..2 * MS, head, records }
-    };
+fn fetched(records: Vec<TraceRecord>) -> Fetched {
+    let nodes = vec![(NodeNumber(1), "one".to_owned()), (NodeNumber(2), "two".to_owned())];
+    Fetched { time: 0..2 * MS, head: Head { now: at(1), peer: None, nodes }, records }
+}
+
+fn opened() -> Joiner {
     let mut joiner = Joiner::new(0, 10);
     joiner.add_trace(fetched(vec![step(ConnectionStep::Opened { worker: 0, peer: None })]));
+    joiner
+}
+
+/// The requests, the slowest first. The samples come before their records, and those of the primary come last.
+fn joined(
+    samples: Vec<Sample>,
+    records: Vec<TraceRecord>,
+    of_primary: Option<Vec<TraceRecord>>,
+) -> Vec<Explained> {
+    let mut joiner = opened();
+    let mut primary = of_primary.is_some().then(opened);
     joiner.open(CLIENT);
-    joiner.join(samples, &[]);
+    joiner.join(samples, &[], primary.as_mut());
     joiner.add_trace(fetched(records));
-    joiner.join(Vec::new(), &[]);
-    joiner.give_up();
+    joiner.join(Vec::new(), &[], primary.as_mut());
+    if let Some((primary, records)) = primary.as_mut().zip(of_primary) {
+        primary.add_trace(fetched(records));
+    }
+    joiner.give_up(primary.as_mut());
+    joiner.tally.into_slowest()
+}
+
+/// The stages and causes of the requests, the slowest first.
+fn explained(samples: Vec<Sample>, records: Vec<TraceRecord>) -> Vec<String> {
     let text = |request: Explained| {
         let stages = request.stages.mean_us(1e3).named().map(|(name, ms)| (name, ms.round() as i64));
         assert_eq!(stages.iter().map(|(_, ms)| ms * MS).sum::<i64>(), request.latency_ns);
         let stages = stages.iter().filter(|(_, ms)| *ms != 0).map(|(name, ms)| format!("{name} {ms}"));
-        stages
-            .chain(request.replica)
-            .chain(request.absence.and_then(|(culprit, _)| culprit.command.clone()))
-            .collect::<Vec<_>>()
-            .join(", ")
+        stages.chain(request.replica).chain(request.command).collect::<Vec<_>>().join(", ")
     };
-    joiner.tally.into_slowest().into_iter().map(text).collect()
+    joined(samples, records, None).into_iter().map(text).collect()
 }
 
 #[test]

@@ -33,9 +33,6 @@ pub(super) const GATE: Trial = Trial { load: &["--connections", "4"], fault: Dur
 
 /// Runs a load until `harm` is done, which gets the id of the generator's process.
 pub(super) fn explained(trial: Trial, target: SocketAddr, more: &[&str], harm: impl FnOnce(u32)) -> Phase {
-    let mut command =
-        load_command(&target.to_string(), "--explain --keys 1000 --duration 60s --reply-timeout 30s");
-    let generator = spawn_piped(command.args(trial.load).args(more));
     // More than may be outstanding, so that the generator has read the replies that the fault has delayed.
     let wait_for_requests = || {
         let mut client = Client::connect(target);
@@ -47,6 +44,19 @@ pub(super) fn explained(trial: Trial, target: SocketAddr, more: &[&str], harm: i
             client.info("total_commands_processed") > goal
         });
     };
+    explained_between(target, &[trial.load, more].concat(), wait_for_requests, harm)
+}
+
+/// The same for any options. The load has begun before the harm, and goes on after it.
+pub(super) fn explained_between(
+    target: SocketAddr,
+    options: &[&str],
+    wait_for_requests: impl Fn(),
+    harm: impl FnOnce(u32),
+) -> Phase {
+    let mut command =
+        load_command(&target.to_string(), "--explain --keys 1000 --duration 60s --reply-timeout 30s");
+    let generator = spawn_piped(command.args(options));
     wait_for_requests();
     harm(generator.id());
     wait_for_requests();

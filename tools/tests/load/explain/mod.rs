@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use annulus_client::local::Proxy;
 use annulus_protocol::message::topology::ClusterLayout;
+use annulus_protocol::message::trace::{self, ConnectionStep, TraceRecord};
 use annulus_tools::report::{Explanation, Report};
 use annulus_tools::servers::{Scratch, Setup};
-use support::harness::{Client, Reply, call, program};
+use support::harness::{Client, Reply, call, program, wait_until};
 use support::programs::command_of;
 
 use crate::load::processes::{Baseline, load, report};
@@ -98,6 +99,30 @@ fn through_a_follower_the_wait_for_the_primary_is_blamed_on_it() {
 }
 
 #[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn a_primary_traces_every_client_of_a_follower_under_the_same_id() {
+    let nodes =
+        Setup { layout: ClusterLayout::Mirror, ..Setup::annulus(program("annulus"), 3) }.start().unwrap();
+    let reader = &mut Client::connect(nodes.address(0));
+    call(reader, "LATENCY TRACE");
+    let mut clients = [nodes.address(1); 8].map(Client::connect);
+    let mut missing = Vec::new();
+    for client in &mut clients {
+        missing.push(call(client, "CLIENT ID").number() as u64);
+        assert_eq!(call(client, "SET k v"), Reply::ok());
+    }
+    wait_until("the reply to each client is traced", || {
+        let Reply::Bulk(reply) = call(reader, "LATENCY TRACE") else { panic!("it is no trace") };
+        for record in trace::decode(&reply).unwrap().1 {
+            if let TraceRecord::Connection(id, ConnectionStep::Wrote { .. }) = record {
+                missing.retain(|other| *other != id);
+            }
+        }
+        missing.is_empty()
+    });
+}
+
+#[test]
 fn a_user_needs_the_permission_to_trace() {
     let node = Baseline::node(&[]);
     let mut client = Client::connect(node.address.parse().unwrap());
@@ -140,6 +165,13 @@ fn the_table_and_the_page_have_the_stages() {
         {
             assert!(text.contains(part), "{part}: {text}");
         }
+        // The causes are the last table in a terminal, and the first one on a page.
+        let causes = text.find("What held the 10 slowest requests").unwrap();
+        let is_first = text.find("<table").is_some_and(|table| causes < table);
+        assert!(
+            is_first || !text.contains("<html") && text.find("The slowest requests") < Some(causes),
+            "{text}"
+        );
     }
 }
 

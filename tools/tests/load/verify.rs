@@ -1,0 +1,197 @@
+//! `--verify` with a server whose faults are known: what counts as lost, and what is reported apart.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use annulus_tools::report::{Report, Verification};
+use support::mocks::serve;
+
+use crate::load::parts::Run;
+use crate::load::processes::{Baseline, complaint, load};
+use crate::load::recorder::{Input, command};
+
+/// What a server does with a write.
+#[derive(Clone, Copy, PartialEq)]
+enum Fate {
+    Kept,
+    /// It is acknowledged and not stored.
+    Dropped,
+    /// The same, and the server counts an eviction.
+    Evicted,
+    Damaged,
+    /// The connection is closed without a reply, after the write was stored or before.
+    Unanswered {
+        is_stored: bool,
+    },
+}
+
+#[derive(Default)]
+struct Store {
+    values: BTreeMap<String, String>,
+    /// The key and the connection of each write.
+    writes: Vec<(String, usize)>,
+    evicted: u64,
+    refuses_reads: bool,
+}
+
+/// Starts a server that decides the `fate` of each write by its number, from 1 on.
+fn server(fate: fn(usize) -> Fate) -> (String, Arc<Mutex<Store>>) {
+    let store = Arc::<Mutex<Store>>::default();
+    let shared = Arc::clone(&store);
+    let address = serve(move |connection, mut socket| {
+        let mut bytes = Vec::new();
+        let bulk = |text: &String| format!("${}\r\n{text}\r\n", text.len());
+        while let Some(line) = command(&mut socket, &mut bytes) {
+            let mut store = shared.lock().unwrap();
+            let reply = match line.split(' ').collect::<Vec<_>>()[..] {
+                ["GET", _] if store.refuses_reads => "-LOADING wait\r\n".to_owned(),
+                ["GET", key] => store.values.get(key).map_or("$-1\r\n".to_owned(), bulk),
+                ["SET", key, value, ..] => {
+                    store.writes.push((key.to_owned(), connection));
+                    let fate = fate(store.writes.len());
+                    store.evicted += u64::from(fate == Fate::Evicted);
+                    let value = if fate == Fate::Damaged { &value[..value.len() - 1] } else { value };
+                    if matches!(fate, Fate::Kept | Fate::Damaged | Fate::Unanswered { is_stored: true }) {
+                        store.values.insert(key.to_owned(), value.to_owned());
+                    }
+                    if matches!(fate, Fate::Unanswered { .. }) {
+                        break;
+                    }
+                    "+OK\r\n".to_owned()
+                }
+                _ => bulk(&format!("evicted_keys:{}\r\n", store.evicted)),
+            };
+            drop(store);
+            socket.write_all(reply.as_bytes())?;
+        }
+        Ok(())
+    });
+    (address.to_string(), store)
+}
+
+/// The exit code, the findings and the line on standard error of a verified run.
+fn verify(target: &str, line: &str) -> (i32, Verification, String) {
+    let output = load(target, &format!("--verify {line}").split(' ').collect::<Vec<_>>());
+    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let report: Report = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{said}"));
+    (output.status.code().unwrap(), report.verification.unwrap(), said)
+}
+
+const INSERTS: &str = "--mix insert=1 --requests 100 --connections 4";
+
+const fn every_tenth(number: usize, fate: Fate) -> Fate {
+    if number.is_multiple_of(10) { fate } else { Fate::Kept }
+}
+
+#[test]
+fn a_node_keeps_what_was_written_also_beside_the_values_of_an_earlier_run() {
+    let node = Baseline::node(&[]);
+    let usual = "--keys 23 --connections 5 --threads 2 --requests 1500";
+    for more in
+        ["-P 4", "--preload --resp3 --database 1 --workload f", "--value-bytes 52..9000 --verify-ttl 1h"]
+    {
+        let (code, found, said) = verify(&node.address, &format!("{usual} {more}"));
+        assert!(code == 0 && found.acknowledged > 100 && found.reads > 100, "{more}: {said} {found:?}");
+        let apart =
+            [found.stale_reads, found.missing_reads, found.unacknowledged, found.expired, found.evicted];
+        assert_eq!(apart, [0; 5], "{more}");
+    }
+}
+
+#[test]
+fn acknowledged_writes_that_are_gone_are_counted_exactly_and_named() {
+    let (target, store) = server(|number| every_tenth(number, Fate::Dropped));
+    let page = Input::of("");
+    let (code, found, said) = verify(&target, &format!("{INSERTS} --html {}", page.path()));
+    assert_eq!((code, found.acknowledged, found.written_once, found.lost), (3, 100, 100, 10));
+    let dropped: BTreeSet<_> =
+        store.lock().unwrap().writes.iter().skip(9).step_by(10).map(|it| it.0.clone()).collect();
+    assert_eq!(BTreeSet::from_iter(found.lost_keys), dropped);
+    assert!(said.contains("lost 10 of 100 acknowledged writes"), "{said}");
+    assert!(
+        std::fs::read_to_string(page.path()).unwrap().contains("LOST WRITES<dd class=bad>10 of those 100")
+    );
+    // The values that the first run has left do not hide the losses of the second.
+    assert_eq!(verify(&target, &format!("{INSERTS} --seed 2")).1.lost, 10);
+}
+
+#[test]
+fn each_key_has_one_writer_and_an_older_value_is_found() {
+    let (target, store) = server(|number| if number > 200 { Fate::Dropped } else { Fate::Kept });
+    let (code, found, _) = verify(&target, "--read-ratio 0.5 --keys 7 --connections 3 --requests 1500");
+    let writes = store.lock().unwrap().writes.clone();
+    let keys = |writes: &[(String, usize)]| writes.iter().map(|it| &it.0).collect::<BTreeSet<_>>().len();
+    assert_eq!(writes.iter().collect::<BTreeSet<_>>().len(), keys(&writes));
+    assert_eq!((code, found.lost + found.rolled_back), (3, keys(&writes[200..]) as u64));
+    assert!(found.rolled_back > 0 && found.stale_reads > 0 && found.wrong_values == 0, "{found:?}");
+}
+
+#[test]
+fn an_unanswered_write_may_appear_or_not() {
+    let (target, _) = server(|number| match number {
+        10 | 20 | 30 => Fate::Unanswered { is_stored: number > 10 },
+        _ => Fate::Kept,
+    });
+    let (code, found, said) = verify(&target, &format!("{INSERTS} --keep-going"));
+    assert_eq!((code, found.lost, found.acknowledged), (4, 0, 97), "{said}");
+    assert_eq!((found.unacknowledged, found.unacknowledged_applied), (3, 2));
+}
+
+#[test]
+fn expiry_eviction_and_stale_replicas_are_no_losses() {
+    let dropping = || server(|number| every_tenth(number, Fate::Dropped)).0;
+    let (code, found, _) = verify(&dropping(), &format!("{INSERTS} --verify-ttl 1ms"));
+    assert_eq!((code, found.lost, found.expired), (0, 0, 10));
+    let (code, found, _) = verify(&dropping(), &format!("{INSERTS} --verify-ttl 1h"));
+    assert_eq!((code, found.lost, found.expired), (3, 10, 0));
+    let (code, found, _) = verify(&server(|number| every_tenth(number, Fate::Evicted)).0, INSERTS);
+    assert_eq!((code, found.lost, found.evicted), (0, 0, 10));
+    // Neither server ever gets the writes of the other.
+    let (code, found, _) = verify(&[(); 2].map(|()| server(|_| Fate::Kept).0).join(","), INSERTS);
+    assert_eq!((code, found.lost, found.stale_copies), (0, 0, 100));
+}
+
+#[test]
+fn wrong_values_and_keys_that_cannot_be_read_are_no_success() {
+    let (code, found, said) = verify(&server(|number| every_tenth(number, Fate::Damaged)).0, INSERTS);
+    assert_eq!((code, found.lost, found.wrong_values), (3, 0, 10), "{said}");
+    let (target, store) = server(|_| Fate::Kept);
+    store.lock().unwrap().refuses_reads = true;
+    let (code, found, said) = verify(&target, &format!("{INSERTS} --reply-timeout 2s"));
+    assert!((code, found.lost, found.unread) == (3, 0, 100) && said.contains("LOADING"), "{said}");
+}
+
+#[test]
+fn each_side_of_a_comparison_and_each_part_is_verified() {
+    let (lossy, _) = server(|number| every_tenth(number, Fate::Dropped));
+    let arguments = format!("--verify {INSERTS} --slices 12 --against {lossy}");
+    let output = load(&server(|_| Fate::Kept).0, &arguments.split(' ').collect::<Vec<_>>());
+    let report: Report = serde_json::from_slice(&output.stdout).unwrap();
+    let lost: Vec<_> = report.sides().map(|side| side.verification.as_ref().unwrap().lost).collect();
+    assert_eq!((output.status.code(), lost), (Some(3), vec![0, 10]));
+    let file = "verify = true\nmix = 'insert=1'\nrequests = 200\nconnections = 3";
+    let found = Run::of(&lossy, file, Duration::ZERO).merged().verification.unwrap();
+    assert_eq!((found.written_once, found.lost), (200, 20));
+}
+
+#[test]
+fn a_load_that_cannot_be_verified_is_refused() {
+    let (target, store) = server(|_| Fate::Kept);
+    for (line, says) in [
+        ("--protocol native", "for RESP"),
+        ("--mix set=1,del=1", "leave them out"),
+        ("--read-ratio 1", "no writes"),
+        ("--keys 10", "--keys 50 or more"),
+        ("--value-bytes 8..100", "from 52 to 16MiB"),
+        ("--distribution latest", "written once"),
+        ("--rate 10 --reconnect-every 5", "two connections"),
+        ("--disturb {name='x',load='--requests=5'}", "other --key-bytes"),
+        (&format!("--against {target}"), "different servers"),
+    ] {
+        let output = load(&target, &format!("--verify {line}").split(' ').collect::<Vec<_>>());
+        assert!(output.status.code() == Some(2) && complaint(&output).contains(says), "{line}: {output:?}");
+    }
+    assert!(store.lock().unwrap().writes.is_empty());
+}
