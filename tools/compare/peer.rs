@@ -3,6 +3,7 @@
 //! Invariant: no shell sees the text of `--peer`; it is only split at its spaces.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::str::FromStr;
 
 use annulus_tools::servers::{Setup, Software, find};
@@ -45,6 +46,14 @@ impl Peer {
         Setup { options: self.options.clone(), ..Setup::new(self.software, &self.program, count) }
     }
 
+    /// Its version, if it is a known program. Another one might begin to serve when it gets `--version`.
+    pub(crate) fn version(&self) -> Option<String> {
+        let known = ["annulus", "valkey-server", "redis-server", "memcached", "etcd"];
+        known.iter().find(|name| self.program.ends_with(name))?;
+        let output = Command::new(find(&self.program)?).arg("--version").output().ok()?;
+        version_in(&String::from_utf8_lossy(&output.stdout)).map(str::to_owned)
+    }
+
     pub(crate) fn is_pogocache(&self) -> bool {
         self.program.ends_with("pogocache") || self.name.eq_ignore_ascii_case("pogocache")
     }
@@ -53,6 +62,12 @@ impl Peer {
     pub(crate) fn is_configurable(&self) -> bool {
         self.software != Software::Other
     }
+}
+
+/// The first word that is a version, in what a program prints for `--version`.
+fn version_in(text: &str) -> Option<&str> {
+    let mut words = text.split_whitespace().map(|word| word.trim_start_matches("v="));
+    words.find(|word| word.starts_with(|first: char| first.is_ascii_digit()))
 }
 
 impl FromStr for Peer {
@@ -97,6 +112,13 @@ impl Serialize for Peer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_version_is_found_in_what_each_server_prints() {
+        assert_eq!(version_in("Valkey server v=9.1.0 sha=30d80890:0 bits=64"), Some("9.1.0"));
+        assert_eq!(version_in("annulus 0.7.2-dev\n"), Some("0.7.2-dev"));
+        assert_eq!(version_in("unknown option"), None);
+    }
 
     #[test]
     fn a_peer_has_the_options_of_redis_unless_it_is_given_its_port() {

@@ -58,7 +58,9 @@ fn the_page_of_a_machine_has_a_node_and_a_mirror_without_any_peer() {
     assert!(output.status.success() && errors(&output).contains("6 of 6: "), "{}", errors(&output));
     let page = fs::read_to_string(scratch.join("page")).unwrap();
     for part in [
-        "has measured annulus 0.",
+        " of memory, Linux ",
+        "<dt>servers<dd>Annulus 0.",
+        "GET of one hot key, pipeline 16",
         "restricted user",
         "through a follower",
         "bytes an entry",

@@ -3,7 +3,7 @@
 //! Invariant: a share is taken within one round, where both sides met the same machine, and only then is the median
 //! over the rounds taken. A goal that could not be judged is not reached. Nothing is measured here.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use annulus_tools::readable;
 use annulus_tools::statistics::Spread;
@@ -15,6 +15,8 @@ use serde::Serialize;
 pub(crate) struct Findings {
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
+    /// The version of each server that states one, by the server's name.
+    pub(crate) versions: BTreeMap<String, String>,
     pub(crate) rows: Vec<Finding>,
     pub(crate) notes: Vec<String>,
     pub(crate) limits: Vec<Limit>,
@@ -41,6 +43,9 @@ pub(crate) struct Curve {
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Heading {
     pub(crate) name: String,
+    /// What a page calls the row. Rows with one label have the same figures, and differ only in their goals.
+    #[serde(skip)]
+    pub(crate) label: String,
     pub(crate) unit: &'static str,
     /// The greatest share of the first peer's figure that the first server may have.
     pub(crate) goal: Option<f64>,
@@ -65,8 +70,10 @@ pub(crate) type Measured = Vec<(String, Vec<f64>)>;
 
 impl Heading {
     pub(crate) fn new(name: impl Into<String>, unit: &'static str) -> Self {
+        let name = name.into();
         Self {
-            name: name.into(),
+            label: name.clone(),
+            name,
             unit,
             goal: None,
             wanted: None,
@@ -157,7 +164,7 @@ impl Findings {
                     text += &(self.grid(subject).markdown() + "\n");
                 }
             }
-            Some(_) => text += &(self.table(bold).markdown() + "\n"),
+            Some(_) => text += &(self.judged_table().markdown() + "\n"),
             None => {}
         }
         let goals = self.rows.iter().filter_map(|row| row.reached);
@@ -165,7 +172,9 @@ impl Findings {
             let missed = goals.clone().filter(|reached| !reached).count();
             text += &format!("Goals missed: {missed} of {}.\n\n", goals.count());
         }
-        self.limit_lines().iter().for_each(|line| text += &(readable::printable(line) + "\n\n"));
+        for line in self.limit_lines(|heading| &heading.name) {
+            text += &(readable::printable(&line) + "\n\n");
+        }
         let notes = self.notes.iter().map(|note| ("Note", note));
         for (kind, line) in notes.chain(self.failure.iter().map(|failure| ("FAILED", failure))) {
             text += &format!("{kind}: {}.\n\n", readable::printable(line));
@@ -188,9 +197,7 @@ impl Findings {
                 let figure = &row.servers[subject];
                 let goal = row.heading.goal.filter(|_| subject == 1);
                 let text = shown(if subject == 0 { figure.value } else { figure.share });
-                Some(
-                    goal.map_or(text.clone(), |goal| format!("{text}; {}", verdict(goal, row.reached, bold))),
-                )
+                Some(goal.map_or(text.clone(), |goal| format!("{text}; {}", verdict(goal, row.reached))))
             };
             table.row(
                 [name.to_owned()].into_iter().chain(columns.iter().map(|it| cell(it).unwrap_or_default())),
@@ -199,43 +206,73 @@ impl Findings {
         table
     }
 
-    /// A sentence for each cause that has limited figures.
-    pub(super) fn limit_lines(&self) -> Vec<String> {
+    /// A sentence for each cause that has limited figures. `name_of` says what the sentence calls a row.
+    pub(super) fn limit_lines(&self, name_of: fn(&Heading) -> &String) -> Vec<String> {
         let line = |by: &str| {
-            let limits: Vec<&Limit> = self.limits.iter().filter(|limit| limit.by == by).collect();
-            let row = |same: &[&Limit]| {
-                format!("{} ({})", same[0].row, Vec::from_iter(same.iter().map(|it| &*it.server)).join(", "))
+            let limited = |row: &Finding| {
+                let limits = self.limits.iter().filter(|it| it.by == by && it.row == row.heading.name);
+                let servers = BTreeSet::from_iter(limits.map(|it| &*it.server));
+                let servers = Vec::from_iter(servers).join(", ");
+                (!servers.is_empty()).then(|| format!("{} ({servers})", name_of(&row.heading)))
             };
-            let rows = Vec::from_iter(limits.chunk_by(|one, next| one.row == next.row).map(row)).join("; ");
+            let rows = Vec::from_iter(self.rows.iter().filter_map(limited));
+            let rows = distinct(rows.iter().map(String::as_str)).join("; ");
             format!("The limit was {by}, and not the server, in: {rows}.")
         };
         distinct(self.limits.iter().map(|limit| limit.by)).into_iter().map(line).collect()
     }
 
-    /// The rows, with a word in which a missed goal is `stressed`.
-    pub(super) fn table(&self, stressed: fn(&str) -> String) -> Table {
-        let servers = distinct(self.rows.iter().flat_map(|row| &row.servers).map(|figure| &*figure.server));
-        let columns =
-            servers.iter().flat_map(|&server| [server.to_owned(), format!("as a share of {server}")]);
-        let mut header =
-            Vec::from_iter(["measured".to_owned(), "unit".to_owned()].into_iter().chain(columns));
+    /// The first row with each label.
+    pub(super) fn labelled_rows(&self) -> Vec<&Finding> {
+        let mut seen = HashSet::new();
+        self.rows.iter().filter(|row| seen.insert(&row.heading.label)).collect()
+    }
+
+    /// The figures without the project's goals, which mean nothing to the reader of a page.
+    pub(super) fn plain_table(&self) -> Table {
+        let mut table = Table::new(self.header());
+        for row in self.labelled_rows() {
+            table.row(self.cells(&row.heading.label, row));
+        }
+        table.without_empty_columns()
+    }
+
+    /// The figures with their goals.
+    fn judged_table(&self) -> Table {
+        let mut header = self.header();
         // Goals stand behind the share that they judge, which is that of the second server.
         let place = header.len().min(6);
         let goal = if self.rows.iter().any(|row| row.heading.wanted.is_some()) { "must" } else { "goal" };
         header.splice(place..place, [goal, "wanted"].map(str::to_owned));
         let mut table = Table::new(header);
         for row in &self.rows {
-            let mut cells = vec![row.heading.name.clone(), row.heading.unit.to_owned()];
-            for server in &servers {
-                let figure = row.servers.iter().find(|figure| figure.server == *server);
-                cells.extend([figure.and_then(|it| it.value), figure.and_then(|it| it.share)].map(shown));
-            }
+            let mut cells = self.cells(&row.heading.name, row);
             let bounds = [(row.heading.goal, row.reached), (row.heading.wanted, row.reached_wanted)];
-            let judged = bounds.map(|(bound, reached)| bound.map(|bound| verdict(bound, reached, stressed)));
+            let judged = bounds.map(|(bound, reached)| bound.map(|bound| verdict(bound, reached)));
             cells.splice(place..place, judged.map(Option::unwrap_or_default));
             table.row(cells);
         }
         table.without_empty_columns()
+    }
+
+    /// The names of all servers that have a figure.
+    pub(super) fn servers(&self) -> Vec<&str> {
+        distinct(self.rows.iter().flat_map(|row| &row.servers).map(|figure| &*figure.server))
+    }
+
+    fn header(&self) -> Vec<String> {
+        let columns = |server: &str| [server.to_owned(), format!("as a share of {server}")];
+        let columns = self.servers().into_iter().flat_map(columns);
+        ["measured".to_owned(), "unit".to_owned()].into_iter().chain(columns).collect()
+    }
+
+    fn cells(&self, name: &str, row: &Finding) -> Vec<String> {
+        let mut cells = vec![name.to_owned(), row.heading.unit.to_owned()];
+        for server in self.servers() {
+            let figure = row.servers.iter().find(|figure| figure.server == server);
+            cells.extend([figure.and_then(|it| it.value), figure.and_then(|it| it.share)].map(shown));
+        }
+        cells
     }
 }
 
@@ -245,12 +282,8 @@ pub(super) fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str>
     names.filter(|name| seen.insert(*name)).collect()
 }
 
-fn verdict(bound: f64, reached: Option<bool>, stressed: fn(&str) -> String) -> String {
-    format!("{bound}, {}", if reached == Some(true) { "reached".into() } else { stressed("missed") })
-}
-
-fn bold(word: &str) -> String {
-    format!("**{word}**")
+fn verdict(bound: f64, reached: Option<bool>) -> String {
+    format!("{bound}, {}", if reached == Some(true) { "reached" } else { "**missed**" })
 }
 
 /// A median, and the range if there is one.

@@ -13,6 +13,7 @@ mod catalog;
 mod etcd;
 mod findings;
 mod generators;
+mod hardware;
 mod load;
 mod machine;
 mod network;
@@ -160,12 +161,12 @@ pub(crate) fn run(asked: &ScenarioOptions) -> Fallible<ExitCode> {
         }
         results.push(findings);
     }
+    let machine = hardware::description();
     if let Some(path) = &options.html {
-        std::fs::write(path, page::page(&results, &options.program()))
-            .map_err(|error| unwritable(path, error))?;
+        std::fs::write(path, page::page(&results, &machine)).map_err(|error| unwritable(path, error))?;
         eprintln!("The page is in {path}.");
     }
-    let json = serde_json::json!({ "settings": asked, "scenarios": results });
+    let json = serde_json::json!({ "settings": asked, "machine": machine, "scenarios": results });
     match path {
         Some(path) => std::fs::write(path, format!("{json:#}\n")).map_err(|error| unwritable(path, error))?,
         None if options.json.is_some() => writeln!(io::stdout(), "{json:#}")?,
@@ -216,7 +217,8 @@ impl<'o> Run<'o> {
         // Whatever fails after a signal fails because of it.
         let cause =
             |error| interrupt::check().map_or_else(|signal| signal.to_string(), |()| format!("{error}"));
-        Findings { failure: measured.err().map(cause), ..run.findings }
+        let versions = run.subjects.iter().filter_map(|it| Some((it.name.clone(), it.version()?))).collect();
+        Findings { failure: measured.err().map(cause), versions, ..run.findings }
     }
 
     fn choose_subjects(&mut self, scenario: &Scenario) {

@@ -149,7 +149,8 @@ fn record(run: &mut Run<'_>, what: &str, phases: &Phases) {
         let Some(place) = place else { continue };
         let mut ordered = phases.clone();
         ordered[1..=place].rotate_right(1);
-        let heading = Heading::new(row_name(what, percentile, peer), "us");
+        let label = row_name(what, percentile, None);
+        let heading = Heading { label, ..Heading::new(row_name(what, percentile, peer), "us") };
         let heading = if peer.is_some() || has_peer { heading.judged(goal) } else { heading };
         let lateness = |phase: &Phase| phase.discredited().contains(&percentile).then_some("the generator");
         run.record_phases(heading, &ordered, |phase| phase.latency_us.at(percentile), &lateness);

@@ -32,19 +32,25 @@ const SHAPES: [(&str, &str); 19] = [
     ("SET, pipeline 16", "-P 16 --mix set=1"),
     ("GET of one hot key", "-P 16 --command 'GET key:000000000000'"),
     ("GET, one pipeline of 500", "-P 500 --connections 1 --mix get=1"),
-    ("the same, restricted user", "-P 500 --connections 1 --mix get=1 RESTRICTED"),
-    ("SET, pipeline 16, restricted, database 3", "-P 16 --mix set=1 --database 3 RESTRICTED"),
+    ("GET, one pipeline of 500, restricted user", "-P 500 --connections 1 --mix get=1 RESTRICTED"),
+    ("SET, pipeline 16, restricted user, database 3", "-P 16 --mix set=1 --database 3 RESTRICTED"),
     ("SET through a follower", "--mix set=1 FOLLOWER"),
     ("SET of 64 KiB", "--command 'SET key:large:{number:1..500} {value}' --value-bytes 65536"),
-    ("MGET of 4", "-P 16 --command 'MGET {key} {key} {key} {key}'"),
+    ("MGET of 4 keys", "-P 16 --command 'MGET {key} {key} {key} {key}'"),
     ("INCR, pipeline 16", "-P 16 --command 'INCR {key}:count'"),
     ("a lock: SET NX PX, DEL", "-P 16 --command 'SET {key}:lock 1 NX PX 9000 ; DEL {same-key}:lock'"),
     ("HSET in small hashes", "-P 16 --command 'HSET {key}:hash f{number:1..2} {value}'"),
     ("ZADD in one set", "-P 16 --command 'ZADD key:scores {number} {number:1..10000}'"),
     ("one queue: LPUSH, RPOP", "-P 16 --command 'LPUSH key:queue {value} ; RPOP key:queue'"),
-    ("a transaction", "--command 'MULTI ; INCR {key}:count ; EXPIRE {same-key}:count 900 ; EXEC'"),
+    (
+        "a transaction: INCR, EXPIRE",
+        "--command 'MULTI ; INCR {key}:count ; EXPIRE {same-key}:count 900 ; EXEC'",
+    ),
     ("a script on two keys", "-P 16 --command 'EVALSHA TRANSFER 2 {key}:count {key}:count'"),
-    ("a job queue's script, restricted", "--command 'EVALSHA JOB 2 key:last key:jobs {value}' RESTRICTED"),
+    (
+        "a job queue's script, restricted user",
+        "--command 'EVALSHA JOB 2 key:last key:jobs {value}' RESTRICTED",
+    ),
 ];
 
 /// The goals of loads, and what is wanted: for a node, a mirror, and a ring of three.
@@ -109,12 +115,15 @@ pub(in crate::scenarios) fn costs(run: &mut Run<'_>, servers: Deployment) -> Fal
                 &format!("{options} {}", run.lasting(250)),
             )
         })?;
-        let heading = goals.into_iter().fold(Heading::new(name, CPU), Heading::judged);
+        let mut heading = goals.into_iter().fold(Heading::new(name, CPU), Heading::judged);
+        if options.contains("-P 16") && !name.contains("pipeline") {
+            heading.label = format!("{name}, pipeline 16");
+        }
         run.record_phases(heading, &phases, |phase| phase.server_cpu_us_per_operation, &|_| None);
     }
     let heading = Heading {
         goal: is_mirror.then_some(1.0),
-        ..Heading::new("one connection's SET, beside WAIT 1", "us")
+        ..Heading::new("one connection's SET, compared with WAIT 1", "us")
     };
     if column > Some(0) && run.wants(&heading.name) {
         let load = |it: &Started| {

@@ -17,16 +17,17 @@ use crate::scenarios::findings::{Curve, Heading};
 use crate::scenarios::tables::KEYS;
 use crate::scenarios::{Run, Started};
 
+pub(in crate::scenarios) const LONGEST_WAIT: &str = "us of the longest wait";
 const SHARES: [f64; 4] = [0.1, 1.0 / 3.0, 0.6, 0.8];
 const DISTURBANCES: &str = include_str!("../../../runs/disturbances.toml");
 /// Those that follow them, and are only for servers of our own.
 const HARMFUL: &str = r#"
 [[disturb]]
-name = "a limit of 48 MB is set"
+name = "lowering the memory limit to 48 MB"
 send = "CONFIG SET maxmemory-policy allkeys-lru ; CONFIG SET maxmemory 48mb"
 lasts = "500ms"
 [[disturb]]
-name = "SETs that evict"
+name = "100,000 SETs that evict keys"
 load = "--mix set=1 --first-key 1M --value-bytes 500 --requests 100k --connections 1 -P 100"
 [[disturb]]
 name = "FLUSHALL ASYNC"
@@ -110,7 +111,7 @@ pub(in crate::scenarios) fn disturbed(run: &mut Run<'_>, is_mirror: bool) -> Fal
     let heading = Heading { goal: Some(0.0), is_absolute: true, ..Heading::new("error replies", "requests") };
     run.record_phases(heading, &phases, |phase| Some(phase.errors as f64), &|_| None);
     for (place, disturbance) in phases[0].1[0].disturbances.iter().enumerate() {
-        let heading = Heading::new(&disturbance.name, "us of the longest wait");
+        let heading = Heading::new(&disturbance.name, LONGEST_WAIT);
         run.record_phases(heading, &phases, |it| it.disturbances[place].latency_us.at("max"), &|_| None);
     }
     loaded.started.truncate(1);
@@ -119,30 +120,25 @@ pub(in crate::scenarios) fn disturbed(run: &mut Run<'_>, is_mirror: bool) -> Fal
 
 /// The longest time without a reply while the primary hands over, and when it is killed.
 fn change_primary(run: &mut Run<'_>, mirror: &mut [Started], rate: f64) -> Fallible<()> {
-    for (name, kills) in [("a switch-over", false), ("kill -9 of the primary", true)] {
-        run.in_turns(
-            [Heading::new(name, "us of the longest wait")],
-            mirror,
-            |Started { servers, .. }| {
-                let targets =
-                    Vec::from_iter((0..servers.count()).map(|node| servers.target(node).to_string()))
-                        .join(",");
-                let length = if kills { "4s" } else { "2s" };
-                let load = format!(
-                    "--target {targets} --primary --keep-going --errors-max 100% --read-ratio 0 --keys 1000"
-                );
-                let load = Background::start(words(&format!("{load} --rate {rate} --duration {length}")));
-                interrupt::pause(Duration::from_millis(700))?;
-                if kills {
-                    servers.kill(0)?;
-                } else {
-                    servers.ask(0, &["CLUSTER", "SWITCH-OVER", &servers.name(1)])?;
-                }
-                let phase = load.report()?.measured.ok_or("nothing was measured")?;
-                servers.start_all()?;
-                Ok([phase.longest_gap_ms * 1e3])
-            },
-        )?;
+    for (name, kills) in [("a switch-over of the primary", false), ("kill -9 of the primary", true)] {
+        run.in_turns([Heading::new(name, LONGEST_WAIT)], mirror, |Started { servers, .. }| {
+            let targets =
+                Vec::from_iter((0..servers.count()).map(|node| servers.target(node).to_string())).join(",");
+            let length = if kills { "4s" } else { "2s" };
+            let load = format!(
+                "--target {targets} --primary --keep-going --errors-max 100% --read-ratio 0 --keys 1000"
+            );
+            let load = Background::start(words(&format!("{load} --rate {rate} --duration {length}")));
+            interrupt::pause(Duration::from_millis(700))?;
+            if kills {
+                servers.kill(0)?;
+            } else {
+                servers.ask(0, &["CLUSTER", "SWITCH-OVER", &servers.name(1)])?;
+            }
+            let phase = load.report()?.measured.ok_or("nothing was measured")?;
+            servers.start_all()?;
+            Ok([phase.longest_gap_ms * 1e3])
+        })?;
     }
     Ok(())
 }
