@@ -8,6 +8,7 @@ mod circles;
 mod imports;
 mod leftovers;
 mod links;
+mod manual;
 mod reference;
 mod shape;
 mod source;
@@ -101,16 +102,17 @@ fn the_tree_is_tidy() {
     assert!(paths.iter().any(|path| path == "README.md"), "the walk missed README.md: {paths:?}");
 
     let read = |path: &str| fs::read(root.join(path)).expect("a file of the repository can be read");
-    let documents = paths
+    let documents: Vec<_> = paths
         .iter()
         .filter(|path| path.ends_with(".md"))
         .map(|path| (path.clone(), String::from_utf8_lossy(&read(path)).into_owned()))
         .collect();
     let manifests =
         ["Cargo.toml", "tools/Cargo.toml"].map(|path| String::from_utf8_lossy(&read(path)).into_owned());
+    let mut found = Vec::from_iter(manual::excess_words(&documents));
     let tree = links::Tree::new(paths.clone(), documents, &manifests.concat());
 
-    let (mut found, mut sources) = (Vec::new(), Vec::new());
+    let mut sources = Vec::new();
     for path in &paths {
         let bytes = read(path);
         // What is not text (a golden capture, a picture) has no lines to be tidy.
