@@ -187,6 +187,12 @@ impl Wait {
         self.found_empty == self.keys.len() || self.refused.is_some()
     }
 
+    /// Whether a try has ended the command, so that it has no use for a wake-up.
+    pub fn is_decided(&self) -> bool {
+        seeded_bug!(ServedWaiterTakesWakeUp => return false);
+        self.decided.is_some()
+    }
+
     /// Whether it would make a try if it were woken now.
     pub const fn can_try(&self) -> bool {
         self.refused.is_none()

@@ -777,6 +777,8 @@ pub enum SeededBug {
     FormerHomeCompetes,
     /// A waiter that was served keeps its place at a key if a renewal has crossed its last try.
     ServedWaiterStays,
+    /// A wake-up is lost if it arrives between a waiter's last try and its reply.
+    ServedWaiterTakesWakeUp,
     /// A plain write bypasses its proposer while keyspace notifications are on.
     PlainWriteUnannounced,
     /// The worker of a transaction's client publishes its events, and not the proposers of its keys.

@@ -105,9 +105,8 @@ fn receive_notice(
             worker.notices.add((own.0, waiter.worker), notice);
         }
         Notice::Wake { key: Blob(key), waiter, version } => {
-            let Some(command) =
-                blocked_command(connections, waiter.session).filter(|it| it.wait.waiter == waiter)
-            else {
+            let command = blocked_command(connections, waiter.session);
+            let Some(command) = command.filter(|it| it.wait.waiter == waiter && !it.wait.is_decided()) else {
                 return leave(worker, layout, key, waiter);
             };
             command.wait.wake(key, version);

@@ -202,7 +202,10 @@ fn push_for_all(cluster: &Rc<Cluster>) -> Verdict {
 fn a_waiter_that_is_served_wakes_the_next_without_a_renewal() {
     // Only some of the pushes meet a renewal.
     let push_often = |cluster: &Rc<Cluster>| (0..12).try_for_each(|_| push_for_all(cluster));
-    Scenario(Layout::default(), push_often).holds().finds(SeededBug::ServedWaiterStays, NOT_WOKEN);
+    Scenario(Layout::default(), push_often)
+        .holds()
+        .finds(SeededBug::ServedWaiterStays, NOT_WOKEN)
+        .finds(SeededBug::ServedWaiterTakesWakeUp, NOT_WOKEN);
 }
 
 fn stop_beside_a_waiter(cluster: &Rc<Cluster>) -> Verdict {
