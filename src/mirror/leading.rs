@@ -55,6 +55,8 @@ pub(super) struct Leading {
     showing_uses: ShowingUses,
     /// The nodes that count as in step until some time, because they only connect anew after a planned seal.
     expected: BTreeMap<NodeNumber, Timestamp>,
+    /// Whether it has asked for such a seal, so that a stream which is still there may end at any time.
+    has_asked_for_seal: bool,
     /// Whether the workers were told what this term's majority can promise.
     has_promised: bool,
     /// The followers whose streams have had no room for all scripts.
@@ -91,6 +93,7 @@ impl Leading {
             next_shard: fastrand::usize(..1 << 16),
             showing_uses: ShowingUses::default(),
             expected: BTreeMap::new(),
+            has_asked_for_seal: false,
             has_promised: false,
             lack_scripts: Vec::new(),
             server_state: None,
@@ -101,6 +104,14 @@ impl Leading {
     pub(super) fn expect(&mut self, nodes: impl IntoIterator<Item = NodeNumber>, now: Timestamp) {
         seeded_bug!(LateMemberIsMissing => return);
         self.expected.extend(nodes.into_iter().map(|node| (node, now.after(RECONNECTION_MAX))));
+    }
+
+    /// Prepares for a seal that it asks for. The followers may end their streams before this node learns of it.
+    pub(super) fn expect_seal(&mut self, now: Timestamp) {
+        let fit: Vec<NodeNumber> = self.fit_followers(now).map(|(node, _)| node).collect();
+        self.expect(fit, now);
+        seeded_bug!(MemberAheadOfSealIsMissing => return);
+        self.has_asked_for_seal = true;
     }
 
     /// The followers that are in step, or count as such.
@@ -324,7 +335,7 @@ impl Leading {
         let mut expected = std::mem::take(&mut self.expected);
         let has_arrived =
             |node| self.feeds.iter().any(|feed| feed.node == node && self.is_in_step(feed, now));
-        expected.retain(|node, until| now < *until && !has_arrived(*node));
+        expected.retain(|node, until| now < *until && (self.has_asked_for_seal || !has_arrived(*node)));
         self.expected = expected;
         self.count_members_in_step(host, now);
         let is_due = beats || !self.has_promised;

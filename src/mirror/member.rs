@@ -439,9 +439,7 @@ impl Member {
             Part::Leading(leading, None) => {
                 let seal = change_of_members(host, leading, mirror, now)
                     .or_else(|| end_of_switch_over(host, leading, mirror, now))?;
-                // The followers may end their streams before this node learns of the seal.
-                let fit: Vec<NodeNumber> = leading.fit_followers(now).map(|(node, _)| node).collect();
-                leading.expect(fit, now);
+                leading.expect_seal(now);
                 Some(seal)
             }
             Part::Following(following) => {

@@ -857,6 +857,8 @@ pub enum SeededBug {
     DurabilityKnownAtBeats,
     /// A new primary takes a member for missing that has not connected yet.
     LateMemberIsMissing,
+    /// A primary takes a member for missing that has learned of its seal before it.
+    MemberAheadOfSealIsMissing,
     /// A hand-over ends a long script only together with the commands that wait for its keys.
     LargeCommandsEndLast,
     /// A hand-over waits for any command that has begun.

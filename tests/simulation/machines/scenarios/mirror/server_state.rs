@@ -221,6 +221,31 @@ fn a_change_of_the_members_breaks_no_promise() {
     saving(add_a_member).holds().finds(SeededBug::LateMemberIsMissing, REFUSED);
 }
 
+/// The same, while the topology log reaches the primary later than its followers.
+fn add_a_member_behind_the_followers(cluster: &Rc<Cluster>) -> Verdict {
+    let [primary, second, third] = roles(cluster)?;
+    let stalls = Stalls::new(cluster);
+    let mut client = client(cluster, primary, &[])?;
+    cluster.start(3);
+    while cluster.info(primary, "mirror_members") != Some(4) {
+        for follower in [second, third] {
+            stalls.stall(Stalled::Control, follower, &[primary]);
+        }
+        for _ in 0..10 {
+            send(&client, &["AT all DURABLE SET key v"])?;
+            cluster.sleep_ms(4);
+        }
+        stalls.end_all();
+        (0..10).try_for_each(|_| expect(&next(&mut client)?, "+OK", REFUSED))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_primary_waits_for_members_that_learn_of_its_seal_first() {
+    saving(add_a_member_behind_the_followers).holds().finds(SeededBug::MemberAheadOfSealIsMissing, REFUSED);
+}
+
 #[test]
 fn a_primary_that_has_stopped_is_not_waited_for() {
     let stop = |cluster: &Rc<Cluster>| {
