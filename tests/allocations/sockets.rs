@@ -15,7 +15,7 @@ use annulus::protocol::client::{encode_request, encode_value, encode_written};
 use annulus::protocol::preamble::{PREAMBLE_BYTES, Preamble, encode_preamble};
 use annulus::server::RunningNode;
 use annulus::types::{KeyHash, Version};
-use support::harness::{Client, wait_until};
+use support::harness::{Client, Reply, wait_until};
 
 use crate::counting_allocator::{Counts, SIZES};
 
@@ -238,10 +238,12 @@ pub(crate) fn workers_allocate_only_tables(workers: usize, dialect: Dialect) {
     config.store.shards = ShardCount::new(SHARDS as usize).expect("a power of two");
     config.store.hash_seed = HASH_SEED;
     let node = RunningNode::start(&config).expect("a node");
+    let mut admin = Client::connect(node.address());
+    // The record of a stall allocates, and a busy machine interrupts a worker for longer than the default.
+    assert_eq!(admin.call(&["CONFIG", "SET", "latency-monitor-threshold", "500"]), Reply::ok());
     let mut clients = Clients::connect(node.address(), dialect);
     clients.run(Kind::Set, 0, KEYS, KEYS);
     clients.run(Kind::Get, 0, 50 * ROUND, KEYS);
-    let mut admin = Client::connect(node.address());
     await_settling(&mut admin);
     let what = |counts: &Counts| format!("{workers} workers, {dialect:?}: {}", counts.describe());
 
