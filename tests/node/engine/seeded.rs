@@ -121,6 +121,8 @@ struct Model {
     keys: [BTreeSet<String>; KEYS],
     /// The values that have expired in this run. They may return if it does not close and its clock was wrong.
     expired: [BTreeSet<String>; KEYS],
+    /// The values with a short lifetime. One that has returned passes the rest of it on to an `update`.
+    short_lived: BTreeSet<String>,
     last_value: u64,
     answers: BTreeSet<String>,
 }
@@ -145,14 +147,20 @@ impl Model {
     fn record(&mut self, line: &str, changes: Vec<(usize, String)>, answer: &str) {
         self.answers.insert(answer.into());
         for (key, value) in changes.into_iter().filter(|_| matches!(answer, "ok" | "unsaved")) {
+            let inherits = line.starts_with("update") && !self.keys[key].is_disjoint(&self.short_lived);
             if answer == "ok" {
                 self.keys[key].clear();
                 self.expired[key].clear();
+            }
+            if inherits {
+                self.short_lived.insert(value.clone());
+                self.keys[key].insert("-".into());
             }
             self.keys[key].insert(value);
             if line.starts_with("expire") {
                 let values = if answer == "ok" { &mut self.expired[key] } else { &mut self.keys[key] };
                 values.insert(self.last_value.to_string());
+                self.short_lived.insert(self.last_value.to_string());
             }
         }
     }
@@ -207,6 +215,7 @@ fn nothing_acknowledged_is_lost_and_nothing_refused_or_expired_appears() {
     let mut model = Model {
         keys: std::array::from_fn(|_| BTreeSet::from(["-".into()])),
         expired: Default::default(),
+        short_lived: BTreeSet::new(),
         last_value: 0,
         answers: BTreeSet::new(),
     };
