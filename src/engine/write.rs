@@ -84,7 +84,13 @@ impl Engine {
         let _timer = self.state.time(Operation::Remove);
         let state = &self.state;
         let key = key.as_ref();
-        state.write_if((state.hash(key)?, key), None, |cell| Ok(cell.is_some()))
+        let existed = Cell::new(false);
+        state.write_if((state.hash(key)?, key), None, |cell| {
+            existed.set(cell.is_some());
+            // The removal of a cell that has just expired is saved too, so that no wrong clock brings it back.
+            Ok(cell.is_some() || state.log.is_some())
+        })?;
+        Ok(existed.get())
     }
 
     /// Gives the key the `new` value if it has the `expected` one, and returns whether it had. `None` stands for an

@@ -91,6 +91,19 @@ fn no_expired_key_returns_when_the_clock_is_set_back_between_two_runs() {
 }
 
 #[test]
+fn a_key_that_is_removed_just_after_its_expiry_stays_removed_after_a_kill() {
+    alone_under(own_clock, |directory| {
+        let engine = open(directory).unwrap();
+        engine.put_for("key", "v", HOUR).unwrap();
+        set_clock(directory, DAY_S);
+        assert!(!engine.remove("key").unwrap());
+        let killed = as_if_killed(directory, "killed");
+        set_clock(directory, 0);
+        assert_eq!(open(killed).unwrap().len(), 0);
+    });
+}
+
+#[test]
 fn a_lifetime_that_is_changed_after_the_clock_was_corrected_is_right_after_a_kill() {
     alone_under(own_clock, |directory| {
         let engine = open(directory).unwrap();

@@ -119,7 +119,7 @@ fn is_error(answer: &str) -> bool {
 struct Model {
     /// The values of each key now and in the next run, which differ only by what was unsaved.
     keys: [BTreeSet<String>; KEYS],
-    /// The values that have expired in this run. They may return if it does not close and its clock was wrong.
+    /// The expired values whose removal may be unsaved. They may return if a run with a wrong clock does not close.
     expired: [BTreeSet<String>; KEYS],
     /// The values with a short lifetime. One that has returned passes the rest of it on to an `update`.
     short_lived: BTreeSet<String>,
@@ -165,25 +165,32 @@ impl Model {
         }
     }
 
-    fn check(&mut self, host: &mut Host, key: usize) {
+    /// Returns whether the answer rests on saved changes only.
+    fn check(&self, host: &mut Host, key: usize) -> bool {
         let found = host.call(&format!("get {key}"));
         assert!(
             found == "unsaved" || self.keys[key].contains(&found),
             "{key}: {found}, {:?}",
             self.keys[key]
         );
+        found != "unsaved"
     }
 }
 
 /// Drives an open engine, and ends it. Returns whether an expired key may return, as the guide says.
 fn drive(host: &mut Host, model: &mut Model, directory: &Path, steps_clock: bool, random: &mut Rng) -> bool {
-    (0..KEYS).for_each(|key| model.check(host, key));
+    for key in 0..KEYS {
+        // Opening has removed what had expired.
+        if model.check(host, key) {
+            model.expired[key].clear();
+        }
+    }
     let mut is_stopped = false;
     for _ in 0..STEPS {
         match random.u8(..10) {
             0 if steps_clock => set_clock(directory, random.i64(-1..=1) * 86_400),
             1 => _ = host.call("sync"),
-            2..5 => model.check(host, random.usize(..KEYS)),
+            2..5 => _ = model.check(host, random.usize(..KEYS)),
             _ => {
                 let (line, changes) = model.choose_write(random);
                 let answer = host.call(&line);
@@ -237,8 +244,8 @@ fn nothing_acknowledged_is_lost_and_nothing_refused_or_expired_appears() {
         if host.call(if random.bool() { "open always" } else { "open interval" }) == "ok" {
             let steps_clock = random.u8(..3) == 0;
             let is_unclosed = drive(&mut host, &mut model, &directory, steps_clock, &mut random);
-            let expired = std::mem::take(&mut model.expired);
-            if is_unclosed && steps_clock {
+            if !is_unclosed || steps_clock {
+                let expired = std::mem::take(&mut model.expired).into_iter().filter(|_| is_unclosed);
                 model.keys.iter_mut().zip(expired).for_each(|(values, expired)| values.extend(expired));
             }
         }
