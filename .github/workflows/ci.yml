@@ -19,7 +19,7 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
       # The gate installs Valkey with it.
       - uses: mamba-org/setup-micromamba@v2
       # Tests mount small disks in user namespaces.
