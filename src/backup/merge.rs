@@ -379,7 +379,7 @@ mod tests {
             (Blob(b"removed"), Some(Value::Absent)),
         ];
         attempt.put(&mut name);
-        let record = postcard::to_stdvec(&record).expect("a vector takes all");
+        let record = postcard::to_vec(&record).expect("a vector takes all");
         add(&Space::RECORDS.key(&name), Content::string(&record, None));
         let mut keys = merge.finish(WallTime(1)).keys;
         keys.sort_by(|one, other| one.key.cmp(&other.key));

@@ -24,7 +24,7 @@ use clap::Subcommand;
 use serde_json::json;
 
 use super::database::Database;
-use super::output::{CliError, EXIT_NO, print};
+use super::output::{CliError, EXIT_NO, print, show};
 use super::target::Target;
 use annulus_client::arguments::values::in_words;
 use annulus_protocol::message::description::{Cluster, ClusterNode};
@@ -273,7 +273,7 @@ impl ClusterCommand {
                 let value = json!({ "leader": cluster.leader, "term": cluster.term });
                 let known = cluster.leader.is_some();
                 let words = || cluster.leader.unwrap_or_else(|| "no leader is known".into());
-                print(target.json, &value, words)?;
+                show(target.json, &value, words)?;
                 Ok(if known { ExitCode::SUCCESS } else { EXIT_NO.into() })
             }
             Self::Settings { setting: Some(setting), value: Some(value), force, waiting } => {

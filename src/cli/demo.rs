@@ -56,10 +56,10 @@ struct Play {
 impl Demo {
     pub(crate) fn run(&self) -> Result<ExitCode, CliError> {
         let addresses = free_addresses(2 * DEMO_NODES)?;
-        let place = |pair: &[_]| LocalAddresses { clients: pair[0], peers: pair[1], advertised: pair[1] };
+        let place = |pair: &[_; 2]| LocalAddresses { clients: pair[0], peers: pair[1], advertised: pair[1] };
         let plan = Plan {
             program: std::env::current_exe()?,
-            places: addresses.chunks_exact(2).map(place).collect(),
+            places: addresses.as_chunks::<2>().0.iter().map(place).collect(),
             prefix: "node",
             layout: self.layout,
             replication_factor: DEMO_NODES as u8,

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
 use super::database::Database;
-use super::output::{CliError, EXIT_NO, bytes_as_json, escaped, print, write};
+use super::output::{CliError, EXIT_NO, bytes_as_json, escaped, print, show, write};
 use super::target::Target;
 use annulus_backup::{Commands, is_of_collection};
 use annulus_client::arguments::values::{Milliseconds, whole_number};
@@ -168,7 +168,7 @@ impl KeyCommand {
             Self::Remove { key, options } => {
                 let existed = options.connect()?.remove(&options.key(key)?)?;
                 let words = if existed { "removed" } else { "there was no such key" };
-                print(options.target.json, &json!({ "existed": existed }), || words.into())?;
+                show(options.target.json, &json!({ "existed": existed }), || words.into())?;
                 Ok(if existed { ExitCode::SUCCESS } else { EXIT_NO.into() })
             }
             Self::Incr { key, delta, options } => {
@@ -184,7 +184,7 @@ impl KeyCommand {
 fn get(key: &[u8], options: &RequestOptions) -> Result<ExitCode, CliError> {
     let Some(entry) = options.on_string(key, |client| client.get(key))? else {
         if options.target.json {
-            print(true, &Value::Null, String::new)?;
+            show(true, &Value::Null, String::new)?;
         } else {
             eprintln!("no such key");
         }
@@ -218,14 +218,10 @@ fn put(
         }
         ConditionalWrite::NotWritten { current } => {
             let current = current.map(|version| version.to_string());
-            print(
-                options.target.json,
-                &json!({ "written": false, "current": current }),
-                || match &current {
-                    Some(version) => format!("not written: the key holds version {version}"),
-                    None => "not written: there is no such key".into(),
-                },
-            )?;
+            show(options.target.json, &json!({ "written": false, "current": current }), || match &current {
+                Some(version) => format!("not written: the key holds version {version}"),
+                None => "not written: there is no such key".into(),
+            })?;
             Ok(EXIT_NO.into())
         }
     }

@@ -295,7 +295,7 @@ fn report(problems: &[Problem], json: bool) -> Result<ExitCode, CliError> {
         serde_json::json!({ "severity": severity(problem), "place": place, "message": problem.message })
     });
     let value = serde_json::json!({ "ok": is_valid, "problems": objects.collect::<Vec<_>>() });
-    output::print(json, &value, || {
+    output::show(json, &value, || {
         let mut text: String =
             problems.iter().map(|problem| format!("{}: {problem}\n", severity(problem))).collect();
         if is_valid {

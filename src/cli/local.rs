@@ -16,7 +16,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use super::clock::pause;
 use super::cluster::status;
 use super::options::OptionsError;
-use super::output::{CliError, print};
+use super::output::{CliError, show};
 use crate::config::local::TICK_INTERVAL;
 use annulus_client::arguments::values::Microseconds;
 use annulus_client::local::{LocalAddresses, Nodes, Plan, Proxy, workers_each};
@@ -117,7 +117,7 @@ impl Local {
     fn announce(&self, cluster: &Cluster, nodes: &Nodes, consoles: &[SocketAddr]) -> Result<(), CliError> {
         let logs = nodes.directory().display().to_string();
         let consoles: Vec<_> = consoles.iter().map(|address| format!("http://{address}/")).collect();
-        print(self.json, &json!({ "cluster": cluster, "directory": logs, "consoles": consoles }), || {
+        show(self.json, &json!({ "cluster": cluster, "directory": logs, "consoles": consoles }), || {
             let console = consoles.first().map_or_else(
                 || "With --http-port 7480, the nodes serve a console for your browser.".to_owned(),
                 |url| format!("The console is at {url}"),

@@ -89,12 +89,21 @@ impl From<io::Error> for CliError {
     }
 }
 
-/// Prints a result, as JSON or text.
+/// Ends a command that has succeeded with its result.
 pub(crate) fn print(
     json: bool,
     value: &impl Serialize,
     words: impl FnOnce() -> String,
 ) -> Result<ExitCode, CliError> {
+    show(json, value, words).map(|()| ExitCode::SUCCESS)
+}
+
+/// Prints a result, as JSON or text.
+pub(crate) fn show(
+    json: bool,
+    value: &impl Serialize,
+    words: impl FnOnce() -> String,
+) -> Result<(), CliError> {
     let mut text = if json {
         serde_json::to_string_pretty(value).map_err(io::Error::from)?.into_bytes()
     } else {
@@ -103,8 +112,7 @@ pub(crate) fn print(
     if !text.ends_with(b"\n") {
         text.push(b'\n');
     }
-    write(&text)?;
-    Ok(ExitCode::SUCCESS)
+    Ok(write(&text)?)
 }
 
 /// Writes to standard output. A closed pipe is not an error.

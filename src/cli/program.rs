@@ -32,7 +32,6 @@ use annulus_server::{
 };
 
 /// Runs the program with the arguments of this process.
-#[must_use]
 pub fn main() -> ExitCode {
     abort_on_panic();
     let matches = with_home_in_paths(Cli::command()).try_get_matches();

@@ -22,7 +22,7 @@ use crate::clock::wall_time;
 use crate::database::{check_offered, parse_database};
 use crate::info::Info;
 use crate::moving::follow::Follow;
-use crate::output::{CliError, EXIT_PART, print};
+use crate::output::{CliError, EXIT_PART, show};
 use crate::target::Target;
 use crate::times::TypedTime;
 use annulus_backup::{
@@ -171,7 +171,7 @@ impl Restore {
             "users_restored": users_written,
             "users_kept": plan.map(|plan| plan.kept),
         });
-        print(self.target.json, &value, || summary(restored, evicted) + &remarks)?;
+        show(self.target.json, &value, || summary(restored, evicted) + &remarks)?;
         let has_all =
             restored.too_large == 0 && evicted == 0 && missing_permille == 0 && settings.refused.is_empty();
         let is_whole =

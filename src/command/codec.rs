@@ -22,8 +22,9 @@ pub const OVERHEAD_BYTES_MAX: usize = 64;
 
 /// Encodes an update, and whether its client gets the key's version.
 pub fn encode(update: &Update<'_>, returns_version: bool) -> Vec<u8> {
-    let bytes = Vec::with_capacity(OVERHEAD_BYTES_MAX + update.profile().carried_bytes);
-    postcard::to_extend(&(returns_version, update), bytes).expect("a vector takes all")
+    let mut bytes = Vec::with_capacity(OVERHEAD_BYTES_MAX + update.profile().carried_bytes);
+    postcard::to_extend(&(returns_version, update), &mut bytes).expect("a vector takes all");
+    bytes
 }
 
 /// Decodes the updates of a change, each with whether its client gets the key's version.
@@ -53,7 +54,7 @@ pub fn encode_reply(decided: &ChangeReply<'_>, out: &mut Vec<u8>) {
         Ok(Reply::Text(text)) => &Ok(Reply::Value(&text.0)),
         reply => reply,
     };
-    *out = postcard::to_extend(&(decided.version, reply), std::mem::take(out)).expect("a vector takes all");
+    postcard::to_extend(&(decided.version, reply), out).expect("a vector takes all");
 }
 
 /// Decodes the results of a change's updates, in their order.

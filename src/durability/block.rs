@@ -130,8 +130,8 @@ impl BlockHead {
     fn encode(self, length: u64) -> [u8; HEAD_BYTES] {
         let mut bytes = [0; HEAD_BYTES];
         let fields = [length, self.number, self.saved, self.kind as u64];
-        for (place, field) in bytes[8..].chunks_exact_mut(8).zip(fields) {
-            place.copy_from_slice(&field.to_le_bytes());
+        for (place, field) in bytes[8..].as_chunks_mut().0.iter_mut().zip(fields) {
+            *place = field.to_le_bytes();
         }
         bytes
     }

@@ -111,9 +111,9 @@ fn parts(range: Range<usize>) -> impl Iterator<Item = usize> {
 /// Whether nearly all small pages are resident, by their entries in `/proc/self/pagemap`.
 fn is_full(entries: &[u8]) -> bool {
     const PRESENT: u8 = 1 << 7;
-    let pages = entries.chunks_exact(ENTRY_BYTES);
+    let (pages, _) = entries.as_chunks::<ENTRY_BYTES>();
     let all = pages.len();
-    let present = pages.filter(|entry| entry[ENTRY_BYTES - 1] & PRESENT != 0).count();
+    let present = pages.iter().filter(|entry| entry[ENTRY_BYTES - 1] & PRESENT != 0).count();
     present * 512 >= all * SMALL_PAGES_MIN
 }
 

@@ -431,7 +431,7 @@ impl Member {
                 .filter(|_| may_undo && !leading.feeds.iter().any(FollowerStream::is_copying)),
             Part::Leading(..) if mirror.primary.is_some_and(|it| !it.is_open) => {
                 // The clients that wait for a gathering need the cores first.
-                Some(MirrorChange::Opened { term }).filter(|_| !matches!(self.role, WorkerRole::Gathers(_)))
+                (!matches!(self.role, WorkerRole::Gathers(_))).then_some(MirrorChange::Opened { term })
             }
             Part::Leading(leading, Some(abdication)) => {
                 abdication.seal(host, leading, &self.history, mirror, now)

@@ -66,7 +66,7 @@ impl StateFeed {
             end.queue(&ToFollower::Scripts { replaces }, &[&sources]);
         }
         if let Some(state) = state {
-            end.queue(&ToFollower::ServerState, &[&postcard::to_stdvec(state).expect("a vector has room")]);
+            end.queue(&ToFollower::ServerState, &[&postcard::to_vec(state).expect("a vector has room")]);
             *self = Self::Sent;
         }
         false

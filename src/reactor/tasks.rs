@@ -192,7 +192,7 @@ impl<S: Service> Connections<S> {
             self.poll_task(host, id);
         }
         let left = mem::replace(host.worker.budget(), budget);
-        self.task_budgets[queue as usize] = Some(left).filter(|_| !self.tasks.is_empty());
+        self.task_budgets[queue as usize] = (!self.tasks.is_empty()).then_some(left);
         S::after_tasks(host.worker);
     }
 

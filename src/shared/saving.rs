@@ -153,7 +153,7 @@ impl Saving {
     /// Leaves the setting to the cluster from now on, if that of the cluster is at least as strict.
     pub fn defer_to_cluster(&self) {
         let is_covered = |own| (own <= self.of_cluster() as u8).then_some(Durability::None as u8);
-        let _ = self.own.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, is_covered);
+        let _ = self.own.0.try_update(Ordering::SeqCst, Ordering::SeqCst, is_covered);
     }
 
     /// Records the cluster's setting.

@@ -80,8 +80,7 @@ impl NodeTime {
         let first_us = now.0.saturating_mul(1000);
         let next =
             |reported_us: u64| reported_us.saturating_add(1).clamp(first_us, first_us.saturating_add(999));
-        let (Ok(reported_us) | Err(reported_us)) =
-            self.reported_us.fetch_update(Ordering::AcqRel, Ordering::Acquire, |it| Some(next(it).max(it)));
+        let reported_us = self.reported_us.update(Ordering::AcqRel, Ordering::Acquire, |it| next(it).max(it));
         (next(reported_us) - first_us) as u16
     }
 }

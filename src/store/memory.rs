@@ -403,7 +403,7 @@ impl Memory {
             return Ok(());
         }
         let take = |spare: i64| (spare >= bytes).then_some(spare - bytes);
-        match self.own_spare().fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) {
+        match self.own_spare().try_update(Ordering::Relaxed, Ordering::Relaxed, take) {
             Ok(_) => Ok(()),
             Err(_) => self.charge_lump(bytes, max),
         }
@@ -416,7 +416,7 @@ impl Memory {
         // other writes would be refused without need.
         let add = |bytes: i64, max: i64| {
             let fits = |used: i64| used.checked_add(bytes).filter(|&after| after <= max);
-            self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
+            self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
         };
         if bytes < LUMP_BYTES && add(LUMP_BYTES, max.min(self.max.load(Ordering::Relaxed))) {
             self.own_spare().fetch_add(LUMP_BYTES - bytes, Ordering::Relaxed);

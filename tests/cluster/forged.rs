@@ -162,9 +162,9 @@ pub(crate) fn message(kind: MessageKind, from: u16, to: u16, term: u64) -> Messa
 
 /// Every node runs, serves, and does so when it is started anew.
 pub(crate) fn assert_unharmed(cluster: &mut Cluster) {
-    for node in 0..3 {
-        assert_eq!(cluster.nodes[node].child.try_wait().unwrap(), None, "node {node} runs");
-        assert_serves(cluster.nodes[node].address);
+    for (index, node) in cluster.nodes[..3].iter_mut().enumerate() {
+        assert_eq!(node.child.try_wait().unwrap(), None, "node {index} runs");
+        assert_serves(node.address);
     }
     for node in 0..3 {
         cluster.nodes[node].end(Signal::TERM);

@@ -139,8 +139,8 @@ fn what_only_a_dead_node_has_is_given_up_when_somebody_says_so() {
     assert!(!done && said.contains("no node is dead"), "{said}");
     let (done, said) = operate_at("127.0.0.1:1", &["recover", "--accept-loss"]);
     assert!(!done && said.contains("127.0.0.1:1 refused the connection"), "{said}");
-    for node in 0..3 {
-        cluster.nodes[node].end(Signal::KILL);
+    for node in &mut cluster.nodes[..3] {
+        node.end(Signal::KILL);
     }
     (0..2).for_each(|node| cluster.restart(node));
     for node in 0..2 {
@@ -289,8 +289,8 @@ fn an_order_that_a_leader_cannot_confirm_is_told_to_be_unknown() {
 #[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn without_a_leader_nothing_is_set_or_given_up_and_nothing_happens_later() {
     let mut cluster = Cluster::start_to_fail(3);
-    for node in 0..2 {
-        cluster.nodes[node].end(Signal::KILL);
+    for node in &mut cluster.nodes[..2] {
+        node.end(Signal::KILL);
     }
     wait_until("the others are dead", || {
         (0..2).all(|node| cluster.described(2, node).get("liveness") == "dead") && cluster.leader(2).is_none()
@@ -326,8 +326,8 @@ fn the_last_of_three_makes_a_new_cluster_which_others_join_anew_and_old_ones_do_
     let before = id(&cluster, 2);
     let (done, said) = force_new_cluster(&cluster, 2, &["--yes"]);
     assert!(!done && said.contains("in use by another process"), "{said}");
-    for node in 0..3 {
-        cluster.nodes[node].end(Signal::KILL);
+    for node in &mut cluster.nodes[..3] {
+        node.end(Signal::KILL);
     }
     let (done, said) = force_new_cluster(&cluster, 2, &[]);
     assert!(!done && said.contains("Keys are lost") && said.contains("nothing was changed"), "{said}");

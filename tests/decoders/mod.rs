@@ -33,7 +33,7 @@ fn corpus_of(name: &str) -> Vec<Vec<u8>> {
     let path: PathBuf = [env!("CARGO_MANIFEST_DIR"), "../fuzz", "corpora"].iter().collect();
     let packed = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let parts = split(&packed);
-    let corpus = parts.chunks_exact(2).find(|part| part[0] == name.as_bytes());
+    let corpus = parts.as_chunks::<2>().0.iter().find(|part| part[0] == name.as_bytes());
     let inputs = split(corpus.unwrap_or_else(|| panic!("{name}: the corpus is missing"))[1]);
     assert!(inputs.is_sorted_by(|a, b| a < b), "{name}: run tools/corpora pack {name}");
     inputs.into_iter().map(<[u8]>::to_vec).collect()

@@ -126,7 +126,7 @@ fn compare(lines: &str, other: &str, code: i32) -> bool {
     site.0.file("redis.conf", text);
     site.0.file("other", other);
     let valkey = site.start_valkey(ports[0]);
-    let wanted = site.rights(Some(valkey.address).filter(|_| !lines.contains("port 0")), tls);
+    let wanted = site.rights((!lines.contains("port 0")).then_some(valkey.address), tls);
     assert!(!wanted.is_empty());
     drop(valkey);
 

@@ -160,7 +160,7 @@ fn has_center_beyond_grid(command: &[Vec<u8>]) -> bool {
     let mut numbers = polygon.map_while(|word| String::from_utf8_lossy(word).parse::<f64>().ok());
     let vertices = numbers.next().unwrap_or(0.0) as usize;
     let angles: Vec<f64> = numbers.map(f64::to_radians).collect();
-    let [x, y, z] = angles.chunks_exact(2).take(vertices).fold([0.0; 3], |[x, y, z], vertex| {
+    let [x, y, z] = angles.as_chunks::<2>().0.iter().take(vertices).fold([0.0; 3], |[x, y, z], vertex| {
         let (longitude, latitude) = (vertex[0], vertex[1]);
         [x + latitude.cos() * longitude.cos(), y + latitude.cos() * longitude.sin(), z + latitude.sin()]
     });

@@ -57,7 +57,7 @@ fn every_write_that_has_returned_survives_a_kill() {
         let engine = Engine::builder().directory(directory, durability).open().unwrap();
         let write = |writer| {
             let [a, b] = keys(writer);
-            for number in engine.read(&a, number_in).unwrap() + 1.. {
+            for number in engine.read(&a, number_in).unwrap() + 1..u64::MAX {
                 engine
                     .apply(WriteBatch::new().put(&a, number.to_le_bytes()).put(&b, number.to_le_bytes()))
                     .unwrap();

@@ -202,7 +202,7 @@ fn other_clients_are_answered_while_a_long_string_is_filled_examined_or_copied()
         ("COPY list new REPLACE", "RPUSH new a", 51),
     ] {
         let script = format!("return redis.call('{}')", command.replace(' ', "','"));
-        let in_script = Some(vec!["EVAL", &script, "0"]).filter(|_| !command.starts_with("EVAL"));
+        let in_script = (!command.starts_with("EVAL")).then(|| vec!["EVAL", &script, "0"]);
         for words in [command.split(' ').collect()].into_iter().chain(in_script) {
             let prepare = || _ = call(&mut site.0(0), preparation);
             beside_others(site, &words.join(" "), prepare, || {

@@ -132,7 +132,7 @@ fn parts_of_long_values_are_told_as_far_as_the_answer_has_room() {
 fn long_arguments_are_kept_and_answered_whole() {
     let process = Process::start(&["--workers", "1"]);
     let mut client = Client::connect(process.address);
-    let values = [b'a', b'b', b'c', b'd'].map(|byte| vec![byte; LONG_BYTES]);
+    let values = b"abcd".map(|byte| vec![byte; LONG_BYTES]);
     let words = ["a", "b", "c", "d"].iter().zip(&values).flat_map(|(key, value)| [key.as_bytes(), value]);
     let words: Vec<&[u8]> = [&b"MSET"[..]].into_iter().chain(words).collect();
     client.send(&request(&words));

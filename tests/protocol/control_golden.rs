@@ -42,7 +42,7 @@ fn response_is(id: u32, response: ChangeResponse, golden: &str) {
 /// The bytes of a topology, which must decode to the same topology.
 #[track_caller]
 fn bytes_of(topology: &Topology) -> Vec<u8> {
-    let bytes = postcard::to_stdvec(topology).expect("it can be written");
+    let bytes = postcard::to_vec(topology).expect("it can be written");
     assert_eq!(postcard::from_bytes(&bytes).as_ref(), Ok(topology));
     bytes
 }
@@ -355,7 +355,7 @@ fn the_state_that_version_18_adds() {
 #[test]
 fn what_version_20_adds() {
     let mut topology = Topology { protocol: 19, ..topology() };
-    let earlier = postcard::to_stdvec(&topology).expect("it can be written");
+    let earlier = postcard::to_vec(&topology).expect("it can be written");
     (topology.protocol, topology.settings.default_level) = (20, annulus::types::Level::Linearizable);
     let bytes = bytes_of(&topology);
     let added = (1..earlier.len()).find(|&at| bytes[at] != earlier[at]).unwrap_or(earlier.len());
@@ -365,15 +365,15 @@ fn what_version_20_adds() {
 #[test]
 fn what_version_21_adds() {
     let mut topology = Topology { protocol: 20, ..topology() };
-    let earlier = postcard::to_stdvec(&topology).expect("it can be written");
+    let earlier = postcard::to_vec(&topology).expect("it can be written");
     let mode = ModeSetting::Sharded;
     let classes = annulus::message::notification::EventClasses::parse(b"EnAK").expect("they are letters");
     (topology.protocol, topology.settings.redis_mode) = (21, mode);
     topology.settings.notify_keyspace_events = classes;
     let bytes = bytes_of(&topology);
     assert_eq!(bytes, [&[21], &earlier[1..], b"\x02\x04AnKE"].concat());
-    assert_eq!(postcard::to_stdvec(&Setting::RedisMode(mode)), Ok(vec![6, 2]));
-    assert_eq!(postcard::to_stdvec(&Setting::NotifyKeyspaceEvents(classes)), Ok(b"\x07\x04AnKE".to_vec()));
+    assert_eq!(postcard::to_vec(&Setting::RedisMode(mode)), Ok(vec![6, 2]));
+    assert_eq!(postcard::to_vec(&Setting::NotifyKeyspaceEvents(classes)), Ok(b"\x07\x04AnKE".to_vec()));
 }
 
 #[test]
@@ -383,7 +383,7 @@ fn what_version_25_adds_is_refused_before() {
     let changes =
         [TopologyChange::Share(settings), TopologyChange::Set(Setting::RedisMode(ModeSetting::Replicated))];
     assert_eq!(
-        changes.each_ref().map(|it| hex(&postcard::to_stdvec(it).unwrap())),
+        changes.each_ref().map(|it| hex(&postcard::to_vec(it).unwrap())),
         ["17 02 00 04 04 01", "01 06 03"]
     );
     let ring = |protocol| Topology { protocol, ..topology() };

@@ -29,7 +29,7 @@ const RULES: &str = "on nopass ~* +@read";
 const TIME: u64 = 1_798_000_000_000;
 
 fn bytes(value: impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(&value).unwrap()
+    postcard::to_vec(&value).unwrap()
 }
 
 /// Writes as the program of a commit did. Numbers below 128 are one byte in every integer type, as are variants.

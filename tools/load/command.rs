@@ -368,7 +368,9 @@ mod tests {
         let numbers: Vec<&str> = lines.split('|').skip(3).collect();
         assert!(
             numbers
-                .chunks_exact(2)
+                .as_chunks::<2>()
+                .0
+                .iter()
                 .all(|it| it[0] == format!("${}", it[1].len()) && it[1].parse::<u8>().is_ok())
         );
         assert_eq!("ECHO {number:2..1}".parse::<Template>(), Err(NoCommand::Place));

@@ -109,7 +109,6 @@ const LOST_CONNECTIONS: u8 = 4;
 const INTERRUPTED: u8 = 128 + 2;
 
 /// Runs `annulus-load` with the arguments of this process.
-#[must_use]
 pub fn main() -> ExitCode {
     let mut notices = Vec::new();
     let arguments = match run_file::with_file(Options::command, std::env::args_os().collect(), &mut notices) {

@@ -67,8 +67,8 @@ impl Shared {
 
 /// Takes up to `wanted` operations, and returns their number.
 fn take(budget: &AtomicU64, wanted: usize) -> usize {
-    let left = |left: u64| Some(left.saturating_sub(wanted as u64));
-    let (Ok(before) | Err(before)) = budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left);
+    let left = |left: u64| left.saturating_sub(wanted as u64);
+    let before = budget.update(Ordering::Relaxed, Ordering::Relaxed, left);
     usize::try_from(before).unwrap_or(usize::MAX).min(wanted)
 }
 

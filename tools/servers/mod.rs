@@ -149,12 +149,12 @@ impl Setup {
         let directory =
             scratch.as_deref().or(self.directory.as_deref()).map(std::path::absolute).transpose()?;
         let addresses = free_addresses(3 * self.count)?;
-        let place = |(node, three): (usize, &[SocketAddr])| {
+        let place = |(node, three): (usize, &[SocketAddr; 3])| {
             let advertised = self.advertised.get(node).copied().unwrap_or(three[1]);
             LocalAddresses { clients: three[0], peers: three[1], advertised }
         };
         let (mut places, mut delays): (Vec<_>, _) =
-            (addresses.chunks_exact(3).enumerate().map(place).collect(), Vec::new());
+            (addresses.as_chunks::<3>().0.iter().enumerate().map(place).collect(), Vec::new());
         for place in places.iter_mut().filter(|_| !self.delay.is_zero()) {
             // The replicas of other servers connect to the port for clients.
             let delay = Proxy::delaying(
@@ -164,7 +164,8 @@ impl Setup {
             place.advertised = delay.address();
             delays.push(delay);
         }
-        let targets = addresses.chunks_exact(3).map(|three| three[if self.tls { 2 } else { 0 }]).collect();
+        let targets =
+            addresses.as_chunks::<3>().0.iter().map(|three| three[if self.tls { 2 } else { 0 }]).collect();
         let program = self.program.clone();
         let workers = self.workers;
         let plan = Plan {

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::operator::Operator;
 use super::{culprits, differences, rounds};
 use crate::moving::has_unfinished_import;
-use crate::output::{CliError, EXIT_NO, print, table};
+use crate::output::{CliError, EXIT_NO, show, table};
 use crate::target::Target;
 use annulus_protocol::message::description::survey::{NodeReport, Survey};
 use annulus_protocol::message::description::{Cluster, ClusterNode, RebalanceDescription};
@@ -35,7 +35,7 @@ pub(super) fn print_status(target: &Target, check: bool) -> Result<ExitCode, Cli
         .imports
         .unwrap_or_else(|| health.worst() != Some(Severity::Critical) && has_unfinished_import(target));
     value["unfinished_import"] = imports.into();
-    print(target.json, &value, || {
+    show(target.json, &value, || {
         let import = if imports { UNFINISHED_IMPORT } else { "" };
         let remarks = differences::in_words(&differences) + &culprits::in_words(&survey);
         overview(&survey) + import + &rounds::in_words(&survey.cluster.rounds) + &remarks

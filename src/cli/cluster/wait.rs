@@ -12,7 +12,7 @@ use serde_json::json;
 use super::operator::Operator;
 use crate::clock::{now, pause};
 use crate::config::local::{ANSWERS_WITHIN, WATCH_PERIOD};
-use crate::output::{CliError, EXIT_NO, note, print};
+use crate::output::{CliError, EXIT_NO, note, show};
 use crate::target::Target;
 use annulus_protocol::message::description::survey::Survey;
 
@@ -123,6 +123,6 @@ pub(super) fn ok_to_stop(waiting: &Waiting, nodes: &[String]) -> Result<ExitCode
 fn answer(target: &Target, reasons: &[String], yes: &str, no: &str) -> Result<ExitCode, CliError> {
     let ok = reasons.is_empty();
     let words = || if ok { yes.to_owned() } else { format!("{no}: {}", reasons.join("; ")) };
-    print(target.json, &json!({ "ok": ok, "reasons": reasons }), words)?;
+    show(target.json, &json!({ "ok": ok, "reasons": reasons }), words)?;
     Ok(if ok { ExitCode::SUCCESS } else { EXIT_NO.into() })
 }

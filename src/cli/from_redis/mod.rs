@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::options::given::{Configuration, ProcessOptions};
 use super::options::redis_names::option_for;
-use super::output::{CliError, EXIT_PART, note, print};
+use super::output::{CliError, EXIT_PART, note, show};
 use conversion::Conversion;
 use lines::Source;
 
@@ -46,7 +46,7 @@ pub(crate) fn run(path: &Path, only_users: bool, json: bool) -> Result<ExitCode,
         "steps": conversion.steps,
         "notes": conversion.notes,
     });
-    print(json, &value, || if only_users { conversion.commands().join("\n") } else { conversion.text() })?;
+    show(json, &value, || if only_users { conversion.commands().join("\n") } else { conversion.text() })?;
     let lost: Vec<String> =
         conversion.remarks().filter_map(|(is_lost, text)| is_lost.then_some(text)).collect();
     lost.iter().cloned().chain(conversion.numbered_steps()).filter(|_| !json).for_each(|line| note(&line));

@@ -73,7 +73,7 @@ impl CheckHost {
         }
         let is_ok = findings.iter().all(|finding| finding.status != Status::Warning);
         let value = json!({ "ok": is_ok, "cores": Vec::from_iter(cores.iter()), "checks": findings });
-        output::print(self.json, &value, || text(&cores, &findings))?;
+        output::show(self.json, &value, || text(&cores, &findings))?;
         Ok(if is_ok { ExitCode::SUCCESS } else { EXIT_NO.into() })
     }
 

@@ -106,7 +106,7 @@ fn plain(reply: &CommandReply) -> Value {
 
 /// A stream, a group or a consumer.
 fn object(pairs: &[CommandReply]) -> Value {
-    let fields = pairs.chunks_exact(2).filter(|pair| !pair[0].bytes().starts_with(b"radix-tree"));
+    let fields = pairs.as_chunks::<2>().0.iter().filter(|pair| !pair[0].bytes().starts_with(b"radix-tree"));
     let fields = fields.map(|pair| {
         let value = match pair[0].bytes() {
             b"groups" | b"consumers" => pair[1].items().iter().map(|part| object(part.items())).collect(),

@@ -16,7 +16,7 @@ use super::receiver::Receiver;
 use super::server::Server;
 use crate::backup::Progress;
 use crate::clock::{now, pause};
-use crate::output::{CliError, note, print};
+use crate::output::{CliError, note, print, show};
 use crate::target::Target;
 use crate::times::in_utc;
 use annulus_backup::{BackupError, Change, Existing, FollowedKeys, Restorer, Unmet, read_libraries};
@@ -222,7 +222,7 @@ impl RunningExport<'_> {
                 let words = "the destination is in step with the source: stop the writers, and then end this \
                              with Ctrl-C";
                 let line = || if json { json!({ "event": "in_step" }).to_string() } else { words.into() };
-                print(false, &(), line).map_err(refused)?;
+                show(false, &(), line).map_err(refused)?;
             }
             pause(PAUSE_MIN.saturating_sub(took));
             if self.progress.show(|| format!("following, about {} ms behind", took.as_millis())).is_break() {

@@ -221,8 +221,8 @@ fn a_node_that_restarts_beside_one_wrong_clock_takes_the_right_time_or_waits() {
     ] {
         let mut world = World::new(&[0, wrong_ms]);
         world.entered.fill(false);
-        for node in 0..2 {
-            world.clocks[node].resume(WallTime(START_MS.saturating_add_signed(-stopped_ms)));
+        for clock in &mut world.clocks[..2] {
+            clock.resume(WallTime(START_MS.saturating_add_signed(-stopped_ms)));
         }
         world.report_to_all();
         for node in 0..2 {

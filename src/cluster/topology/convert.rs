@@ -84,7 +84,7 @@ pub(super) fn to_conf_change(roles: &[(Role, NodeNumber)]) -> ConfChangeV2 {
 
 /// Encodes a change as the data of an entry.
 pub(super) fn command_bytes(change: &Change) -> Vec<u8> {
-    postcard::to_stdvec(change).expect("what is in memory can be written")
+    postcard::to_vec(change).expect("what is in memory can be written")
 }
 
 pub(super) fn to_entry(entry: &LogEntry) -> eraftpb::Entry {
@@ -126,7 +126,7 @@ fn command(bytes: &[u8]) -> Change {
 }
 
 pub(super) fn to_snapshot(snapshot: &Snapshot) -> eraftpb::Snapshot {
-    let data = postcard::to_stdvec(snapshot).expect("what is in memory can be written");
+    let data = postcard::to_vec(snapshot).expect("what is in memory can be written");
     let mut mirrored = eraftpb::Snapshot { data: data.into(), ..eraftpb::Snapshot::default() };
     let metadata = mirrored.mut_metadata();
     metadata.index = snapshot.index;

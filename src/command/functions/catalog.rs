@@ -79,7 +79,7 @@ impl Catalog {
 
     /// The value of its cell; `None` if there is no library.
     pub fn encode(&self) -> Result<Option<Vec<u8>>, FunctionError> {
-        let bytes = postcard::to_stdvec(self).expect("a vector takes all");
+        let bytes = postcard::to_vec(self).expect("a vector takes all");
         let source_bytes: usize = self.0.values().map(|library| library.source_bytes).sum();
         let fits = self.function_count() <= FUNCTIONS_MAX
             && source_bytes <= LIBRARIES_BYTES_MAX

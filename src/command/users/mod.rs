@@ -521,7 +521,7 @@ pub fn join_selectors(rules: &[String]) -> Result<Vec<String>, CommandError> {
             && let Some(selector) = joined.last_mut()
         {
             *selector = format!("{selector} {rule}");
-            open = Some(begun).filter(|_| !rule.ends_with(')'));
+            open = (!rule.ends_with(')')).then_some(begun);
         } else {
             open = Some(rule).filter(|rule| rule.starts_with('(') && !rule.ends_with(')'));
             joined.push(rule.clone());

@@ -199,16 +199,21 @@ impl<'a> Step<'a> {
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(96);
         bytes.push(MARK);
-        postcard::to_extend(self, bytes).expect("a vector takes all")
+        postcard::to_extend(self, &mut bytes).expect("a vector takes all");
+        bytes
     }
 
     pub(super) fn encode_with(&self, tail: StepTail) -> Vec<u8> {
-        postcard::to_extend(&tail, self.encode()).expect("a vector takes all")
+        let mut bytes = self.encode();
+        postcard::to_extend(&tail, &mut bytes).expect("a vector takes all");
+        bytes
     }
 
     /// The same for a `Release` while keyspace notifications are on: the events of the key follow the tail.
     pub(super) fn encode_with_events(&self, tail: StepTail, events: &[KeyEvent]) -> Vec<u8> {
-        postcard::to_extend(events, self.encode_with(tail)).expect("a vector takes all")
+        let mut bytes = self.encode_with(tail);
+        postcard::to_extend(events, &mut bytes).expect("a vector takes all");
+        bytes
     }
 
     /// The events that follow the tail of a step, if any do.
@@ -252,7 +257,7 @@ fn with_tail<'a, T: Deserialize<'a>, Tail: Deserialize<'a> + Default>(bytes: &'a
 
 impl AnswerTail {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        *out = postcard::to_extend(self, std::mem::take(out)).expect("a vector takes all");
+        postcard::to_extend(self, out).expect("a vector takes all");
     }
 }
 
@@ -273,7 +278,7 @@ impl<'a> Answer<'a> {
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        *out = postcard::to_extend(self, std::mem::take(out)).expect("a vector takes all");
+        postcard::to_extend(self, out).expect("a vector takes all");
     }
 
     /// Decodes an answer. A long reply of a program stays in its memory, unless that is shared.
@@ -300,7 +305,7 @@ pub(super) struct Record<'a>(#[serde(borrow)] pub(super) Vec<(Blob<'a>, Option<V
 
 impl<'a> Record<'a> {
     pub(super) fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).expect("a vector takes all")
+        postcard::to_vec(self).expect("a vector takes all")
     }
 
     pub(super) fn decode(value: &'a [u8]) -> Option<Self> {

@@ -87,7 +87,7 @@ struct Postcard;
 
 impl Postcard {
     fn write(content: &impl Serialize, out: &mut Vec<u8>) {
-        out.extend_from_slice(&postcard::to_stdvec(content).expect("what is in memory can be written"));
+        out.extend_from_slice(&postcard::to_vec(content).expect("what is in memory can be written"));
     }
 
     fn read<T: DeserializeOwned>(content: &[u8]) -> Result<T, ProtocolError> {

@@ -56,7 +56,7 @@ fn advice_for(version: u32) -> &'static str {
 /// Encodes `metadata` with the sequence number of this write.
 #[must_use]
 pub fn encode_metadata(metadata: &Metadata, sequence: u64) -> Vec<u8> {
-    let content = postcard::to_stdvec(metadata).expect("what is in memory can be written");
+    let content = postcard::to_vec(metadata).expect("what is in memory can be written");
     seal(&content, protocol_of(&metadata.persistent_state), sequence)
 }
 

@@ -185,7 +185,7 @@ pub enum ToPrimary {
 pub fn encode_streamed(head: &impl Serialize, parts: &[&[u8]]) -> Vec<u8> {
     let mut frame = Vec::with_capacity(64 + parts.iter().map(|part| part.len()).sum::<usize>());
     frame.extend_from_slice(&[0; LENGTH_BYTES]);
-    let mut frame = postcard::to_extend(head, frame).expect("a vector has room");
+    postcard::to_extend(head, &mut frame).expect("a vector has room");
     parts.iter().for_each(|part| frame.extend_from_slice(part));
     let length = (frame.len() - LENGTH_BYTES) as u64;
     frame[..LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
@@ -289,7 +289,7 @@ fn scripts_and_the_state_of_a_server_have_the_documented_bytes() {
     assert!([1, 4, 11, 13].iter().all(|end| decode_scripts(&scripts[..*end]).is_none()));
 
     let state = ServerState { scripts_digest: 5, in_step: vec![NodeNumber(2)] };
-    let frame = encode_streamed(&ToFollower::ServerState, &[&postcard::to_stdvec(&state).unwrap()]);
+    let frame = encode_streamed(&ToFollower::ServerState, &[&postcard::to_vec(&state).unwrap()]);
     assert_eq!(frame[8..], *b"\x0b\x05\x01\x02");
     let answers = [ToPrimary::Scripts { digest: 5 }, ToPrimary::HasServerState];
     assert_eq!(answers.map(|head| encode_streamed(&head, &[]).split_off(8)), [vec![4, 5], vec![5]]);

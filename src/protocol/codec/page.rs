@@ -337,7 +337,7 @@ impl RangeDigests<'_> {
 
     /// The digests.
     pub fn iter(&self) -> impl Iterator<Item = SliceDigest> {
-        self.digests.chunks_exact(DIGEST_BYTES).map(|bytes| {
+        self.digests.as_chunks::<DIGEST_BYTES>().0.iter().map(|bytes| {
             let mut reader = Reader::new(bytes);
             let cells = reader.u32(Field::Operands);
             let sum = reader.u64(Field::Operands);

@@ -166,14 +166,16 @@ impl Head {
     /// The beginning of a reply.
     #[must_use]
     pub fn encoded(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![FORMAT]).expect("a vector takes all")
+        let mut bytes = vec![FORMAT];
+        postcard::to_extend(self, &mut bytes).expect("a vector takes all");
+        bytes
     }
 }
 
 impl TraceRecord {
     /// Appends the record.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        *out = postcard::to_extend(self, std::mem::take(out)).expect("a vector takes all");
+        postcard::to_extend(self, out).expect("a vector takes all");
     }
 }
 

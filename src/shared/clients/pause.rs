@@ -81,7 +81,7 @@ impl ClientPause {
     /// Whether a backup may hold writes now; if so, the next one must wait. It needs only the right to read.
     pub fn may_hold(&self, now: Timestamp) -> bool {
         let next = |from| (now.0 >= from).then(|| now.after(HOLD_INTERVAL).0);
-        self.holds_from_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+        self.holds_from_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 
     /// Begins a pause. As in Valkey, one that is on becomes neither shorter nor weaker.

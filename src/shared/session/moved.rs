@@ -106,7 +106,8 @@ impl MovedSession {
 
     /// Encodes it, with bytes of its client that have not run.
     pub fn encode(&self, input: &[u8]) -> Vec<u8> {
-        let mut bytes = postcard::to_extend(self, vec![0; size_of::<u64>()]).expect("a vector has room");
+        let mut bytes = vec![0; size_of::<u64>()];
+        postcard::to_extend(self, &mut bytes).expect("a vector has room");
         bytes.extend_from_slice(input);
         let length = (bytes.len() - size_of::<u64>()) as u64;
         bytes[..size_of::<u64>()].copy_from_slice(&length.to_le_bytes());

@@ -55,8 +55,9 @@ impl Notices {
 
     pub fn add(&mut self, to: Destination, notice: &Notice<'_>) {
         let batches = self.0.entry(to).or_default();
-        let batch = batches.pop_if(|last| last.len() < BATCH_BYTES).unwrap_or_default();
-        batches.push(postcard::to_extend(notice, batch).expect("a vector takes all"));
+        let mut batch = batches.pop_if(|last| last.len() < BATCH_BYTES).unwrap_or_default();
+        postcard::to_extend(notice, &mut batch).expect("a vector takes all");
+        batches.push(batch);
     }
 
     pub fn add_batch(&mut self, to: Destination, batch: Vec<u8>) {

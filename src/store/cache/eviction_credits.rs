@@ -31,7 +31,7 @@ impl EvictionCredits {
         let covers =
             |credit: u64| (credit ^ hash.0) & !BYTES_MASK == 0 && bytes.unsigned_abs() <= credit & BYTES_MASK;
         let spend = |credit| covers(credit).then_some(0);
-        self.place(hash).fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
+        self.place(hash).try_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
     }
 
     fn place(&self, hash: KeyHash) -> &AtomicU64 {

@@ -52,8 +52,8 @@ impl Account {
     pub(crate) fn measure_freed_bytes(&self) -> usize {
         let total = self.total_bytes();
         let peak = &self.total.peak_bytes;
-        let lower = |peak: usize| Some(peak - peak.saturating_sub(total).div_ceil(FREED_DECAY_SHARE));
-        peak.fetch_update(Ordering::Relaxed, Ordering::Relaxed, lower).unwrap_or(0).saturating_sub(total)
+        let lower = |peak: usize| peak - peak.saturating_sub(total).div_ceil(FREED_DECAY_SHARE);
+        peak.update(Ordering::Relaxed, Ordering::Relaxed, lower).saturating_sub(total)
     }
 }
 

@@ -197,7 +197,7 @@ impl<'s> CellCopy<'s> {
         // SAFETY: the cell is wide, and the reference of the table or of its retirement keeps it allocated.
         let references: &AtomicU32 = unsafe { &(*cell.wide_part()).references };
         let add = |count: u32| (count < EDITED / 2).then(|| count + 1);
-        references.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        references.try_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
         // SAFETY: this owns the reference that was added. A cell that is not edited has never been changed.
         self.shared = Some(unsafe { Cell::of_word(cell.word()) });
         Some(cell.word())

@@ -106,9 +106,9 @@ fn pin_without_seat() -> Pinned {
 
 fn add_seat() -> &'static Seat<AtomicU64> {
     let listed: &Listed = Box::leak(Box::new(Listed { seat: Seat::default(), next: AtomicPtr::default() }));
-    let _ = SEATS.fetch_update(Ordering::AcqRel, Ordering::Acquire, |first| {
+    SEATS.update(Ordering::AcqRel, Ordering::Acquire, |first| {
         listed.next.store(first, Ordering::Relaxed);
-        Some(std::ptr::from_ref(listed).cast_mut())
+        std::ptr::from_ref(listed).cast_mut()
     });
     &listed.seat
 }

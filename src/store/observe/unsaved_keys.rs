@@ -53,7 +53,7 @@ impl UnsavedKeys {
             return;
         }
         let own = group << FINGERPRINT_BITS | u64::from(fingerprint(hash));
-        _ = named.fetch_update(Ordering::AcqRel, Ordering::Acquire, |before| {
+        _ = named.try_update(Ordering::AcqRel, Ordering::Acquire, |before| {
             if before as u16 == own as u16 {
                 return (before < own).then_some(own);
             }
@@ -82,7 +82,7 @@ impl UnsavedKeys {
             (named >> FINGERPRINT_BITS > last).then(|| last << FINGERPRINT_BITS | u64::from(named as u16))
         };
         for Bucket { named, of_any } in &self.0 {
-            _ = named.fetch_update(Ordering::Relaxed, Ordering::Relaxed, lower);
+            _ = named.try_update(Ordering::Relaxed, Ordering::Relaxed, lower);
             of_any.fetch_min(last, Ordering::Relaxed);
         }
     }

@@ -57,7 +57,7 @@ impl Primitives for Standard {
     }
 
     fn update(gate: &AtomicU32, change: impl FnMut(u32) -> Option<u32>) {
-        let _ = gate.fetch_update(Ordering::Relaxed, Ordering::Relaxed, change);
+        let _ = gate.try_update(Ordering::Relaxed, Ordering::Relaxed, change);
     }
 
     fn lock<T: Default>(mutex: &Mutex<T>) -> impl DerefMut<Target = T> {

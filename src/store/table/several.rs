@@ -24,7 +24,7 @@ use annulus_core::types::KeyHash;
 const SORTED_INDEXES_MAX: usize = 256;
 
 /// The indexes of shards. Those of a short command need no allocation.
-type Indexes = SmallVec<[usize; 16]>;
+type Indexes = SmallVec<usize, 16>;
 
 /// One of several locked shards.
 struct LockedShard<'t> {
@@ -60,7 +60,7 @@ impl<'t> LockedShard<'t> {
 pub(crate) struct Locked<'t> {
     pub(crate) access: Access,
     /// The shards, ascending. Those of one or two keys need no allocation.
-    guards: SmallVec<[LockedShard<'t>; 2]>,
+    guards: SmallVec<LockedShard<'t>, 2>,
     /// Whether readers take the locks of its shards.
     bars_readers: bool,
     committing: Committing<'t>,
@@ -109,7 +109,7 @@ impl Table {
         match indexes.find(|index| *index != first) {
             None => locked.lock_next(first, lock_mode, try_at_once)?,
             Some(second) => {
-                let mut all = Indexes::from_slice(&[first.min(second), first.max(second)]);
+                let mut all = Indexes::from([first.min(second), first.max(second)]);
                 all.extend(indexes);
                 locked.lock_ascending(&mut all, lock_mode, try_at_once)?;
             }

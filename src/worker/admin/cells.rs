@@ -27,7 +27,7 @@ pub(super) fn cells(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Res
         let has_values = snapshot.admitted || shared.store.journal().is_on();
         // The hashes of passwords are for users that may run ACL LIST.
         let topology = Topology { users: UserTable::default(), ..snapshot.topology.clone() };
-        let state = postcard::to_stdvec(&(cluster.own.node, has_values, topology));
+        let state = postcard::to_vec(&(cluster.own.node, has_values, topology));
         reply::bulk(out, &state.expect("what is in memory can be written"));
         return Ok(());
     };

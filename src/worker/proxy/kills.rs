@@ -56,7 +56,7 @@ impl MuxLink {
         let is_awaited = matches!(&self.side, Side::Primary(inbound) if now < inbound.lease.until());
         kill.outstanding.fetch_add(is_awaited.into(), Ordering::AcqRel);
         unanswered.push_back(SentKill { number, kill: Arc::clone(kill), is_awaited });
-        let filter = postcard::to_stdvec(&kill.filter).expect("a vector has room");
+        let filter = postcard::to_vec(&kill.filter).expect("a vector has room");
         self.end.send(&MuxFrame::Kill { id: kill.id, age_ns: kill.age_ns(now), filter: &filter });
     }
 }

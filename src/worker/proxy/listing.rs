@@ -38,7 +38,7 @@ pub(crate) fn list_others(
     if !can_ask || *filter == ClientFilter::of_id(client.session) {
         return None;
     }
-    let filter = postcard::to_stdvec(filter).ok().filter(|it| it.len() <= PAYLOAD_BYTES_MAX)?;
+    let filter = postcard::to_vec(filter).ok().filter(|it| it.len() <= PAYLOAD_BYTES_MAX)?;
     let (listing, awaited) = Listing::new(filter, connections.index, worker.now.after(KILL_WAIT_MAX));
     for mailbox in &shared.mailboxes {
         let _ = mailbox.send(ToWorker::Layout(ToLayout::List(Arc::clone(&listing))));

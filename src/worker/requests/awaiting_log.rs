@@ -24,7 +24,7 @@ fn described<'b>(pipeline: &Pipeline<'b>, request: &Request) -> Option<(u16, &'b
     let input = &pipeline.input[request.start..];
     let batch = pipeline.batch;
     let Kind::Command(id) = request.kind else {
-        let frame = Some(input).filter(|_| matches!(request.kind, Kind::Frame))?;
+        let frame = matches!(request.kind, Kind::Frame).then_some(input)?;
         return native::described(frame, &batch.frame_limits).map(|(it, key)| (it, key.unwrap_or_default()));
     };
     let list = &batch.arguments[request.first_argument..request.end_argument];

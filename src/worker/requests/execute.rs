@@ -260,7 +260,7 @@ impl Pipeline<'_> {
         let tracked =
             session.tracking().is_some().then(|| self.begin_tracked(worker, connection, output, request));
         let result = self.answer(worker, layout, connection, output, request, admission);
-        let admitted = Some(request).filter(|_| !is_refused);
+        let admitted = (!is_refused).then_some(request);
         if let Some(before) = tracked {
             self.end_tracked(worker, connection, output, (request, is_refused), before, &result);
         }

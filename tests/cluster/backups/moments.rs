@@ -260,8 +260,8 @@ fn a_ring_that_cannot_be_held_fails_unless_a_torn_backup_is_allowed() {
         });
         // A backup rightly succeeds whenever the writer is held up.
         let attempt = |_| {
-            Some(at(node, &["backup", &scratch.path("none")]))
-                .filter(|_| std::fs::remove_file(scratch.path("none")).is_err())
+            let output = at(node, &["backup", &scratch.path("none")]);
+            std::fs::remove_file(scratch.path("none")).is_err().then_some(output)
         };
         assert_says(&(0..50).find_map(attempt).expect("one fails"), 1, "--allow-torn");
         assert_eq!(scratch.0.read_dir().unwrap().count(), 0);

@@ -121,6 +121,6 @@ fn value_of<'v>(map: &'v Value, key: &str) -> Option<&'v Value> {
     let is_key = |found: &Value| text_of(found).as_deref() == Some(key);
     match map {
         Value::Map(pairs) => pairs.iter().find(|(found, _)| is_key(found)).map(|(_, value)| value),
-        _ => elements_of(map).chunks_exact(2).find(|pair| is_key(&pair[0])).map(|pair| &pair[1]),
+        _ => elements_of(map).as_chunks::<2>().0.iter().find(|pair| is_key(&pair[0])).map(|pair| &pair[1]),
     }
 }

@@ -120,7 +120,7 @@ impl Step {
 /// The replies that an operation is to get.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Expected {
-    pub(super) meanings: SmallVec<[Meaning; 2]>,
+    pub(super) meanings: SmallVec<Meaning, 2>,
     /// The position of the first queued command, while a transaction is open.
     queued_from: Option<u32>,
 }
@@ -139,7 +139,7 @@ impl Expected {
         let meaning = Meaning::of(words);
         let ends = is(&words[0], "exec") || is(&words[0], "discard");
         if let Some(from) = self.queued_from.take_if(|_| ends) {
-            let queued: SmallVec<[Meaning; 8]> = self.meanings[from as usize..].into();
+            let queued: SmallVec<Meaning, 8> = self.meanings[from as usize..].into();
             self.meanings[from as usize..].fill(Meaning::Inert);
             if is(&words[0], "exec") {
                 self.meanings.push(Meaning::Exec(queued.len() as u32));

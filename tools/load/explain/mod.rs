@@ -128,8 +128,9 @@ impl Explainer {
             let tally = mem::replace(&mut joiner.tally, Tally::new(follower.slowest));
             explanation.obstacles.extend(follower.obstacle(&mut joiner, tally.unexplained));
             events.push(mem::take(&mut joiner.events));
-            if let Some(it) = Some(mem::take(&mut joiner.hot_keys)).filter(|_| place < reported) {
-                hot_keys.merge(it);
+            let own_hot_keys = mem::take(&mut joiner.hot_keys);
+            if place < reported {
+                hot_keys.merge(own_hot_keys);
             }
             all.merge(tally);
         }

@@ -115,7 +115,7 @@ mod tests {
         for it in CLUSTER_ROWS {
             let topology =
                 Topology::new(ClusterId(1), 1, Settings::new(1).with((it.set)(*it.row.bounds.end())));
-            let bytes = postcard::to_stdvec(&topology).unwrap();
+            let bytes = postcard::to_vec(&topology).unwrap();
             assert_eq!(postcard::from_bytes(&bytes), Ok(topology), "{}", it.row.name);
         }
     }

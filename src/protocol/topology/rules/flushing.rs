@@ -199,6 +199,6 @@ mod tests {
         let owed = [1, 2, 3].map(|node| topology.flush.owed_by(NodeNumber(node)));
         assert_eq!(owed, [two.into(), Spaces::from_iter([one, two]), all]);
         assert_eq!(topology.fault(), None);
-        assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&topology).unwrap()), Ok(topology));
+        assert_eq!(postcard::from_bytes(&postcard::to_vec(&topology).unwrap()), Ok(topology));
     }
 }

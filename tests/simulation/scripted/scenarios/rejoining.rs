@@ -35,7 +35,7 @@ fn keeps_values(protocol: u8, entries: usize) -> bool {
         keeps = values.outlast(log.topology().predecessors(own));
         for order in orders {
             if let RaftEffect::Persist(state) = order {
-                let bytes = postcard::to_stdvec(&state).expect("it can be written");
+                let bytes = postcard::to_vec(&state).expect("it can be written");
                 disk = postcard::from_bytes(&bytes).expect("it was written");
             }
         }
