@@ -33,14 +33,13 @@ pub fn node(change: impl FnOnce(&mut Config)) -> RunningNode {
     RunningNode::start(&config).expect("the node starts")
 }
 
-/// The path of a program of this workspace, in the folder above that of the running test.
+/// The path of a program of this workspace, in the nearest folder above the running test that has it.
 ///
 /// `cargo test` builds all programs first, but `cargo test --test NAME` only those of the test's package.
 pub fn program(name: &str) -> PathBuf {
     let test = std::env::current_exe().expect("it runs");
-    let program = test.parent().and_then(Path::parent).expect("it is in deps").join(name);
-    assert!(program.is_file(), "{} is missing: cargo test --no-run builds it", program.display());
-    program
+    let program = test.ancestors().skip(2).map(|folder| folder.join(name)).find(|path| path.is_file());
+    program.unwrap_or_else(|| panic!("the program {name} is missing: cargo test --no-run builds it"))
 }
 
 /// Sends a process a signal; one that pauses it takes its time, and is waited for.
