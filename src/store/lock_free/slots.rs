@@ -171,15 +171,17 @@ impl<W: Word> View<W> {
     /// The slot and the word of the key with this hash for which `is_key` holds.
     #[inline(always)]
     pub fn find(&self, hash: u64, mut is_key: impl FnMut(u64) -> bool) -> Option<(&W, u64)> {
+        self.find_settled(hash, &mut is_key).or_else(|| self.find_recent(hash, is_key))
+    }
+
+    #[inline(always)]
+    fn find_settled(&self, hash: u64, mut is_key: impl FnMut(u64) -> bool) -> Option<(&W, u64)> {
         let mut word = EMPTY;
         let settled = self.settled.get(hash, |(slot, _)| {
             word = slot.0.load(Acquire);
             may_be(word, hash) && is_key(word)
         });
-        if let Some((slot, _)) = settled {
-            return Some((&slot.0, word));
-        }
-        self.find_recent(hash, is_key)
+        settled.map(|(slot, _)| (&slot.0, word))
     }
 
     /// The same among the recent keys.
@@ -479,13 +481,23 @@ impl<W: Word> Published<W> {
     #[inline(always)]
     pub unsafe fn find<'v>(&self, hash: u64, is_key: impl Fn(u64) -> bool + Copy) -> Option<(&'v W, u64)> {
         // SAFETY: the caller's promise is passed on.
-        unsafe { self.guess(hash).filter(|(_, word)| is_key(*word)).or_else(|| self.search(hash, is_key)) }
+        unsafe {
+            match self.guess(hash) {
+                Some((slot, word)) if is_key(word) => Some((slot, word)),
+                _ => self.search(hash, is_key),
+            }
+        }
     }
 
     #[inline(never)]
-    unsafe fn search<'v>(&self, hash: u64, is_key: impl Fn(u64) -> bool) -> Option<(&'v W, u64)> {
+    unsafe fn search<'v>(&self, hash: u64, is_key: impl Fn(u64) -> bool + Copy) -> Option<(&'v W, u64)> {
         // SAFETY: the caller's promise is passed on.
-        unsafe { self.view() }?.find(hash, is_key)
+        let view = unsafe { self.view() }?;
+        // A key that the guess has missed is most likely recent, if any is. The count only decides the order.
+        if view.recent_used.load(Relaxed) == 0 {
+            return view.find(hash, is_key);
+        }
+        view.find_recent(hash, is_key).or_else(|| view.find_settled(hash, is_key))
     }
 
     /// The view.

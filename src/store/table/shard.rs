@@ -141,8 +141,12 @@ impl Shard {
     ) -> Option<Found<'_>> {
         // SAFETY: the lock is held, and the words are those of this shard.
         unsafe {
-            let is_key = move |word| is_wanted(&CellRef::of_word(word));
-            self.0.published.find(hash.0, is_key).map(|slot| Found::of(slot))
+            let slot = self.0.published.find(
+                hash.0,
+                #[inline(always)]
+                move |word| is_wanted(&CellRef::of_word(word)),
+            );
+            slot.map(|slot| Found::of(slot))
         }
     }
 
@@ -155,16 +159,24 @@ impl Shard {
 
     #[inline(always)]
     pub(crate) fn find(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
-        self.find_by(hash, move |cell| cell.has_key(key))
+        self.find_by(
+            hash,
+            #[inline(always)]
+            move |cell| cell.has_key(key),
+        )
     }
 
     /// The same for a caller that needs the value too. The second cache line of the cell is fetched with its first.
     #[inline(always)]
     pub(crate) fn find_whole(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
-        self.find_by(hash, move |cell| {
-            prefetch(cell.address() + CACHE_LINE_BYTES);
-            cell.has_key(key)
-        })
+        self.find_by(
+            hash,
+            #[inline(always)]
+            move |cell| {
+                prefetch(cell.address() + CACHE_LINE_BYTES);
+                cell.has_key(key)
+            },
+        )
     }
 
     #[inline(always)]
