@@ -1,6 +1,7 @@
 const { url, eq, listen, scenario } = require('../kit/kit');
 const express = require('express'), session = require('express-session');
-const { RedisStore } = require('connect-redis');
+// The package exports only for `import`, which ignores NODE_PATH.
+const { RedisStore } = require(`${process.env.NODE_PATH}/connect-redis/dist/connect-redis.js`);
 scenario({
   async visits() {
     const client = await require('redis').createClient({ url }).connect();
