@@ -200,6 +200,11 @@ impl<'a, D: Dialect> Worker<'a, D> {
         self.cut_at = Some(stage.count_from);
         let mut driven = self.drive(stage, tell);
         let mut until = stage.until;
+        if let Some(end) = until.filter(|_| !stage.overrun.is_zero()) {
+            // After a pause of this thread some requests are still due, and they may meet a stall too.
+            let now = Instant::now();
+            driven = driven.and_then(|()| self.send_due(end.min(now) - Duration::from_micros(1), now));
+        }
         if driven.is_ok() && self.outstanding > 0 && !stage.overrun.is_zero() {
             driven = self.overrun(stage, tell);
             until = None;
