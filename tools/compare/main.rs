@@ -69,8 +69,8 @@ struct Options {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Measures a node and a mirror beside the Valkey, Redis and memcached on PATH in about ten minutes, and writes one
-    /// page.
+    /// Measures a node and a mirror beside the Valkey, Redis and memcached on PATH in about twelve minutes, and writes
+    /// one page.
     Machine(Box<RunOptions>),
     /// Measures named scenarios, and prints a table for each.
     Run(Box<ScenarioOptions>),
