@@ -74,7 +74,7 @@ spec:
                 matchLabels: {app: annulus}
       containers:
         - name: annulus
-          image: annulus:0.7.2-dev
+          image: annulus:0.8.0
           ports:
             - {name: clients, containerPort: 7400}
             - {name: peers, containerPort: 7500}
