@@ -7,7 +7,7 @@
 name: annulus
 
 x-node: &node
-  image: annulus:0.8.0
+  image: annulus:0.8.1-dev
   restart: unless-stopped
   # A stopping node waits up to 60 s for a recovery that depends on it, and then saves its last changes.
   stop_grace_period: 120s

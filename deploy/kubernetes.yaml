@@ -74,7 +74,7 @@ spec:
                 matchLabels: {app: annulus}
       containers:
         - name: annulus
-          image: annulus:0.8.0
+          image: annulus:0.8.1-dev
           ports:
             - {name: clients, containerPort: 7400}
             - {name: peers, containerPort: 7500}

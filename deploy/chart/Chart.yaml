@@ -2,7 +2,7 @@ apiVersion: v2
 name: annulus
 description: A distributed key-value store that speaks the Redis protocol, as a ring or a mirror
 # Both are the version of the program.
-version: 0.8.0
-appVersion: 0.8.0
+version: 0.8.1-dev
+appVersion: 0.8.1-dev
 # The backup job has a podFailurePolicy. The value `zones` needs 1.35.
 kubeVersion: ">=1.26.0-0"
