@@ -302,6 +302,12 @@ fn the_files_of_release_0_7_0_open() {
 }
 
 #[test]
+fn the_files_of_release_0_8_0_open() {
+    opens("0.8.0", 26, Stores::Collections);
+    mirror_opens_whole("0.8.0/mirror");
+}
+
+#[test]
 fn every_version_that_this_program_speaks_has_a_sample() {
     let version =
         |sample: fs::DirEntry| metadata(&sample.path(), 1).persistent_state.latest_topology().protocol;
