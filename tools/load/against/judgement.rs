@@ -66,8 +66,18 @@ pub(super) fn judge(pairs: &[[Sample; 2]], fail_above: Option<f64>) -> (Finding,
     (together(figures.iter().map(|figure| figure.verdict)), figures)
 }
 
+/// The verdict of the slices together with those of the disturbances. A disturbance in which B is no worse does not
+/// make up for too few slices.
+pub(super) fn with_disturbances(
+    of_slices: Finding,
+    of_disturbances: impl Iterator<Item = Finding>,
+) -> Finding {
+    let counts = |finding: &Finding| of_slices != Finding::Unknown || *finding == Finding::Worse;
+    together(of_disturbances.filter(counts).chain([of_slices]))
+}
+
 /// What several `findings` say together.
-pub(super) fn together(findings: impl Iterator<Item = Finding>) -> Finding {
+fn together(findings: impl Iterator<Item = Finding>) -> Finding {
     let findings: Vec<Finding> = findings.collect();
     let has = |finding| findings.contains(&finding) || findings.contains(&Finding::Mixed);
     match (has(Finding::Better), has(Finding::Worse)) {
@@ -206,6 +216,17 @@ mod tests {
     fn a_side_that_is_a_tenth_slower_is_found_by_its_median() {
         let found = runs(1.1, Some(0.05), |verdict, figures| verdict == Finding::Worse && figures[0].fails);
         assert!(found >= 90, "{found} of 100");
+    }
+
+    #[test]
+    fn only_a_worse_disturbance_decides_without_enough_slices() {
+        use Finding::{Better, Mixed, NoDifference, Unknown, Worse};
+        let verdicts = |of_slices| {
+            [Better, NoDifference, Worse].map(|it| with_disturbances(of_slices, [it].into_iter()))
+        };
+        assert_eq!(verdicts(Unknown), [Unknown, Unknown, Worse]);
+        assert_eq!(verdicts(NoDifference), [Better, NoDifference, Worse]);
+        assert_eq!(verdicts(Better), [Better, Better, Mixed]);
     }
 
     #[test]

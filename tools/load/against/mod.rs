@@ -24,8 +24,8 @@ use crate::load::run::conclude_replay;
 use crate::load::settings::{Settings, Until};
 use crate::load::stop::Stop;
 use crate::load::watch::Watch;
-use crate::report::{Against, Environment, Finding, Report};
-use judgement::{CHANCE_MAX, Sample, judge, together};
+use crate::report::{Against, Environment, Report};
+use judgement::{CHANCE_MAX, Sample, judge, with_disturbances};
 pub(crate) use options::{AgainstOptions, AgainstSettings};
 use recording::Cutting;
 use total::Total;
@@ -69,9 +69,7 @@ pub(crate) fn run(a: &Settings, against: &AgainstSettings, stop: &Stop, watch: &
     }
     let (verdict, mut figures) = judge(&pairs, against.fail_above);
     let of_disturbances = disturbed::figures([&a, &b], against.fail_above);
-    // A disturbance without a difference does not make up for too few slices.
-    let differences = of_disturbances.iter().map(|it| it.verdict).filter(|it| *it != Finding::NoDifference);
-    let verdict = together(differences.chain([verdict]));
+    let verdict = with_disturbances(verdict, of_disturbances.iter().map(|it| it.verdict));
     figures.extend(of_disturbances);
     Report {
         interrupted: stop.is_interrupted(),
