@@ -99,6 +99,14 @@ fn unverified(found: &Verification) -> impl Iterator<Item = String> {
             found.unread > 0,
             format!("{unread} keys could not be read after the run, and may be lost: {reason}"),
         ),
+        (
+            found.unexplained > 0,
+            format!(
+                "{} keys are gone since a server that evicts has ended or taken over, and may be lost: verify servers \
+                 that do not evict to tell",
+                count(found.unexplained)
+            ),
+        ),
         (found.acknowledged == 0, "nothing was verified, because no write was acknowledged".to_owned()),
     ];
     marks.into_iter().filter_map(|(is_so, mark)| is_so.then_some(mark))

@@ -28,6 +28,9 @@ pub struct Verification {
     pub expired: u64,
     /// Keys that were absent after the run, while the servers may have evicted them. They may be lost too.
     pub evicted: u64,
+    /// Those of them for which no counter shows an eviction during the run, because the serving process has changed.
+    #[serde(default)]
+    pub unexplained: u64,
     /// Keys whose last write one target lacked after the run, while another one had it.
     pub stale_copies: u64,
     /// Keys that could not be read after the run.
@@ -56,6 +59,7 @@ impl Verification {
             || self.rolled_back > 0
             || self.wrong_values > 0
             || self.unread > 0
+            || self.unexplained > 0
             || self.acknowledged == 0
     }
 
@@ -75,6 +79,7 @@ impl Verification {
             unacknowledged_applied: sum(|it| it.unacknowledged_applied),
             expired: sum(|it| it.expired),
             evicted: sum(|it| it.evicted),
+            unexplained: sum(|it| it.unexplained),
             stale_copies: sum(|it| it.stale_copies),
             unread: sum(|it| it.unread),
             unread_reason: all.iter().find_map(|it| it.unread_reason.clone()),

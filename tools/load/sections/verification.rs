@@ -14,7 +14,7 @@ pub(super) fn write(report: &Report, sheet: &mut Sheet) {
     );
     if found.lost > 0 {
         sheet.warning("LOST WRITES", format_args!("{} of those {once}", count(found.lost)));
-    } else if found.unread > 0 || found.evicted > 0 {
+    } else if found.unread > 0 || found.evicted > 0 || found.expired > 0 {
         sheet.line("lost writes", "none that is certain");
     } else {
         sheet.line("lost writes", format_args!("0 of those {once}"));

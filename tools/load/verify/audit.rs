@@ -8,7 +8,7 @@ use std::{io, thread};
 
 use super::Ledger;
 use super::ledger::{Reading, Writes, add_example};
-use super::servers::{Evictions, Servers, open};
+use super::servers::{Evicted, Evictions, Servers, open};
 use super::value::{Found, judge};
 use crate::load::keys::KeyText;
 use crate::load::settings::Settings;
@@ -56,7 +56,7 @@ pub(super) fn run(settings: &Settings, ledger: &Ledger, evictions: &Evictions) -
     }
     thread::sleep(CATCH_UP); // No reply tells that a replica has caught up.
     let readings: Vec<_> = suspects.chunks(batch).flat_map(|keys| reader.read(keys)).collect();
-    let may_be_evicted = evictions.are_possible(settings);
+    let evicted = evictions.since(settings);
     let mut lost_at: Vec<SystemTime> = Vec::new();
     for ((key, writes), readings) in suspects.into_iter().zip(readings) {
         let is_gone = |reading: &Reading| matches!(reading, Reading::Stale | Reading::Missing);
@@ -67,8 +67,9 @@ pub(super) fn run(settings: &Settings, ledger: &Ledger, evictions: &Evictions) -
             count_kept(&readings, &mut found);
         } else if readings.iter().any(|it| matches!(it, Reading::Current | Reading::Unacknowledged)) {
             found.stale_copies += 1;
-        } else if may_be_evicted && readings.contains(&Reading::Missing) {
+        } else if evicted != Evicted::Nothing && readings.contains(&Reading::Missing) {
             found.evicted += 1;
+            found.unexplained += u64::from(evicted == Evicted::Unknown && writes.acknowledged > 0);
         } else if writes.acknowledged > 0 {
             *if writes.acknowledged == 1 { &mut found.lost } else { &mut found.rolled_back } += 1;
             add_example(&mut found.lost_keys, reader.names.of(key));

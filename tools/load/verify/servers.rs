@@ -59,6 +59,16 @@ struct Counter {
     can_evict: bool,
 }
 
+/// Whether the servers have evicted keys during a run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Evicted {
+    Nothing,
+    /// The counter of a process that has served throughout has risen.
+    Counted,
+    /// The counters do not cover the run, because a process has ended or has taken over.
+    Unknown,
+}
+
 /// The counters of the servers that answer, by their names and the ids of their processes.
 pub(super) struct Evictions(BTreeMap<(String, String), Counter>);
 
@@ -80,14 +90,25 @@ impl Evictions {
         Self(targets.iter().filter_map(counter).collect())
     }
 
-    /// Whether a server has evicted since these counters were read, or could have and has ended since.
-    pub(super) fn are_possible(&self, settings: &Settings) -> bool {
+    /// What the servers tell of evictions since these counters were read.
+    pub(super) fn since(&self, settings: &Settings) -> Evicted {
         let mut targets = Servers::find(settings).map(|servers| servers.targets).unwrap_or_default();
         targets.retain(|now| settings.targets.iter().all(|first| first.name != now.name));
         targets.extend(settings.targets.iter().cloned());
         let now = Self::of(settings, &targets);
-        let before = |process| self.0.get(process).map_or(0, |counter| counter.evicted);
-        now.0.iter().any(|(process, counter)| counter.evicted != before(process))
-            || self.0.iter().any(|(process, counter)| counter.can_evict && !now.0.contains_key(process))
+        let has_ended = |(process, counter): (_, &Counter)| counter.can_evict && !now.0.contains_key(process);
+        // A successor may have evicted long before the run.
+        let is_undated =
+            |(process, counter): (_, &Counter)| counter.evicted > 0 && !self.0.contains_key(process);
+        let has_risen = |(process, counter): (_, &Counter)| {
+            self.0.get(process).is_some_and(|before| before.evicted != counter.evicted)
+        };
+        if self.0.iter().any(has_ended) || now.0.iter().any(is_undated) {
+            Evicted::Unknown
+        } else if now.0.iter().any(has_risen) {
+            Evicted::Counted
+        } else {
+            Evicted::Nothing
+        }
     }
 }

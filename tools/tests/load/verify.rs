@@ -20,6 +20,10 @@ enum Fate {
     Dropped,
     /// The same, and the server counts an eviction.
     Evicted,
+    /// It is dropped, and another process serves from then on, which has counted so many evictions.
+    LostInFailover {
+        evicted: u64,
+    },
     Damaged,
     /// The connection is closed without a reply, after the write was stored or before.
     Unanswered {
@@ -33,6 +37,9 @@ struct Store {
     /// The key and the connection of each write.
     writes: Vec<(String, usize)>,
     evicted: u64,
+    /// The number of the process that serves, and further lines of its `INFO`.
+    process: u64,
+    settings: &'static str,
     refuses_reads: bool,
 }
 
@@ -52,6 +59,10 @@ fn server(fate: fn(usize) -> Fate) -> (String, Arc<Mutex<Store>>) {
                     store.writes.push((key.to_owned(), connection));
                     let fate = fate(store.writes.len());
                     store.evicted += u64::from(fate == Fate::Evicted);
+                    if let Fate::LostInFailover { evicted } = fate {
+                        store.process += 1;
+                        store.evicted = evicted;
+                    }
                     let value = if fate == Fate::Damaged { &value[..value.len() - 1] } else { value };
                     if matches!(fate, Fate::Kept | Fate::Damaged | Fate::Unanswered { is_stored: true }) {
                         store.values.insert(key.to_owned(), value.to_owned());
@@ -61,7 +72,10 @@ fn server(fate: fn(usize) -> Fate) -> (String, Arc<Mutex<Store>>) {
                     }
                     "+OK\r\n".to_owned()
                 }
-                _ => bulk(&format!("evicted_keys:{}\r\n", store.evicted)),
+                _ => bulk(&format!(
+                    "run_id:{}\r\nevicted_keys:{}\r\n{}",
+                    store.process, store.evicted, store.settings
+                )),
             };
             drop(store);
             socket.write_all(reply.as_bytes())?;
@@ -142,8 +156,10 @@ fn an_unanswered_write_may_appear_or_not() {
 #[test]
 fn expiry_eviction_and_stale_replicas_are_no_losses() {
     let dropping = || server(|number| every_tenth(number, Fate::Dropped)).0;
-    let (code, found, _) = verify(&dropping(), &format!("{INSERTS} --verify-ttl 1ms"));
+    let page = Input::of("");
+    let (code, found, _) = verify(&dropping(), &format!("{INSERTS} --verify-ttl 1ms --html {}", page.path()));
     assert_eq!((code, found.lost, found.expired), (0, 0, 10));
+    assert!(std::fs::read_to_string(page.path()).unwrap().contains("none that is certain"));
     let (code, found, _) = verify(&dropping(), &format!("{INSERTS} --verify-ttl 1h"));
     assert_eq!((code, found.lost, found.expired), (3, 10, 0));
     let (code, found, _) = verify(&server(|number| every_tenth(number, Fate::Evicted)).0, INSERTS);
@@ -151,6 +167,20 @@ fn expiry_eviction_and_stale_replicas_are_no_losses() {
     // Neither server ever gets the writes of the other.
     let (code, found, _) = verify(&[(); 2].map(|()| server(|_| Fate::Kept).0).join(","), INSERTS);
     assert_eq!((code, found.lost, found.stale_copies), (0, 0, 100));
+}
+
+#[test]
+fn keys_that_are_gone_after_the_failover_of_a_cache_are_no_success() {
+    let (target, store) = server(|number| every_tenth(number, Fate::LostInFailover { evicted: 0 }));
+    assert_eq!(verify(&target, INSERTS).1.lost, 10);
+    store.lock().unwrap().settings = "maxmemory:1000000\r\nmaxmemory_policy:allkeys-lru\r\n";
+    let (with_old_evictions, _) = server(|number| every_tenth(number, Fate::LostInFailover { evicted: 7 }));
+    store.lock().unwrap().values.clear();
+    for target in [target, with_old_evictions] {
+        let (code, found, said) = verify(&target, INSERTS);
+        assert_eq!((code, found.lost, found.evicted, found.unexplained), (3, 0, 10, 10), "{said}");
+        assert!(said.contains("10 keys are gone"), "{said}");
+    }
 }
 
 #[test]
