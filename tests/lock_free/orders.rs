@@ -118,6 +118,16 @@ fn a_key_is_found_while_its_shard_settles_and_its_neighbours_come_and_go() {
     meet((&[2, 10], true), write, |shards| assert_eq!(saved(shards, 10), Some(1)));
 }
 
+/// The keys 2 and 10 have the same tag and first bucket, so the guess for one of them meets the other.
+#[test]
+fn a_settled_key_that_the_guess_misses_is_found_while_recent_keys_come() {
+    let write = |writer: &mut Writer<'_>| {
+        writer.replace(6, 2);
+        writer.commit(2);
+    };
+    meet((&[2, 10], false), write, |shards| assert_eq!([2, 10].map(|key| saved(shards, key)), [Some(1); 2]));
+}
+
 #[test]
 fn a_new_cell_is_whole_also_if_the_next_writer_has_stored_its_word_again() {
     let write = |writer: &mut Writer<'_>| {
