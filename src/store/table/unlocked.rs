@@ -42,6 +42,7 @@ impl Table {
                 prefetch(keys.address_of(hash));
             }
         }
+        // The caller's iterator could end a pin, so each step checks that the thread has one. Only this first pin fences.
         let _pinned = pin();
         let fetch = |word| {
             // SAFETY: the cell is not read.
@@ -52,6 +53,7 @@ impl Table {
         let mut recent = [None; RECENT_KEYS_MAX];
         let mut count = 0;
         for hash in hashes {
+            let _pinned = pin();
             let published = &self.parts_of(hash).2.published;
             // SAFETY: the thread is pinned.
             if let Some((_, word)) = unsafe { published.guess(hash.0) } {
@@ -66,6 +68,7 @@ impl Table {
             }
         }
         for hash in recent.into_iter().map_while(|key| key) {
+            let _pinned = pin();
             // SAFETY: the thread is pinned.
             let view = unsafe { self.parts_of(hash).2.published.view() };
             if let Some((_, word)) = view.and_then(|view| view.find_recent(hash.0, |_| true)) {
