@@ -66,7 +66,9 @@ impl Engine {
     pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Vec<u8>>>, EngineError> {
         let _timer = self.state.time(Operation::GetMany);
         let state = &self.state;
-        let keys = keys.iter().map(K::as_ref);
+        // The user's `as_ref` must not run under a pin or a lock.
+        let keys: Vec<&[u8]> = keys.iter().map(K::as_ref).collect();
+        let keys = keys.iter().copied();
         let hashes = keys.clone().map(|key| state.hash(key)).collect::<Result<Vec<_>, _>>()?;
         let mut copies = Copies { state, values: Vec::with_capacity(hashes.len()), failure: None };
         let accessor = state.store.accessor(LockMode::Sleeps, Precedence::Normal);

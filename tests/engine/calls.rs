@@ -30,6 +30,21 @@ fn it_returns_what_was_stored_at_any_length() {
     assert!(engine.is_empty() && engine.get_many::<&str>(&[]).unwrap().is_empty());
 }
 
+/// A later call would run under a pin or under the locks of shards, where a key's code must not wait or write.
+#[test]
+fn get_many_asks_each_key_for_its_bytes_once() {
+    struct Counted(std::cell::Cell<u32>);
+    impl AsRef<[u8]> for Counted {
+        fn as_ref(&self) -> &[u8] {
+            self.0.update(|calls| calls + 1);
+            b"k"
+        }
+    }
+    let keys = [Counted(0.into()), Counted(0.into())];
+    assert_eq!(in_memory().get_many(&keys).unwrap(), [None, None]);
+    assert_eq!(keys.map(|key| key.0.get()), [1, 1]);
+}
+
 #[test]
 fn what_is_invalid_is_refused_and_changes_nothing() {
     let (engine, reserved) = (in_memory(), Space::database(1).unwrap().key(b"k"));
