@@ -16,6 +16,8 @@ mod select;
 
 use std::collections::HashMap;
 
+use hashbrown::HashTable;
+
 use crate::cell::peer_cell::rank;
 use crate::cell::unresolved::is_unresolved;
 use crate::cell::{Cell, DeadCellKind};
@@ -46,6 +48,16 @@ pub struct Followed {
 
 /// About the length of a short record.
 const RECORD_BYTES_USUAL: usize = 48;
+
+/// The removal of a key's cells up to a stamp.
+struct Removal<'g> {
+    /// Its place among the removals and flushes of the store that has made it.
+    number: u64,
+    key: &'g [u8],
+    /// The hash of the key, unless another loader has its shard.
+    hash: Option<KeyHash>,
+    until: Stamp,
+}
 
 /// Why a store is loaded.
 enum Purpose<'s> {
@@ -224,7 +236,13 @@ impl<'s> Loader<'s> {
         self.position = GroupPosition::default();
         for record in records {
             match record? {
-                Record::Dropped { key, until, number } => drops.push((number, key, until)),
+                Record::Dropped { key, until, number } => {
+                    let hash = self.own_hash(key);
+                    if let Some(hash) = hash.filter(|_| drops.len() < SLOTS_AHEAD) {
+                        self.store.prefetch_slot(hash);
+                    }
+                    drops.push(Removal { number, key, hash, until });
+                }
                 Record::Cleared { until, number, spaces } => flushes.push((number, until, spaces)),
                 record @ (Record::Stored { key, .. } | Record::Patched { key, .. }) => {
                     let Some(record) = self.selected(key, record) else { continue };
@@ -242,7 +260,7 @@ impl<'s> Loader<'s> {
         let keeps_order = !flushes.is_empty() && matches!(self.purpose, Purpose::Following { .. });
         if keeps_order {
             flushes.sort_by_key(|flush| flush.0);
-            drops.sort_by_key(|drop| drop.0);
+            drops.sort_by_key(|drop| drop.number);
             changes.sort_by_key(|change| change.2);
         }
         let mut drops = &drops[..];
@@ -250,7 +268,7 @@ impl<'s> Loader<'s> {
         let mut cleared = [0; Spaces::PLACES];
         for (number, until, spaces) in flushes {
             if keeps_order {
-                let earlier_drops = drops.split_off(..drops.partition_point(|drop| drop.0 < number))?;
+                let earlier_drops = drops.split_off(..drops.partition_point(|drop| drop.number < number))?;
                 let earlier = changes.split_off(..changes.partition_point(|change| change.2 < number))?;
                 self.apply_to_keys(earlier_drops, earlier, &cleared);
             }
@@ -265,25 +283,28 @@ impl<'s> Loader<'s> {
     /// before it, and `cleared` that of each space's last flush.
     fn apply_to_keys(
         &mut self,
-        drops: &[(u64, &[u8], Stamp)],
+        drops: &[Removal<'_>],
         changes: &[(KeyHash, &[u8], u64, Record<'_>)],
         cleared: &[u64; Spaces::PLACES],
     ) {
-        let mut dropped = HashMap::new();
-        for &(number, key, until) in drops {
-            self.remove(key, until);
-            let last = dropped.entry(key).or_insert(number);
-            *last = number.max(*last);
+        // The last removal of each key. Only changes need it.
+        let mut dropped: HashTable<(KeyHash, &Removal<'_>)> = HashTable::new();
+        for (index, removal) in drops.iter().enumerate() {
+            self.prefetch_ahead(drops, index, |removal| removal.hash);
+            self.remove_hashed(removal.hash, removal.key, removal.until);
+            let Some(hash) = removal.hash.filter(|_| !changes.is_empty()) else { continue };
+            let entry = dropped.entry(hash.0, |(_, last)| last.key == removal.key, |(hash, _)| hash.0);
+            let (_, last) = entry.or_insert((hash, removal)).into_mut();
+            if removal.number > last.number {
+                *last = removal;
+            }
         }
         let mut patches = Vec::new();
         for (index, &(hash, key, removals, ref record)) in changes.iter().enumerate() {
-            if index.is_multiple_of(CELLS_AHEAD) {
-                let ahead = |by| changes.iter().skip(index + by).take(CELLS_AHEAD).map(|change| change.0);
-                ahead(SLOTS_AHEAD).for_each(|hash| self.store.prefetch_slot(hash));
-                self.store.prefetch_cells(ahead(CELLS_AHEAD));
-            }
+            self.prefetch_ahead(changes, index, |change| Some(change.0));
             let cleared = cleared[Space::of(key).0.place()];
-            if removals < dropped.get(key).map_or(cleared, |last| cleared.max(*last)) {
+            let last = dropped.find(hash.0, |(_, last)| last.key == key);
+            if removals < last.map_or(cleared, |(_, last)| cleared.max(last.number)) {
                 continue;
             }
             self.store.table.notes.record_changed(self.store.table.shard_of(hash.token()));
@@ -300,6 +321,16 @@ impl<'s> Loader<'s> {
         };
         patches.sort_by_key(order);
         patches.into_iter().for_each(|(_, hash, patched)| self.patch(hash, patched));
+    }
+
+    /// Keeps prefetching the keys of the records that follow the one with this index.
+    #[inline(always)]
+    fn prefetch_ahead<T>(&self, records: &[T], index: usize, hash_of: impl Fn(&T) -> Option<KeyHash> + Copy) {
+        if index.is_multiple_of(CELLS_AHEAD) {
+            let ahead = |by| records.iter().skip(index + by).take(CELLS_AHEAD).filter_map(hash_of);
+            ahead(SLOTS_AHEAD).for_each(|hash| self.store.prefetch_slot(hash));
+            self.store.prefetch_cells(ahead(CELLS_AHEAD));
+        }
     }
 
     /// Applies a [patch](Record::Patched), unless the key is already as new. That is so if the snapshot has read the
@@ -419,8 +450,13 @@ impl<'s> Loader<'s> {
 
     /// Removes the cell of a key if it is not newer than `until`.
     fn remove(&mut self, key: &[u8], until: Stamp) {
+        self.remove_hashed(self.own_hash(key), key, until);
+    }
+
+    /// The same with the key's [own hash](Self::own_hash).
+    fn remove_hashed(&mut self, hash: Option<KeyHash>, key: &[u8], until: Stamp) {
         self.latest = self.latest.max(until);
-        let Some(hash) = self.own_hash(key) else { return };
+        let Some(hash) = hash else { return };
         if self.unpatched.get(key).is_some_and(|version| version.stamp <= until) {
             self.unpatched.remove(key);
         }
