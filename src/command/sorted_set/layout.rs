@@ -92,8 +92,14 @@ impl Key {
 /// The score and the member of an entry of sequence 0.
 #[inline]
 fn split<'e>(entry: &'e Entry<'_>) -> Result<(f64, &'e [u8]), Damaged> {
-    let (score, member) = score::split(&entry.key)?;
-    Ok((if entry.value.is_empty() { score } else { -0.0 }, member))
+    split_parts(&entry.key, &entry.value)
+}
+
+/// The same for the key and the value of that entry.
+#[inline]
+fn split_parts<'k>(key: &'k [u8], value: &[u8]) -> Result<(f64, &'k [u8]), Damaged> {
+    let (score, member) = score::split(key)?;
+    Ok((if value.is_empty() { score } else { -0.0 }, member))
 }
 
 fn into_scored(entry: Entry<'_>) -> CollectionResult<Scored<'_>> {
@@ -200,17 +206,10 @@ impl Members for SortedSet<'_> {
         if self.has_index() {
             return self.0.get(INDEX, member)?.map(|stored| Ok(score::split(&stored)?.0)).transpose();
         }
-        for entry in self.0.all(RANKED) {
-            let entry = entry?;
-            // Most members differ in their last byte, which saves a call for the comparison.
-            if (member.is_empty() || entry.key.last() == member.last()) && entry.key.ends_with(member) {
-                let (score, found) = split(&entry)?;
-                if found.len() == member.len() {
-                    return Ok(Some(score));
-                }
-            }
-        }
-        Ok(None)
+        self.0.find_by_suffix(RANKED, member, |key, value| {
+            let (score, found) = split_parts(key, value)?;
+            Ok((found.len() == member.len()).then_some(score))
+        })
     }
 
     fn scored(&self) -> Box<dyn Iterator<Item = CollectionResult<Scored<'_>>> + '_> {

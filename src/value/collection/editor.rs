@@ -100,9 +100,8 @@ impl<'a> Editor<'a> {
     pub fn put(&mut self, sequence: Sequence, key: &[u8], value: &[u8]) -> CollectionResult<bool> {
         assert!(sequence.order != Order::Position, "only entries with keys are put");
         if !self.head.is_large {
-            let packed = self.read().packed(sequence)?;
-            let (position, is_found) = packed.find(key)?;
-            let old = if is_found { Some(packed.value_range(position)?) } else { None };
+            let (position, old) = self.read().packed(sequence)?.find(key)?;
+            let is_found = old.is_some();
             // Nothing moves for a value of the same length, such as most counters and times have.
             if let Some(old) = old.filter(|old| old.len() == value.len()) {
                 self.draft.contiguous_mut()[old].copy_from_slice(value);
@@ -136,9 +135,9 @@ impl<'a> Editor<'a> {
         if self.head.is_large {
             return self.change_tree(sequence, |tree| Ok(tree.remove(key)?));
         }
-        let (position, is_found) = self.read().packed(sequence)?.find(key)?;
-        self.remove_range(sequence, position..position + usize::from(is_found))?;
-        Ok(is_found)
+        let (position, value) = self.read().packed(sequence)?.find(key)?;
+        self.remove_range(sequence, position..position + usize::from(value.is_some()))?;
+        Ok(value.is_some())
     }
 
     /// Inserts a value before the entry at `position`, or at the end, in a sequence that is ordered by position.

@@ -184,8 +184,32 @@ impl<'a> Collection<'a> {
             return charge(self.meter, STEPS_PER_SEARCH, bytes).map(|()| value);
         }
         let packed = self.packed(sequence)?;
-        let (position, is_found) = packed.find(key)?;
-        is_found.then(|| Ok(packed.entry(position)?.value)).transpose()
+        let (_, value) = packed.find(key)?;
+        Ok(value.map(|value| packed.part(value)).transpose()?)
+    }
+
+    /// The first result of `take` for the key and the value of an entry whose key ends with `suffix`. This may look at
+    /// all entries.
+    #[inline]
+    pub fn find_by_suffix<T>(
+        self,
+        sequence: Sequence,
+        suffix: &[u8],
+        mut take: impl FnMut(&[u8], &[u8]) -> Result<Option<T>, Damaged>,
+    ) -> CollectionResult<Option<T>> {
+        if !self.head.is_large {
+            charge(self.meter, self.len(sequence) * STEPS_PER_ENTRY, 0)?;
+            return Ok(self.packed(sequence)?.find_by_suffix(suffix, take)?);
+        }
+        for entry in self.all(sequence) {
+            let entry = entry?;
+            if entry.key.ends_with(suffix)
+                && let Some(found) = take(&entry.key, &entry.value)?
+            {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
     }
 
     /// Number of entries whose keys are below `key`, in a sequence that is ordered by key. In a sequence in any order,

@@ -91,7 +91,7 @@ impl<'a> Packed<'a> {
     }
 
     /// The ranges of the key and of the value of an entry that starts at `start`, and has this `end`.
-    #[inline]
+    #[inline(always)]
     fn split(&self, start: usize, end: usize) -> Result<(Range<usize>, Range<usize>), Damaged> {
         let is_pair = end & PAIR != 0;
         let end = end & !PAIR;
@@ -113,12 +113,6 @@ impl<'a> Packed<'a> {
         )
     }
 
-    /// Where the value at a position lies in the collection.
-    #[inline]
-    pub(super) fn value_range(&self, position: usize) -> Result<Range<usize>, Damaged> {
-        Ok(self.ranges(position)?.1)
-    }
-
     #[inline]
     fn key(&self, position: usize) -> Result<&[u8], Damaged> {
         Ok(&self.bytes[self.ranges(position)?.0])
@@ -127,30 +121,80 @@ impl<'a> Packed<'a> {
     #[inline]
     pub(super) fn entry(&self, position: usize) -> Result<Entry<'a>, Damaged> {
         let (key, value) = self.ranges(position)?;
-        Ok(Entry { key: part(&self.bytes, key)?, value: part(&self.bytes, value)? })
+        Ok(Entry { key: self.part(key)?, value: self.part(value)? })
     }
 
-    /// The position that a key has or would get, and whether it is there.
-    pub(super) fn find(&self, key: &[u8]) -> Result<(usize, bool), Damaged> {
-        if self.bytes.len() > PREFETCHED_BYTES {
-            prefetch(&self.bytes[..self.bytes.len().min(FETCHED_AT_ONCE_BYTES_MAX)]);
-        }
+    /// A range of the collection.
+    #[inline]
+    pub(super) fn part(&self, range: Range<usize>) -> Result<Cow<'a, [u8]>, Damaged> {
+        part(&self.bytes, range)
+    }
+
+    /// The position that a key has or would get, and the range of its value if it is there.
+    pub(super) fn find(&self, key: &[u8]) -> Result<(usize, Option<Range<usize>>), Damaged> {
+        self.prefetch();
         if self.order == Order::Key {
             let position = partition(0..self.entries, |position| Ok(self.key(position)? < key))?;
-            return Ok((position, position < self.entries && self.key(position)? == key));
+            let ranges = (position < self.entries).then(|| self.ranges(position)).transpose()?;
+            return Ok((position, ranges.filter(|it| self.bytes[it.0.clone()] == *key).map(|it| it.1)));
         }
-        let mut start = start_of(&self.bytes, self.ends, self.first)?;
-        let ends = self.bytes[self.ends + END_BYTES * self.first..].as_chunks().0;
-        for (position, end) in ends.iter().take(self.entries).enumerate() {
+        let found = self.find_by_last_byte(key.last(), |position, own_key, value| {
+            Ok((own_key == key).then_some((position, Some(value))))
+        })?;
+        Ok(found.unwrap_or((self.entries, None)))
+    }
+
+    /// The first result of `take` for the key and the value of an entry whose key ends with `suffix`.
+    #[inline]
+    pub(super) fn find_by_suffix<T>(
+        &self,
+        suffix: &[u8],
+        mut take: impl FnMut(&[u8], &[u8]) -> Result<Option<T>, Damaged>,
+    ) -> Result<Option<T>, Damaged> {
+        self.prefetch();
+        self.find_by_last_byte(suffix.last(), |_, key, value| {
+            if key.ends_with(suffix) { take(key, &self.bytes[value]) } else { Ok(None) }
+        })
+    }
+
+    /// The first result of `take` for the position, the key and the range of the value of an entry. Keys often share a
+    /// prefix, so most entries are passed over because their keys do not end with the `last` byte.
+    #[inline(always)]
+    fn find_by_last_byte<T>(
+        &self,
+        last: Option<&u8>,
+        mut take: impl FnMut(usize, &[u8], Range<usize>) -> Result<Option<T>, Damaged>,
+    ) -> Result<Option<T>, Damaged> {
+        let bytes: &[u8] = &self.bytes;
+        let last = last.copied();
+        let mut start = start_of(bytes, self.ends, self.first)?;
+        let ends = bytes[self.ends + END_BYTES * self.first..].as_chunks().0;
+        for (position, end) in ends[..self.entries].iter().enumerate() {
             let end = usize::from(u16::from_le_bytes(*end));
-            let found = &self.bytes[self.split(start, end)?.0];
-            // Keys often share a prefix, so their last bytes spare most calls of the comparison.
-            if found.last() == key.last() && found == key {
-                return Ok((position, true));
+            let own_last = match end & PAIR {
+                0 => bytes.get(end.wrapping_sub(1)),
+                // The length of a short key is one byte.
+                _ => bytes
+                    .get(start)
+                    .filter(|it| **it < 0x80)
+                    .and_then(|it| bytes.get(start + usize::from(*it))),
+            };
+            if own_last.zip(last).is_none_or(|(own, last)| *own == last) {
+                let (key, value) = self.split(start, end)?;
+                if let Some(found) = take(position, &bytes[key], value)? {
+                    return Ok(Some(found));
+                }
             }
             start = end & !PAIR;
         }
-        Ok((self.entries, false))
+        Ok(None)
+    }
+
+    #[inline(always)]
+    fn prefetch(&self) {
+        if self.bytes.len() > PREFETCHED_BYTES {
+            prefetch(&self.bytes[..self.bytes.len().min(FETCHED_AT_ONCE_BYTES_MAX)]);
+        }
     }
 
     /// The bytes that the entry at a position takes, with its end.
