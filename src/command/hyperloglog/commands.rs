@@ -6,7 +6,7 @@
 use super::dense;
 use super::estimate::Histogram;
 use super::observation::Observation;
-use super::registers::{REGISTERS, Registers};
+use super::registers::{self, REGISTERS, Registers};
 use super::sketch::{HEAD_BYTES, OUTDATED, OUTDATED_AT, Sketch, SketchError, is_dense};
 use crate::argument::word;
 use crate::collections::{Call, refusal, string};
@@ -84,7 +84,7 @@ pub(crate) fn pfmerge(call: &mut Call<'_>) -> Result<(), CommandError> {
     if has_dense {
         sketch.set_dense(&highest);
     } else {
-        for (index, value) in highest.iter().copied().enumerate().filter(|(_, value)| *value > 0) {
+        for (index, value) in registers::above_zero(&highest) {
             meter.charge(steps_of_raise(&sketch))?;
             sketch.raise(Observation { index, value })?;
         }
