@@ -252,11 +252,15 @@ pub fn parse_short<'a>(
     const KEY_LINE: usize = 13;
     let head: &[u8; KEY_LINE + 1] = input.first_chunk()?;
     let name = u64::from_le_bytes(*head.last_chunk()?) | SMALL;
-    let sets = match head.first_chunk()? {
-        b"*2\r\n$3\r\n" if name == u64::from_le_bytes(*b"\r\nget\r\n$") => false,
-        b"*3\r\n$3\r\n" if name == u64::from_le_bytes(*b"\r\nset\r\n$") => true,
-        _ => return None,
+    // A pattern of bytes would be compared byte by byte.
+    let lengths = u64::from_le_bytes(*head.first_chunk()?);
+    let is = |own_lengths, own_name| {
+        name == u64::from_le_bytes(own_name) && lengths == u64::from_le_bytes(own_lengths)
     };
+    let sets = is(*b"*3\r\n$3\r\n", *b"\r\nset\r\n$");
+    if !sets && !is(*b"*2\r\n$3\r\n", *b"\r\nget\r\n$") {
+        return None;
+    }
     let (place, key, end) = short_argument(input, KEY_LINE)?;
     let (value, consumed) = if sets {
         let (value, _, end) = short_argument(input, end)?;
