@@ -58,6 +58,7 @@ mod update_events;
 pub mod users;
 pub mod words;
 
+use annulus_core::space::Space;
 use annulus_protocol::codec::resp::request::Arguments;
 
 pub use error::{CommandError, ScanEnd};
@@ -96,6 +97,17 @@ pub enum Command<'a> {
 }
 
 impl Command<'_> {
+    /// The stored key that MOVE or COPY writes in another database, and that its words therefore do not name.
+    pub fn key_in_other_database(&self, own: Space) -> Option<Vec<u8>> {
+        let Self::MultiKey { multi_key, arguments } = self else { return None };
+        let (into, place) = match *multi_key {
+            MultiKey::Relocate { into } => (into, 1),
+            MultiKey::Copy { into, .. } => (into, 2),
+            _ => return None,
+        };
+        (into != own).then(|| multi_key::same_name_in(into, &arguments[place]))
+    }
+
     /// Whether its reply in RESP contains a version, which a transaction or a script cannot know.
     pub const fn returns_version(&self) -> bool {
         match self {

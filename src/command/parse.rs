@@ -23,19 +23,14 @@ pub type Parser = for<'a> fn(&Arguments<'a>, &Bounds) -> Parsed<'a>;
 /// Parses a command with its `parser`, and checks its sizes.
 #[inline(always)]
 pub fn parse<'a>(parser: Parser, arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    // The command is checked where the parser has put it, because a move costs more than the check.
-    let mut parsed = parser(arguments, bounds);
-    if let Ok(command) = &parsed
-        && let Err(error) = check_sizes(command, bounds)
-    {
-        parsed = Err(error);
-    }
-    parsed
+    let command = parser(arguments, bounds)?;
+    check_sizes(&command, bounds).map(|()| command)
 }
 
-/// Checks the lengths of key and value of a command about one key.
+/// Checks the lengths of key and value of a command about one key. A frequent caller checks the command where its
+/// parser has put it, because the move out of [`parse`] costs more than the check.
 #[inline(always)]
-fn check_sizes(command: &Command<'_>, bounds: &Bounds) -> Result<(), CommandError> {
+pub fn check_sizes(command: &Command<'_>, bounds: &Bounds) -> Result<(), CommandError> {
     let (key, value_bytes) = match command {
         Command::Read { key, .. } => (key, 0),
         Command::Update { key, update } => (key, update.profile().added_bytes.unwrap_or(0)),

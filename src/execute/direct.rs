@@ -19,7 +19,7 @@ use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::space::Space;
 use annulus_core::types::KeyHash;
 use annulus_program::config::work::STEPS_PER_KEY;
-use annulus_program::direct::{Code, Direct, Evaluated};
+use annulus_program::direct::{Code, Direct, Evaluated, Parsed};
 use annulus_program::written::{DIRECT_KEYS_MAX, DirectWrites};
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::codec::resp::{RespVersion, reply};
@@ -37,7 +37,7 @@ pub struct Request<'a> {
     /// Its words, with the stored keys of this database.
     pub arguments: &'a Arguments<'a>,
     pub space: Space,
-    /// The hash of its key, if it [names one](annulus_command::spec::Spec::names_one_key).
+    /// The hash of its first key, if that has a [fixed place](annulus_command::spec::Spec::first_key).
     pub hash: KeyHash,
     pub resp: RespVersion,
     /// The work after which it is large.
@@ -114,6 +114,10 @@ fn keys_of<'r, 'a>(
     room: &'r mut [(KeyHash, &'a [u8]); DIRECT_KEYS_MAX],
 ) -> Option<&'r [(KeyHash, &'a [u8])]> {
     let spec = entry(request.id);
+    if let Code::Parsed(&Parsed { other_key: Some(other), .. }) = request.code {
+        *room = [(request.hash, request.arguments.get(1)?), (worker.shared.store.hash(other), other)];
+        return Some(room);
+    }
     if spec.names_one_key() {
         room[0].1 = request.arguments.get(1)?;
         return Some(&room[..1]);

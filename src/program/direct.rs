@@ -32,7 +32,14 @@ use annulus_value::mutation::{Current, Mutation, NewValue};
 pub enum Code<'a> {
     Collection(collections::Run),
     /// One about strings or keys, which was parsed.
-    Parsed(&'a Command<'a>),
+    Parsed(&'a Parsed<'a>),
+}
+
+/// A parsed command.
+pub struct Parsed<'a> {
+    pub command: &'a Command<'a>,
+    /// Its [key in another database](Command::key_in_other_database), if it has one.
+    pub other_key: Option<&'a [u8]>,
 }
 
 /// A command with everything that its evaluation depends on, except cells.
@@ -82,7 +89,7 @@ impl Evaluator {
         let start = out.len();
         let result = match command.code {
             Code::Collection(run) => cells.run(run, out),
-            Code::Parsed(parsed) => cells.run_parsed(parsed, out),
+            Code::Parsed(parsed) => cells.run_parsed(parsed.command, out),
         };
         let expired_fields = events.take_expired();
         if cells.gives_up || command.meter.is_spent() || out.len() - start > command.reply_bytes_max {

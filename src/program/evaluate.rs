@@ -28,7 +28,7 @@ use annulus_command::functions::concerns_libraries;
 use annulus_command::keyspace::held::{begins_import, names_position};
 use annulus_command::keyspace::parse::is_memory_task;
 use annulus_command::level::Leveled;
-use annulus_command::parse::{Bounds, database, parse};
+use annulus_command::parse::{Bounds, check_sizes, database};
 use annulus_command::program_error::ProgramError;
 use annulus_command::role::{ChannelUse, Role};
 use annulus_command::spec::{
@@ -683,10 +683,14 @@ impl Run<'_> {
         };
         let bounds = self.bounds(self.space);
         let stored = self.words.in_space(self.space, spec, arguments);
-        match parse(parser, &stored, &bounds)? {
-            Command::Scan(scan) => self.scan(*scan, resp, out),
-            command if command.returns_version() => Err(ProgramError::NoVersion.into()),
-            command => {
+        match parser(&stored, &bounds) {
+            Err(error) => Err(error),
+            Ok(Command::Scan(scan)) => self.scan(*scan, resp, out),
+            Ok(ref command) => {
+                check_sizes(command, &bounds)?;
+                if command.returns_version() {
+                    return Err(ProgramError::NoVersion.into());
+                }
                 let start = out.len();
                 if matches!(command, Command::MultiKey { .. })
                     && spec.counted_reads() != CountedReads::Nothing

@@ -6,7 +6,7 @@
 use crate::admin::unknown::record_transaction;
 use crate::blocking::task::BlockedCommand;
 use crate::local::command_task::CommandTask;
-use crate::local::context::{Context, LocalContext};
+use crate::local::context::Context;
 use crate::local::updates::{self, Change};
 use crate::local::{flushes, programs};
 use crate::requests::transactions::refusal;
@@ -15,7 +15,7 @@ use crate::{admin, native};
 use annulus_command::blocking::Shape;
 use annulus_command::counted::operation_name;
 use annulus_command::level::Leveled;
-use annulus_command::parse::{Parser, parse};
+use annulus_command::parse::{Parser, check_sizes, parse};
 use annulus_command::spec::{CommandId, GET, ProgramCommand, SET, Spec, Subject, entry, named};
 use annulus_command::words::Words;
 use annulus_command::{Command, CommandError, Dialect, PerKey, Scan, Update};
@@ -28,7 +28,7 @@ use annulus_execute::reads;
 use annulus_execute::replies::{fail, log_if_slow};
 use annulus_execute::stop::{Obstacle, Stop};
 use annulus_execute::worker_context::WorkerContext;
-use annulus_program::direct::Code;
+use annulus_program::direct::{Code, Parsed};
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_reactor::config::buffers::KEPT_ARGUMENTS_MAX;
@@ -216,11 +216,15 @@ fn run_on_keys(
     arguments: &Arguments<'_>,
     stored: &Arguments<'_>,
 ) -> Result<(), CommandError> {
-    let parsed = parse(parser, stored, &context.worker.bounds(context.session.database()));
+    let bounds = context.worker.bounds(context.session.database());
+    let parsed = parser(stored, &bounds);
     let Ok(command) = &parsed else { return parsed.map(drop) };
+    check_sizes(command, &bounds)?;
     let announcements = context.worker.shared.store.listeners().announcements();
     if matches!(command, Command::MultiKey { .. }) {
-        return run_directly(context, Code::Parsed(command), arguments, stored);
+        let other_key = command.key_in_other_database(bounds.space);
+        let parsed = Parsed { command, other_key: other_key.as_deref() };
+        return run_directly(context, Code::Parsed(&parsed), arguments, stored);
     }
     if announcements.are_on() && has_program_events(announcements.classes(), command) {
         return programs::run_as_program(context, arguments);
@@ -231,7 +235,12 @@ fn run_on_keys(
         return flushes::run(context, arguments, spaces);
     }
     let mark = context.out.mark();
-    match run_parsed(&mut context.local(), parsed) {
+    let local = &mut context.local();
+    let result = match as_update(command) {
+        Some((key, update)) => updates::run(local, key, update, Some(bounds.now)),
+        None => local.run(parsed?).map(|()| Change::Made),
+    };
+    match result {
         Ok(Change::Made) => Ok(()),
         Ok(Change::Outdated | Change::Large) => run(context, arguments),
         Err(Stop::Failed(error)) => Err(error),
@@ -253,18 +262,16 @@ fn has_program_events(classes: EventClasses, command: &Command<'_>) -> bool {
     }
 }
 
-/// Runs a command about strings or keys that was parsed just now.
+/// The key and the update of a command that changes one key.
 #[inline(always)]
-fn run_parsed(
-    local: &mut LocalContext<'_>,
-    parsed: Result<Command<'_>, CommandError>,
-) -> Result<Change, Stop> {
-    let (key, update) = match &parsed {
-        Ok(Command::Update { key, update }) => (*key, update),
-        Ok(Command::PerKey { each: PerKey::Remove, keys: 1, arguments }) => (&arguments[1], &Update::REMOVE),
-        _ => return local.run(parsed?).map(|()| Change::Made),
-    };
-    updates::run(local, key, update, Some(local.worker.clock.wall()))
+fn as_update<'c>(command: &'c Command<'_>) -> Option<(&'c [u8], &'c Update<'c>)> {
+    match command {
+        Command::Update { key, update } => Some((key, update)),
+        Command::PerKey { each: PerKey::Remove, keys: 1, arguments } => {
+            Some((&arguments[1], &Update::REMOVE))
+        }
+        _ => None,
+    }
 }
 
 /// Makes a task of such a command. It is parsed again for each try.
@@ -281,8 +288,14 @@ fn retry(
     context.retry(arguments, stop, owned.allocated_bytes(), move |local| {
         let mut words = Words::default();
         let stored = words.in_space(space, spec, &owned.arguments());
-        while run_parsed(local, parse(parser, &stored, &local.worker.bounds(space)))? == Change::Outdated {}
-        Ok(())
+        loop {
+            let bounds = local.worker.bounds(space);
+            let command = parse(parser, &stored, &bounds)?;
+            let Some((key, update)) = as_update(&command) else { return local.run(command) };
+            if updates::run(local, key, update, Some(bounds.now))? != Change::Outdated {
+                return Ok(());
+            }
+        }
     })
 }
 
