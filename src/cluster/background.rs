@@ -218,6 +218,12 @@ impl Background {
         self.quiet
     }
 
+    /// Whether a client was served in the window before `now` or since. It needs no report of an idle worker.
+    #[must_use]
+    pub fn has_clients(&self, now: Timestamp) -> bool {
+        now < self.window_end.after(WINDOW) && (!self.quiet || self.turns.turns > 0)
+    }
+
     /// The share of its time that a thread may use for background work.
     #[must_use]
     pub const fn share(&self) -> f64 {
@@ -284,6 +290,18 @@ mod tests {
             *now = now.after(WINDOW);
         }
         background.share()
+    }
+
+    #[test]
+    fn clients_count_only_until_their_workers_have_been_silent_for_a_window() {
+        let mut background = Background::new(1);
+        let mut now = Timestamp(1);
+        assert!(!background.has_clients(now));
+        for _ in 0..3 {
+            after(&mut background, &mut now, 1, 0);
+            assert!(background.has_clients(now));
+        }
+        assert!(!background.has_clients(now.after(WINDOW)));
     }
 
     #[test]

@@ -13,7 +13,8 @@ use std::{io, thread};
 
 use crate::clock::Clock;
 use crate::config::huge_pages::{
-    GROWTH_BYTES_MAX, LOOK_INTERVAL, MOVED_MIN, RESIDENT_BYTES_MIN, SMALL_PAGES_MIN,
+    GROWTH_BYTES_MAX, LOOK_INTERVAL, MOVED_MIN, RESIDENT_BYTES_MIN, SMALL_PAGES_MIN, SPARING_FACTOR,
+    SPARING_REST_MAX,
 };
 use crate::memory::resident_bytes;
 use annulus_core::config::huge_pages::{MADV_COLLAPSE, PAUSE, REPORTED_SHARE};
@@ -24,13 +25,16 @@ const HUGE_BYTES: usize = 2 << 20;
 const ENTRY_BYTES: usize = 8;
 
 /// Starts the thread that collapses memory until the node `is_stopping`. Transparent huge pages must be disabled for
-/// the process.
-pub fn begin(is_stopping: impl Fn() -> bool + Send + 'static) -> io::Result<()> {
+/// the process. While it `spares_clients`, it collapses so rarely that this does not show in their percentiles.
+pub fn begin(
+    is_stopping: impl Fn() -> bool + Send + 'static,
+    spares_clients: impl Fn() -> bool + Send + 'static,
+) -> io::Result<()> {
     let thread = thread::Builder::new().name("huge-pages".into());
-    thread.spawn(move || move_all(is_stopping)).map(drop)
+    thread.spawn(move || move_all(is_stopping, spares_clients)).map(drop)
 }
 
-fn move_all(is_stopping: impl Fn() -> bool) {
+fn move_all(is_stopping: impl Fn() -> bool, spares_clients: impl Fn() -> bool) {
     // MADV_COLLAPSE would ignore this setting.
     let kernel = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
     if kernel.is_ok_and(|setting| setting.contains("[never]")) {
@@ -49,7 +53,7 @@ fn move_all(is_stopping: impl Fn() -> bool) {
         if grows || resident < RESIDENT_BYTES_MIN || resident.abs_diff(moved) < moved / REPORTED_SHARE {
             continue;
         }
-        match move_full(from, resident, &is_stopping) {
+        match move_full(from, resident, &is_stopping, &spares_clients) {
             Ok(None) => (moved, from) = (resident, 0),
             Ok(Some(next)) => from = next,
             Err(error) => return tracing::debug!(%error, "the kernel moves nothing into huge pages"),
@@ -58,7 +62,12 @@ fn move_all(is_stopping: impl Fn() -> bool) {
 }
 
 /// Collapses all full ranges from address `from` on. Returns the address to continue at if the process began to grow.
-fn move_full(from: usize, resident: u64, is_stopping: &impl Fn() -> bool) -> io::Result<Option<usize>> {
+fn move_full(
+    from: usize,
+    resident: u64,
+    is_stopping: &impl Fn() -> bool,
+    spares_clients: &impl Fn() -> bool,
+) -> io::Result<Option<usize>> {
     let maps = fs::read_to_string("/proc/self/maps")?;
     let pages = File::open("/proc/self/pagemap")?;
     let small_bytes = rustix::param::page_size();
@@ -74,11 +83,18 @@ fn move_full(from: usize, resident: u64, is_stopping: &impl Fn() -> bool) -> io:
         }
         let begun = time.now();
         collapse(part)?;
-        if Duration::from_nanos(time.now().nanos_since(begun)) >= MOVED_MIN {
-            thread::park_timeout(PAUSE);
-        }
+        let spent = Duration::from_nanos(time.now().nanos_since(begun));
+        pauses_after(spent, || spares_clients() && !is_stopping()).for_each(thread::park_timeout);
     }
     Ok(None)
+}
+
+/// The pauses after a collapse that has taken so long. All but the first last only while it `spares_clients`.
+fn pauses_after(spent: Duration, spares_clients: impl Fn() -> bool) -> impl Iterator<Item = Duration> {
+    let rest =
+        if spent < MOVED_MIN { Duration::ZERO } else { (spent * SPARING_FACTOR).min(SPARING_REST_MAX) };
+    let count = rest.as_nanos().div_ceil(PAUSE.as_nanos());
+    (0..count).take_while(move |number| *number == 0 || spares_clients()).map(|_| PAUSE)
 }
 
 /// Collapses one range into a huge page.
@@ -120,6 +136,15 @@ fn is_full(entries: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_collapse_is_followed_by_a_long_rest_only_while_clients_are_spared() {
+        let rest = |spent, spares: bool| pauses_after(spent, || spares).sum::<Duration>();
+        let usual = Duration::from_millis(2);
+        assert_eq!([false, true].map(|spares| rest(usual, spares)), [PAUSE, Duration::from_secs(4)]);
+        assert_eq!(rest(Duration::from_secs(1), true), SPARING_REST_MAX, "the machine has paused");
+        assert_eq!(rest(MOVED_MIN / 2, true), Duration::ZERO, "it was a huge page already");
+    }
 
     #[test]
     fn only_memory_of_its_own_is_looked_at_in_parts_that_are_a_huge_page_long() {

@@ -155,7 +155,7 @@ impl RunningNode {
         latency::begin(config, &node.shared)?;
         let users = UserThread::new(Arc::clone(&node.shared), time, file);
         node.spawn("users", move || users.run())?;
-        node.manage_memory(config)?;
+        node.manage_memory(config, time)?;
         if let Some(poll) = mirror_poll {
             node.begin_mirror(config, time, poll, std::mem::take(&mut peer_listeners))?;
         }
@@ -278,7 +278,7 @@ impl RunningNode {
     }
 
     /// Starts returning free memory to the system, and using huge pages.
-    fn manage_memory(&self, config: &Config) -> io::Result<()> {
+    fn manage_memory(&self, config: &Config, time: Clock) -> io::Result<()> {
         if !config.owns_process {
             return Ok(());
         }
@@ -291,7 +291,12 @@ impl RunningNode {
         })?;
         if config.huge_pages == HugePages::Later {
             let shared = Arc::clone(&self.shared);
-            huge_pages::begin(move || shared.run.stopping.load(Ordering::Relaxed))?;
+            let is_stopping = move || shared.run.stopping.load(Ordering::Relaxed);
+            let shared = Arc::clone(&self.shared);
+            let is_low_latency = config.latency.is_low_latency;
+            let spares_clients =
+                move || is_low_latency && shared.background.read(|it| it.has_clients(time.now()));
+            huge_pages::begin(is_stopping, spares_clients)?;
         }
         Ok(())
     }

@@ -12,3 +12,8 @@ pub const GROWTH_BYTES_MAX: u64 = 4 << 20;
 pub const SMALL_PAGES_MIN: usize = 504;
 /// If the call takes less time, the range was a huge page already.
 pub const MOVED_MIN: Duration = Duration::from_micros(50);
+/// While clients are spared, a collapse is followed by a rest that is so many times as long. Requests wait for it, so
+/// it then delays fewer of them than their 99.9th percentile shows.
+pub const SPARING_FACTOR: u32 = 2000;
+/// The longest such rest. A collapse that takes much longer than usual has met a pause of the machine.
+pub const SPARING_REST_MAX: Duration = Duration::from_secs(10);
