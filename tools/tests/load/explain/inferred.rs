@@ -13,12 +13,20 @@ use crate::load::processes::load_command;
 
 /// Explains a load during which `stall` is done to Valkey.
 fn explained(stall: impl FnOnce(&Servers)) -> Explanation {
+    explained_after(&[], "--connections 2", stall)
+}
+
+/// The same for a load with these options, after Valkey has run some commands in database 1.
+fn explained_after(commands: &[&[&str]], load: &str, stall: impl FnOnce(&Servers)) -> Explanation {
     let setup = Setup::new(Software::Redis, "valkey-server", 1);
     let valkey = setup.with(&["--enable-debug-command", "yes"]).start().unwrap();
-    let options = format!(
-        "--explain --duration 1h --connections 2 --reply-timeout 60s --server-pid {}",
-        valkey.pids()[0]
-    );
+    let mut client = Client::connect(valkey.address(0));
+    assert_eq!(call(&mut client, "SELECT 1"), Reply::ok());
+    for words in commands {
+        assert!(!matches!(client.call(words), Reply::Error(_)), "{words:?}");
+    }
+    let options =
+        format!("--explain --duration 1h {load} --reply-timeout 60s --server-pid {}", valkey.pids()[0]);
     let child = spawn_piped(&mut load_command(&valkey.address(0).to_string(), &options));
     let writes = || valkey.ask(0, &["DBSIZE"]).unwrap().parse::<u64>().unwrap();
     wait_until("the load has begun", || writes() > 10);
@@ -63,4 +71,28 @@ fn the_kernel_tells_that_the_server_was_stopped() {
         kill(valkey.pids()[0], Signal::CONT);
     });
     assert!(slowest[0].held_by.as_ref().is_some_and(|it| it.text.contains("was stopped")), "{slowest:#?}");
+}
+
+#[test]
+// Its verdict depends on how busy the machine is.
+#[ignore = "run it with .ci/deep explain"]
+fn nine_of_the_ten_slowest_requests_name_a_fork_and_mass_expiry() {
+    const LOAD: &str = "--connections 8 --rate 2000";
+    const EXPIRING: &str = "for i = 1, 1000000 do redis.call('SET', i, 'v', 'PX', 1) end";
+    let has = |valkey: &Servers, text| valkey.ask(0, &["INFO"]).unwrap().contains(text);
+    // A fork takes long only if it copies the page tables of much memory.
+    let forked = explained_after(&[&["DEBUG", "POPULATE", "1000000", "key", "4000"]], LOAD, |valkey| {
+        valkey.ask(0, &["BGSAVE"]).unwrap();
+        valkey.ask(0, &["BGSAVE", "CANCEL"]).unwrap();
+    });
+    let expired =
+        explained_after(&[&["DEBUG", "SET-ACTIVE-EXPIRE", "0"], &["EVAL", EXPIRING, "0"]], LOAD, |valkey| {
+            valkey.ask(0, &["DEBUG", "SET-ACTIVE-EXPIRE", "1"]).unwrap();
+            wait_until("the keys have expired", || !has(valkey, "db1:"));
+        });
+    for (kind, Explanation { slowest, .. }) in [("fork", forked), ("expire-cycle", expired)] {
+        let named = slowest.iter().filter(|it| it.held_by.as_ref().is_some_and(|it| it.kind == kind)).count();
+        println!("{kind} on Valkey: named for {named} of {}", slowest.len());
+        assert!(named > 0 && 10 * named >= 9 * slowest.len(), "{slowest:#?}");
+    }
 }
