@@ -83,6 +83,15 @@ pub(crate) fn pin() -> Pinned {
     Pinned { seat: Some(seat), period: seat.pin(&BEGUN, fence_pin), thread: PhantomData }
 }
 
+impl Pinned {
+    /// A cheap test of whether the thread is still pinned, for use after a caller's code has run.
+    #[inline(always)]
+    pub(crate) fn check(&self) -> impl Fn() -> bool {
+        let seat = self.seat.or_else(|| OWN.get()).expect("a further pin relies on the thread's own seat");
+        move || seat.is_pinned()
+    }
+}
+
 impl Drop for Pinned {
     #[inline(always)]
     fn drop(&mut self) {

@@ -42,8 +42,9 @@ impl Table {
                 prefetch(keys.address_of(hash));
             }
         }
-        // The caller's iterator could end a pin, so each step checks that the thread has one. Only this first pin fences.
-        let _pinned = pin();
+        let pinned = pin();
+        // The caller's iterator could end an earlier pin, on which this one relies.
+        let is_pinned = pinned.check();
         let fetch = |word| {
             // SAFETY: the cell is not read.
             let address = unsafe { CellRef::of_word(word) }.address();
@@ -53,7 +54,9 @@ impl Table {
         let mut recent = [None; RECENT_KEYS_MAX];
         let mut count = 0;
         for hash in hashes {
-            let _pinned = pin();
+            if !is_pinned() {
+                return;
+            }
             let published = &self.parts_of(hash).2.published;
             // SAFETY: the thread is pinned.
             if let Some((_, word)) = unsafe { published.guess(hash.0) } {
@@ -67,8 +70,7 @@ impl Table {
                 count += 1;
             }
         }
-        for hash in recent.into_iter().map_while(|key| key) {
-            let _pinned = pin();
+        for hash in recent.into_iter().map_while(|key| key).take_while(|_| is_pinned()) {
             // SAFETY: the thread is pinned.
             let view = unsafe { self.parts_of(hash).2.published.view() };
             if let Some((_, word)) = view.and_then(|view| view.find_recent(hash.0, |_| true)) {

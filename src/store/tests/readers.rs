@@ -173,6 +173,21 @@ fn memory_is_freed_beside_idle_readers_with_at_most_a_hundred_barriers_a_second(
     assert!(BARRIER_PAUSE * barriers.saturating_sub(2) <= started.elapsed(), "{barriers} barriers");
 }
 
+#[test]
+fn a_prefetch_ends_when_its_keys_end_the_pin_on_which_it_relies() {
+    let store = store(2, None);
+    let pinned = std::cell::Cell::new(store.pin());
+    let asked = std::cell::Cell::new(0);
+    store.prefetch_cells((0..5).map(|key| {
+        asked.update(|count| count + 1);
+        if key == 2 {
+            pinned.take();
+        }
+        store.hash(&[key])
+    }));
+    assert_eq!(asked.get(), 3);
+}
+
 /// `.ci/deep memory-checker` runs it under Valgrind.
 #[test]
 fn readers_find_whole_values_while_cells_and_tables_are_replaced_and_freed() {
