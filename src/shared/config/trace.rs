@@ -14,6 +14,11 @@ pub const COMMITS_REMEMBERED: usize = 64;
 /// Number of the last stalls of each event to which further waits can be added.
 pub const STALLS_OPEN: usize = 8;
 
+/// Number of the lists in which reports of stalls wait while the stalls are locked, and the most reports in each.
+pub const DEFERRED_STALL_LISTS: usize = 4;
+/// See [`DEFERRED_STALL_LISTS`].
+pub const DEFERRED_STALLS_MAX: usize = 1024;
+
 /// The time from which a sync of the commit log is an event.
 pub const SLOW_SYNC: Duration = Duration::from_millis(10);
 

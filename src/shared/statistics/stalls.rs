@@ -2,7 +2,8 @@
 //!
 //! Invariant: the waits for one cause at one moment are one stall, on whichever workers they end. Stalls rank by the
 //! sum of these waits, and only then by their length. Each event has a bounded number of them, the worst of each
-//! second. Only a thread that has just seen a stall takes the lock, and whoever asks for them.
+//! second. Only whoever asks for them waits for their lock. A thread that has seen a stall and finds the lock taken
+//! leaves its report to the next holder.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -11,7 +12,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::cluster::ClusterHandle;
-use crate::config::trace::{STALLS_DESCRIBED, STALLS_KEPT, STALLS_OPEN};
+use crate::config::trace::{
+    DEFERRED_STALL_LISTS, DEFERRED_STALLS_MAX, STALLS_DESCRIBED, STALLS_KEPT, STALLS_OPEN,
+};
 use crate::statistics::stall_reasons::StallReason;
 use annulus_core::types::{NodeNumber, Timestamp, WallTime};
 use annulus_protocol::message::trace::{Culprit, WaitReason, Work};
@@ -163,13 +166,83 @@ impl Series {
     }
 }
 
+type ByEvent = BTreeMap<&'static str, Series>;
+
+/// What a thread has seen.
+enum Report {
+    /// A lap or a wait, as a stall of its own.
+    Stall(Stall),
+    /// Waits for the stall with this cause.
+    Waits(Arc<Cause>, Waiting),
+}
+
+impl Report {
+    /// Adds it to its series, and returns what identifies its stall.
+    fn enter(self, all: &mut ByEvent) -> Arc<Cause> {
+        match self {
+            Self::Stall(stall) => enter_stall(all, stall),
+            Self::Waits(cause, waiting) => {
+                if let Some(series) = all.get_mut(cause.event())
+                    && let Some(index) = series.open.iter().rposition(|open| Arc::ptr_eq(&open.cause, &cause))
+                {
+                    series.extend(index, Duration::ZERO, WallTime(0), waiting);
+                }
+                cause
+            }
+        }
+    }
+}
+
+fn enter_stall(all: &mut ByEvent, stall: Stall) -> Arc<Cause> {
+    let Stall { took, ended_at, waiting, .. } = stall;
+    let new = Stall { took: Duration::ZERO, waiting: Waiting::default(), ..stall };
+    let series = all.entry(new.cause.event()).or_insert_with(|| Series::new(new.clone()));
+    let is_same = |open: &Stall| {
+        new.first.start < open.first.end && open.first.start < new.first.end && open.cause == new.cause
+    };
+    let index = series.open.iter().rposition(is_same).unwrap_or_else(|| {
+        if series.open.len() == STALLS_OPEN {
+            series.open.pop_front();
+        }
+        series.open.push_back(new);
+        series.count += 1;
+        series.open.len() - 1
+    });
+    series.extend(index, took, ended_at, waiting);
+    Arc::clone(&series.open[index].cause)
+}
+
 /// The stalls of a node, by event.
 #[derive(Default)]
-pub struct Stalls(Mutex<BTreeMap<&'static str, Series>>);
+pub struct Stalls {
+    by_event: Mutex<ByEvent>,
+    /// The reports that have found that locked. A thread that stands still holds at most one of these lists.
+    deferred: [Mutex<Vec<Report>>; DEFERRED_STALL_LISTS],
+}
 
 impl Stalls {
     pub fn series(&self) -> MutexGuard<'_, BTreeMap<&'static str, Series>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.with_deferred(self.by_event.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn with_deferred<'a>(&self, mut all: MutexGuard<'a, ByEvent>) -> MutexGuard<'a, ByEvent> {
+        for mut list in self.deferred.iter().filter_map(|list| list.try_lock().ok()) {
+            for report in list.drain(..) {
+                report.enter(&mut all);
+            }
+        }
+        all
+    }
+
+    /// Enters a report and returns what identifies its stall, or defers it. It is dropped if all lists are full or
+    /// locked.
+    fn report(&self, report: Report) -> Option<Arc<Cause>> {
+        if let Ok(all) = self.by_event.try_lock() {
+            return Some(report.enter(&mut self.with_deferred(all)));
+        }
+        let mut lists = self.deferred.iter().filter_map(|list| list.try_lock().ok());
+        lists.find(|list| list.len() < DEFERRED_STALLS_MAX)?.push(report);
+        None
     }
 
     /// Adds a lap or a wait that has just ended. Returns what identifies its stall.
@@ -182,31 +255,13 @@ impl Stalls {
     ) -> Arc<Cause> {
         let took = Duration::from_nanos(time.end.nanos_since(time.start));
         let cause = Arc::new(cause);
-        let new = Stall { cause, ended_at, took: Duration::ZERO, waiting: Waiting::default(), first: time };
-        let mut all = self.series();
-        let series = all.entry(new.cause.event()).or_insert_with(|| Series::new(new.clone()));
-        let is_same = |open: &Stall| {
-            new.first.start < open.first.end && open.first.start < new.first.end && open.cause == new.cause
-        };
-        let index = series.open.iter().rposition(is_same).unwrap_or_else(|| {
-            if series.open.len() == STALLS_OPEN {
-                series.open.pop_front();
-            }
-            series.open.push_back(new);
-            series.count += 1;
-            series.open.len() - 1
-        });
-        series.extend(index, took, ended_at, waiting);
-        Arc::clone(&series.open[index].cause)
+        let stall = Stall { cause: Arc::clone(&cause), ended_at, took, waiting, first: time };
+        self.report(Report::Stall(stall)).unwrap_or(cause)
     }
 
     /// Adds waits to the stall that [`Self::add`] has identified so, unless that was forgotten since.
     pub fn charge(&self, cause: &Arc<Cause>, waiting: Waiting) {
-        if let Some(series) = self.series().get_mut(cause.event())
-            && let Some(index) = series.open.iter().rposition(|open| Arc::ptr_eq(&open.cause, cause))
-        {
-            series.extend(index, Duration::ZERO, WallTime(0), waiting);
-        }
+        self.report(Report::Waits(Arc::clone(cause), waiting));
     }
 
     /// The worst ones, in the order of their rank.
@@ -278,6 +333,21 @@ mod tests {
         assert_eq!(worst(&stalls), ["EVAL 510 110", "SORT 90 90", "HARMLESS 4900 0"]);
         let series = stalls.series()["command"].clone();
         assert_eq!((series.count, series.sum.as_millis(), series.longest.as_millis()), (3, 5500, 4900));
+    }
+
+    #[test]
+    fn a_worker_does_not_wait_for_the_holder_of_the_lock_and_its_reports_count_later() {
+        let stalls = Stalls::default();
+        let (done, is_done) = std::sync::mpsc::channel();
+        std::thread::scope(|scope| {
+            let _stopped = (stalls.series(), stalls.deferred[0].lock());
+            scope.spawn(|| {
+                stalls.charge(&add(&stalls, command("keys"), 100..120, 1), Waiting::of(20_000_000, 2));
+                done.send(()).unwrap();
+            });
+            is_done.recv_timeout(Duration::from_secs(20)).expect("the worker waits");
+        });
+        assert_eq!(worst(&stalls), ["KEYS 20 60"]);
     }
 
     #[test]
