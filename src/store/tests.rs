@@ -1,4 +1,4 @@
-//! Tests of the store's interface: answers, versions, expiry, memory, scans and threads.
+//! Tests of the store's interface: answers, versions, expiry, memory and threads.
 //!
 //! All tests use `Store`'s public operations. A failing random test prints its seed.
 
@@ -17,7 +17,6 @@ mod long_values;
 mod model;
 mod readers;
 mod replica;
-mod scan;
 mod shards;
 mod skipping;
 mod spaces;

@@ -3,12 +3,46 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use super::{Writer, store};
-use crate::{Around, Store};
-use annulus_core::types::WallTime;
+use annulus_core::config::{ShardCount, StoreConfig};
+use annulus_core::hybrid_clock::HybridClock;
+use annulus_core::types::{WallTime, WriterId};
+use annulus_store::{Around, Store};
+use annulus_value::mutation::{Mutation, NewValue};
 
 const NOW: WallTime = WallTime(1);
 const CURSOR_MAX: u64 = (1 << 53) - 1;
+
+fn store(shards: usize) -> Store {
+    Store::new(&StoreConfig {
+        shards: ShardCount::new(shards).expect("a power of two"),
+        ..StoreConfig::default()
+    })
+}
+
+/// A writer with its own clock.
+struct Writer<'s>(&'s Store, HybridClock);
+
+impl<'s> Writer<'s> {
+    fn new(store: &'s Store, number: u32) -> Self {
+        Self(store, HybridClock::new(WriterId(number)))
+    }
+
+    /// Returns whether the key has existed.
+    fn change(&mut self, key: &[u8], mutation: Mutation<'_>) -> bool {
+        self.0
+            .update(self.0.hash(key), key, &mut self.1, |cell| (mutation, cell.is_some()))
+            .expect("there is no limit")
+            .answer
+    }
+
+    fn put(&mut self, key: &[u8], value: &[u8]) {
+        self.change(key, Mutation::string(NewValue::Bytes(value), None));
+    }
+
+    fn remove(&mut self, key: &[u8]) -> bool {
+        self.change(key, Mutation::Remove)
+    }
+}
 
 fn key(kind: &str, number: u64) -> Vec<u8> {
     format!("{kind} {number}").into_bytes()
@@ -39,11 +73,11 @@ fn walk(store: &Store, mut count: impl FnMut() -> usize, pages_max: usize) -> (V
 fn a_scan_at_rest_returns_each_key_once() {
     let keys = if cfg!(miri) { 50 } else { 5_000 };
     for shards in [2, 16, if cfg!(miri) { 64 } else { 4096 }] {
-        let store = store(shards, None);
+        let store = store(shards);
         let mut writer = Writer::new(&store, 0);
         let expected: BTreeSet<_> = (0..keys).map(|number| key("key", number)).collect();
         for key in &expected {
-            writer.put(key, b"").unwrap();
+            writer.put(key, b"");
         }
         for count in [1, 10, usize::MAX] {
             let (found, _) = walk(&store, || count, keys as usize + shards);
@@ -55,10 +89,10 @@ fn a_scan_at_rest_returns_each_key_once() {
 
 #[test]
 fn pages_are_in_ring_order_and_about_as_long_as_asked() {
-    let store = store(8, None);
+    let store = store(8);
     let mut writer = Writer::new(&store, 0);
     for number in 0..if cfg!(miri) { 50 } else { 3_000 } {
-        writer.put(&key("key", number), b"").unwrap();
+        writer.put(&key("key", number), b"");
     }
     let mut cursor = 0;
     let mut reached = 0;
@@ -86,14 +120,13 @@ fn pages_are_in_ring_order_and_about_as_long_as_asked() {
 #[test]
 fn an_empty_store_is_walked_in_one_page_and_an_emptied_one_in_short_ones() {
     let shards = 4096;
-    let store = store(shards, None);
+    let store = store(shards);
     assert_eq!(walk(&store, || 10, shards), (vec![], 1));
     let mut writer = Writer::new(&store, 0);
-    let mut removed = 0;
-    while !cfg!(miri) && (0..shards).any(|shard| store.table.is_vacant(shard)) {
-        writer.put(&key("key", removed), b"").unwrap();
-        assert!(writer.remove(&key("key", removed)));
-        removed += 1;
+    // So many keys reach every shard.
+    for number in 0..if cfg!(miri) { 0 } else { 40 * shards as u64 } {
+        writer.put(&key("key", number), b"");
+        assert!(writer.remove(&key("key", number)));
     }
     let (found, pages) = walk(&store, || 10, shards);
     assert!(found.is_empty());
@@ -111,7 +144,7 @@ fn churn(store: &Store, number: u32, ended: &AtomicBool, rounds: &AtomicU64) {
     let kind = format!("churn of {number}");
     while !ended.load(Ordering::Relaxed) {
         for number in 0..keys {
-            writer.put(&key(&kind, number), b"comes and goes").unwrap();
+            writer.put(&key(&kind, number), b"comes and goes");
         }
         for number in 0..keys {
             writer.remove(&key(&kind, number));
@@ -126,11 +159,11 @@ fn what_is_there_throughout_is_returned_while_the_store_changes() {
     let seed = 7;
     println!("seed {seed}");
     let mut random = fastrand::Rng::with_seed(seed);
-    let store = store(4, None);
+    let store = store(4);
     let mut writer = Writer::new(&store, 0);
     let expected: BTreeSet<_> = (0..stay).map(|number| key("stays", number)).collect();
     for key in &expected {
-        writer.put(key, b"").unwrap();
+        writer.put(key, b"");
     }
     let ended = AtomicBool::new(false);
     let rounds = AtomicU64::new(0);
@@ -164,10 +197,10 @@ fn what_is_there_throughout_is_returned_while_the_store_changes() {
 
 #[test]
 fn a_page_ends_when_its_reader_has_enough_and_the_next_goes_on_there() {
-    let store = store(16, None);
+    let store = store(16);
     let mut writer = Writer::new(&store, 0);
     for number in 0..500 {
-        writer.put(&key("key", number), b"").unwrap();
+        writer.put(&key("key", number), b"");
     }
     let mut found = Vec::new();
     let mut cursor = 0;
@@ -194,10 +227,10 @@ fn a_page_ends_when_its_reader_has_enough_and_the_next_goes_on_there() {
 fn a_scan_around_the_ring_takes_what_comes_next_and_each_key_once() {
     let (many, keys_max) = if cfg!(miri) { (64, 40) } else { (4096, 500) };
     for (shards, keys) in [(2, 0), (many, 1), (many, 7), (16, 31), (16, keys_max)] {
-        let store = store(shards, None);
+        let store = store(shards);
         let mut writer = Writer::new(&store, 0);
         for number in 0..keys {
-            writer.put(&key("key", number), b"").unwrap();
+            writer.put(&key("key", number), b"");
         }
         let mut tokens: Vec<u64> =
             (0..keys).map(|number| store.hash(&key("key", number)).token().0).collect();
