@@ -272,14 +272,19 @@ impl<'a> View<'a> {
 
     /// The whole value, which is copied if it has both edits and bytes of its base.
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn whole(self) -> Cow<'a, [u8]> {
         match self.edits {
             None => Cow::Borrowed(self.base),
             Some(edits) if edits.kept_bytes == 0 => Cow::Borrowed(&edits.tail),
             Some(edits) if edits.allocated_bytes() == 0 => Cow::Borrowed(&self.base[..edits.kept_bytes]),
-            Some(_) => self.get(0..self.len()).expect("edits are read with their own base"),
+            Some(_) => self.assemble_whole(),
         }
+    }
+
+    #[inline(never)]
+    fn assemble_whole(self) -> Cow<'a, [u8]> {
+        self.get(0..self.len()).expect("edits are read with their own base")
     }
 }
 

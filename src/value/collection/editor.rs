@@ -150,6 +150,26 @@ impl<'a> Editor<'a> {
         self.change_tree(sequence, |tree| tree.insert_at(position, value))
     }
 
+    /// Gives an empty collection these keys with their values, in a sequence that is not ordered by key. The keys are
+    /// distinct, or are empty in a sequence that is ordered by position.
+    pub fn fill<'e>(
+        &mut self,
+        sequence: Sequence,
+        entries: impl ExactSizeIterator<Item = (&'e [u8], &'e [u8])> + Clone,
+    ) -> CollectionResult<()> {
+        assert!(sequence.order != Order::Key && self.read().is_empty(), "the entries stay in their order");
+        if entries.len() > 0
+            && let Some(head) = packed::fill(self.draft.replace(), sequence, entries.clone())
+        {
+            self.head = head;
+            return Ok(());
+        }
+        entries.enumerate().try_for_each(|(position, (key, value))| match sequence.order {
+            Order::Position => self.insert_at(sequence, position, value),
+            Order::Key | Order::Any => self.put(sequence, key, value).map(drop),
+        })
+    }
+
     /// Replaces the value at a position, if there is one.
     pub fn set_at(&mut self, sequence: Sequence, position: usize, value: &[u8]) -> CollectionResult<()> {
         if position >= self.read().len(sequence) {

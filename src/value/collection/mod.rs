@@ -120,7 +120,7 @@ impl<'a> Collection<'a> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn packed(&self, sequence: Sequence) -> Result<Packed<'a>, Damaged> {
         Packed::new(self.view.whole(), &self.head, sequence)
     }

@@ -13,7 +13,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::bytes::{part, partition, prefetch, require, set_u16, u16_at, variable, variable_at};
+use super::bytes::{part, prefetch, require, set_u16, u16_at, variable, variable_at};
 use super::head::{Head, PACKED_HEAD_BYTES};
 use super::{Damaged, Entry, Order, Sequence};
 
@@ -104,7 +104,7 @@ impl<'a> Packed<'a> {
         Ok((key.clone(), key.end..end))
     }
 
-    #[inline]
+    #[inline(always)]
     fn ranges(&self, position: usize) -> Result<(Range<usize>, Range<usize>), Damaged> {
         let index = self.first + position;
         self.split(
@@ -118,7 +118,7 @@ impl<'a> Packed<'a> {
         Ok(&self.bytes[self.ranges(position)?.0])
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn entry(&self, position: usize) -> Result<Entry<'a>, Damaged> {
         let (key, value) = self.ranges(position)?;
         Ok(Entry { key: self.part(key)?, value: self.part(value)? })
@@ -134,14 +134,30 @@ impl<'a> Packed<'a> {
     pub(super) fn find(&self, key: &[u8]) -> Result<(usize, Option<Range<usize>>), Damaged> {
         self.prefetch();
         if self.order == Order::Key {
-            let position = partition(0..self.entries, |position| Ok(self.key(position)? < key))?;
-            let ranges = (position < self.entries).then(|| self.ranges(position)).transpose()?;
-            return Ok((position, ranges.filter(|it| self.bytes[it.0.clone()] == *key).map(|it| it.1)));
+            return self.search(key);
         }
         let found = self.find_by_last_byte(key.last(), |position, own_key, value| {
             Ok((own_key == key).then_some((position, Some(value))))
         })?;
         Ok(found.unwrap_or((self.entries, None)))
+    }
+
+    /// The same in a sequence that is ordered by key.
+    #[inline(never)]
+    fn search(&self, key: &[u8]) -> Result<(usize, Option<Range<usize>>), Damaged> {
+        let mut positions = 0..self.entries;
+        while positions.start < positions.end {
+            let middle = positions.start.midpoint(positions.end);
+            let (own, value) = self.ranges(middle)?;
+            let own = &self.bytes[own];
+            // The first bytes often decide, which spares a call.
+            match own.first().cmp(&key.first()).then_with(|| own.cmp(key)) {
+                Ordering::Less => positions.start = middle + 1,
+                Ordering::Equal => return Ok((middle, Some(value))),
+                Ordering::Greater => positions.end = middle,
+            }
+        }
+        Ok((positions.start, None))
     }
 
     /// The first result of `take` for the key and the value of an entry whose key ends with `suffix`.
@@ -229,7 +245,9 @@ pub(super) fn splice(
     positions: Range<usize>,
     new: Option<(&[u8], &[u8])>,
 ) -> Result<(), Damaged> {
-    bytes.resize(bytes.len().max(PACKED_HEAD_BYTES), 0);
+    if bytes.len() < PACKED_HEAD_BYTES {
+        bytes.resize(PACKED_HEAD_BYTES, 0);
+    }
     let ends = bytes.len().checked_sub(END_BYTES * head.entries()).ok_or(Damaged)?;
     let first = first_index(head, sequence);
     let indexes = first + positions.start..first + positions.end;
@@ -238,25 +256,35 @@ pub(super) fn splice(
     let new_end =
         old.start + new.map_or(0, |(key, value)| entry_bytes(sequence.order, key, value) - END_BYTES);
 
+    // What lies between the old entries and their ends moves by the growth of the entries, and the later ends move
+    // by that of the ends too. Both growths may be negative.
     let old_ends = ends + END_BYTES * indexes.start..ends + END_BYTES * indexes.end;
+    let added = usize::from(new.is_some());
+    let middle = old.end..old_ends.start;
+    let later_ends = old_ends.end..bytes.len();
+    let own_end = new_end + middle.len();
+    let new_later_ends = own_end + END_BYTES * added;
+    let new_bytes = new_later_ends + later_ends.len();
+    if new_bytes > bytes.len() {
+        bytes.resize(new_bytes, 0);
+    }
+    if new_end > old.end {
+        move_range(bytes, later_ends, new_later_ends);
+        move_range(bytes, middle, new_end);
+    } else {
+        move_range(bytes, middle, new_end);
+        move_range(bytes, later_ends, new_later_ends);
+    }
+    bytes.truncate(new_bytes);
     if new_end != old.end {
         let growth = new_end.wrapping_sub(old.end) as u16;
-        for end in bytes[old_ends.end..].as_chunks_mut().0 {
+        for end in bytes[new_later_ends..].as_chunks_mut().0 {
             *end = u16::from_le_bytes(*end).wrapping_add(growth).to_le_bytes();
         }
     }
-    let added = usize::from(new.is_some());
-    resize_range(bytes, old_ends.clone(), END_BYTES * added);
-    if let Some((_, value)) = new {
-        set_u16(bytes, old_ends.start, new_end | if is_pair(sequence.order, value) { PAIR } else { 0 });
-    }
-    resize_range(bytes, old.clone(), new_end - old.start);
     if let Some((key, value)) = new {
-        let (length, rest) =
-            bytes[old.start..new_end].split_at_mut(new_end - old.start - key.len() - value.len());
-        length.iter_mut().zip(variable(key.len()).0).for_each(|(place, byte)| *place = byte);
-        rest[..key.len()].copy_from_slice(key);
-        rest[key.len()..].copy_from_slice(value);
+        set_u16(bytes, own_end, end_of(sequence.order, value, new_end));
+        write_entry(&mut bytes[old.start..new_end], key, value);
     }
     let root = &mut head.roots[usize::from(sequence.number)];
     root.order = sequence.order;
@@ -265,15 +293,64 @@ pub(super) fn splice(
     Ok(())
 }
 
-/// Moves the bytes behind `range`, so that it gets a new length.
-fn resize_range(bytes: &mut Vec<u8>, range: Range<usize>, new_bytes: usize) {
-    let before = bytes.len();
-    let after = bytes.len() + new_bytes - range.len();
-    match after.cmp(&before) {
-        Ordering::Equal => return,
-        Ordering::Greater => bytes.resize(after, 0),
-        Ordering::Less => {}
+/// Makes an empty value the collection with these entries in one sequence, if that is packed. Returns its head then.
+pub(super) fn fill<'e>(
+    bytes: &mut Vec<u8>,
+    sequence: Sequence,
+    entries: impl ExactSizeIterator<Item = (&'e [u8], &'e [u8])> + Clone,
+) -> Option<Head> {
+    let Sequence { number, order } = sequence;
+    let count = Some(entries.len()).filter(|count| (1..=entries_max(order)).contains(count))?;
+    let all_bytes =
+        entries.clone().fold(PACKED_HEAD_BYTES, |sum, (key, value)| sum + entry_bytes(order, key, value));
+    // More bytes are allowed only for some numbers of entries, and single insertions decide about those.
+    if all_bytes > BYTES_MAX {
+        return None;
     }
-    bytes.copy_within(range.end..before, range.start + new_bytes);
-    bytes.truncate(after);
+    bytes.resize(all_bytes, 0);
+    let (front, ends) = bytes.split_at_mut(all_bytes - END_BYTES * count);
+    let mut start = PACKED_HEAD_BYTES;
+    for ((key, value), place) in entries.zip(ends.as_chunks_mut().0) {
+        let end = start + entry_bytes(order, key, value) - END_BYTES;
+        write_entry(&mut front[start..end], key, value);
+        *place = (end_of(order, value, end) as u16).to_le_bytes();
+        start = end;
+    }
+    let mut head = Head::default();
+    head.roots[usize::from(number)].order = order;
+    head.roots[usize::from(number)].entries = count as u32;
+    head.write(bytes);
+    Some(head)
+}
+
+/// The stored end of an entry with this value, which ends at `offset`.
+#[inline]
+const fn end_of(order: Order, value: &[u8], offset: usize) -> usize {
+    if is_pair(order, value) { offset | PAIR } else { offset }
+}
+
+/// Writes an entry into a `place` of exactly its length.
+#[inline(always)]
+fn write_entry(place: &mut [u8], key: &[u8], value: &[u8]) {
+    let (length, rest) = place.split_at_mut(place.len() - key.len() - value.len());
+    match length {
+        [] => {}
+        [byte] => *byte = key.len() as u8,
+        _ => length.iter_mut().zip(variable(key.len()).0).for_each(|(place, byte)| *place = byte),
+    }
+    let (key_place, value_place) = rest.split_at_mut(key.len());
+    // Mostly one of them is empty, and to copy nothing would still be a call.
+    if !key.is_empty() {
+        key_place.copy_from_slice(key);
+    }
+    if !value.is_empty() {
+        value_place.copy_from_slice(value);
+    }
+}
+
+#[inline(always)]
+fn move_range(bytes: &mut [u8], range: Range<usize>, to: usize) {
+    if !range.is_empty() && range.start != to {
+        bytes.copy_within(range, to);
+    }
 }

@@ -335,7 +335,9 @@ impl<'d> Leaf<&'d mut [u8; LEAF_BYTES]> {
     fn take(&mut self, bytes: usize) -> Result<usize, Damaged> {
         let slots_end = slot_offset(self.len() + 1);
         if slots_end + bytes > self.field(FLOOR) {
+            let gap_bytes = LEAF_BYTES.saturating_sub(self.field(FLOOR) + self.field(USED));
             if slots_end <= self.field(FLOOR)
+                && gap_bytes >= bytes
                 && let Some(offset) = self.last_gap(bytes).or_else(|| self.find_gap(bytes))
             {
                 return Ok(offset);
@@ -351,26 +353,31 @@ impl<'d> Leaf<&'d mut [u8; LEAF_BYTES]> {
     fn close_gaps(&mut self) -> Result<(), Damaged> {
         /// Most records are copied with the bytes before them, as a piece of this length, which needs no call.
         const PIECE_BYTES: usize = 32;
-        let before = self.copy();
-        let slots_end = slot_offset(before.len());
+        let slots_end = slot_offset(self.len());
+        // The pieces of the lowest records begin below the floor.
+        let mut closed = [0; PIECE_BYTES + LEAF_BYTES];
         let mut floor = LEAF_BYTES;
-        for (index, slot) in before.slots().iter().enumerate() {
-            let slot = usize::from(u16::from_le_bytes(*slot));
+        for place in (HEAD_BYTES..slots_end.min(LEAF_BYTES - 1)).step_by(SLOT_BYTES) {
+            let slot = u16_at(self.0, place)?;
             let offset = slot % (1 << OFFSET_BITS);
-            let extent = match slot >> OFFSET_BITS {
-                0 => continue,
-                TAGGED => before.extent(index)?,
-                length => offset..offset + length,
-            };
-            require(extent.end <= LEAF_BYTES && slots_end + extent.len() <= floor)?;
-            let piece = before.0[..extent.end].last_chunk::<PIECE_BYTES>();
-            match (piece, self.0[slots_end..floor].last_chunk_mut()) {
-                (Some(piece), Some(place)) if extent.len() <= PIECE_BYTES => *place = *piece,
-                _ => self.0[floor - extent.len()..floor].copy_from_slice(&before.0[extent.clone()]),
+            let mut length = slot >> OFFSET_BITS;
+            if (1..=PIECE_BYTES).contains(&length)
+                && let Some(piece) = self.0.get(..offset + length).and_then(<[u8]>::last_chunk::<PIECE_BYTES>)
+            {
+                closed[floor..floor + PIECE_BYTES].copy_from_slice(piece);
+            } else if length == 0 {
+                continue;
+            } else {
+                let extent = self.extent((place - HEAD_BYTES) / SLOT_BYTES)?;
+                length = extent.len();
+                let start = (PIECE_BYTES + floor).checked_sub(length).ok_or(Damaged)?;
+                closed[start..PIECE_BYTES + floor].copy_from_slice(&self.0[extent]);
             }
-            floor -= extent.len();
-            set_u16(self.0, slot_offset(index), slot - offset + floor);
+            floor = floor.checked_sub(length).ok_or(Damaged)?;
+            set_u16(self.0, place, slot - offset + floor);
         }
+        require(slots_end <= floor)?;
+        self.0[floor..].copy_from_slice(&closed[PIECE_BYTES + floor..]);
         require(floor + self.field(USED) == LEAF_BYTES)?;
         set_u16(self.0, FLOOR, floor);
         Ok(())

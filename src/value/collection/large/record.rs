@@ -33,13 +33,23 @@ pub(super) const fn lead_max(order: Order) -> u64 {
 }
 
 /// The number by which a key is ordered first. Keys with the same lead are compared byte by byte.
-#[inline]
+#[inline(always)]
 pub(super) fn lead_of(order: Order, key: &[u8]) -> u64 {
     match (order, key.first_chunk()) {
-        (Order::Any, _) => xxh3_64(key) >> (u64::BITS - HASH_BITS),
+        (Order::Any, _) => hashed_lead(key),
         (_, Some(first)) => u64::from_be_bytes(*first),
-        (_, None) => key.iter().zip((0..8).rev()).map(|(byte, index)| u64::from(*byte) << (8 * index)).sum(),
+        (_, None) => padded_lead(key),
     }
+}
+
+#[inline(never)]
+fn hashed_lead(key: &[u8]) -> u64 {
+    xxh3_64(key) >> (u64::BITS - HASH_BITS)
+}
+
+#[inline(never)]
+fn padded_lead(key: &[u8]) -> u64 {
+    key.iter().zip((0..8).rev()).map(|(byte, index)| u64::from(*byte) << (8 * index)).sum()
 }
 
 #[derive(Clone, Copy)]

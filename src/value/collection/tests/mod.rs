@@ -133,3 +133,26 @@ fn the_bytes_do_not_depend_on_where_the_edits_lie() {
         }
     }
 }
+
+#[test]
+fn a_collection_that_is_filled_at_once_has_the_bytes_of_single_insertions() {
+    for sequence in [ANY, LIST] {
+        for (count, repeats) in [(0, 1), (1, 1), (10, 1), (10, 20), (128, 4), (513, 1), (5000, 1)] {
+            let entry = |number: usize| match sequence.order {
+                Order::Position => (Vec::new(), member(number).repeat(number % 2 * repeats)),
+                _ => (member(number).repeat(repeats), vec![7; number % 3]),
+            };
+            let entries: Vec<_> = (0..count).map(entry).collect();
+            let mut filled = Stored::default();
+            filled.change(|editor| editor.fill(sequence, entries.iter().map(|it| (&it.0[..], &it.1[..]))));
+            let mut inserted = Stored::default();
+            inserted.change(|editor| {
+                entries.iter().try_for_each(|(key, value)| match sequence.order {
+                    Order::Position => editor.insert_at(sequence, usize::MAX, value),
+                    _ => editor.put(sequence, key, value).map(drop),
+                })
+            });
+            assert!(filled.0 == inserted.0, "{sequence:?} {count} {repeats}");
+        }
+    }
+}
