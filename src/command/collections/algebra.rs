@@ -4,13 +4,17 @@
 //! from the smallest operand to the largest, as in Valkey, because the order decides how sums are rounded.
 
 use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
+
+use hashbrown::HashTable;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::arguments::at_least;
 use crate::error::CommandError;
 use annulus_value::collection::CollectionResult;
 
-/// Number of members for which a union makes room at once.
+/// Number of members for which a result makes room at once.
 const RESERVED_MAX: usize = 4096;
 
 /// A member with its score.
@@ -104,23 +108,59 @@ fn smallest_first<'a>(operands: &'a [Operand<'_>]) -> Vec<&'a Operand<'a>> {
     sorted
 }
 
+/// Members with their scores, in the order of their insertion.
+struct Distinct<'a> {
+    members: Vec<Scored<'a>>,
+    /// The hash and the index of each.
+    places: HashTable<(u64, usize)>,
+    /// It is random, so that clients cannot choose members that collide.
+    seed: u64,
+}
+
+impl<'a> Distinct<'a> {
+    fn with_capacity(members: usize) -> Self {
+        static SEED: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0));
+        Self { members: Vec::with_capacity(members), places: HashTable::with_capacity(members), seed: *SEED }
+    }
+
+    /// Adds a member with this score, or returns the score that it has already.
+    #[inline]
+    fn insert(&mut self, member: Cow<'a, [u8]>, score: f64) -> Option<&mut f64> {
+        let hash = xxh3_64_with_seed(&member, self.seed);
+        if let Some(place) = self.find(hash, &member) {
+            return Some(&mut self.members[place].1);
+        }
+        self.places.insert_unique(hash, (hash, self.members.len()), |(hash, _)| *hash);
+        self.members.push((member, score));
+        None
+    }
+
+    fn contains(&self, member: &[u8]) -> bool {
+        !self.members.is_empty() && self.find(xxh3_64_with_seed(member, self.seed), member).is_some()
+    }
+
+    #[inline]
+    fn find(&self, hash: u64, member: &[u8]) -> Option<usize> {
+        let is_it = |&(own, place): &(u64, usize)| own == hash && *self.members[place].0 == *member;
+        self.places.find(hash, is_it).map(|(_, place)| *place)
+    }
+}
+
 /// The members are in the order in which they were first met.
 fn union<'a>(operands: &'a [Operand<'_>], aggregate: Aggregate) -> CollectionResult<Vec<Scored<'a>>> {
-    // A table that grows hashes its members again. The count of a damaged collection can be anything.
+    // The count of a damaged collection can be anything.
     let most = operands.iter().fold(0_usize, |sum, operand| sum.saturating_add(operand.members.count()));
-    let mut found: HashMap<Cow<'_, [u8]>, (usize, f64)> = HashMap::with_capacity(most.min(RESERVED_MAX));
+    let mut found = Distinct::with_capacity(most.min(RESERVED_MAX));
     for operand in smallest_first(operands) {
         for scored in operand.members.scored() {
             let (member, score) = scored?;
-            let place = found.len();
             let score = number_or_zero(aggregate.weighted(score, operand));
-            let combine = |(_, before): &mut (usize, f64)| *before = aggregate.of(*before, score);
-            found.entry(member).and_modify(combine).or_insert((place, score));
+            if let Some(before) = found.insert(member, score) {
+                *before = aggregate.of(*before, score);
+            }
         }
     }
-    let mut result = vec![Scored::default(); found.len()];
-    found.into_iter().for_each(|(member, (place, score))| result[place] = (member, score));
-    Ok(result)
+    Ok(found.members)
 }
 
 /// The members are in the order of the smallest operand, which alone is read whole.
@@ -145,7 +185,7 @@ fn intersection<'a>(
 /// The members are in the order of the first operand. Another operand is read whole only if it is smaller.
 fn difference<'a>(operands: &'a [Operand<'_>]) -> CollectionResult<Vec<Scored<'a>>> {
     let first = &operands[0].members;
-    let mut excluded = HashSet::new();
+    let mut excluded = Distinct::with_capacity(0);
     let mut larger = Vec::new();
     for Operand { members, .. } in &operands[1..] {
         if members.count() >= first.count() {
@@ -153,10 +193,10 @@ fn difference<'a>(operands: &'a [Operand<'_>]) -> CollectionResult<Vec<Scored<'a
             continue;
         }
         for scored in members.scored() {
-            excluded.insert(scored?.0);
+            excluded.insert(scored?.0, 0.0);
         }
     }
-    let mut result = Vec::new();
+    let mut result = Vec::with_capacity(first.count().min(RESERVED_MAX));
     'members: for scored in first.scored() {
         let (member, score) = scored?;
         if excluded.contains(&member) {

@@ -34,6 +34,11 @@ pub(super) fn encode<'a>(element: &'a [u8], room: &'a mut Room) -> Cow<'a, [u8]>
     room[start..].into()
 }
 
+/// Whether an element is its own stored form.
+pub(super) fn is_stored_as_it_is(element: &[u8]) -> bool {
+    !matches!(element, [NUMBER | ESCAPED, ..]) && parse_integer(element).is_none_or(|it| it < NUMBER_MIN)
+}
+
 /// The element with this stored form.
 #[inline]
 pub(super) fn decode<'a>(stored: &'a [u8], digits: &'a mut itoa::Buffer) -> Result<&'a [u8], Damaged> {

@@ -26,6 +26,17 @@ pub(crate) fn insert(list: &mut Editor<'_>, position: usize, element: &[u8]) -> 
     list.insert_at(STORED, position, &element::encode(element, &mut element::Room::default()))
 }
 
+/// Gives an empty list these elements.
+pub(crate) fn fill<'e>(
+    list: &mut Editor<'_>,
+    elements: impl ExactSizeIterator<Item = &'e [u8]> + Clone,
+) -> CollectionResult<()> {
+    if elements.clone().all(element::is_stored_as_it_is) {
+        return list.fill(STORED, elements.map(|element| (&[][..], element)));
+    }
+    elements.enumerate().try_for_each(|(position, element)| insert(list, position, element))
+}
+
 /// Number of elements.
 pub(crate) fn length(collection: Collection<'_>) -> usize {
     collection.len(STORED)

@@ -12,6 +12,6 @@ pub(crate) use ends::{
     blmove, blmpop, blpop, brpop, brpoplpush, lmove, lmpop, lpop, lpush, lpushx, rpop, rpoplpush, rpush,
     rpushx,
 };
-pub(crate) use layout::{ORDERS, encoding, insert, length, visit};
+pub(crate) use layout::{ORDERS, encoding, fill, insert, length, visit};
 pub(crate) use places::{lindex, llen, lrange, lset, ltrim};
 pub(crate) use search::{linsert, lpos, lrem};

@@ -3,7 +3,7 @@
 //! Invariant: a destination is replaced whatever its type is, loses its expiry time, and may be among the sources.
 
 use super::layout::{self, INTEGERS_MAX, Set};
-use crate::collections::algebra::{self, Aggregate, Operand, Operation};
+use crate::collections::algebra::{self, Aggregate, Operand, Operation, Scored};
 use crate::collections::arguments::at_least;
 use crate::collections::{Call, Keys, refusal};
 use crate::error::CommandError;
@@ -81,17 +81,24 @@ fn write(call: &mut Call<'_>, operation: Operation) -> Result<(), CommandError> 
 fn store(call: &mut Call<'_>, operation: Operation, event: KeyEvent) -> Result<(), CommandError> {
     let destination = &call.arguments[1];
     let exists = call.keys.type_of(destination).is_some();
-    let members: Vec<Vec<u8>> = {
+    // The members are copied, because the destination may be a source.
+    let (bytes, places) = {
         let operands = operands(&mut call.keys, &call.arguments.iter_from(2, 1).collect::<Vec<_>>())?;
         let result = operation.apply(&operands, Aggregate::Sum)?;
-        result.into_iter().map(|(member, _)| member.into_owned()).collect()
+        let mut bytes = Vec::with_capacity(result.iter().map(|(member, _)| member.len()).sum());
+        let copy = |(member, _): &Scored<'_>| {
+            bytes.extend_from_slice(member);
+            bytes.len() - member.len()..bytes.len()
+        };
+        let places: Vec<_> = result.iter().map(copy).collect();
+        (bytes, places)
     };
+    let members = places.iter().map(|place| &bytes[place.clone()]);
     if exists {
         call.keys.remove(destination)?;
     }
-    call.keys
-        .edit(destination, ValueType::Set, |set| Ok(layout::add(set, members.iter().map(Vec::as_slice))?))?;
+    call.keys.edit(destination, ValueType::Set, |set| Ok(layout::fill(set, members)?))?;
     call.keys.events().add_if_stored(destination, event);
-    call.out.count(members.len());
+    call.out.count(places.len());
     Ok(())
 }

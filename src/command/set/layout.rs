@@ -164,6 +164,18 @@ pub(super) fn add<'m>(
     Ok(added)
 }
 
+/// Gives an empty set these distinct members.
+pub(super) fn fill<'m>(
+    set: &mut Editor<'_>,
+    members: impl ExactSizeIterator<Item = &'m [u8]> + Clone,
+) -> CollectionResult<()> {
+    // Integers at the beginning are sorted.
+    if members.clone().next().and_then(parse_integer).is_some() {
+        return add(set, members).map(drop);
+    }
+    set.fill(MEMBERS, members.map(|member| (member, &[][..])))
+}
+
 /// Removes members. Returns the number of those that were there.
 pub(super) fn remove<'m>(
     set: &mut Editor<'_>,

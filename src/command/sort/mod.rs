@@ -61,10 +61,8 @@ fn run(call: &mut Call<'_>, mut options: Options<'_>) -> Result<(), CommandError
         texts.check_length(size_of_val(&places[..]), bytes_max)
     })?;
     call.keys.remove(destination)?;
-    call.keys.edit(destination, ValueType::List, |stored| {
-        let mut elements = places.into_iter().map(|place| texts.get(place)).enumerate();
-        Ok(elements.try_for_each(|(position, element)| list::insert(stored, position, element))?)
-    })?;
+    let elements = places.iter().map(|place| texts.get(*place));
+    call.keys.edit(destination, ValueType::List, |stored| Ok(list::fill(stored, elements)?))?;
     call.keys.events().add_if_stored(destination, KeyEvent::Sortstore);
     call.out.count(count);
     Ok(())
