@@ -12,6 +12,9 @@ use annulus_value::mutation::{Current, Mutation, NewValue, Rejection};
 /// Maximum length of a number, as in redis-server: enough for every number of the format.
 pub(crate) const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;
 
+/// A text of this length holds nearly every number.
+pub(crate) const USUAL_BYTES: usize = 40;
+
 /// Maximum number of decimal places.
 const PLACES: u32 = 17;
 
@@ -38,6 +41,7 @@ pub fn increment_float<'v>(
         return Err(Rejection::NotFinite);
     }
     text.clear();
+    text.reserve(USUAL_BYTES);
     write(sum, text);
     if text.len() > value_bytes_max {
         return Err(Rejection::ValueTooLarge);
@@ -62,9 +66,32 @@ pub(crate) fn parse(text: &[u8]) -> Option<X87DoubleExtended> {
             X87DoubleExtended::INFINITY
         }
         [b'0', b'x' | b'X', digits @ ..] => parse_digits(digits, true)?,
-        digits => parse_digits(digits, false)?,
+        digits => parse_short(digits).or_else(|| parse_digits(digits, false))?,
     };
     Some(if negative { -value } else { value })
+}
+
+/// Parses up to 19 digits with an optional point. They and their power of ten are exact in this format, so one
+/// division rounds as the general way does.
+fn parse_short(text: &[u8]) -> Option<X87DoubleExtended> {
+    let point = text.iter().position(|byte| *byte == b'.').unwrap_or(text.len());
+    let (whole, fraction) = (&text[..point], text.get(point + 1..).unwrap_or_default());
+    if !(1..=19).contains(&(whole.len() + fraction.len())) {
+        return None;
+    }
+    let add = |sum: u64, digit: &u8| digit.is_ascii_digit().then(|| 10 * sum + u64::from(digit - b'0'));
+    let digits = exactly(whole.iter().chain(fraction).try_fold(0, add)?);
+    Some(if fraction.is_empty() {
+        digits
+    } else {
+        (digits / exactly(10_u64.pow(fraction.len() as u32))).value
+    })
+}
+
+/// An integer in this format, whose mantissa has as many bits.
+fn exactly(number: u64) -> X87DoubleExtended {
+    let Some(log) = number.checked_ilog2() else { return X87DoubleExtended::ZERO };
+    X87DoubleExtended::from_bits(u128::from(16383 + log) << 64 | u128::from(number << (63 - log)))
 }
 
 /// Parses digits, a point, digits and an exponent. The library would accept more than that.
@@ -109,22 +136,27 @@ pub(crate) fn write(number: X87DoubleExtended, text: &mut String) {
     let exponent = (bits >> 64) as i32 & 0x7FFF;
     // The number is the integer mantissa times 2 to this power. Denormal numbers have the lowest exponent.
     let power = exponent.max(1) - 16383 - 63;
-    let (whole, places) =
-        if power >= 0 { (shifted(mantissa, power as u32), 0) } else { split(mantissa, -power) };
+    let (whole, places) = if power >= 0 { (mantissa, 0) } else { split(mantissa, -power) };
     // Zero is written without a sign, also if a tiny number was rounded to it.
-    if number.is_negative() && (places != 0 || whole != "0") {
+    if number.is_negative() && (places != 0 || whole != 0) {
         text.push('-');
     }
-    text.push_str(&whole);
+    let mut digits = itoa::Buffer::new();
+    if power > 0 {
+        text.push_str(&shifted(whole, power as u32));
+    } else {
+        text.push_str(digits.format(whole));
+    }
     if places != 0 {
-        let fraction = format!(".{places:0width$}", width = PLACES as usize);
-        text.push_str(fraction.trim_end_matches('0'));
+        text.push('.');
+        // The leading one keeps the zeros behind it.
+        text.push_str(digits.format(10_u64.pow(PLACES) + places)[1..].trim_end_matches('0'));
     }
 }
 
 /// The integer part of `mantissa / 2^shift`, and the fraction in units of the last decimal place, rounded to nearest,
 /// ties to even.
-fn split(mantissa: u64, shift: i32) -> (String, u64) {
+fn split(mantissa: u64, shift: i32) -> (u64, u64) {
     let unit = 10_u64.pow(PLACES);
     let (mut whole, fraction) = match shift {
         0..64 => (mantissa >> shift, mantissa & ((1 << shift) - 1)),
@@ -146,7 +178,7 @@ fn split(mantissa: u64, shift: i32) -> (String, u64) {
         whole += 1;
         places = 0;
     }
-    (whole.to_string(), places)
+    (whole, places)
 }
 
 /// Returns `mantissa * 2^shift` in decimal.
@@ -208,6 +240,20 @@ mod tests {
             ("0.99999999999999999999", "0", "1"),
         ] {
             assert_eq!(sum(before, delta).as_deref(), Ok(expected), "{before} + {delta}");
+        }
+    }
+
+    #[test]
+    fn a_short_number_is_rounded_as_any_other() {
+        let random = &mut fastrand::Rng::with_seed(1);
+        for _ in 0..20_000 {
+            let mut text: Vec<u8> = (0..random.usize(1..=19)).map(|_| random.u8(b'0'..=b'9')).collect();
+            if random.bool() {
+                text.insert(random.usize(..=text.len()), b'.');
+            }
+            let short = parse_short(&text).map(Float::to_bits);
+            assert!(short.is_some(), "{}", text.escape_ascii());
+            assert_eq!(short, parse_digits(&text, false).map(Float::to_bits), "{}", text.escape_ascii());
         }
     }
 
