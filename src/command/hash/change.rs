@@ -37,9 +37,11 @@ fn set_fields(call: &mut Call<'_>) -> Result<usize, CommandError> {
     if !arguments.len().is_multiple_of(2) {
         return Err(CommandError::Arity);
     }
+    let meter = call.keys.meter();
     live::edit(&mut call.keys, &arguments, PAIRS, call.now, |hash| {
         let mut added = 0;
-        for pair in 1..arguments.len() / 2 {
+        let pairs = 1..arguments.len() / 2;
+        for pair in meter.forecasting(pairs.len(), pairs) {
             added += usize::from(live::put(hash, &arguments[2 * pair], &arguments[2 * pair + 1])?);
         }
         Ok(added)
@@ -126,7 +128,7 @@ pub(crate) fn hincrbyfloat(call: &mut Call<'_>) -> Result<(), CommandError> {
         if !sum.is_finite() {
             return Err(CommandError::NotFinite);
         }
-        let mut text = String::new();
+        let mut text = String::with_capacity(float::USUAL_BYTES);
         float::write(sum, &mut text);
         hash.put(FIELDS, field, text.as_bytes())?;
         call.out.text(text);

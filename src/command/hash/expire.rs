@@ -187,6 +187,7 @@ pub(crate) fn hsetex(call: &mut Call<'_>) -> Result<(), CommandError> {
     let (options, named) = Options::parse(arguments, true)?;
     let mut events = [None; 5];
     let counter = keys.events();
+    let meter = keys.meter();
     let is_set = live::edit(keys, arguments, named, *now, |hash| {
         if options.key_exists == Some(hash.read().is_empty()) {
             return Ok(false);
@@ -209,7 +210,8 @@ pub(crate) fn hsetex(call: &mut Call<'_>) -> Result<(), CommandError> {
             has_passed.then_some(KeyEvent::Hexpired),
             is_void.then_some(KeyEvent::Del),
         ];
-        for (field, value) in named.among(arguments).zip(arguments.iter_from(named.first + 1, 2)) {
+        let pairs = named.among(arguments).zip(arguments.iter_from(named.first + 1, 2));
+        for (field, value) in meter.forecasting((arguments.len() - named.first) / 2, pairs) {
             if has_passed {
                 live::remove(hash, field)?;
                 counter.count_expired(1);

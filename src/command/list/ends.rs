@@ -105,9 +105,11 @@ pub(crate) fn rpushx(call: &mut Call<'_>) -> Result<(), CommandError> {
 }
 
 fn push(call: &mut Call<'_>, end: End, creates: bool) -> Result<(), CommandError> {
+    let meter = call.keys.meter();
     let length = call.keys.edit_as(&call.arguments[1], List, end.pushed(), |list| {
         if creates || !list.read().is_empty() {
-            call.arguments.iter_from(2, 1).try_for_each(|element| end.push(list, element))?;
+            let mut elements = meter.forecasting(call.arguments.len() - 2, call.arguments.iter_from(2, 1));
+            elements.try_for_each(|element| end.push(list, element))?;
         }
         Ok(length(list.read()))
     })?;

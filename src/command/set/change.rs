@@ -12,8 +12,10 @@ use annulus_core::types::ValueType;
 
 /// SADD key member [member ...]
 pub(crate) fn sadd(call: &mut Call<'_>) -> Result<(), CommandError> {
+    let meter = call.keys.meter();
     call.keys.edit_as(&call.arguments[1], ValueType::Set, KeyEvent::Sadd, |set| {
-        call.out.count(layout::add(set, call.arguments.iter_from(2, 1))?);
+        let members = meter.forecasting(call.arguments.len() - 2, call.arguments.iter_from(2, 1));
+        call.out.count(layout::add(set, members)?);
         Ok(())
     })
 }

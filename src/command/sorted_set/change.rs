@@ -100,12 +100,12 @@ fn add(call: &mut Call<'_>, mut options: Options) -> Result<(), CommandError> {
     let other_scores = arguments.iter_from(first + 2, 2).map(parse).collect::<Result<Vec<_>, _>>()?;
     let wants_index = layout::need_index(arguments.iter_from(first + 1, 2));
     let event = if options.increments { KeyEvent::Zincr } else { KeyEvent::Zadd };
+    let meter = call.keys.meter();
     call.keys.edit_as(&arguments[1], ValueType::SortedSet, event, |set| {
         let mut count = 0;
         let mut last_score = None;
-        for (given, member) in
-            std::iter::once(first_score).chain(other_scores).zip(arguments.iter_from(first + 1, 2))
-        {
+        let pairs = std::iter::once(first_score).chain(other_scores).zip(arguments.iter_from(first + 1, 2));
+        for (given, member) in meter.forecasting((arguments.len() - first) / 2, pairs) {
             let mut chosen = Ok(None);
             layout::update(set, member, wants_index, |before| {
                 chosen = options.new_score(before, given);

@@ -24,6 +24,9 @@ pub(super) const STEPS_PER_REMOVED: usize = 16;
 /// Bytes that are copied into fresh memory per step.
 const BYTES_PER_STEP: usize = 4;
 
+/// The work for all items of a command is estimated from so many.
+const FORECAST_ITEMS: usize = 32;
+
 /// Steps between two readings of the clock.
 const STEPS_PER_READING: i64 = 2_000_000;
 
@@ -99,6 +102,29 @@ impl Meter {
         self.charge(steps + bytes / BYTES_PER_STEP)
     }
 
+    /// Passes on the `count` items of a command. If the first ones show that all would take more steps than are
+    /// allowed, the meter is spent at once, so that little work is done twice.
+    #[inline(always)]
+    pub fn forecasting<I: Iterator>(&self, count: usize, items: I) -> impl Iterator<Item = I::Item> {
+        let left = self.left.get();
+        items.enumerate().map(move |(number, item)| {
+            if number == FORECAST_ITEMS {
+                self.forecast(left, count);
+            }
+            item
+        })
+    }
+
+    /// So many steps were left before the first of `count` items.
+    #[cold]
+    fn forecast(&self, left_before: i64, count: usize) {
+        let per_item = left_before.saturating_sub(self.left.get()) / FORECAST_ITEMS as i64;
+        if self.time_limit.get().is_none() && per_item.saturating_mul(count as i64) > left_before {
+            self.granted.set(self.steps() as i64 - 1);
+            self.left.set(-1);
+        }
+    }
+
     /// Whether it has refused work.
     #[inline]
     #[must_use]
@@ -139,4 +165,16 @@ fn the_clock_is_read_seldom_and_ends_the_work_for_good() {
     assert_eq!((charges, meter.steps()), (32, 7 + 33 * STEPS_PER_READING as usize / 10));
     assert!(meter.charge(0).is_err() && meter.is_spent());
     assert_eq!((readings.get(), meter.exceeded_ms()), (3, Some(100)));
+}
+
+#[test]
+fn work_that_will_not_fit_is_refused_after_its_first_items() {
+    let done = |steps_max, count| {
+        let meter = Meter::new(steps_max);
+        let done = meter.forecasting(count, 0..count).take_while(|_| meter.charge(100).is_ok()).count();
+        assert_eq!((meter.is_spent(), meter.steps() / 100), (done < count, count.min(done + 1)));
+        done
+    };
+    assert_eq!([1000, 1001].map(|count| done(Some(100_000), count)), [1000, FORECAST_ITEMS]);
+    assert_eq!(done(None, 100_000), 100_000);
 }
