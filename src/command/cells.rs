@@ -41,6 +41,16 @@ pub trait Cells {
     /// Changes a key.
     fn put(&mut self, key: &[u8], mutation: Mutation<'_>) -> Result<(), CommandError>;
 
+    /// Passes a key to `decide` as [`read_view`](Self::read_view) does, and makes the change that it returns.
+    fn update<'v>(
+        &mut self,
+        key: &[u8],
+        decide: impl FnOnce(Option<(Current<'_>, View<'_>)>) -> Result<Mutation<'v>, CommandError>,
+    ) -> Result<(), CommandError> {
+        let mutation = self.read_view(key, decide)?;
+        self.put(key, mutation)
+    }
+
     /// Gives a key the value and the expiry time of another one, which exists.
     fn copy(&mut self, from: &[u8], to: &[u8]) -> Result<(), CommandError>;
 

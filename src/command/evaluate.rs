@@ -31,19 +31,20 @@ impl Update<'_> {
         }
         let mut computed = Computed::default();
         let mut events = cells.events().are_on().then_some([None; 4]);
-        let (mutation, kept) = cells.read_view(key, |found| {
-            let evaluated =
-                self.evaluate_view(found, bounds.now, bounds.value_bytes_max, &mut computed, keep);
-            if let (Some(events), Ok((mutation, _))) = (&mut events, &evaluated) {
-                *events = self.events(found, mutation);
+        let mut kept = None;
+        cells.update(key, |found| {
+            let keep = |reply: Reply<'_>| kept = Some(keep(reply));
+            let (mutation, ()) =
+                self.evaluate_view(found, bounds.now, bounds.value_bytes_max, &mut computed, keep)?;
+            if let Some(events) = &mut events {
+                *events = self.events(found, &mutation);
             }
-            evaluated
+            Ok(mutation)
         })?;
-        cells.put(key, mutation)?;
         if let Some(events) = events {
             events.into_iter().flatten().for_each(|event| cells.events().add(key, event));
         }
-        Ok(kept)
+        Ok(kept.expect("the update was evaluated"))
     }
 }
 

@@ -27,12 +27,16 @@ use annulus_value::mutation::{Current, Edited, Mutation};
 /// Number of entries whose buffers are kept.
 const KEPT_KEYS_MAX: usize = 64;
 
+/// So many written keys are found without hashing, by comparing each of them.
+const COMPARED_KEYS_MAX: usize = 4;
+
 /// The keys that a program has written.
 #[derive(Default)]
 pub struct Writes {
     /// The first `count` of them are in use.
     entries: Vec<Written>,
     count: usize,
+    /// Their places, if they are more than [`COMPARED_KEYS_MAX`].
     places: HashTable<usize>,
     bytes: usize,
     demand: Demand,
@@ -87,23 +91,50 @@ impl Writes {
             for written in &mut self.entries[..self.count] {
                 written.new.base = None;
             }
-            self.places.clear();
+            if self.count > COMPARED_KEYS_MAX {
+                self.places.clear();
+            }
         }
         self.count = 0;
         self.bytes = 0;
         self.demand = Demand::default();
     }
 
+    /// The place of a key that was written, or else its hash.
     #[inline]
-    fn place(&self, hash: KeyHash, key: &[u8]) -> Option<usize> {
-        if self.places.is_empty() { None } else { self.search(hash, key) }
+    fn place(&self, key: &[u8], hash_seed: u64) -> Result<usize, KeyHash> {
+        if self.count > COMPARED_KEYS_MAX {
+            return self.search(key, hash_seed);
+        }
+        let place = self.as_slice().iter().position(|written| written.key == key);
+        place.ok_or_else(|| KeyHash::of(key, hash_seed))
     }
 
-    fn search(&self, hash: KeyHash, key: &[u8]) -> Option<usize> {
-        self.places.find(hash.0, |place| self.entries[*place].key == key).copied()
+    #[inline(never)]
+    fn search(&self, key: &[u8], hash_seed: u64) -> Result<usize, KeyHash> {
+        let hash = KeyHash::of(key, hash_seed);
+        self.places.find(hash.0, |place| self.entries[*place].key == key).copied().ok_or(hash)
+    }
+
+    /// Begins to use the entry that was [prepared](Self::prepare).
+    #[inline]
+    fn add_prepared(&mut self) {
+        self.count += 1;
+        if self.count > COMPARED_KEYS_MAX {
+            self.index_new();
+        }
+    }
+
+    #[inline(never)]
+    fn index_new(&mut self) {
+        let hash_at = |place: &usize| self.entries[*place].hash;
+        for place in self.places.len()..self.count {
+            self.places.insert_unique(hash_at(&place), place, hash_at);
+        }
     }
 
     /// Prepares the first unused entry for a key that is as it was `found`, and returns its place.
+    #[inline]
     fn prepare(&mut self, hash: KeyHash, key: &[u8], found: Option<Found<'_>>) -> usize {
         if self.entries.len() == self.count {
             self.entries.push(Written::default());
@@ -113,13 +144,6 @@ impl Writes {
         written.hash = hash.0;
         written.begin(found);
         self.count
-    }
-
-    /// The bytes that are counted for the entry at `place`.
-    fn counted_bytes(&self, place: usize) -> usize {
-        self.as_slice()
-            .get(place)
-            .map_or(0, |written| written.key.len() + written.new.edits.allocated_bytes())
     }
 }
 
@@ -192,19 +216,22 @@ impl Overlay<'_> {
 
     /// What the program has written to this key, if anything.
     pub fn written(&self, key: &[u8]) -> Option<&Written> {
-        self.writes.place(KeyHash::of(key, self.hash_seed), key).map(|place| &self.writes.entries[place])
+        self.writes.place(key, self.hash_seed).ok().map(|place| &self.writes.entries[place])
     }
 
     #[inline]
     fn found(&mut self, key: &[u8]) -> Option<Found<'_>> {
-        let hash = KeyHash::of(key, self.hash_seed);
-        let Some(place) = self.writes.place(hash, key) else {
-            let found = self.source.get(hash, key);
-            self.lookups.last = Some(found.is_some());
-            return found;
-        };
-        self.lookups.last = Some(self.writes.entries[place].exists);
-        self.found_at(place)
+        match self.writes.place(key, self.hash_seed) {
+            Ok(place) => {
+                self.lookups.last = Some(self.writes.entries[place].exists);
+                self.found_at(place)
+            }
+            Err(hash) => {
+                let found = self.source.get(hash, key);
+                self.lookups.last = Some(found.is_some());
+                found
+            }
+        }
     }
 
     fn found_at(&self, place: usize) -> Option<Found<'_>> {
@@ -215,61 +242,59 @@ impl Overlay<'_> {
     }
 
     /// Passes the key's entry and the base of its edits to `write`, which returns whether it has changed the entry.
+    /// Unless the program has changed the key before, `write` also gets what the source has found.
     #[inline]
     fn write(
         &mut self,
         key: &[u8],
-        write: impl FnOnce(&mut Written, &[u8]) -> Result<bool, CommandError>,
+        write: impl FnOnce(&mut Written, &[u8], Option<Found<'_>>) -> Result<bool, CommandError>,
     ) -> Result<(), CommandError> {
-        let hash = KeyHash::of(key, self.hash_seed);
         let writes = &mut *self.writes;
         let own_base;
-        let (place, base) = match writes.place(hash, key) {
-            Some(place) => {
-                own_base = writes.entries[place].new.base.clone();
-                (place, own_base.as_deref().unwrap_or(writes.entries[place].below(self.source)))
+        let (place, base, found) = match writes.place(key, self.hash_seed) {
+            Ok(place) => {
+                let written = &writes.entries[place];
+                own_base = written.new.base.clone();
+                (place, own_base.as_deref().unwrap_or(written.below(self.source)), None)
             }
-            None => {
+            Err(hash) => {
                 let found = self.source.get(hash, key);
-                (writes.prepare(hash, key, found), found.map_or(&[][..], |found| found.cell.value))
+                (writes.prepare(hash, key, found), found.map_or(&[][..], |found| found.cell.value), found)
             }
         };
-        let counted_bytes = writes.counted_bytes(place);
-        let existed = writes.entries[place].exists;
-        let edited_copy = writes.entries[place].edits_copy();
+        let is_new = place == writes.count;
+        let written = &mut writes.entries[place];
+        let counted_bytes = if is_new { 0 } else { written.counted_bytes() };
+        let existed = written.exists;
+        let edited_copy = written.edits_copy();
         let is_first_edit = base.len() > UNMETERED_BYTES_MAX && counted_bytes <= key.len();
-        let is_changed = write(&mut writes.entries[place], base);
+        let is_changed = write(written, base, found);
         // A buffer that once held a long value would be neither counted nor freed.
-        writes.entries[place].new.edits.shrink_to(if place == 0 {
-            FIRST_KEPT_BYTES_MAX
-        } else {
-            4 * KEPT_BYTES_MAX
-        });
+        written.new.edits.shrink_to(if place == 0 { FIRST_KEPT_BYTES_MAX } else { 4 * KEPT_BYTES_MAX });
         if !is_changed? {
             return Ok(());
         }
-        writes.demand.record(self.purpose);
-        self.events.on_change(existed, writes.entries[place].exists);
-        if place == writes.count {
-            writes.places.insert_unique(hash.0, place, |place| writes.entries[*place].hash);
-            writes.count += 1;
-        }
+        self.events.on_change(existed, written.exists);
         // A collection may be far longer than any request.
         if let WriteLimit::Record { bytes_max, .. } = &mut self.limit
-            && writes.entries[place].new.value_type.is_collection()
+            && written.new.value_type.is_collection()
         {
             *bytes_max = WRITTEN_BYTES_BOUND;
         }
-        let written = &writes.entries[place];
+        let hash = written.hash();
         let edits_shared = is_first_edit && written.edits_below() && self.source.copies_to_change(hash, key);
         if edits_shared || !edited_copy && written.edits_copy() {
             // The commit will copy it. A spent meter ends the program after this command.
-            let _ = self.meter.charge_copy(0, writes.entries[place].new.edits.value_bytes());
+            let _ = self.meter.charge_copy(0, written.new.edits.value_bytes());
         }
-        if !writes.entries[place].exists {
+        if !written.exists {
             self.source.forget(hash, key);
         }
-        let bytes = writes.counted_bytes(place);
+        let bytes = written.counted_bytes();
+        writes.demand.record(self.purpose);
+        if is_new {
+            writes.add_prepared();
+        }
         writes.bytes = writes.bytes.saturating_sub(counted_bytes);
         self.charge(bytes);
         self.exceeded.clone().map_or(Ok(()), |error| Err(error.into()))
@@ -302,7 +327,7 @@ impl Overlay<'_> {
 
     /// Gives a key the [duplicate](Self::duplicate) of a value.
     pub(crate) fn put_duplicate(&mut self, key: &[u8], duplicate: Edited) -> Result<(), CommandError> {
-        self.write(key, |written, _| {
+        self.write(key, |written, _, _| {
             written.new = duplicate;
             written.exists = true;
             Ok(true)
@@ -355,8 +380,26 @@ impl Cells for Overlay<'_> {
     fn put(&mut self, key: &[u8], mutation: Mutation<'_>) -> Result<(), CommandError> {
         match mutation {
             Mutation::Keep => Ok(()),
-            _ => self.write(key, |written, base| Ok(written.put(base, mutation))),
+            _ => self.write(key, |written, base, _| Ok(written.put(base, mutation))),
         }
+    }
+
+    #[inline]
+    fn update<'v>(
+        &mut self,
+        key: &[u8],
+        decide: impl FnOnce(Option<(Current<'_>, View<'_>)>) -> Result<Mutation<'v>, CommandError>,
+    ) -> Result<(), CommandError> {
+        let now = self.now;
+        let mut existed = false;
+        let result = self.write(key, |written, base, found| {
+            existed = written.exists;
+            let found = found.or_else(|| Some(Found::written(written.new_value()?, base, now)));
+            let mutation = decide(found.map(|found| (found.cell, found.view())))?;
+            Ok(written.put(base, mutation))
+        });
+        self.lookups.last = Some(existed);
+        result
     }
 }
 
@@ -375,10 +418,10 @@ impl CollectionCells for Overlay<'_> {
     }
 
     fn estimated(&mut self, key: &[u8], estimate: Derive) -> Result<i64, CommandError> {
-        let hash = KeyHash::of(key, self.hash_seed);
-        if !self.source.has_final_versions() || self.writes.place(hash, key).is_some() {
+        let (Err(hash), true) = (self.writes.place(key, self.hash_seed), self.source.has_final_versions())
+        else {
             return estimate(self.open(key));
-        }
+        };
         let Some(found) = self.source.get(hash, key) else { return estimate(None) };
         self.estimates.of(hash, found, estimate)
     }
@@ -388,17 +431,16 @@ impl CollectionCells for Overlay<'_> {
     }
 
     fn view(&self, key: &[u8]) -> Option<(ValueType, View<'_>)> {
-        let hash = KeyHash::of(key, self.hash_seed);
-        let found = match self.writes.place(hash, key) {
-            Some(place) => self.found_at(place),
-            None => self.source.get_again(hash, key),
+        let found = match self.writes.place(key, self.hash_seed) {
+            Ok(place) => self.found_at(place),
+            Err(hash) => self.source.get_again(hash, key),
         };
         found.map(|found| (found.cell.value_type, found.view()))
     }
 
     fn change(&mut self, key: &[u8], value_type: ValueType, change: Change<'_>) -> Result<(), CommandError> {
         let bytes_max = self.collection_bytes_max;
-        let result = self.write(key, |written, base| written.change(base, value_type, bytes_max, change));
+        let result = self.write(key, |written, base, _| written.change(base, value_type, bytes_max, change));
         // The edits cannot be undone, so the program ends.
         match &result {
             Err(CommandError::Damaged) => self.exceeded = Some(ProgramError::Damaged),
@@ -409,6 +451,6 @@ impl CollectionCells for Overlay<'_> {
     }
 
     fn remove(&mut self, key: &[u8]) -> Result<(), CommandError> {
-        self.write(key, |written, _| Ok(written.remove()))
+        self.write(key, |written, _, _| Ok(written.remove()))
     }
 }

@@ -46,6 +46,12 @@ impl Written {
         self.exists.then_some(&self.new)
     }
 
+    /// The bytes that count against the limit of its program.
+    #[inline]
+    pub(crate) const fn counted_bytes(&self) -> usize {
+        self.key.len() + self.new.edits.allocated_bytes()
+    }
+
     /// Whether it has edits of a base of its own, so that the commit must copy that.
     pub(crate) fn edits_copy(&self) -> bool {
         self.new.base.is_some() && self.new.shared_value().is_none()

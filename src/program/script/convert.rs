@@ -5,6 +5,7 @@
 use crate::script::native::{Kind, Raise, Slot};
 use crate::script::state::Stack;
 use crate::script::{Call, Stopped, number};
+use annulus_command::string::parse_integer;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 
 /// Pushes `{err = text}`. A text of one word has no error code, and gets `ERR`.
@@ -24,13 +25,10 @@ fn parse<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
     str::from_utf8(digits).ok()?.parse().ok()
 }
 
-/// The same for an integer, which is mostly a single digit or a few.
+/// The same for a length or a count.
 #[inline]
-fn parse_integer<T: std::str::FromStr + From<u16>>(digits: &[u8]) -> Option<T> {
-    if !(1..=4).contains(&digits.len()) || !digits.iter().all(u8::is_ascii_digit) {
-        return parse(digits);
-    }
-    Some(digits.iter().fold(0, |sum, digit| sum * 10 + u16::from(digit - b'0')).into())
+fn parse_count(digits: &[u8]) -> Option<usize> {
+    parse_integer(digits)?.try_into().ok()
 }
 
 /// Pushes the value of the reply at the start of `input`, and consumes the reply.
@@ -43,7 +41,7 @@ pub(super) fn push_reply(stack: &Stack<'_>, input: &mut &[u8], depth: usize) -> 
     match marker {
         b'$' | b'*' if line == b"-1" => _ = stack.push_boolean(false),
         b'$' | b'=' => {
-            let length: usize = parse_integer(line).ok_or_else(malformed)?;
+            let length: usize = parse_count(line).ok_or_else(malformed)?;
             let bytes = input.get(..length).ok_or_else(malformed)?;
             *input = input.get(length + 2..).ok_or_else(malformed)?;
             if marker == b'$' {
@@ -57,7 +55,7 @@ pub(super) fn push_reply(stack: &Stack<'_>, input: &mut &[u8], depth: usize) -> 
                 stack.wrap("verbatim_string");
             }
         }
-        b':' => _ = stack.push_number(parse_integer::<i64>(line).ok_or_else(malformed)? as f64),
+        b':' => _ = stack.push_number(parse_integer(line).ok_or_else(malformed)? as f64),
         b'+' | b'(' => {
             stack.push_bytes(line);
             stack.wrap(if marker == b'+' { "ok" } else { "big_number" });
@@ -70,7 +68,7 @@ pub(super) fn push_reply(stack: &Stack<'_>, input: &mut &[u8], depth: usize) -> 
             stack.wrap("double");
         }
         b'*' | b'>' => {
-            let count = parse_integer(line).ok_or_else(malformed)?;
+            let count = parse_count(line).ok_or_else(malformed)?;
             let table = stack.push_table(count, 0);
             for index in 1..=count {
                 push_reply(stack, input, depth + 1)?;
@@ -78,7 +76,7 @@ pub(super) fn push_reply(stack: &Stack<'_>, input: &mut &[u8], depth: usize) -> 
             }
         }
         b'%' | b'~' => {
-            let count = parse_integer(line).ok_or_else(malformed)?;
+            let count = parse_count(line).ok_or_else(malformed)?;
             let table = stack.push_table(0, count);
             for _ in 0..count {
                 push_reply(stack, input, depth + 1)?;
