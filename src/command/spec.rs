@@ -455,6 +455,12 @@ impl Spec {
         words > self.brief_words_max
     }
 
+    /// Whether one of its arguments is the number of its keys.
+    #[inline]
+    pub const fn declares_keys(&self) -> bool {
+        self.keys.count_at.is_some()
+    }
+
     /// Whether its first argument is its only key.
     #[inline]
     pub const fn names_one_key(&self) -> bool {
@@ -559,6 +565,12 @@ impl Spec {
     #[inline(always)]
     pub fn first_key<'a>(&self, arguments: &Arguments<'a>) -> Option<&'a [u8]> {
         arguments.get(self.keys.first?.get())
+    }
+
+    /// Whether that is the argument with this index.
+    #[inline(always)]
+    pub fn is_first_key_at(&self, place: usize) -> bool {
+        self.keys.first.is_some_and(|first| first.get() == place)
     }
 
     /// Its first argument and what is done with its value, if that is its only key and no other database is used.
@@ -1185,6 +1197,8 @@ fn a_name_is_found_in_any_case_and_with_no_other_change() {
 pub const GET: CommandId = named("get");
 /// See [`GET`].
 pub const SET: CommandId = named("set");
+/// The command that changes the meaning of the keys after it.
+pub const SELECT: CommandId = named("select");
 
 /// Finds a command by name at compile time; the name must exist.
 pub const fn named(name: &str) -> CommandId {

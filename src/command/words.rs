@@ -3,7 +3,7 @@
 //! Invariant: words that are added are copied, so they outlive their source. The buffers can be reused.
 
 use crate::config::program::KEPT_BYTES_MAX;
-use crate::spec::Spec;
+use crate::spec::{CommandId, Spec, find};
 use annulus_core::space::Space;
 use annulus_protocol::codec::resp::request::{Argument, Arguments};
 
@@ -80,14 +80,14 @@ impl Words {
 #[derive(Default, Debug)]
 pub struct Commands {
     words: Words,
-    /// For each command, the number of words up to its end.
-    ends: Vec<usize>,
+    /// For each command, the number of words up to its end, and its row in the table if it has one.
+    ends: Vec<(usize, Option<CommandId>)>,
 }
 
 impl Commands {
     /// One command, in buffers of its size.
     pub fn of(arguments: &Arguments<'_>) -> Self {
-        let bytes = Vec::with_capacity(arguments.iter_from(0, 1).map(<[u8]>::len).sum());
+        let bytes = Vec::with_capacity(arguments.bytes());
         let mut commands =
             Self { words: Words { bytes, list: Vec::with_capacity(arguments.len()) }, ends: Vec::new() };
         commands.push(arguments.iter_from(0, 1));
@@ -110,20 +110,27 @@ impl Commands {
     }
 
     /// Bytes of memory that a command with these words would take.
-    pub fn bytes_of<'w>(words: impl Iterator<Item = &'w [u8]>) -> usize {
-        words.map(|word| word.len() + size_of::<Argument>()).sum()
+    #[inline]
+    pub fn bytes_of(arguments: &Arguments<'_>) -> usize {
+        arguments.bytes() + arguments.len() * size_of::<Argument>()
     }
 
     pub fn push<'w>(&mut self, words: impl IntoIterator<Item = &'w [u8]>) {
+        let first = self.words.list.len();
         for word in words {
             self.words.push(word);
         }
-        self.ends.push(self.words.list.len());
+        self.end_command(self.words.arguments().get(first).and_then(find));
     }
 
-    /// Adds a request. The input of a short one is copied at once, with what stands between its words.
     #[inline]
-    pub fn push_request(&mut self, arguments: &Arguments<'_>) {
+    fn end_command(&mut self, id: Option<CommandId>) {
+        self.ends.push((self.words.list.len(), id));
+    }
+
+    /// Adds a request of this command. The input of a short one is copied at once, with what stands between its words.
+    #[inline]
+    pub fn push_request(&mut self, id: CommandId, arguments: &Arguments<'_>) {
         let (input, scratch, list) = arguments.parts();
         if input.is_empty() || !scratch.is_empty() || input.len() > KEPT_BYTES_MAX / 2 {
             return self.push(arguments.iter_from(0, 1));
@@ -131,18 +138,36 @@ impl Commands {
         let offset = self.words.bytes.len();
         self.words.bytes.extend_from_slice(input);
         self.words.list.extend(list.iter().map(|argument| argument.moved_by(offset)));
-        self.ends.push(self.words.list.len());
+        self.end_command(Some(id));
     }
 
     #[inline]
     pub fn get(&self, index: usize) -> Option<Arguments<'_>> {
-        let start = index.checked_sub(1).map_or(Some(&0), |before| self.ends.get(before))?;
-        Some(Arguments::new(&self.words.bytes, &[], &self.words.list[*start..*self.ends.get(index)?]))
+        let end = self.ends.get(index)?.0;
+        Some(self.between(index.checked_sub(1).map_or(0, |before| self.ends[before].0), end))
+    }
+
+    #[inline(always)]
+    fn between(&self, start: usize, end: usize) -> Arguments<'_> {
+        Arguments::new(&self.words.bytes, &[], &self.words.list[start..end])
+    }
+
+    /// The row of each command in the table, if it has one.
+    #[inline]
+    pub fn ids(&self) -> impl Iterator<Item = Option<CommandId>> {
+        self.ends.iter().map(|(_, id)| *id)
+    }
+
+    /// Each command with that row.
+    #[inline]
+    pub fn with_ids(&self) -> impl Iterator<Item = (Option<CommandId>, Arguments<'_>)> {
+        let mut start = 0;
+        self.ends.iter().map(move |&(end, id)| (id, self.between(std::mem::replace(&mut start, end), end)))
     }
 
     #[inline]
     pub fn iter(&self) -> impl Iterator<Item = Arguments<'_>> {
-        (0..self.len()).filter_map(|index| self.get(index))
+        self.with_ids().map(|(_, arguments)| arguments)
     }
 
     /// Removes all commands, and frees large buffers.

@@ -21,7 +21,7 @@ use crate::worker_context::WorkerContext;
 use annulus_command::CommandError;
 use annulus_command::config::program::KEPT_BYTES_MAX;
 use annulus_command::config::work::BYTES_PER_STEP;
-use annulus_command::spec::{Flags, Spec, Subject, entry, find};
+use annulus_command::spec::{CommandId, Flags, Spec, Subject, entry};
 use annulus_core::config::retired::UNLOCKED_TRIES;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
@@ -32,7 +32,6 @@ use annulus_program::evaluate::{Environment, Unfinished};
 use annulus_program::overlay::Writes;
 use annulus_program::source::{Found, Keyspace, Source, Visited};
 use annulus_program::{Outcome, Program};
-use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::Shared;
 use annulus_shared::session::transaction::{Watched, Watches};
 use annulus_shared::time::Moment;
@@ -227,12 +226,12 @@ pub fn carry_out(
     }
     prefetch(store, hashes);
     let mut has_script = false;
-    let reads = |words: Arguments<'_>| {
-        let spec = words.get(0).and_then(find).map(entry);
+    let reads = |id: Option<CommandId>| {
+        let spec = id.map(entry);
         has_script |= spec.is_some_and(|spec| matches!(spec.subject, Subject::Program(_)));
         spec.map(access_of) == Some(Access::Shared)
     };
-    let access = if program.commands.iter().all(reads) { Access::Shared } else { Access::Exclusive };
+    let access = if program.commands.ids().all(reads) { Access::Shared } else { Access::Exclusive };
     // A script could run long on keys of different moments.
     let needs_locks = has_script
         || watches.is_some_and(|watches| !watches.is_empty())

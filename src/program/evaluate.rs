@@ -411,7 +411,18 @@ impl Run<'_> {
     }
 
     /// What the user may not do of a command. If the command `was_sent`, and not only asked about, that is logged.
+    #[inline(always)]
     pub fn forbidden(
+        &mut self,
+        id: CommandId,
+        arguments: &Arguments<'_>,
+        was_sent: bool,
+    ) -> Option<Forbidden> {
+        self.program.user.as_ref().and_then(|_| self.forbidden_to_user(id, arguments, was_sent))
+    }
+
+    #[inline(never)]
+    fn forbidden_to_user(
         &mut self,
         id: CommandId,
         arguments: &Arguments<'_>,
@@ -453,16 +464,16 @@ impl Run<'_> {
             reply::array_head(out, program.commands.len());
         }
         let mut evaluated = 0;
-        for arguments in program.commands.iter() {
+        for (id, arguments) in program.commands.with_ids() {
             self.at = out.len() - start;
-            if arguments.get(0).is_none() {
+            if arguments.is_empty() {
                 self.leave_to_connection();
                 continue;
             }
             if !program.setting.is_block && self.scripts > 0 && !self.has_time_for_command_batch() {
                 break;
             }
-            self.command_of_client(interpreter, &arguments, out);
+            self.command_of_client(interpreter, id, &arguments, out);
             if out.len() - start > reply_bytes_max {
                 self.end(ProgramError::ReplyTooLong(reply_bytes_max));
             }
@@ -495,11 +506,12 @@ impl Run<'_> {
     fn command_of_client(
         &mut self,
         interpreter: &mut Interpreter,
+        id: Option<CommandId>,
         arguments: &Arguments<'_>,
         out: &mut Vec<u8>,
     ) {
         // The node of the client has checked name and arity, but it may run another release.
-        let Some(id) = find(&arguments[0]).filter(|id| entry(*id).fits(arguments.len())) else {
+        let Some(id) = id.filter(|id| entry(*id).fits(arguments.len())) else {
             return reply::error(out, CommandError::Unknown.text(""));
         };
         let spec = entry(id);

@@ -36,7 +36,7 @@ use serde::{Deserialize, Serialize};
 
 use annulus_command::collections::Blocked;
 use annulus_command::functions::put_function_key;
-use annulus_command::spec::{Spec, Subject, entry, find};
+use annulus_command::spec::{Spec, Subject, entry};
 use annulus_command::words::Commands;
 use annulus_core::notification::KeyEvent;
 use annulus_core::space::Space;
@@ -154,8 +154,8 @@ impl Program {
         mut visit: impl FnMut(&[u8]),
     ) {
         let mut space = self.setting.space;
-        for arguments in self.commands.iter() {
-            let Some(spec) = arguments.get(0).and_then(find).map(entry) else { continue };
+        for (id, arguments) in self.commands.with_ids() {
+            let Some(spec) = id.map(entry) else { continue };
             if let Subject::Node(_) = spec.subject
                 && let Some(selected) = selected(&arguments)
             {

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use annulus_command::config::program::KEPT_BYTES_MAX;
 use annulus_command::program_error::ProgramError;
+use annulus_command::spec::{CommandId, SELECT};
 use annulus_command::words::Commands;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
@@ -98,22 +100,28 @@ impl Transaction {
     /// The transaction would take more than `bytes_max` bytes.
     pub fn queue(
         &mut self,
+        id: CommandId,
         arguments: &Arguments<'_>,
         is_evaluated: bool,
         QueueLimit { bytes_max, setting }: QueueLimit,
     ) -> Result<(), ProgramError> {
-        self.selected = selected(arguments).or(self.selected);
+        if id == SELECT {
+            self.selected = selected(arguments).or(self.selected);
+        }
         // It will not run, so it need not be kept.
         if self.is_broken {
             return Ok(());
         }
         let words = || arguments.iter_from(0, 1);
-        let bytes = self.program.commands.bytes() + self.own_commands.bytes() + Commands::bytes_of(words());
+        let bytes = self.program.commands.bytes() + self.own_commands.bytes() + Commands::bytes_of(arguments);
         if bytes > bytes_max {
             self.forget_commands();
             return Err(ProgramError::TooLong(bytes_max, setting));
         }
-        if is_evaluated {
+        if is_evaluated && bytes <= KEPT_BYTES_MAX.min(bytes_max / 2) {
+            // This is quicker, but takes more bytes.
+            self.program.commands.push_request(id, arguments);
+        } else if is_evaluated {
             self.program.commands.push(words());
         } else {
             self.program.commands.push([]);
@@ -144,7 +152,9 @@ impl Transaction {
     }
 
     pub fn unwatch(&mut self) {
-        self.watched.clear();
+        if !self.watched.is_empty() {
+            self.watched.clear();
+        }
         self.watched_bytes = 0;
         self.misses_watch = false;
     }

@@ -16,6 +16,8 @@ pub const LONG_READ_BYTES: usize = 512 << 10;
 pub const INPUT_BYTES: usize = 512 << 10;
 /// Maximum number of requests of all connections that are collected before they are executed.
 pub const REQUESTS_MAX: usize = 512;
+/// Number of the declared keys of a script that are prefetched while earlier requests run.
+pub const DECLARED_KEYS_AHEAD: usize = 4;
 /// The length from which one request of a pipeline is blamed for a lap, if it has most of the bytes.
 pub const BLAMED_REQUEST_BYTES_MIN: usize = 16 << 10;
 /// Interval at which the store is checked for a shard with far more cells than the others.

@@ -120,7 +120,7 @@ fn fill(
     id: CommandId,
     arguments: &Arguments<'_>,
 ) {
-    program.commands.push_request(arguments);
+    program.commands.push_request(id, arguments);
     prepare_admitted(program, worker, session, false);
     if entry(id).needs_rules() {
         program.user = session.caller();
@@ -176,14 +176,14 @@ pub(crate) fn run_command_batch<'a>(
     worker: &mut WorkerContext,
     session: &Session,
     hash: KeyHash,
-    requests: impl Iterator<Item = Arguments<'a>>,
+    requests: impl Iterator<Item = (CommandId, Arguments<'a>)>,
     access: Access,
     out: &mut Output,
     mut on_error: impl FnMut(&mut WorkerContext, usize, &[u8]),
 ) -> Result<(), Stop> {
     let mut buffers = worker.workbench.take_buffers();
     let Buffers { program, outcome } = &mut *buffers;
-    requests.for_each(|arguments| program.commands.push_request(&arguments));
+    requests.for_each(|(id, arguments)| program.commands.push_request(id, &arguments));
     prepare_admitted(program, worker, session, false);
     program.setting.is_pipeline = true;
     let result = carry_out_at(worker, program, hash, access, outcome);

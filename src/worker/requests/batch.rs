@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use crate::config::turn;
 use annulus_command::parse::database;
-use annulus_command::spec::{self, CommandId, GET, SET};
+use annulus_command::spec::{self, CommandId, GET, SELECT, SET};
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::config::{BATCH_COUNT_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX};
 use annulus_core::space::Space;
@@ -21,8 +21,6 @@ use annulus_protocol::codec::{FrameLimits, ProtocolError};
 use annulus_protocol::node::Limits;
 use annulus_reactor::config::buffers::KEPT_ARGUMENTS_MAX;
 use annulus_shared::session::{Protocol, Session};
-
-const SELECT: CommandId = spec::named("select");
 
 /// The location of a span's bytes.
 #[derive(Clone, Copy)]
@@ -133,6 +131,9 @@ pub(crate) struct Batch {
     pub(crate) arguments: Vec<Argument>,
     pub(crate) scratch: Vec<u8>,
     pub(crate) keys: Vec<u8>,
+    /// The first few keys of each request that says how many it has, as a script does, with the index of the request.
+    pub(super) declared: Vec<(usize, KeyHash)>,
+    has_declared_keys: bool,
     /// The cells of the requests before this index were prefetched.
     pub(super) prefetched: Cell<usize>,
     /// Whether any of them is a command of collections, whose cells are longer than most strings.
@@ -187,11 +188,13 @@ impl Batch {
     pub(crate) fn clear(&mut self) {
         self.prefetched.set(0);
         self.has_collections = false;
+        self.has_declared_keys = false;
         self.spans.clear();
         self.requests.clear();
         self.arguments.clear();
         self.scratch.clear();
         self.keys.clear();
+        self.declared.clear();
         // Requests with a million arguments are rare, so the memory for their lists is not kept.
         self.arguments.shrink_to(KEPT_ARGUMENTS_MAX);
         self.scratch.shrink_to(KEPT_ARGUMENTS_MAX);
@@ -224,6 +227,9 @@ impl Batch {
             Ok(at) => self.take_in(session, input, at, bytes_max, seed),
             Err(behind) => (0, behind),
         };
+        if self.has_declared_keys {
+            self.add_declared(first, input, seed);
+        }
         let source = Source::Arena(0);
         let length = input.len();
         let end = self.requests.len();
@@ -328,11 +334,29 @@ impl Batch {
                 }
                 (GET, 2) | (SET, 3) => request.is_short = true,
                 (SELECT, 2) => self.space = database(&arguments[1]).unwrap_or(self.space),
-                _ => {}
+                _ => self.has_declared_keys |= spec.declares_keys(),
             }
         }
         self.requests.push(request);
         Ok(consumed)
+    }
+
+    /// Notes the declared keys of the requests from `first` on, which are in this input, so that they are prefetched.
+    #[inline(never)]
+    fn add_declared(&mut self, first: usize, input: &[u8], seed: u64) {
+        // The first request of a turn would wait for its keys just as long.
+        for (index, request) in self.requests.iter().enumerate().skip(first.max(1)) {
+            let Kind::Command(id) = request.kind else { continue };
+            if !spec::entry(id).declares_keys() {
+                continue;
+            }
+            let list = &self.arguments[request.first_argument..request.end_argument];
+            let arguments = request::Arguments::new(&input[request.start..], &self.scratch, list);
+            let places = spec::entry(id).key_places(&arguments).take(turn::DECLARED_KEYS_AHEAD);
+            for name in places.filter_map(|place| arguments.get(place)) {
+                self.declared.push((index, hash_in(request.space, name, &mut self.keys, seed)));
+            }
+        }
     }
 
     /// Adds a native frame; returns its length.

@@ -13,7 +13,7 @@ use crate::push::channels::task::ChannelTask;
 use crate::requests::batch::{Kind, Pipeline, Request};
 use crate::requests::dispatch::time_request;
 use crate::state::features::{Features, Spawn, TaskContext};
-use annulus_command::spec::{CommandId, entry};
+use annulus_command::spec::entry;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::carry_out::access_of;
 use annulus_execute::replies::log_if_slow;
@@ -58,11 +58,10 @@ impl BatchOutcome {
     }
 }
 
-/// The command of a request that may be a part of a command batch.
-fn command_of(request: &Request) -> Option<CommandId> {
-    let Kind::Command(id) = request.kind else { return None };
+/// Whether a request may be a part of a command batch.
+fn may_join(request: &Request) -> bool {
     let words = request.end_argument - request.first_argument;
-    Some(id).filter(|id| request.may_join_command_batch && entry(*id).fits(words))
+    request.may_join_command_batch && matches!(request.kind, Kind::Command(id) if entry(id).fits(words))
 }
 
 impl Pipeline<'_> {
@@ -89,7 +88,7 @@ impl Pipeline<'_> {
             let arguments = &self.batch.arguments[request.first_argument..request.end_argument];
             bytes += arguments.iter().map(|argument| argument.copied_bytes()).sum::<usize>();
             request.hash == Some(hash)
-                && command_of(request).is_some()
+                && may_join(request)
                 && bytes <= COMMAND_BATCH_BYTES_MAX
                 && (request.start == requests[0].start || self.is_admitted_at_once(session, request))
         };
@@ -117,10 +116,13 @@ impl Pipeline<'_> {
         }
         let started = worker.time.now();
         let first = &command_batch[0];
-        let operation = |request: &Request| command_of(request).expect("it is a part of a command batch").0;
-        let commands = command_batch.iter().map(|request| self.arguments(request));
-        let only_reads =
-            command_batch.iter().filter_map(command_of).all(|id| access_of(entry(id)) == Access::Shared);
+        let id_of = |request: &Request| match request.kind {
+            Kind::Command(id) => id,
+            _ => unreachable!("a command batch has only commands"),
+        };
+        let operation = |request: &Request| id_of(request).0;
+        let commands = command_batch.iter().map(|request| (id_of(request), self.arguments(request)));
+        let only_reads = command_batch.iter().all(|it| access_of(entry(id_of(it))) == Access::Shared);
         let access = if only_reads { Access::Shared } else { Access::Exclusive };
         let result = run_command_batch(
             worker,

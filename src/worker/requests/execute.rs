@@ -3,6 +3,7 @@
 //! Invariant: requests run in order. While one runs, the cells of the following ones are being prefetched.
 
 use std::mem;
+use std::ops::Range;
 
 use crate::admin::unknown;
 use crate::config::program::PENDING_REPLIES_MAX;
@@ -29,7 +30,7 @@ use annulus_reactor::net::output::{Output, OutputOffset};
 use annulus_shared::session::Session;
 use annulus_shared::session::transaction::Stage;
 use annulus_store::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
-use annulus_store::{LiveCell, Need, is_long};
+use annulus_store::{LiveCell, Need, Store, is_long};
 
 /// With this backoff, which falls in each turn, a pipeline of refused SELECTs is parsed only a few times in all.
 const PARSE_BACKOFF: u8 = 7;
@@ -63,24 +64,40 @@ impl Batch {
         };
         let first = self.prefetched.get().max(index);
         let end = index + SLOTS_AHEAD;
-        self.prefetched.set(end);
-        if looks_here(worker, session) {
-            for (hash, is_get) in some(if is_first { first } else { first + CELLS_AHEAD }, end + CELLS_AHEAD)
-            {
-                if is_get && worker.has_all_keys {
-                    store.prefetch_slot_to_read(hash);
-                } else {
-                    store.prefetch_slot(hash);
-                }
-            }
-            // A single request would wait for its cell just as long.
-            let hashes = some(first, end).map(|(hash, _)| hash);
-            match self.requests.len() {
-                ..=1 => {}
-                _ if self.has_collections => store.prefetch_small_collections(hashes),
-                _ => store.prefetch_cells(hashes),
+        let slots = if is_first { first } else { first + CELLS_AHEAD }..end + CELLS_AHEAD;
+        self.prefetched.set(if end < self.requests.len() { end } else { usize::MAX });
+        if !looks_here(worker, session) {
+            return;
+        }
+        for (hash, is_get) in some(slots.start, slots.end) {
+            if is_get && worker.has_all_keys {
+                store.prefetch_slot_to_read(hash);
+            } else {
+                store.prefetch_slot(hash);
             }
         }
+        if !self.declared.is_empty() {
+            self.prefetch_declared(store, slots, first..end);
+        }
+        // A single request would wait for its cell just as long.
+        let hashes = some(first, end).map(|(hash, _)| hash);
+        match self.requests.len() {
+            ..=1 => {}
+            _ if self.has_collections => store.prefetch_small_collections(hashes),
+            _ => store.prefetch_cells(hashes),
+        }
+    }
+
+    /// Prefetches the slots and the cells of the declared keys of the requests with these indexes.
+    #[inline(never)]
+    fn prefetch_declared(&self, store: &Store, slots: Range<usize>, cells: Range<usize>) {
+        let hashes = |requests: Range<usize>| {
+            let first = self.declared.partition_point(|(index, _)| *index < requests.start);
+            let declared = self.declared[first..].iter().take_while(move |(index, _)| *index < requests.end);
+            declared.map(|(_, hash)| *hash)
+        };
+        hashes(slots).for_each(|hash| store.prefetch_slot(hash));
+        store.prefetch_cells(hashes(cells));
     }
 }
 

@@ -10,7 +10,7 @@ use crate::requests::batch::{Kind, Pipeline, Request};
 use crate::requests::transactions::behind_level;
 use annulus_command::monitor::{Origin, is_shown, words_of, write_command, write_words};
 use annulus_command::parse::database;
-use annulus_command::spec::{CommandId, entry, find, named};
+use annulus_command::spec::{CommandId, SELECT, entry, find, named};
 use annulus_core::space::Space;
 use annulus_execute::preparation::obstacle;
 use annulus_execute::worker_context::WorkerContext;
@@ -24,7 +24,6 @@ use annulus_shared::session::Session;
 use annulus_shared::session::monitor::ShownTransaction;
 use annulus_shared::session::transaction::Stage;
 
-const SELECT: CommandId = named("select");
 const EXEC: CommandId = named("exec");
 
 /// What is kept from before a request, to show it afterwards.

@@ -42,15 +42,19 @@ pub(crate) fn behind_level<'a>(
 }
 
 /// Whether a command runs at once although commands are being queued.
+#[inline(always)]
 pub(super) fn runs_at_once(id: CommandId, arguments: &Arguments<'_>) -> bool {
-    behind_level(id, arguments).is_ok_and(|(id, arguments, _)| {
-        let ends = matches!(
+    let ends = |id: CommandId, words: usize| {
+        matches!(
             entry(id).subject,
             Subject::Program(ProgramCommand::Exec | ProgramCommand::Discard)
                 | Subject::Node(NodeCommand::Quit | NodeCommand::Reset)
-        );
-        ends && entry(id).fits(arguments.len())
-    })
+        ) && entry(id).fits(words)
+    };
+    match entry(id).subject {
+        Subject::AtLevel => behind_level(id, arguments).is_ok_and(|(id, inner, _)| ends(id, inner.len())),
+        _ => ends(id, arguments.len()),
+    }
 }
 
 /// Queues a command. If it is refused, EXEC will be refused too.
@@ -79,7 +83,7 @@ pub(crate) fn queue(
         is_apart =
             !(is_evaluated(entry(id), &arguments) || shares_moment(id, &arguments, transaction, worker));
         transaction.changes_subscriptions |= entry(id).channel_use().is_some() && !entry(id).publishes();
-        Ok(transaction.queue(&arguments, !is_apart, worker.queue_limit())?)
+        Ok(transaction.queue(id, &arguments, !is_apart, worker.queue_limit())?)
     });
     // The commands that the connection runs itself are counted then.
     if queued.is_err() || !is_apart {

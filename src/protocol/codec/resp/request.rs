@@ -157,6 +157,13 @@ impl<'a> Arguments<'a> {
         })
     }
 
+    /// The sum of the lengths of all arguments.
+    #[inline]
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.list.iter().map(|argument| argument.length as usize).sum()
+    }
+
     /// Whether any argument has more than so many bytes.
     #[inline]
     #[must_use]
