@@ -1,10 +1,11 @@
 //! Scans are complete, in token order and bounded, also while the store changes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use annulus_core::config::{ShardCount, StoreConfig};
 use annulus_core::hybrid_clock::HybridClock;
+use annulus_core::space::Space;
 use annulus_core::types::{WallTime, WriterId};
 use annulus_store::{Around, Store};
 use annulus_value::mutation::{Mutation, NewValue};
@@ -259,4 +260,28 @@ fn a_scan_around_the_ring_takes_what_comes_next_and_each_key_once() {
             assert_eq!(found, expected, "from {place:#x} with {keys} keys in {shards} shards");
         }
     }
+}
+
+#[test]
+fn each_key_is_drawn_about_as_often_and_a_sparse_store_leaves_that_to_a_scan() {
+    let store = store(64);
+    let mut writer = Writer::new(&store, 0);
+    writer.put(b"only", b"");
+    assert!(!store.draw(Space::DEFAULT, NOW, |_| true));
+    let keys = if cfg!(miri) { 40 } else { 500 };
+    let other = Space::database(1).unwrap();
+    for number in 1..keys {
+        writer.put(&key("key", number), b"");
+        writer.put(&other.key(&key("other", number)), b"");
+    }
+    let mut drawn = BTreeMap::new();
+    fastrand::seed(1);
+    for _ in 0..100 * keys {
+        store.draw(Space::DEFAULT, NOW, |cell| {
+            *drawn.entry(cell.key().to_vec()).or_insert(0) += 1;
+            true
+        });
+    }
+    assert_eq!(drawn.len(), keys as usize);
+    assert!(drawn.values().all(|count| (50..150).contains(count)), "{drawn:?}");
 }

@@ -5,6 +5,7 @@
 //! operations.
 
 pub mod accessor;
+mod draw;
 mod edited;
 pub(crate) mod large_reads;
 pub(crate) mod largest;

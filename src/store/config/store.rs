@@ -13,6 +13,9 @@ pub const FREED_AT_ONCE_MAX: u32 = 1024;
 /// empty.
 pub const SHARDS_PER_PAGE: usize = 256;
 
+/// Number of shards in which a random key is looked for, before the store is scanned for one.
+pub const DRAW_TRIES: usize = 32;
+
 /// Number of memory domains. Threads in different domains allocate and count cells without contention; further
 /// threads share domains.
 pub const DOMAINS: usize = 16;

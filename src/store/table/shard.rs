@@ -219,6 +219,18 @@ impl Shard {
         self.cells().inspect(move |_| prefetch_next())
     }
 
+    /// One of its cells, each with the same chance. It must have one.
+    pub(crate) fn random_cell(&self) -> CellRef<'_> {
+        let view = self.view().filter(|view| view.len() > 0).expect("it has a cell");
+        // Sparse tables shrink, so this takes a few tries.
+        loop {
+            let number = fastrand::usize(..2 * view.places());
+            if let Some(slot) = view.at(number / 2, number % 2 == 1) {
+                return self.found(slot).cell;
+            }
+        }
+    }
+
     /// The slots of so many places from any one on. Each comes with a number, which is twice its place, or one more.
     #[inline]
     pub(crate) fn slots_from(&self, first: usize, places: usize) -> impl Iterator<Item = (usize, Found<'_>)> {

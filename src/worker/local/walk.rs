@@ -123,17 +123,39 @@ pub(super) fn run(local: &mut LocalContext<'_>, scan: Scan) -> Result<(), Stop> 
             local.run_long(FromStore { listing, space, begins_at_once })
         }
         Scan::Count(space) => count(local, space),
-        Scan::Random(space) => {
-            let around = Around::from(fastrand::u64(..)).of(space.into());
-            local.run_long(Drawing { dialect, space, around, seen: 0, drawn: Vec::new() })
-        }
+        Scan::Random(space) => random(local, space),
         Scan::Flush(spaces) => flush(local, spaces),
     }
 }
 
-/// RANDOMKEY: draws one of several keys after a random position on the ring, with equal probability. A single key would
-/// be drawn with a probability proportional to the gap before it. Over several keys the gaps nearly even out; a smaller
-/// store draws from all keys.
+/// RANDOMKEY
+fn random(local: &mut LocalContext<'_>, space: Space) -> Result<(), Stop> {
+    let LocalContext { worker, out, dialect, .. } = local;
+    let now = worker.catch_up();
+    let keys = worker.keys_without_rules();
+    let store = &worker.shared.store;
+    let is_drawn = keys.check_keyspace().is_ok()
+        && store.draw(space, now, |cell| {
+            let is_shown = !keys.is_owed(cell);
+            if is_shown {
+                let name = Reply::Value(Space::of(cell.key()).1);
+                annulus_command::write(*dialect, &name, Version::default(), out.bytes());
+            }
+            is_shown
+        });
+    if is_drawn {
+        store.read_sets().on_scan(None);
+        worker.budget.charge(STEPS_PER_KEY);
+        return Ok(());
+    }
+    let dialect = *dialect;
+    let around = Around::from(fastrand::u64(..)).of(space.into());
+    local.run_long(Drawing { dialect, space, around, seen: 0, drawn: Vec::new() })
+}
+
+/// RANDOMKEY in a database that fills few slots: draws one of several keys after a random position on the ring, with
+/// equal probability. A single key would be drawn with a probability proportional to the gap before it. Over several
+/// keys the gaps nearly even out; a smaller store draws from all keys.
 struct Drawing {
     dialect: Dialect,
     space: Space,
