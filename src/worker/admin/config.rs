@@ -568,12 +568,13 @@ pub(super) fn settings(shared: &Shared, wanted: &dyn Fn(&str) -> bool) -> Vec<(&
     let of_node = |nodes: Nodes| {
         let rows =
             NODE_ROWS.iter().filter_map(move |it| Some((it.redis.filter(|(_, of)| *of == nodes)?.0, it)));
+        let rows = rows.filter(|(name, _)| aliases_of(name).chain([*name]).any(wanted));
         rows.flat_map(|(name, it)| {
             let value = it.row.unit.text((it.get)(&shared.settings));
             aliases_of(name).chain([name]).map(move |name| (name, value.clone()))
         })
     };
-    settings.extend(of_node(Nodes::All).chain(redis_settings::values(shared)));
+    settings.extend(of_node(Nodes::All).chain(redis_settings::values(shared, wanted)));
     // To sort all of them would take longer than the rest.
     settings.retain(|(name, _)| wanted(name));
     settings.sort();

@@ -207,11 +207,16 @@ pub(super) fn fixed(name: &str) -> Option<(&'static str, &'static str)> {
     FIXED.iter().find_map(|it| Some((*it.names.iter().find(|known| **known == name)?, it.reason)))
 }
 
-/// All of these settings that have a value, under each of their names.
-pub(super) fn values(shared: &Shared) -> impl Iterator<Item = (&'static str, String)> {
+/// Those of these settings that have a value and a `wanted` name, under each of their names.
+pub(super) fn values(
+    shared: &Shared,
+    wanted: &dyn Fn(&str) -> bool,
+) -> impl Iterator<Item = (&'static str, String)> {
+    let is_wanted = |names: &[&str]| names.iter().any(|name| wanted(name));
     let kept =
         |it: &Tuning| shared.kept_settings.get(it.names[0]).unwrap_or_else(|| it.unit.text(it.default));
-    let tuned = TUNING.iter().map(move |it| (it.names, kept(it)));
-    let fixed = FIXED.iter().filter_map(|it| Some((it.names, (it.value)(shared)?)));
+    let tuned = TUNING.iter().filter(move |it| is_wanted(it.names)).map(move |it| (it.names, kept(it)));
+    let fixed = FIXED.iter().filter(move |it| is_wanted(it.names));
+    let fixed = fixed.filter_map(|it| Some((it.names, (it.value)(shared)?)));
     tuned.chain(fixed).flat_map(|(names, value)| names.iter().map(move |name| (*name, value.clone())))
 }
