@@ -3,9 +3,10 @@
 //!
 //! Invariant: a slab has blocks of one size class, for one domain, and only the thread that holds the lock of that
 //! class and domain changes it. If a lock is taken, a thread allocates from another domain, and defers a block that it
-//! frees; it waits only if all domains are busy. The memory of empty slabs is returned to the system, their address
-//! space is not. The hash tables of the shards are allocated here too. Small ones have a domain and spans of their own,
-//! because they are replaced often, and would leave holes in the spans of the cells.
+//! frees; it waits only if all domains are busy. Likewise each pool of empty slabs has a spare one, so no single thread
+//! that stands still holds up another. The memory of empty slabs is returned to the system, their address space is not.
+//! The hash tables of the shards are allocated here too. Small ones have a domain and spans of their own, because they
+//! are replaced often, and would leave holes in the spans of the cells.
 //!
 //! Allocations fill the first open slab of their class until it is full. So a block that is allocated anew leaves a
 //! sparse slab for one that becomes dense, and [`destination`] says where that is worthwhile.
@@ -19,7 +20,7 @@ use std::alloc::{GlobalAlloc, Layout, System, handle_alloc_error};
 use std::cell::Cell;
 use std::ptr::{NonNull, null_mut};
 use std::sync::atomic::{AtomicPtr, AtomicU8, AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crossbeam::utils::CachePadded;
 
@@ -49,7 +50,7 @@ const TABLE_DOMAIN: usize = DOMAINS;
 /// Marks the end of a list of free blocks.
 const NONE: u32 = u32::MAX;
 
-/// How often [`destination`] tries the lock of a class, which is held only for a moment.
+/// How often a thread tries the lock of a class or a pool, which is held only for a moment.
 const LOCK_TRIES: usize = 64;
 
 const _: () = assert!(SMALL_BLOCK_BYTES_MAX * 4 <= SMALL_SLAB_BYTES - RECORDS_BYTES);
@@ -183,7 +184,7 @@ impl Open {
 
     #[cold]
     fn open(&mut self, domain: usize, bytes: usize) -> &'static Slab {
-        let slab = lock(pool_of(domain, bytes)).take();
+        let slab = pool_of(domain, bytes).take();
         slab.domain.store(domain as u8, Ordering::Relaxed);
         self.link(slab);
         slab
@@ -261,31 +262,49 @@ static CLASSES: [CachePadded<[Class; SIZE_CLASSES]>; DOMAINS + 1] = [const {
     )
 }; DOMAINS + 1];
 
-/// All slabs of one size that were ever made, and the empty ones among them.
+/// Address space that a pool has got from the system.
+struct Region {
+    first: &'static Slab,
+    /// Bytes of the slabs that were made of it.
+    carved_bytes: AtomicUsize,
+    next: Box<OnceLock<Region>>,
+}
+
+/// Makes slabs of one size, and keeps empty ones, which another pool may have made.
 struct Pool {
     slab_bytes: usize,
-    /// The first slab of each region.
-    regions: Vec<&'static Slab>,
+    /// Its first region. Measurements follow the list without a lock.
+    regions: OnceLock<Region>,
+    stock: Mutex<Stock>,
+    /// The pool that serves while the lock is taken. A spare one keeps no slab that has memory.
+    spare: Option<&'static Self>,
+}
+
+/// What a pool has to give.
+struct Stock {
     /// Slabs that still have memory, and their number.
     idle: Option<&'static Slab>,
     idle_count: usize,
     /// Slabs whose memory was returned to the system.
     purged: Option<&'static Slab>,
-    /// Start of the address space that was never used, and its size.
+    /// The last region, and the start and the size of the part of it that was never used.
+    last_region: Option<&'static Region>,
     region: *mut u8,
     region_bytes: usize,
 }
 
 // SAFETY: the region is the pool's own.
-unsafe impl Send for Pool {}
+unsafe impl Send for Stock {}
 
-static SMALL_POOL: Mutex<Pool> = Mutex::new(Pool::new(SMALL_SLAB_BYTES));
-static LARGE_POOL: Mutex<Pool> = Mutex::new(Pool::new(LARGE_SLAB_BYTES));
-static TABLE_POOL: Mutex<Pool> = Mutex::new(Pool::new(SMALL_SLAB_BYTES));
-static POOLS: [&Mutex<Pool>; 3] = [&LARGE_POOL, &TABLE_POOL, &SMALL_POOL];
+static SMALL_SPARE: Pool = Pool::new(SMALL_SLAB_BYTES, None);
+static LARGE_SPARE: Pool = Pool::new(LARGE_SLAB_BYTES, None);
+static SMALL_POOL: Pool = Pool::new(SMALL_SLAB_BYTES, Some(&SMALL_SPARE));
+static LARGE_POOL: Pool = Pool::new(LARGE_SLAB_BYTES, Some(&LARGE_SPARE));
+static TABLE_POOL: Pool = Pool::new(SMALL_SLAB_BYTES, Some(&SMALL_SPARE));
+static POOLS: [&Pool; 3] = [&LARGE_POOL, &TABLE_POOL, &SMALL_POOL];
 
 /// The pool of the slabs that have blocks of `bytes` in a domain.
-fn pool_of(domain: usize, bytes: usize) -> &'static Mutex<Pool> {
+fn pool_of(domain: usize, bytes: usize) -> &'static Pool {
     match domain {
         _ if bytes > SMALL_BLOCK_BYTES_MAX => &LARGE_POOL,
         TABLE_DOMAIN => &TABLE_POOL,
@@ -294,19 +313,51 @@ fn pool_of(domain: usize, bytes: usize) -> &'static Mutex<Pool> {
 }
 
 impl Pool {
-    const fn new(slab_bytes: usize) -> Self {
-        let regions = Vec::new();
-        Self {
-            slab_bytes,
-            regions,
+    const fn new(slab_bytes: usize, spare: Option<&'static Self>) -> Self {
+        let stock = Stock {
             idle: None,
             idle_count: 0,
             purged: None,
+            last_region: None,
             region: null_mut(),
             region_bytes: 0,
-        }
+        };
+        Self { slab_bytes, regions: OnceLock::new(), stock: Mutex::new(stock), spare }
     }
 
+    fn try_lock(&self) -> Option<MutexGuard<'_, Stock>> {
+        spin_for(|| self.stock.try_lock().ok())
+    }
+
+    /// This pool or else its spare one, with its stock. It waits only if both are taken.
+    fn lock_either(&'static self) -> (&'static Self, MutexGuard<'static, Stock>) {
+        let free = [Some(self), self.spare].into_iter().flatten().find_map(|it| Some((it, it.try_lock()?)));
+        free.unwrap_or_else(|| (self, lock(&self.stock)))
+    }
+
+    fn take(&'static self) -> &'static Slab {
+        let from_spare = self.spare.and_then(|spare| spare.stock.try_lock().ok()?.take_purged());
+        let (slab, was_idle) = from_spare.map(|slab| (slab, false)).unwrap_or_else(|| {
+            let (pool, mut stock) = self.lock_either();
+            match stock.take_idle() {
+                Some(slab) => (slab, true),
+                None => (stock.take_purged().unwrap_or_else(|| stock.carve(pool)), false),
+            }
+        });
+        slab.has_stale_pages.set(was_idle);
+        slab.free.set(NONE);
+        slab.fresh.set(0);
+        slab
+    }
+
+    /// The regions that it has made so far, each with the bytes of its slabs.
+    fn regions(&self) -> impl Iterator<Item = (&'static Slab, usize)> {
+        let regions = std::iter::successors(self.regions.get(), |region| region.next.get());
+        regions.map(|region| (region.first, region.carved_bytes.load(Ordering::Acquire)))
+    }
+}
+
+impl Stock {
     fn take_idle(&mut self) -> Option<&'static Slab> {
         let slab = self.idle?;
         self.idle = slab.next.get();
@@ -314,24 +365,18 @@ impl Pool {
         Some(slab)
     }
 
-    fn take(&mut self) -> &'static Slab {
-        let idle = self.take_idle();
-        let slab = if let Some(slab) = idle {
-            slab
-        } else if let Some(slab) = self.purged {
-            self.purged = slab.next.get();
-            slab
-        } else {
-            self.carve()
-        };
-        slab.has_stale_pages.set(idle.is_some());
-        slab.free.set(NONE);
-        slab.fresh.set(0);
-        slab
+    fn add_idle(&mut self, slab: &'static Slab) {
+        slab.next.set(self.idle.replace(slab));
+        self.idle_count += 1;
     }
 
-    /// Creates a slab from unused address space.
-    fn carve(&mut self) -> &'static Slab {
+    fn take_purged(&mut self) -> Option<&'static Slab> {
+        self.purged.inspect(|slab| self.purged = slab.next.get())
+    }
+
+    /// Creates a slab from unused address space. This is the stock of `pool`.
+    fn carve(&mut self, pool: &'static Pool) -> &'static Slab {
+        let slab_bytes = pool.slab_bytes;
         let begins_region = self.region_bytes == 0;
         if begins_region {
             let layout =
@@ -346,16 +391,16 @@ impl Pool {
         let start = self.region;
         let is_first = start.addr().is_multiple_of(SPAN_BYTES);
         let span = start.map_addr(|address| address & !(SPAN_BYTES - 1));
-        let index = (start.addr() - span.addr()) / self.slab_bytes;
-        self.region = start.wrapping_add(self.slab_bytes);
-        self.region_bytes -= self.slab_bytes;
+        let index = (start.addr() - span.addr()) / slab_bytes;
+        self.region = start.wrapping_add(slab_bytes);
+        self.region_bytes -= slab_bytes;
         let records_bytes = if is_first { RECORDS_BYTES } else { 0 };
         let record = span.cast::<Slab>().wrapping_add(index);
         // SAFETY: slab and record lie within the region, the record where blocks never are; nothing refers to them.
         let slab = unsafe {
             record.write(Slab {
                 blocks: NonNull::new_unchecked(start.add(records_bytes)),
-                room: (self.slab_bytes - records_bytes) as u32,
+                room: (slab_bytes - records_bytes) as u32,
                 domain: AtomicU8::new(0),
                 has_stale_pages: Cell::new(false),
                 next: Cell::new(None),
@@ -366,9 +411,12 @@ impl Pool {
             });
             &*record
         };
-        if begins_region {
-            self.regions.push(slab);
-        }
+        let region = self.last_region.filter(|_| !begins_region).unwrap_or_else(|| {
+            let place = self.last_region.map_or(&pool.regions, |last| &last.next);
+            place.get_or_init(|| Region { first: slab, carved_bytes: 0.into(), next: Box::default() })
+        });
+        region.carved_bytes.store(REGION_BYTES - self.region_bytes, Ordering::Release);
+        self.last_region = Some(region);
         slab
     }
 }
@@ -376,30 +424,24 @@ impl Pool {
 /// Returns an empty slab, which had blocks of `bytes`, to the pool.
 #[cold]
 fn close(slab: &'static Slab, bytes: usize) {
-    let own = pool_of(slab.domain.load(Ordering::Relaxed).into(), bytes);
-    let mut pool = lock(own);
-    if pool.idle_count * pool.slab_bytes < IDLE_SLAB_BYTES_MAX {
-        slab.next.set(pool.idle);
-        pool.idle = Some(slab);
-        pool.idle_count += 1;
-        return;
+    let pool = pool_of(slab.domain.load(Ordering::Relaxed).into(), bytes);
+    match pool.try_lock().filter(|stock| stock.idle_count * pool.slab_bytes < IDLE_SLAB_BYTES_MAX) {
+        Some(mut stock) => stock.add_idle(slab),
+        None => purge_into(pool, slab),
     }
-    drop(pool);
-    purge_into(own, slab);
 }
 
 /// Returns the memory of an empty slab, which is in no list, to the system, and the slab to its pool.
-fn purge_into(pool: &Mutex<Pool>, slab: &'static Slab) {
+fn purge_into(pool: &'static Pool, slab: &'static Slab) {
     slab.purge();
-    let mut pool = lock(pool);
-    slab.next.set(pool.purged);
-    pool.purged = Some(slab);
+    let (_, mut stock) = pool.lock_either();
+    slab.next.set(stock.purged.replace(slab));
 }
 
-/// Returns the memory of one idle slab to the system; `false` if there is none.
+/// Returns the memory of one idle slab to the system; `false` if there is none in the pools that are free.
 pub(crate) fn purge_idle() -> bool {
     POOLS.into_iter().any(|pool| {
-        let slab = lock(pool).take_idle();
+        let slab = pool.try_lock().and_then(|mut stock| stock.take_idle());
         slab.map(|slab| purge_into(pool, slab)).is_some()
     })
 }
@@ -432,19 +474,27 @@ pub(super) fn purge_all() {
 
 /// Touches the pages of one more slab and makes it idle, unless each pool has half of the idle slabs that it may have.
 pub fn touch_next_slab() -> bool {
-    POOLS.into_iter().any(|own| {
-        let mut pool = lock(own);
-        if pool.idle_count * pool.slab_bytes >= IDLE_SLAB_BYTES_MAX / 2 {
+    POOLS.into_iter().any(|pool| {
+        let mut stock = lock(&pool.stock);
+        if stock.idle_count * pool.slab_bytes >= IDLE_SLAB_BYTES_MAX / 2 {
             return false;
         }
-        let slab = pool.purged.inspect(|slab| pool.purged = slab.next.get()).unwrap_or_else(|| pool.carve());
-        drop(pool);
+        let slab = stock.take_purged().unwrap_or_else(|| stock.carve(pool));
+        drop(stock);
         // SAFETY: the slab is empty and in no list, so only this thread has its blocks.
         unsafe { slab.blocks.write_bytes(0, slab.room as usize) };
-        let mut pool = lock(own);
-        slab.next.set(pool.idle.replace(slab));
-        pool.idle_count += 1;
+        lock(&pool.stock).add_idle(slab);
         true
+    })
+}
+
+/// Tries a lock that is held only for a moment.
+fn spin_for<G>(try_lock: impl Fn() -> Option<G>) -> Option<G> {
+    (0..LOCK_TRIES).find_map(|_| {
+        try_lock().or_else(|| {
+            std::hint::spin_loop();
+            None
+        })
     })
 }
 
@@ -517,13 +567,7 @@ pub(crate) unsafe fn destination(block: NonNull<u8>, bytes: usize) -> Result<Opt
     }
     let own = usize::from(slab.domain.load(Ordering::Relaxed));
     let class = size_class(bytes);
-    let open = (0..LOCK_TRIES).find_map(|_| {
-        CLASSES[own][class].try_lock(bytes).or_else(|| {
-            std::hint::spin_loop();
-            None
-        })
-    });
-    let open = open.ok_or(InUse)?;
+    let open = spin_for(|| CLASSES[own][class].try_lock(bytes)).ok_or(InUse)?;
     let Some(first) = open.0.filter(|_| !slab.is_full(bytes)) else { return Ok(None) };
     if !std::ptr::eq(first, slab) {
         // A table stays in the domain of tables, whichever domain its thread has.
@@ -551,18 +595,15 @@ impl SlabUsage {
     #[must_use]
     pub fn measure() -> Self {
         let mut usage = Self::default();
-        for pool in POOLS {
-            let pool = lock(pool);
-            let regions = pool.regions.clone();
-            let slab_bytes = pool.slab_bytes;
-            let carved_bytes = regions.len() * REGION_BYTES - pool.region_bytes;
-            drop(pool);
-            for offset in (0..carved_bytes).step_by(slab_bytes) {
-                // SAFETY: the address lies in a slab of this region, which was carved before the lock was released.
-                let block = unsafe { regions[offset / REGION_BYTES].blocks.add(offset % REGION_BYTES) };
-                let slab = Slab::of(block, slab_bytes);
-                usage.used_bytes += u64::from(slab.used.get());
-                usage.hole_bytes += u64::from(slab.hole_bytes());
+        for pool in POOLS.into_iter().chain([&SMALL_SPARE, &LARGE_SPARE]) {
+            for (first, carved_bytes) in pool.regions() {
+                for offset in (0..carved_bytes).step_by(pool.slab_bytes) {
+                    // SAFETY: the address lies in a slab of this region, whose record was written before its bytes
+                    // were counted.
+                    let slab = Slab::of(unsafe { first.blocks.add(offset) }, pool.slab_bytes);
+                    usage.used_bytes += u64::from(slab.used.get());
+                    usage.hole_bytes += u64::from(slab.hole_bytes());
+                }
             }
         }
         usage
@@ -586,15 +627,15 @@ pub fn collapse_next_span(from: usize) -> Option<usize> {
     })
 }
 
-fn collapse_next_of(pool: &Mutex<Pool>, from: usize) -> Option<usize> {
-    let pool = lock(pool);
+fn collapse_next_of(pool: &Pool, from: usize) -> Option<usize> {
     let slab_bytes = pool.slab_bytes;
-    let regions = pool.regions.clone();
-    let carved_bytes = pool.regions.len() * REGION_BYTES - pool.region_bytes;
-    drop(pool);
-    // SAFETY: callers pass offsets of slabs that were carved before the lock was released.
+    let regions: Vec<_> = pool.regions().collect();
+    // A region may have been filled, and the next one begun, while they were read.
+    let whole = regions.iter().take_while(|(_, bytes)| *bytes == REGION_BYTES).count();
+    let carved_bytes = whole * REGION_BYTES + regions.get(whole).map_or(0, |(_, bytes)| *bytes);
+    // SAFETY: callers pass offsets of slabs whose records were written before their bytes were counted.
     let block_at =
-        |offset: usize| unsafe { regions[offset / REGION_BYTES].blocks.add(offset % REGION_BYTES) };
+        |offset: usize| unsafe { regions[offset / REGION_BYTES].0.blocks.add(offset % REGION_BYTES) };
     let is_dense = |span: &usize| {
         let slabs = (span * SPAN_BYTES..(span + 1) * SPAN_BYTES).step_by(slab_bytes);
         let slabs = slabs.map(|offset| Slab::of(block_at(offset), slab_bytes));
@@ -674,6 +715,23 @@ mod tests {
         });
         thread::scope(|scope| {
             left.into_iter().for_each(|blocks| drop(scope.spawn(move || drop(blocks))));
+        });
+    }
+
+    #[test]
+    fn slabs_are_opened_closed_and_measured_while_a_thread_stands_still_in_their_pool() {
+        let (done, is_done) = std::sync::mpsc::channel();
+        thread::scope(|scope| {
+            let _stopped = lock(&LARGE_POOL.stock);
+            scope.spawn(|| {
+                let blocks: Vec<_> = (0..20).map(|byte| Filled::new(SLAB_BLOCK_BYTES_MAX, byte)).collect();
+                let used_bytes = SlabUsage::measure().used_bytes;
+                drop(blocks);
+                purge_idle();
+                done.send(used_bytes).unwrap();
+            });
+            let used_bytes = is_done.recv_timeout(std::time::Duration::from_secs(20)).expect("it waits");
+            assert!(used_bytes >= 20 * SLAB_BLOCK_BYTES_MAX as u64);
         });
     }
 
