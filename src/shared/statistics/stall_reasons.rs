@@ -5,8 +5,8 @@
 
 use std::mem;
 use std::ops::Range;
+use std::sync::RwLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::config::trace::{COUNTER_READING_TIME, COUNTER_READINGS_KEPT};
@@ -113,8 +113,8 @@ struct ReasonTotal {
 /// The state of a node.
 pub struct StallReasons {
     files: CounterFiles,
-    /// The last readings with the times at which they began, the newest last.
-    readings: Mutex<[(Timestamp, KernelCounters); COUNTER_READINGS_KEPT]>,
+    /// The last readings with the times at which they began, the newest last. No thread waits for this lock.
+    readings: RwLock<[(Timestamp, KernelCounters); COUNTER_READINGS_KEPT]>,
     totals: [ReasonTotal; StallReason::ALL.len()],
 }
 
@@ -125,7 +125,7 @@ impl Default for StallReasons {
         let mut first = KernelCounters::default();
         files.read_into(&mut first);
         let readings = std::array::from_fn(|_| (Timestamp::default(), first.clone()));
-        Self { files, readings: Mutex::new(readings), totals: Default::default() }
+        Self { files, readings: RwLock::new(readings), totals: Default::default() }
     }
 }
 
@@ -133,7 +133,7 @@ impl StallReasons {
     /// Keeps a reading for later stalls, and leaves the oldest one in `spare`.
     pub fn take_reading(&self, spare: &mut KernelCounters, now: Timestamp) {
         self.files.read_into(spare);
-        if let Ok(mut readings) = self.readings.try_lock() {
+        if let Ok(mut readings) = self.readings.try_write() {
             readings[0].0 = now;
             mem::swap(&mut readings[0].1, spare);
             readings.rotate_left(1);
@@ -146,10 +146,13 @@ impl StallReasons {
         self.files.read_into(&mut after);
         let core = current_core();
         let stolen = |counters: &KernelCounters| counters.stolen.get(core).copied().unwrap_or_default();
-        let readings = self.readings.lock().unwrap_or_else(PoisonError::into_inner);
+        let readings = self.readings.try_read();
         // A reading that began just before the stall may have been held up by it, and then includes it.
         let precedes = |at: &Timestamp| at.after(COUNTER_READING_TIME) <= time.start;
-        let (_, before) = readings.iter().rfind(|(at, _)| precedes(at)).unwrap_or(&readings[0]);
+        // While a new reading is added, only the counters of the worker itself can give a reason.
+        let before = readings.as_ref().map_or(&after, |readings| {
+            &readings.iter().rfind(|(at, _)| precedes(at)).unwrap_or(&readings[0]).1
+        });
         let rise = CounterRise {
             was_stopped,
             queued,

@@ -140,6 +140,12 @@ impl Series {
         }
     }
 
+    /// The open stall that this cause identifies. A deferred report may have joined an earlier stall with an equal one.
+    fn index_of(&self, cause: &Arc<Cause>) -> Option<usize> {
+        let own = self.open.iter().rposition(|open| Arc::ptr_eq(&open.cause, cause));
+        own.or_else(|| self.open.iter().rposition(|open| open.cause == *cause))
+    }
+
     /// Adds a lap or some waits to the open stall with this index.
     fn extend(&mut self, index: usize, took: Duration, ended_at: WallTime, waiting: Waiting) {
         let stall = &mut self.open[index];
@@ -183,7 +189,7 @@ impl Report {
             Self::Stall(stall) => enter_stall(all, stall),
             Self::Waits(cause, waiting) => {
                 if let Some(series) = all.get_mut(cause.event())
-                    && let Some(index) = series.open.iter().rposition(|open| Arc::ptr_eq(&open.cause, &cause))
+                    && let Some(index) = series.index_of(&cause)
                 {
                     series.extend(index, Duration::ZERO, WallTime(0), waiting);
                 }
@@ -347,6 +353,17 @@ mod tests {
             });
             is_done.recv_timeout(Duration::from_secs(20)).expect("the worker waits");
         });
+        assert_eq!(worst(&stalls), ["KEYS 20 60"]);
+    }
+
+    #[test]
+    fn a_deferred_report_that_joins_another_stall_keeps_its_waits() {
+        let stalls = Stalls::default();
+        add(&stalls, command("keys"), 100..120, 1);
+        let reader = stalls.series();
+        let lap = add(&stalls, command("keys"), 105..125, 0);
+        drop(reader);
+        stalls.charge(&lap, Waiting::of(20_000_000, 2));
         assert_eq!(worst(&stalls), ["KEYS 20 60"]);
     }
 
