@@ -61,9 +61,14 @@ pub struct Shape {
 
 impl Shape {
     /// The shape of a command whose arity was checked; `None` if it never blocks, or names no key.
+    #[inline(always)]
     pub fn of(spec: &Spec, arguments: &Arguments<'_>) -> Option<Self> {
-        let last = arguments.len() - 1;
         let Role::Blocks(blocking) = spec.role else { return None };
+        Self::of_blocking(blocking, spec, arguments)
+    }
+
+    fn of_blocking(blocking: Blocking, spec: &Spec, arguments: &Arguments<'_>) -> Option<Self> {
+        let last = arguments.len() - 1;
         let (wait_queue, form, timeout_at) = match blocking {
             Blocking::ListPop => (WaitQueue::List, Form::Pop, last),
             Blocking::SortedSetPop => (WaitQueue::SortedSet, Form::Pop, last),

@@ -56,7 +56,7 @@ pub const fn size_class_bytes(bytes: usize) -> usize {
     let step = if bytes <= FINE_BYTES_MAX {
         FINE_STEP_BYTES
     } else if bytes <= SMALL_BLOCK_BYTES_MAX {
-        bytes.next_power_of_two() >> (SLAB_STEPS_LOG + 1)
+        1 << ((bytes - 1).ilog2() - SLAB_STEPS_LOG)
     } else if bytes <= MEDIUM_BYTES_MAX {
         bytes.next_power_of_two() / 8
     } else {

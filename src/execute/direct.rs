@@ -127,6 +127,10 @@ fn keys_of<'r, 'a>(
     let count = places.len();
     for (own, place) in room.iter_mut().zip(places) {
         let key = request.arguments.get(place)?;
+        if spec.is_first_key_at(place) {
+            own.1 = key;
+            continue;
+        }
         *own = (worker.shared.store.hash(key), key);
         worker.shared.store.prefetch_slot(own.0);
     }

@@ -184,13 +184,14 @@ impl Cell {
         if shape.value_bytes >= LONG_VALUE_BYTES_MIN {
             return Self::holding(version, expires_at, key, copy_long(&[kept, added]));
         }
-        let base = allocate(shape.allocated_bytes());
+        let allocated_bytes = shape.allocated_bytes();
+        let base = allocate(allocated_bytes);
         // SAFETY: the allocation holds the whole shape, is aligned for its parts, and is ours alone until it is
         // returned; `shape` gives offsets within it, and the sources cannot overlap fresh memory.
         unsafe {
             if !shape.wide {
                 // Readers copy whole words, and the value may grow in place.
-                let unused = (shape.value_offset() + shape.value_bytes) / 8..shape.allocated_bytes() / 8;
+                let unused = (shape.value_offset() + shape.value_bytes) / 8..allocated_bytes / 8;
                 unused.for_each(|word| base.cast::<u64>().add(word).write_volatile(0));
             }
             base.cast::<Header>().write(Header {
@@ -213,7 +214,9 @@ impl Cell {
             }
             let value = base.add(shape.value_offset());
             base.add(shape.key_offset()).copy_from_nonoverlapping(pointer_to(key), key.len());
-            value.copy_from_nonoverlapping(pointer_to(kept), kept.len());
+            if !kept.is_empty() {
+                value.copy_from_nonoverlapping(pointer_to(kept), kept.len());
+            }
             value.add(kept.len()).copy_from_nonoverlapping(pointer_to(added), added.len());
         }
         let tag = if shape.expires { EXPIRES_TAG } else { 0 };

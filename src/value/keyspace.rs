@@ -6,6 +6,7 @@ use annulus_core::types::WallTime;
 
 /// Whether `condition` holds for the present cell.
 #[must_use]
+#[inline(always)]
 pub fn holds(condition: Condition, current: Option<Current<'_>>) -> bool {
     match (condition, current) {
         (Condition::Always, _) | (Condition::Absent, None) | (Condition::Present, Some(_)) => true,
@@ -16,6 +17,7 @@ pub fn holds(condition: Condition, current: Option<Current<'_>>) -> bool {
 
 /// The new expiry time. Saturates at the end of time.
 #[must_use]
+#[inline(always)]
 pub fn expiry(change: ExpiryChange, before: Option<WallTime>, now: WallTime) -> Option<WallTime> {
     match change {
         ExpiryChange::Clear => None,
@@ -26,6 +28,7 @@ pub fn expiry(change: ExpiryChange, before: Option<WallTime>, now: WallTime) -> 
 }
 
 /// If the key would expire at once, it is removed instead.
+#[inline(always)]
 pub fn store_unless_expired(
     value: NewValue<'_>,
     expires_at: Option<WallTime>,

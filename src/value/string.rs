@@ -16,7 +16,7 @@ use annulus_core::types::WallTime;
 ///
 /// # Errors
 /// [`Rejection::ConditionFailed`].
-#[inline]
+#[inline(always)]
 pub fn put<'v>(
     current: Option<Current<'_>>,
     value: &'v [u8],

@@ -41,13 +41,11 @@ impl Store {
             return 0;
         }
         let bytes = cell_bytes(key.len(), edits.value_bytes(), expires_at.is_some());
-        let grows = entry.growth_bytes();
-        let growth = Exchange::new(entry.cell(), bytes, false, grows).values_bytes();
+        let growth = Exchange::new(entry.cell(), bytes, false, 0).values_bytes();
         if let Some(value) = new.shared_value() {
             let cell = Cell::holding(version, expires_at, key, value.clone());
             entry.record_fields(value_type, value);
-            self.put_cell(entry, cell.of_type(value_type), grows);
-            return growth;
+            return growth + entry.put(cell.of_type(value_type));
         }
         let base = entry.cell().filter(|cell| cell.value_type() == value_type && new.base.is_none());
         let view = View::new(new.base.as_deref().or(base.map(Cell::value)).unwrap_or(&[]), Some(edits));
@@ -65,8 +63,7 @@ impl Store {
             value => Cell::new(version, expires_at, key, &[], &value),
         };
         entry.record_fields(value_type, cell.value());
-        self.put_cell(entry, cell.of_type(value_type), grows);
-        growth
+        growth + entry.put(cell.of_type(value_type))
     }
 
     /// Charges the growth of writes that store something, under the locks of their shards. A cache makes room in the

@@ -17,6 +17,8 @@ pub struct Sweeper {
     round: bool,
     /// For each shard of the share, how often it was skipped in a row.
     skips: Vec<u8>,
+    /// Whether any of these counts was ever raised.
+    has_skipped: bool,
     /// Whether it has skipped an overdue shard since those were last taken.
     has_overdue: bool,
     may_sleep: bool,
@@ -43,6 +45,7 @@ impl Sweeper {
             stride: sweepers.max(1),
             round: false,
             skips: Vec::new(),
+            has_skipped: false,
             has_overdue: false,
             may_sleep: false,
             visits_only_overdue: false,
@@ -65,6 +68,7 @@ impl Sweeper {
     pub fn take_overdue(&mut self) -> Option<Self> {
         std::mem::take(&mut self.has_overdue).then(|| Self {
             skips: self.skips.clone(),
+            has_skipped: true,
             may_sleep: true,
             visits_only_overdue: true,
             ..Self::new(self.first, self.stride)
@@ -91,7 +95,9 @@ impl Sweeper {
             let first = self.first + self.next * self.stride;
             let ahead = &mut self.skips[self.next..share.min(self.next + left)];
             let idle = (0..ahead.len()).take_while(|number| !is_due(first + number * self.stride)).count();
-            ahead[..idle].fill(0);
+            if self.has_skipped {
+                ahead[..idle].fill(0);
+            }
             if idle == 0 {
                 let step = self.visit(first, &mut sweep);
                 slots += step.slots;
@@ -127,6 +133,7 @@ impl Sweeper {
             }
             Err(ShardWouldBlock) => {
                 *skips = SKIPS_MAX.min(*skips + 1);
+                self.has_skipped = true;
                 self.has_overdue |= *skips == SKIPS_MAX;
                 Step { slots: SLOTS_PER_SKIP, cells: 0, stopped: false }
             }

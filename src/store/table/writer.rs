@@ -153,10 +153,10 @@ impl<'w> Writer<'w> {
     #[inline]
     pub(crate) fn shrink_if_sparse(&mut self) -> i64 {
         let shard = self.shard();
-        let bytes = signed(self.shard().bytes());
         match shard.shrunk_buckets(shard.len()) {
             None => 0,
             Some(_) if shard.len() == 0 => {
+                let bytes = signed(shard.bytes());
                 self.renew(None);
                 -bytes
             }

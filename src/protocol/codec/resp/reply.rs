@@ -126,10 +126,14 @@ pub fn verbatim_head(out: &mut Vec<u8>, version: RespVersion, bytes: usize) {
 #[inline(always)]
 fn line(out: &mut Vec<u8>, marker: u8, number: i64) {
     let digit = |value: i64| b'0' + value as u8;
-    // Nearly all lengths and counts have one or two digits.
+    // Nearly all lengths and counts have at most three digits.
     match number {
         0..10 => out.extend_from_slice(&[marker, digit(number), b'\r', b'\n']),
         10..100 => out.extend_from_slice(&[marker, digit(number / 10), digit(number % 10), b'\r', b'\n']),
+        100..1000 => {
+            let digits = [number / 100, number / 10 % 10, number % 10].map(digit);
+            out.extend_from_slice(&[marker, digits[0], digits[1], digits[2], b'\r', b'\n']);
+        }
         _ => {
             out.push(marker);
             out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
