@@ -1,7 +1,7 @@
 //! Draws a random cell of a store that has about as many cells as shards, or more.
 //!
 //! Invariant: a try gives each cell the same chance, and reads only the cell that it draws. Cells of a shard that is
-//! far larger than chance makes it are less likely. A try never waits for a shard.
+//! far larger than chance makes it are less likely. A try never sleeps on a shard.
 
 use crate::config::store::DRAW_TRIES;
 use crate::{LiveCell, Store, live};

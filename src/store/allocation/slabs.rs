@@ -87,6 +87,8 @@ struct Slab {
     domain: AtomicU8,
     /// Whether pages from `fresh` on may be resident, because the slab was idle.
     has_stale_pages: Cell<bool>,
+    /// Whether a spare pool has made it. It returns there, or that pool would have to make ever more.
+    is_spare: bool,
     next: Cell<Option<&'static Slab>>,
     previous: Cell<Option<&'static Slab>>,
     /// Offset of the first free block; it contains the offset of the next one.
@@ -325,25 +327,32 @@ impl Pool {
         Self { slab_bytes, regions: OnceLock::new(), stock: Mutex::new(stock), spare }
     }
 
+    fn spare(&'static self) -> &'static Self {
+        self.spare.unwrap_or(self)
+    }
+
     fn try_lock(&self) -> Option<MutexGuard<'_, Stock>> {
         spin_for(|| self.stock.try_lock().ok())
     }
 
-    /// This pool or else its spare one, with its stock. It waits only if both are taken.
-    fn lock_either(&'static self) -> (&'static Self, MutexGuard<'static, Stock>) {
-        let free = [Some(self), self.spare].into_iter().flatten().find_map(|it| Some((it, it.try_lock()?)));
-        free.unwrap_or_else(|| (self, lock(&self.stock)))
+    /// The first of two pools that is free, with its stock. It sleeps on neither, because its holder may stand still.
+    fn lock_either(pools: [&'static Self; 2]) -> (&'static Self, MutexGuard<'static, Stock>) {
+        loop {
+            match pools.into_iter().find_map(|pool| Some((pool, pool.try_lock()?))) {
+                Some(free) => return free,
+                None => std::thread::yield_now(),
+            }
+        }
     }
 
     fn take(&'static self) -> &'static Slab {
-        let from_spare = self.spare.and_then(|spare| spare.stock.try_lock().ok()?.take_purged());
-        let (slab, was_idle) = from_spare.map(|slab| (slab, false)).unwrap_or_else(|| {
-            let (pool, mut stock) = self.lock_either();
-            match stock.take_idle() {
-                Some(slab) => (slab, true),
-                None => (stock.take_purged().unwrap_or_else(|| stock.carve(pool)), false),
-            }
-        });
+        let (pool, mut stock) = Self::lock_either([self, self.spare()]);
+        let idle = stock.take_idle();
+        let was_idle = idle.is_some();
+        let of_spare = || pool.spare?.stock.try_lock().ok()?.take_purged();
+        let slab =
+            idle.or_else(|| stock.take_purged()).or_else(of_spare).unwrap_or_else(|| stock.carve(pool));
+        drop(stock);
         slab.has_stale_pages.set(was_idle);
         slab.free.set(NONE);
         slab.fresh.set(0);
@@ -403,6 +412,7 @@ impl Stock {
                 room: (slab_bytes - records_bytes) as u32,
                 domain: AtomicU8::new(0),
                 has_stale_pages: Cell::new(false),
+                is_spare: pool.spare.is_none(),
                 next: Cell::new(None),
                 previous: Cell::new(None),
                 free: Cell::new(NONE),
@@ -425,7 +435,8 @@ impl Stock {
 #[cold]
 fn close(slab: &'static Slab, bytes: usize) {
     let pool = pool_of(slab.domain.load(Ordering::Relaxed).into(), bytes);
-    match pool.try_lock().filter(|stock| stock.idle_count * pool.slab_bytes < IDLE_SLAB_BYTES_MAX) {
+    let has_room = |stock: &Stock| stock.idle_count * pool.slab_bytes < IDLE_SLAB_BYTES_MAX;
+    match pool.try_lock().filter(|stock| !slab.is_spare && has_room(stock)) {
         Some(mut stock) => stock.add_idle(slab),
         None => purge_into(pool, slab),
     }
@@ -434,7 +445,8 @@ fn close(slab: &'static Slab, bytes: usize) {
 /// Returns the memory of an empty slab, which is in no list, to the system, and the slab to its pool.
 fn purge_into(pool: &'static Pool, slab: &'static Slab) {
     slab.purge();
-    let (_, mut stock) = pool.lock_either();
+    let (_, mut stock) =
+        Pool::lock_either(if slab.is_spare { [pool.spare(), pool] } else { [pool, pool.spare()] });
     slab.next.set(stock.purged.replace(slab));
 }
 
