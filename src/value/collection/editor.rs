@@ -159,6 +159,7 @@ impl<'a> Editor<'a> {
     ) -> CollectionResult<()> {
         assert!(sequence.order != Order::Key && self.read().is_empty(), "the entries stay in their order");
         if entries.len() > 0
+            && !self.head.is_large
             && let Some(head) = packed::fill(self.draft.replace(), sequence, entries.clone())
         {
             self.head = head;
