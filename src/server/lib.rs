@@ -473,6 +473,7 @@ fn share(
         traces: annulus_shared::statistics::traces::Traces::default(),
         stalls: Default::default(),
         stall_reasons: Default::default(),
+        large_writes: Default::default(),
         frequent_keys: Default::default(),
         tracking: annulus_shared::clients::tracking::SharedTracking::new(count),
         monitors: annulus_shared::clients::monitors::Monitors::default(),

@@ -144,6 +144,7 @@ pub struct Shared {
     pub traces: Traces,
     pub stalls: Stalls,
     pub stall_reasons: statistics::stall_reasons::StallReasons,
+    pub large_writes: statistics::large_writes::LargeWrites,
     pub frequent_keys: statistics::frequent_keys::FrequentKeys,
     pub freeing: Freeing,
     pub helpers: offload::Helpers,

@@ -11,6 +11,13 @@ pub const UNREAD_BYTES_MAX: usize = 16 << 20;
 /// Number of the last commits of which a primary remembers whose answer has completed them.
 pub const COMMITS_REMEMBERED: usize = 64;
 
+/// The size from which a write is named as the cause of the waits behind its commit, and how many such are kept.
+pub const LARGE_WRITE_BYTES_MIN: usize = 1 << 20;
+/// See [`LARGE_WRITE_BYTES_MIN`].
+pub const LARGE_WRITES_KEPT: usize = 8;
+/// The longest time that a byte of such a write explains, which is that of a link of a gigabit.
+pub const LARGE_WRITE_NS_PER_BYTE: u64 = 8;
+
 /// Number of the last stalls of each event to which further waits can be added.
 pub const STALLS_OPEN: usize = 8;
 

@@ -3,6 +3,7 @@
 pub(crate) mod culprits;
 pub(crate) mod frequent_keys;
 pub mod key_samples;
+pub mod large_writes;
 pub mod slow_log;
 pub mod stall_reasons;
 pub mod stalls;

@@ -1,7 +1,7 @@
 //! Records the waits of replies for their commit: for the log, or for a mirror's followers.
 //!
 //! Invariant: a short wait is only counted, unless its connection is traced. A member is named only if its own answer
-//! has ended the wait, or was late.
+//! has ended the wait, or was late. A large write of another client that was ahead in the log is named before it.
 
 use crate::clients::trace::trace_step;
 use crate::state::features::Connections;
@@ -9,7 +9,7 @@ use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_execute::config::trace::LONG_WAIT_NS_MIN;
 use annulus_execute::waits::Wait;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_protocol::message::trace::{ConnectionStep, WaitReason};
+use annulus_protocol::message::trace::{ConnectionStep, Culprit, WaitReason};
 use annulus_reactor::connection::ConnectionId;
 
 /// Records that the replies of a client have waited until this turn for the commit of a group.
@@ -37,14 +37,15 @@ fn attribute_commit_wait(
     group: u64,
     since: Timestamp,
 ) {
-    match worker.shared.mirror.as_ref().map(|mirror| mirror.last_of_majority.of(group)) {
-        Some(member) => record_wait_for_member(connections, worker, client, since, member),
-        None => record_pending_replies(connections, worker, client, since, WaitReason::Log, None),
-    }
+    let culprit = worker.shared.large_writes.end_wait(client.session, group, &(since..worker.now));
+    let awaited = match &worker.shared.mirror {
+        Some(mirror) => awaited_of(worker, mirror.last_of_majority.of(group)),
+        None => (WaitReason::Log, None),
+    };
+    record_pending_replies(connections, worker, client, since, awaited, culprit.as_ref());
 }
 
-/// Records that the replies of a client have waited until this turn for a member of the mirror. The primary waits
-/// for itself if its own log is the last that a commit needs.
+/// Records that the replies of a client have waited until this turn for a member of the mirror.
 pub(crate) fn record_wait_for_member(
     connections: &mut Connections,
     worker: &mut WorkerContext,
@@ -52,10 +53,16 @@ pub(crate) fn record_wait_for_member(
     since: Timestamp,
     member: Option<NodeNumber>,
 ) {
+    record_pending_replies(connections, worker, client, since, awaited_of(worker, member), None);
+}
+
+/// The reason of a wait for a member, and the member if it is another node. The primary waits for itself if its own log
+/// is the last that a commit needs.
+fn awaited_of(worker: &WorkerContext, member: Option<NodeNumber>) -> (WaitReason, Option<NodeNumber>) {
     if member == worker.shared.cluster.as_ref().map(|cluster| cluster.own.node) {
-        record_pending_replies(connections, worker, client, since, WaitReason::Log, None);
+        (WaitReason::Log, None)
     } else {
-        record_pending_replies(connections, worker, client, since, WaitReason::Replicas, member);
+        (WaitReason::Replicas, member)
     }
 }
 
@@ -64,8 +71,8 @@ fn record_pending_replies(
     worker: &mut WorkerContext,
     client: ConnectionId,
     since: Timestamp,
-    reason: WaitReason,
-    member: Option<NodeNumber>,
+    (reason, member): (WaitReason, Option<NodeNumber>),
+    culprit: Option<&Culprit>,
 ) {
     let time = since..worker.now;
     let waited_ns = time.end.nanos_since(since);
@@ -77,5 +84,5 @@ fn record_pending_replies(
             ConnectionStep::Waited { time: time.clone(), disk_ns, replica: member },
         );
     }
-    worker.add_wait(Wait { member, ..Wait::new(client.session, reason, time) });
+    worker.add_wait(Wait { culprit, member, ..Wait::new(client.session, reason, time) });
 }

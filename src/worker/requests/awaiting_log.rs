@@ -6,7 +6,7 @@ use crate::clients::saving::enqueue;
 use crate::native;
 use crate::proxy::waiting::runs_writes_here;
 use crate::requests::batch::{Kind, Pipeline, Request};
-use crate::state::features::Connections;
+use crate::state::features::{Connection, Connections};
 use crate::state::unsaved_replies::{UnsavedReplies, Waiting};
 use annulus_command::counted::is_write;
 use annulus_command::level::Leveled;
@@ -16,6 +16,7 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::clients::pause::Paused;
+use annulus_shared::config::trace::LARGE_WRITE_BYTES_MIN;
 use annulus_shared::config::work::SLOW_ARGUMENT_BYTES_MAX;
 use annulus_shared::session::transaction::Stage;
 
@@ -89,6 +90,32 @@ fn hold_and_time(
         logged,
         about: about.map(|(operation, key)| (operation, key.len())),
     });
+    if pipeline.input.len() >= LARGE_WRITE_BYTES_MIN && stopped_at.is_none() {
+        record_large_write(&connections.slab[pipeline.slot], worker, pipeline);
+    }
+}
+
+/// Records the first of these requests if it is a large write, whose reply waits for its commit.
+#[cold]
+fn record_large_write(connection: &Connection, worker: &WorkerContext, pipeline: &Pipeline<'_>) {
+    let first = pipeline.requests.start..pipeline.requests.start + 1;
+    let Some(request) = pipeline.batch.requests[pipeline.requests.clone()].first() else { return };
+    let next = pipeline.batch.requests[first.end..pipeline.requests.end].first();
+    let span = pipeline.batch.spans.iter().find(|span| span.connection == pipeline.slot);
+    let Some(end) = next.map(|next| next.start).or(span.map(|span| span.consumed)) else { return };
+    let writes = described(pipeline, request).is_some_and(|(operation, _)| is_write(operation));
+    if writes && end - request.start >= LARGE_WRITE_BYTES_MIN && !connection.session.readiness.waits() {
+        let alone = Pipeline { requests: first, alone_until: 0.into(), ..*pipeline };
+        let culprit = alone.culprit(&worker.shared, connection, end);
+        let Connection { session, unsaved, .. } = connection;
+        worker.shared.large_writes.add(
+            session.id,
+            end - request.start,
+            *unsaved,
+            worker.time.glance(),
+            culprit,
+        );
+    }
 }
 
 /// While the journal is crowded, leaves the first long write and all later requests until the next commit. While

@@ -59,6 +59,9 @@ pub(crate) fn serve_traced(
         worker.lap(Work::Other);
         intake.read(worker, connections, slot);
         if intake.batch.spans.is_empty() {
+            if connections.slab.get(slot).is_none() {
+                worker.lap(Work::Connections);
+            }
             continue;
         }
         tracer_of(&mut connections.service).sample_keys(intake, &connections.slab[slot]);
