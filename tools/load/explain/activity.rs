@@ -7,13 +7,15 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use annulus_protocol::message::trace::Culprit;
+use annulus_protocol::message::trace::{Culprit, Work};
 
 /// Maximum length of each list. The samples of a worker that is always busy then reach back for 16 seconds.
 const KEPT_MAX: usize = 1 << 16;
 /// A worker has found nothing to do after a turn if it polls for longer than this, and than one part in so many of it.
 const POLL_NS_MAX: i64 = 200_000;
 const POLL_PARTS: i64 = 16;
+/// A worker that has work when it runs again gives a sample of it within this time.
+const RESUMED_WITHIN_NS: i64 = 500_000;
 
 type Timeline<T> = VecDeque<(Range<i64>, T)>;
 
@@ -56,6 +58,13 @@ impl Activity {
     /// The short work that was sampled at a moment.
     pub(super) fn sample(&self, at: i64) -> Option<&Arc<Culprit>> {
         within(&self.samples, at..at + 1).next().map(|(_, culprit)| culprit)
+    }
+
+    /// The work with which the worker has gone on after it did not run until a moment, if it had any.
+    pub(super) fn resumed_work(&self, at: i64) -> Option<&Arc<Culprit>> {
+        let soon = at..at + RESUMED_WITHIN_NS;
+        let mut work = within(&self.samples, soon.clone()).chain(self.absences(soon)).map(|(_, it)| it);
+        work.find(|it| !matches!(it.work, Work::NotRunning | Work::Other))
     }
 
     /// The end of the long turn that goes on at a moment, or else that moment.

@@ -54,6 +54,8 @@ enum Family<'e> {
     Work(Work, Option<&'e str>, bool),
     /// Any commands that a worker has run, and whether it is the primary's.
     Requests(bool),
+    /// The same together with new connections, because a storm of those brings commands too.
+    Clients(bool),
     OtherNodes,
     Exactly(&'e Cause),
 }
@@ -75,7 +77,17 @@ impl Evidence {
         }
     }
 
-    fn culprit(&self) -> Option<&Culprit> {
+    /// Its family if commands alone do not stand out either.
+    fn widest_family(&self) -> Family<'_> {
+        match self.wider_family() {
+            Family::Requests(is_on_primary) | Family::Work(Work::Connections, _, is_on_primary) => {
+                Family::Clients(is_on_primary)
+            }
+            other => other,
+        }
+    }
+
+    pub(super) fn culprit(&self) -> Option<&Culprit> {
         if let Cause::Work(culprit) = &self.cause { Some(culprit) } else { None }
     }
 }
@@ -96,7 +108,7 @@ fn prevailing<T: Ord>(times: impl Iterator<Item = (T, i64)>) -> Option<T> {
 /// What has held a request with these stages.
 pub(super) fn held_by(evidence: &[Evidence], stages: &StageTimes, nodes: &Nodes) -> Option<HeldBy> {
     let stage = stages.longest();
-    [Evidence::family, Evidence::wider_family].into_iter().find_map(|family_of| {
+    [Evidence::family, Evidence::wider_family, Evidence::widest_family].into_iter().find_map(|family_of| {
         let (family, ns, _) = longest(evidence.iter().map(|it| (family_of(it), it.ns)))?;
         let members: Vec<_> = evidence.iter().filter(|it| family_of(it) == family).collect();
         let in_stage_ns: i64 = members.iter().filter(|it| it.stage == stage).map(|it| it.ns).sum();
@@ -124,6 +136,7 @@ fn described(family: Family<'_>, members: &[&Evidence], nodes: &Nodes) -> Option
         // The node knows that the request has waited, but not for what.
         (Family::Work(Work::Other, ..), _) | (_, Cause::MemberOrWorker(_)) => return None,
         (Family::Work(work, command, _), _) => described_work(work, command, members),
+        (Family::Clients(_), _) => described_storm(members)?,
         (_, Cause::Work(_)) => {
             let commands = members.iter().filter_map(|it| Some((it.culprit()?.command.as_deref(), it.ns)));
             let command = prevailing(commands).flatten();
@@ -149,6 +162,17 @@ fn described(family: Family<'_>, members: &[&Evidence], nodes: &Nodes) -> Option
         held_by.text += ", on the primary";
     }
     Some(held_by)
+}
+
+/// Describes new connections together with commands, if the connections have taken a fifth of that time.
+fn described_storm(members: &[&Evidence]) -> Option<HeldBy> {
+    let is_accepting = |it: &Evidence| it.culprit().is_some_and(|it| it.work == Work::Connections);
+    let accepting_ns: i64 = members.iter().filter(|it| is_accepting(it)).map(|it| it.ns).sum();
+    (5 * accepting_ns >= members.iter().map(|it| it.ns).sum()).then(|| HeldBy {
+        kind: Work::Connections.event().into(),
+        text: "new connections and other requests".into(),
+        ..HeldBy::default()
+    })
 }
 
 /// Describes work by the key and the client that prevail in it. If no client does, those of one host are a pool.

@@ -30,6 +30,8 @@ const CAUSES_MAX: usize = 256;
 const MOMENTS: i64 = 64;
 /// The samples of a worker are too few to explain a shorter time.
 const SAMPLED_NS_MIN: i64 = 1_000_000;
+/// If a worker's absences stretch its work more than so many times, they are the cause.
+const STRETCH_MAX: usize = 5;
 
 /// The positions at which the primary's count of a proxied connection's bytes begins.
 #[derive(Clone, Copy)]
@@ -78,6 +80,8 @@ pub(super) struct Track {
     added: u64,
     /// The waits of its tasks that are not divided yet. They come before the spans of its work, which contain them.
     waits: VecDeque<(Range<i64>, Cause)>,
+    /// The large writes behind which its replies have waited for their commit, each with the beginning of that wait.
+    behind: VecDeque<(i64, Cause)>,
     pieces: VecDeque<Piece>,
     /// The end of the last piece, and the sums of all.
     divided_until: i64,
@@ -136,7 +140,11 @@ impl Track {
     pub(super) fn add_wait(&mut self, wait: &RecordedWait) {
         let cause = match (&wait.culprit, wait.reason) {
             // The connection's own steps have these.
-            (_, WaitReason::Log | WaitReason::Replicas) => return,
+            (None, WaitReason::Log | WaitReason::Replicas) => return,
+            (Some(write), WaitReason::Log | WaitReason::Replicas) => {
+                self.behind.drain(..self.behind.len().saturating_sub(self.kept_max()));
+                return self.behind.push_back((range(&wait.time).start, Cause::Work(write.clone().into())));
+            }
             (Some(culprit), _) => Cause::Work(culprit.clone().into()),
             (None, reason) => Cause::Reason(reason),
         };
@@ -183,6 +191,8 @@ impl Track {
             .map(|((at, _), it)| (*at, it.clone()))
         {
             let end = span.end.min(write.start);
+            while self.behind.pop_front_if(|(since, _)| *since < start).is_some() {}
+            let ahead = self.behind.front().filter(|(since, _)| *since == start).map(|(_, it)| it.clone());
             let start = start.max(read.at);
             self.fill_around_waits(start, Stage::Socket, None, worker);
             if span.stage == Stage::Execution {
@@ -191,10 +201,10 @@ impl Track {
                 self.fill(worker.end_of_turn(start).min(end), Stage::Queue, None, None, worker);
                 let seen_from = worker.busy_since(span.end).min(end);
                 if span.disk_end > self.divided_until {
-                    let sync = Some(Cause::Work(Arc::new(Work::Sync.into())));
+                    let sync = ahead.clone().or_else(|| Some(Cause::Work(Arc::new(Work::Sync.into()))));
                     self.fill(span.disk_end.min(seen_from), Stage::Disk, sync, Some(span.end), worker);
                 }
-                let mut cause = span.cause;
+                let mut cause = ahead.or(span.cause);
                 if let Some(Cause::Member(node)) = cause {
                     self.fill(
                         worker.unseen_since(span.end).min(end),
@@ -298,22 +308,38 @@ impl Track {
     }
 
     /// What a request has waited for in a time in which it was on the node, and which was divided.
+    ///
+    /// A busy machine stretches a worker's work by taking its core again and again. Without that work a request would
+    /// have waited through one of these absences at most, so they count as the work that they have interrupted.
     pub(super) fn evidence(&self, time: Range<i64>, worker: &Activity) -> impl Iterator<Item = Evidence> {
-        let ns = (time.end - time.start) / MOMENTS;
-        (0..MOMENTS).filter_map(move |moment| {
+        let whole_ns = time.end - time.start;
+        let ns = whole_ns / MOMENTS;
+        let at_moment = |moment| {
             let at = time.start + moment * ns + ns / 2;
             let piece = self.pieces.get(self.pieces.partition_point(|piece| piece.time.end <= at))?;
             let stage = if piece.stage == Stage::Socket { Stage::Queue } else { piece.stage };
             let cause = match (&piece.cause, stage) {
                 (Some(Cause::Reason(WaitReason::Turn)), _) | (None, Stage::Queue) => {
-                    let sample = worker.sample(at).filter(|_| time.end - time.start >= SAMPLED_NS_MIN);
-                    Cause::Work(Arc::clone(sample?))
+                    Cause::Work(Arc::clone(worker.sample(at).filter(|_| whole_ns >= SAMPLED_NS_MIN)?))
                 }
                 (Some(Cause::MemberOrWorker(_)), _) => return None,
                 (cause, _) => cause.clone()?,
             };
-            Some(Evidence { stage, cause, ns, is_on_primary: false })
-        })
+            Some((Evidence { stage, cause, ns, is_on_primary: false }, &piece.time))
+        };
+        let mut all: Vec<_> = (0..MOMENTS).filter_map(at_moment).collect();
+        let is_absence = |it: &Evidence| it.culprit().is_some_and(|it| it.work == Work::NotRunning);
+        let absent = all.iter().filter(|(it, _)| is_absence(it)).count();
+        let working = all.iter().filter(|(it, _)| it.culprit().is_some()).count() - absent;
+        if absent + working <= STRETCH_MAX * working {
+            for (evidence, piece) in all.iter_mut().filter(|(it, _)| is_absence(it)) {
+                let is_interruption = 3 * (piece.end - piece.start) < whole_ns && piece.end < time.end;
+                if let Some(work) = worker.resumed_work(piece.end).filter(|_| is_interruption) {
+                    evidence.cause = Cause::Work(Arc::clone(work));
+                }
+            }
+        }
+        all.into_iter().map(|(evidence, _)| evidence)
     }
 
     /// The causes within a time, each with its nanoseconds, the longest first.

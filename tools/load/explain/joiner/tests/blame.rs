@@ -120,6 +120,46 @@ fn a_pool_or_a_channel_is_named_for_the_time_in_which_the_request_lay_unread() {
 }
 
 #[test]
+fn work_is_named_although_its_worker_often_loses_the_core_unless_it_hardly_runs() {
+    let preempted = |period: i64, absent_ms: i64| {
+        let mut records = Vec::new();
+        for start in (0..411).step_by(period as usize) {
+            records.push(absent(start..start + absent_ms, Work::NotRunning.into()));
+            records.extend(sampled(start + absent_ms..start + period, |_| command("get", "k", 1)));
+        }
+        cause([records, vec![read(0, 411, 400), wrote(0..1, 411)]].concat())
+    };
+    assert_eq!(preempted(11, 7), r#"queue: GET on "k" from app:1"#);
+    assert_eq!(preempted(100, 90), "queue: a worker that did not run");
+    assert_eq!(preempted(420, 280), "queue: a worker that did not run");
+}
+
+#[test]
+fn new_connections_are_named_together_with_requests_if_neither_has_taken_half_of_the_time() {
+    let storm = |accepting: i64, serving: i64| {
+        let samples = sampled(0..411, |ms| match ms % 100 {
+            part if part < accepting => Work::Connections.into(),
+            part if part < accepting + serving => command("ping", "", ms),
+            _ => Work::Other.into(),
+        });
+        let samples = samples
+            .into_iter()
+            .filter(|it| !matches!(it, TraceRecord::Sample(.., by) if by.work == Work::Other));
+        cause(samples.chain([read(0, 411, 400), wrote(0..1, 411)]).collect())
+    };
+    assert_eq!(storm(40, 40), "queue: new connections and other requests");
+    assert_eq!([storm(20, 20), storm(8, 46)], ["queue: unknown"; 2]);
+}
+
+#[test]
+fn a_large_write_is_named_instead_of_the_follower_that_had_to_take_it_first() {
+    let steps = || vec![read(0, 11, 0), waited(11..411, 0, Some(1)), wrote(0..1, 411)];
+    let behind = |ms| vec![task_waited(1, ms, WaitReason::Replicas, Some(command("set", "blob", 1)))];
+    assert_eq!(cause([behind(11..411), steps()].concat()), r#"replicas: SET on "blob" from app:1"#);
+    assert_eq!(cause([behind(2..9), steps()].concat()), "replicas: the answer of one");
+}
+
+#[test]
 fn a_follower_is_not_blamed_for_the_long_turns_around_its_answer() {
     let mut records = sampled(0..500, |ms| command("hgetall", "report", ms));
     records.extend([10..210, 210..411].map(long_turn));
