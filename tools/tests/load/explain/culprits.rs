@@ -16,6 +16,7 @@ use annulus_tools::servers::{Scratch, Servers, Setup};
 use support::harness::{Client, Reply, call, program, request, wait_until};
 use support::power::strace;
 
+use super::blind::{Blind, SLOW_US};
 use super::causes::{GATE, SETS, Trial, explained_between, stop};
 use crate::load::processes::load_command;
 
@@ -54,6 +55,7 @@ enum Cause {
     OwnScript,
     StoppedFollower,
     SlowLink,
+    Blind(Blind),
 }
 
 /// What a request says about its cause.
@@ -121,6 +123,10 @@ impl Cause {
             setup.durability = Some(Durability::Always);
         } else if self == Self::SlowLink {
             setup.delay = DELAY;
+        } else if self == Self::Blind(Blind::Snapshot) {
+            setup.durability = Some(Durability::Interval);
+        } else if self == Self::Blind(Blind::LongValues) {
+            setup.options.extend(["--value-max", "64MiB"].map(String::from));
         }
         Some(setup.start().unwrap())
     }
@@ -159,6 +165,7 @@ impl Cause {
             Self::PoolOfLargeReads => run_pool(first, "HGETALL report", "--connections 200 -P 4"),
             Self::PoolOfShortReads => run_pool(first, "STRLEN {key}", "--connections 400 -P 128"),
             Self::Channel => (0..10).for_each(|_| send(first, &["PUBLISH", "news", "x"])),
+            Self::Blind(cause) => cause.plant(&mut client_named("hog", first), first),
             // These last for the whole run.
             Self::SlowProxy | Self::SlowLink | Self::OwnBlockingCommand | Self::OwnScript => {}
         }
@@ -182,6 +189,7 @@ impl Cause {
             Self::OwnScript => sent == (Some("eval_ro"), Some("own"), None),
             Self::StoppedFollower => it.member == Some(servers.name(2)),
             Self::SlowLink => it.member.is_some(),
+            Self::Blind(cause) => cause.is_named_by(it),
         }
     }
 
@@ -231,6 +239,8 @@ fn judged(
         let fields = (0..3000).map(|number| format!("{number:020}"));
         let words: Vec<_> = ["HSET".into(), "report".into()].into_iter().chain(fields).collect();
         assert_eq!(Client::connect(first).call(&words), Reply::Integer(1500));
+    } else if let Cause::Blind(cause) = cause {
+        cause.prepare(&mut Client::connect(first));
     }
     let _subscribers: Vec<_> =
         (0..100).filter(|_| cause == Cause::Channel).map(|_| subscriber(first)).collect();
@@ -240,8 +250,11 @@ fn judged(
     // The reader of the trace sends commands too, so only those of the load show that it runs.
     let wait_for_requests = || {
         let client = &mut Client::connect(first);
-        let goal = calls(client, command) + 150;
-        wait_until("the load goes on", || calls(client, command) > goal);
+        // The delayed requests alone may reach the first goal, before the generator has read their replies.
+        for _ in 0..2 {
+            let goal = calls(client, command) + 100;
+            wait_until("the load goes on", || calls(client, command) > goal);
+        }
     };
     let has_ended = AtomicBool::new(!has_bystander);
     let phase = thread::scope(|scope| {
@@ -265,7 +278,8 @@ fn judged(
 #[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_command_key_and_client_that_have_held_a_request_are_named_in_every_place() {
     for place in PLACES {
-        for cause in [Cause::HeldKey, Cause::Pause] {
+        let of_mirror = (place.servers > 1).then_some(Cause::Blind(Blind::LongValues));
+        for cause in [Cause::HeldKey, Cause::Pause].into_iter().chain(of_mirror) {
             let slowest = judged(cause, place, GATE, false).unwrap();
             let is_named = slowest.iter().any(|(verdict, _)| *verdict == Verdict::True);
             assert!(is_named, "{cause:?} {}: {slowest:#?}", place.name);
@@ -285,13 +299,14 @@ fn nine_of_the_ten_slowest_requests_name_each_culprit_and_none_a_wrong_one() {
     let mut all = Vec::new();
     for place in PLACES {
         let of_mirror = Cause::IN_A_MIRROR.into_iter().filter(|_| place.servers > 1);
-        for cause in Cause::ON_ANY_NODE.into_iter().chain(of_mirror) {
+        for cause in Cause::ON_ANY_NODE.into_iter().chain(of_mirror).chain(Blind::ALL.map(Cause::Blind)) {
             for (company, has_bystander) in [("alone", false), ("with a harmless script", true)] {
                 let name = format!("{cause:?} {}, {company}", place.name);
                 if !selected.split('|').any(|part| name.contains(part)) {
                     continue;
                 }
-                let slowest = judged(cause, place, trial, has_bystander).expect("strace is installed");
+                let mut slowest = judged(cause, place, trial, has_bystander).expect("strace is installed");
+                slowest.retain(|(_, it)| !matches!(cause, Cause::Blind(_)) || it.latency_us >= SLOW_US);
                 let verdicts: Vec<_> = slowest.iter().map(|(verdict, _)| *verdict).collect();
                 if !print_and_pass(&name, &verdicts) {
                     let worst = slowest.iter().max_by_key(|(verdict, _)| *verdict as u8);

@@ -1,5 +1,6 @@
 //! `--explain`: every request is found in the trace, however it is sent, and a server without a trace is named.
 
+mod blind;
 mod causes;
 mod culprits;
 mod inferred;
