@@ -136,19 +136,14 @@ fn work_is_named_although_its_worker_often_loses_the_core_unless_it_hardly_runs(
 
 #[test]
 fn new_connections_are_named_together_with_requests_if_neither_has_taken_half_of_the_time() {
-    let storm = |accepting: i64, serving: i64| {
-        let samples = sampled(0..411, |ms| match ms % 100 {
-            part if part < accepting => Work::Connections.into(),
-            part if part < accepting + serving => command("ping", "", ms),
-            _ => Work::Other.into(),
-        });
-        let samples = samples
-            .into_iter()
-            .filter(|it| !matches!(it, TraceRecord::Sample(.., by) if by.work == Work::Other));
-        cause(samples.chain([read(0, 411, 400), wrote(0..1, 411)]).collect())
+    let storm = |accepting_ms: i64, serving_ms: i64| {
+        let accepted_at = 11 + accepting_ms;
+        let accepting = sampled(11..accepted_at, |_| Work::Connections.into());
+        let serving = sampled(accepted_at..accepted_at + serving_ms, |ms| command("ping", "", ms));
+        cause([accepting, serving, vec![read(0, 411, 400), wrote(0..1, 411)]].concat())
     };
-    assert_eq!(storm(40, 40), "queue: new connections and other requests");
-    assert_eq!([storm(20, 20), storm(8, 46)], ["queue: unknown"; 2]);
+    assert_eq!(storm(160, 160), "queue: new connections and other requests");
+    assert_eq!([storm(80, 80), storm(30, 185)], ["queue: unknown"; 2]);
 }
 
 #[test]
