@@ -288,7 +288,8 @@ fn the_command_key_and_client_that_have_held_a_request_are_named_in_every_place(
 }
 
 #[test]
-// Its verdict depends on how busy the machine is.
+// Its verdict depends on how busy the machine is. On two cores it misses nine tenths for a storm of connections, and
+// for mass expiry in a mirror, whose followers have no part in the trace.
 #[ignore = "run it with .ci/deep explain"]
 fn nine_of_the_ten_slowest_requests_name_each_culprit_and_none_a_wrong_one() {
     // At this rate the generator sleeps, and leaves the cores to the servers.
