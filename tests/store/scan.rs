@@ -285,3 +285,12 @@ fn each_key_is_drawn_about_as_often_and_a_sparse_store_leaves_that_to_a_scan() {
     assert_eq!(drawn.len(), keys as usize);
     assert!(drawn.values().all(|count| (50..150).contains(count)), "{drawn:?}");
 }
+
+#[test]
+fn keys_are_drawn_although_most_shards_have_none() {
+    let store = store(1024);
+    let mut writer = Writer::new(&store, 0);
+    (0..50).for_each(|number| writer.put(&key("key", number), b""));
+    fastrand::seed(1);
+    assert!((0..20).filter(|_| store.draw(Space::DEFAULT, NOW, |_| true)).count() > 15);
+}

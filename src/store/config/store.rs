@@ -13,8 +13,8 @@ pub const FREED_AT_ONCE_MAX: u32 = 1024;
 /// empty.
 pub const SHARDS_PER_PAGE: usize = 256;
 
-/// Number of shards in which a random key is looked for, before the store is scanned for one.
-pub const DRAW_TRIES: usize = 32;
+/// If a random key may have to be looked for in more shards, the store is scanned for one.
+pub const DRAW_TRIES_MAX: usize = 512;
 
 /// Number of memory domains. Threads in different domains allocate and count cells without contention; further
 /// threads share domains.
