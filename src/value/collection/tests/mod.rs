@@ -136,8 +136,10 @@ fn the_bytes_do_not_depend_on_where_the_edits_lie() {
 
 #[test]
 fn a_collection_that_is_filled_at_once_has_the_bytes_of_single_insertions() {
+    let packed = [(0, 1), (1, 1), (10, 1), (10, 20), (128, 4)];
+    let near_the_limit_of_bytes = [(100, 10), (100, 25), (400, 3), (400, 6)];
     for sequence in [ANY, LIST] {
-        for (count, repeats) in [(0, 1), (1, 1), (10, 1), (10, 20), (128, 4), (513, 1), (5000, 1)] {
+        for (count, repeats) in [&packed[..], &near_the_limit_of_bytes, &[(513, 1), (5000, 1)]].concat() {
             let entry = |number: usize| match sequence.order {
                 Order::Position => (Vec::new(), member(number).repeat(number % 2 * repeats)),
                 _ => (member(number).repeat(repeats), vec![7; number % 3]),
