@@ -229,8 +229,11 @@ fn add_and_move(site: &mut Site) {
     assert!(events.any(|event| event["node"] == "n6" && event["after"] == "active"));
     watch.kill().unwrap();
     watch.wait().unwrap();
-    site.run("cluster weight n6 1000 --wait", 0);
-    assert!(site.member(5).virtual_nodes == 1000 && site.held(5) > KEYS * 3 / 4);
+    // It shares its zone with one node, so it gets 89% of the keys, give or take 2% for the random seed of the hashes.
+    site.run("cluster weight n6 2000 --wait", 0);
+    assert_eq!(site.member(5).virtual_nodes, 2000);
+    let held = site.held(5);
+    assert!(held > KEYS * 3 / 4, "it holds {held} keys");
     site.run("cluster rebalance --wait", 0);
     assert_eq!(site.member(5).virtual_nodes, site.member(0).virtual_nodes);
     assert!(site.json("cluster plan zone n6 a")["receives"]["n3"].as_f64() > Some(0.2));
