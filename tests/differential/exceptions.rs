@@ -17,6 +17,9 @@ pub(crate) struct Exception {
 }
 
 /// How far apart moments may be that two servers computed from their own clocks.
+///
+/// The servers run a batch one after the other, so on a busy machine a batch with collections of 100,000 elements can
+/// exceed this. Repeat such a seed alone; 14344367234590815009 through a ring has batches of several seconds.
 const MOMENT_TOLERANCE_MS: i64 = 5_000;
 
 /// The same for the times in streams, which a batch with large collections delays.
