@@ -96,7 +96,7 @@ impl Directory {
         self.forget_history()?;
         self.unmark()?;
         self.unset(ACKNOWLEDGED)?;
-        self.resume()?;
+        self.unset(PAUSED)?;
         self.names()?.iter().try_for_each(|name| self.remove(name))?;
         self.sync()
     }
@@ -107,19 +107,9 @@ impl Directory {
         self.forget_previous()
     }
 
-    /// Whether the node has stopped to save its values in a directory, and has left the files.
+    /// Whether a release up to 0.8.0 has stopped to save its values in a directory, and has left the files.
     pub(super) fn is_paused(path: &Path) -> bool {
         path.join(PAUSED).exists()
-    }
-
-    /// Records that.
-    pub(super) fn pause(&self) -> io::Result<()> {
-        self.set(PAUSED)
-    }
-
-    /// Records that it saves them again.
-    pub(super) fn resume(&self) -> io::Result<()> {
-        self.unset(PAUSED)
     }
 
     /// Creates a marker whose presence is all that it says.

@@ -66,7 +66,7 @@ pub enum ValuesError {
         source: io::Error,
     },
     /// The directory has none.
-    #[error("{0} has no values: give the --data-dir of a node that ran with --durability")]
+    #[error("{0} has no values: give the --data-dir of a node that has saved its values")]
     NoValues(PathBuf),
     /// Another process uses it.
     #[error("{0} is in use by another process: stop that one, or give this node another --data-dir")]
@@ -89,12 +89,12 @@ pub enum ValuesError {
          inspect --adopt` for this --data-dir"
     )]
     Copied(PathBuf),
-    /// The values would be outdated when they are loaded the next time.
+    /// A node of a cluster that saves nothing has values, which may be the only copy.
     #[error(
-        "{0} has saved values, and this node would neither load nor save them: it has no --durability, and CONFIG SET \
-         lasts only until a node stops. To keep them, start it with --durability always or interval. To do without \
-         them, move {0} away: a standalone node then starts empty, and a node of a cluster recovers from the other \
-         replicas, so check first that `annulus cluster status` shows them as active"
+        "{0} has saved values, and this node would neither load nor save them: its cluster's durability is none, and \
+         CONFIG SET lasts only until a node stops. To keep them, start it with --durability always or interval. To do \
+         without them, move {0} away: the node then recovers from the other replicas, so check first that `annulus \
+         cluster status` shows them as active"
     )]
     Unused(PathBuf),
 }
@@ -135,18 +135,23 @@ pub fn saved_hash_seed(directory: &Path) -> Option<u64> {
 ///
 /// # Errors
 /// [`ValuesError`].
-pub fn check(directory: &Path, durability: Durability, _is_member: bool) -> Result<(), ValuesError> {
+pub fn check(directory: &Path, durability: Durability, is_member: bool) -> Result<(), ValuesError> {
     let path = directory.join(VALUES);
     let failed = |source| ValuesError::Directory { path: path.clone(), source };
     check_formats(&path).map_err(failed)?;
     let is_expected = !path.exists() || Directory::is_void(&path) || Directory::is_paused(&path);
-    if durability == Durability::None && !is_expected && !names_in(&path).map_err(failed)?.is_empty() {
+    if is_member
+        && durability == Durability::None
+        && !is_expected
+        && !names_in(&path).map_err(failed)?.is_empty()
+    {
         return Err(ValuesError::Unused(path));
     }
     Ok(())
 }
 
 /// Loads the store from the node's directory, and begins to record its changes; `None` if nothing is to be saved.
+/// Values that lack changes, or are going to, are set aside.
 ///
 /// # Errors
 /// [`ValuesError`].
@@ -163,19 +168,28 @@ pub fn open(
     let path = directory.join(VALUES);
     let failed = |source| ValuesError::Directory { path: path.clone(), source };
     check(directory, durability, process.is_some())?;
-    if durability == Durability::None {
-        if Directory::is_paused(&path) {
-            tracing::warn!("{} has saved values, which are loaded only with --durability", path.display());
-        }
+    let saves = durability != Durability::None;
+    // The directory of a node that saves nothing may be read-only.
+    if !saves && !has_values(directory) {
         return Ok(None);
     }
     let disk = Directory::open(&path).map_err(failed)?.ok_or_else(|| ValuesError::InUse(path.clone()))?;
     // The previous files of a mirror's member lack only a copy.
-    if disk.restore_previous().map_err(failed)? && shared.mirror.is_none() || Directory::is_paused(&path) {
-        tracing::warn!("{} lacks the changes that were made while durability was none", path.display());
+    let is_stale =
+        disk.restore_previous().map_err(failed)? && shared.mirror.is_none() || Directory::is_paused(&path);
+    if is_stale || !saves {
+        let why = if is_stale { "they lack later changes" } else { "this node has --durability none" };
+        let quarantine = disk.set_aside().map_err(failed)?;
+        tracing::warn!(
+            "set the saved values aside, because {why}: `annulus restore {}` writes them to a node",
+            quarantine.display()
+        );
     }
     if Directory::is_void(&path) {
         disk.void().and_then(|()| disk.validate()).map_err(failed)?;
+    }
+    if !saves {
+        return Ok(None);
     }
     let begun = clock.now();
     let is_new = disk.names().map_err(failed)?.is_empty();
@@ -212,7 +226,6 @@ pub fn open(
         drop((disk, store.clear()));
         return open(directory, shared, remedies, clock);
     }
-    disk.resume().map_err(failed)?;
     // From now on it depends on the setting of this process what a loss of power costs. What is missing stays missing,
     // however this process ends.
     disk.mark(kept.loaded_by(process), durability).map_err(failed)?;
@@ -251,10 +264,12 @@ fn doubt_if_unsaved(disk: &Directory, error: &LoadError) {
     }
 }
 
-/// Whether a node's directory has files of values.
+/// Whether a node's directory has files of values that a start would load.
 pub fn has_values(directory: &Path) -> bool {
     let path = directory.join(VALUES);
-    !Directory::is_void(&path) && names_in(&path).is_ok_and(|names| !names.is_empty())
+    !Directory::is_void(&path)
+        && !Directory::is_paused(&path)
+        && names_in(&path).is_ok_and(|names| !names.is_empty())
 }
 
 /// Prepares for the recovery of a cluster's node, which may drop the values that it has loaded. Returns `false` if it

@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::files::Directory;
+use crate::history::HISTORY;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_durability::layout::{ACKNOWLEDGED, MARKER, PREVIOUS, names_in};
 use annulus_durability::{Disk, backlog_in};
@@ -29,6 +30,18 @@ impl Directory {
             quarantine.set_file_name(format!("{name}-{number}"));
         }
         link(names_in(self.path())?, self.path(), &quarantine.join(VALUES)).map(|()| quarantine)
+    }
+
+    /// Moves values that lack later changes to [`OUTDATED`], with their history, and leaves this directory void. Returns
+    /// where they are.
+    pub(super) fn set_aside(&self) -> io::Result<PathBuf> {
+        let quarantine = self.reserve().spend(0, || self.quarantine(OUTDATED))?;
+        let history = self.path().with_file_name(HISTORY);
+        if history.exists() {
+            self.reserve().spend(0, || fs::rename(&history, quarantine.join(HISTORY)))?;
+            sync_path(&quarantine)?;
+        }
+        self.void().map(|()| quarantine)
     }
 
     /// Keeps the files, with their marks, until the next [`validate`](Self::validate).

@@ -1,14 +1,13 @@
 //! Begins and ends saving while the node runs.
 //!
-//! Invariant: a node of a cluster loads files only if they have every value. So its files are void from the moment that
-//! a change is acknowledged without being written to them, and until a snapshot is complete that began after that has
-//! ended. A standalone node loads its last complete files, however old. No saved value is removed before a newer
-//! snapshot of the same store is complete.
+//! Invariant: a node loads files only if they have every value. So its files are void from the moment that a change is
+//! acknowledged without being written to them, and until a snapshot is complete that began after that has ended. No
+//! saved value is removed before a newer snapshot of the same store is complete.
 //!
 //! ```text
 //! none ── empty void files, record changes ──► first snapshot ── complete ──► interval or always
 //!   ▲                                                                                │
-//!   └────── stop recording; leave the files, or in a cluster move them aside ◄───────┘
+//!   └──────────────────── stop recording, and set the files aside ◄──────────────────┘
 //! ```
 
 use std::io;
@@ -95,20 +94,13 @@ fn leave(disk: &Directory, shared: &Shared) -> io::Result<()> {
         tracing::warn!("changed durability to none before all values were saved");
         return disk.void();
     }
-    if shared.cluster.is_none() {
-        let path = disk.path().display();
-        tracing::warn!(
-            "changed durability to none: the next start with --durability loads {path} as it is now"
-        );
-        return disk.pause();
-    }
-    // The other nodes would count on writes that these files lack.
-    let quarantine = disk.quarantine(OUTDATED)?;
+    let quarantine = disk.set_aside()?;
     tracing::warn!(
         "changed durability to none: the saved values stay in {}, until you remove it",
         quarantine.display()
     );
-    disk.void()
+    // An engine refuses a void directory, and may open that of a standalone node.
+    if shared.cluster.is_none() { disk.validate() } else { Ok(()) }
 }
 
 /// Tells the next process that the last writes may be missing: after an error, the system may drop what it has not

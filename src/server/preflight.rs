@@ -51,7 +51,7 @@ pub fn check_directory(config: &Config, is_running: bool) -> Result<Findings, St
     let remedies = annulus_disk::Remedies { has_replicas, accepts_loss: config.accepts_loss };
     let goes_on =
         |error: &ValuesError| matches!(error, ValuesError::Load { source, .. } if remedies.get_over(source));
-    let loads = !is_running && durability != Durability::None;
+    let loads = !is_running && durability != Durability::None && annulus_disk::has_values(directory);
     let now = Clock::start().wall();
     let ring = known.as_ref().filter(|known| known.mirror.is_none());
     let expired =

@@ -58,11 +58,7 @@ fn saving_begins_and_ends_while_a_node_runs() {
     end(directory.start("none"), Signal::KILL);
     let process = directory.start("always");
     let found = Client::connect(process.address).call(&["MGET", "before", "after"]);
-    assert_eq!(
-        found,
-        Reply::List(vec![Reply::bulk("3"); 2]),
-        "the files stay as they were when saving ended"
-    );
+    assert_eq!(found, Reply::List(vec![Reply::Null; 2]), "a removed key must not return");
 }
 
 #[test]

@@ -26,8 +26,16 @@ fn pause(directory: &Directory, program: Option<&std::path::Path>) -> (Process, 
     (process, client)
 }
 
+/// Asserts that the key of [`pause`] is in the files that were set aside.
+#[track_caller]
+fn assert_is_aside(directory: &Directory) {
+    let aside = directory.path().join("outdated");
+    let old = Process::start(&["--data-dir", aside.to_str().unwrap(), "--durability", "always"]);
+    assert_eq!(Client::connect(old.address).call(&["GET", "saved"]), Reply::bulk("1"));
+}
+
 #[test]
-fn the_last_files_are_loaded_if_a_node_ends_before_their_successors_are_complete() {
+fn earlier_files_stay_aside_if_a_node_ends_before_their_successors_are_complete() {
     let (directory, tools) = (Directory::new(), Directory::new());
     let manifest = directory.path().join("values/unfinished");
     let calls = ["-P", manifest.to_str().unwrap(), "-e", "trace=openat", "-e", "inject=openat:error=EIO"];
@@ -37,8 +45,8 @@ fn the_last_files_are_loaded_if_a_node_ends_before_their_successors_are_complete
     wait_until("the snapshot has failed", || client.info("snapshots_failed") > 0);
     end(process, Signal::KILL);
     let process = directory.start("always");
-    assert_eq!(Client::connect(process.address).call(&["GET", "saved"]), Reply::bulk("1"));
-    assert!(!directory.path().join("values/previous").exists());
+    assert_eq!(Client::connect(process.address).call(&["GET", "saved"]), Reply::Null);
+    assert_is_aside(&directory);
 }
 
 #[test]
@@ -47,9 +55,7 @@ fn files_that_a_process_has_not_loaded_are_kept_when_it_begins_to_save() {
     end(pause(&directory, None).0, Signal::TERM);
     let process = directory.start("none");
     set_durability(&mut Client::connect(process.address), "always");
-    let aside = directory.path().join("outdated");
-    let old = Process::start(&["--data-dir", aside.to_str().unwrap(), "--durability", "always"]);
-    assert_eq!(Client::connect(old.address).call(&["GET", "saved"]), Reply::bulk("1"));
+    assert_is_aside(&directory);
 }
 
 #[test]
