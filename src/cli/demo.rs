@@ -67,6 +67,11 @@ impl Demo {
             directory: None,
         };
         let mut play = Play { json: self.json, nodes: Nodes::new(plan)? };
+        play.say(
+            "this cluster is temporary: it has --durability none, and its files are removed at the end",
+        )?;
+        // The node that crashes is to return empty, so that the others must repair it.
+        play.nodes.add_option("--durability", "none");
         let of_ring: [Step; 9] = [
             ("start", Play::start),
             ("write", Play::write),

@@ -1,7 +1,7 @@
 //! The `local` command: runs a cluster on this machine.
 //!
-//! Invariant: the cluster runs until the command is interrupted. Afterwards, only logs in a directory given by the user
-//! remain.
+//! Invariant: the cluster runs until the command is interrupted. Afterwards, only the files in a directory that the
+//! user has given remain.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -26,6 +26,10 @@ use annulus_machine::latency::resources::Resources;
 use annulus_protocol::config::mirror::MEMBERS_MAX;
 use annulus_protocol::message::description::Cluster;
 use annulus_protocol::message::topology::{ClusterLayout, ModeSetting, Settings};
+use annulus_server::read_metadata;
+
+/// The names of the nodes, without their numbers.
+const PREFIX: &str = "n";
 
 /// Options of the `local` command.
 #[derive(Args, Debug)]
@@ -34,15 +38,15 @@ pub struct Local {
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=16))]
     nodes: u16,
 
-    /// Layout of the cluster; a mirror has at most five nodes.
-    #[arg(long, value_enum, default_value_t)]
-    layout: ClusterLayout,
+    /// Layout of the cluster; a mirror has at most five nodes [default: mirror, or that of the cluster in --directory].
+    #[arg(long, value_enum)]
+    layout: Option<ClusterLayout>,
 
     /// Replication factor of a ring; lower if there are fewer nodes [default: 3].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=9))]
     replication_factor: Option<u8>,
 
-    /// What the nodes are for Redis clients [default: cluster for a ring, standalone for a mirror].
+    /// What the nodes are for Redis clients [default: standalone].
     #[arg(long, value_name = "NAME", value_enum, ignore_case = true)]
     redis_mode: Option<ModeSetting>,
 
@@ -71,7 +75,7 @@ pub struct Local {
     #[arg(long, value_name = "TIME")]
     delay: Option<Microseconds<0, 200_000>>,
 
-    /// Directory for logs and metadata [default: a temporary directory, removed at the end].
+    /// Directory for keys, logs and metadata [default: a temporary directory, removed at the end].
     #[arg(long)]
     directory: Option<PathBuf>,
 
@@ -81,8 +85,16 @@ pub struct Local {
 }
 
 impl Local {
+    /// The layout that was given, or else that of the cluster in the directory. Its nodes report damaged metadata.
+    fn layout(&self) -> ClusterLayout {
+        let stored = || read_metadata(&self.directory.as_ref()?.join(format!("{PREFIX}1"))).ok()?;
+        self.layout
+            .or_else(|| Some(stored()?.persistent_state.snapshot.topology.layout()))
+            .unwrap_or_default()
+    }
+
     fn check_layout(&self) -> Result<(), CliError> {
-        let why = match self.layout {
+        let why = match self.layout() {
             ClusterLayout::Mirror if self.replication_factor.is_some() => {
                 OptionsError::OnlyForRings("--replication-factor").to_string()
             }
@@ -94,7 +106,7 @@ impl Local {
             }
             ClusterLayout::Mirror if usize::from(self.nodes) > MEMBERS_MAX => {
                 format!(
-                    "--nodes {}: a mirror has at most {MEMBERS_MAX} members, so give 1, 3 or 5",
+                    "--nodes {}: a mirror has at most {MEMBERS_MAX} members, so give 1, 3 or 5, or --layout ring",
                     self.nodes
                 )
             }
@@ -122,11 +134,17 @@ impl Local {
                 || "With --http-port 7480, the nodes serve a console for your browser.".to_owned(),
                 |url| format!("The console is at {url}"),
             );
+            let lifetime = match self.directory {
+                Some(_) => "The cluster stays in its directory, and starts again with the same --directory.",
+                None => {
+                    "The cluster is temporary: its keys are removed when it stops. With --directory, they stay."
+                }
+            };
             format!(
-                "{}\n{}\n{console}\n\
+                "{}\n{}\n{lifetime}\n{console}\n\
                  The logs are in {logs}. Try: redis-cli -p {} (any node works). Ctrl-C stops all nodes.",
                 status(cluster),
-                layout_advice(cluster, self.layout),
+                layout_advice(cluster),
                 nodes.address(0).port()
             )
         })?;
@@ -147,8 +165,8 @@ impl Local {
         let mut plan = Plan {
             program: std::env::current_exe()?,
             places: (0..self.nodes).map(place).collect(),
-            prefix: "n",
-            layout: self.layout,
+            prefix: PREFIX,
+            layout: self.layout(),
             replication_factor: self.replication_factor.unwrap_or(Settings::new(0).replication_factor),
             workers: self.workers.map_or_else(|| self.default_workers(), usize::from),
             directory: self.directory.clone(),
@@ -206,19 +224,15 @@ impl Local {
     }
 }
 
-/// Says which layout runs, and whom the other one suits. A cluster that was in the directory keeps its layout.
-fn layout_advice(cluster: &Cluster, asked: ClusterLayout) -> String {
-    let is_mirror = cluster.mirror.is_some();
-    let advice = if is_mirror {
+/// Says which layout runs, and whom the other one suits.
+const fn layout_advice(cluster: &Cluster) -> &'static str {
+    if cluster.mirror.is_some() {
         "This is a mirror, which has all keys on each node and behaves as one Redis server.\n\
-         For data or load beyond one machine, use --layout ring"
+         For data or load beyond one machine, use --layout ring."
     } else {
         "This is a ring, which spreads the keys over its nodes.\n\
-         For programs that were written for one Redis server, use --layout mirror"
-    };
-    let is_as_asked = is_mirror == (asked == ClusterLayout::Mirror);
-    let place = if is_as_asked { "" } else { " and another --directory: a cluster keeps its layout" };
-    format!("{advice}{place}.")
+         For programs that were written for one Redis server, use --layout mirror."
+    }
 }
 
 /// Checks whether a node can listen on this address, whose port comes from `option`.

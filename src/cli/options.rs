@@ -6,6 +6,7 @@
 mod check;
 mod combinations;
 pub(crate) mod defaults;
+mod directory;
 mod error;
 pub(crate) mod files;
 pub(crate) mod given;
@@ -225,13 +226,13 @@ pub struct Options {
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<Endpoint>,
 
-    /// Directory for this node's metadata and values [default: annulus/NAME in $XDG_STATE_HOME or ~/.local/state]. A
-    /// standalone node stores its users and values there, or, without this option, keeps them in memory only.
+    /// Directory for this node's values, users and metadata [default: annulus/NAME, or for a standalone node
+    /// annulus/port-PORT, in $XDG_STATE_HOME or ~/.local/state].
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<PathBuf>,
 
-    /// What acknowledged writes survive: nothing, the end of the process, or a loss of power too. The last two need
-    /// --data-dir on a standalone node. If the cluster's setting is stricter, that holds [default: none].
+    /// What acknowledged writes survive: nothing, the end of the process, or a loss of power too. If the cluster's
+    /// setting is stricter, that holds [default: interval; in an existing cluster, its setting].
     #[arg(long, value_name = "WHAT", value_parser = Named(|name| Durability::named(name.as_bytes())))]
     durability: Option<Durability>,
 
@@ -239,8 +240,8 @@ pub struct Options {
     #[arg(long)]
     accept_loss: bool,
 
-    /// Number of nodes with which a new cluster opens [default: as many as --replication-factor]. With fewer, each key
-    /// has a replica on each node until more nodes have joined.
+    /// Number of nodes with which a new cluster opens; more may join later [default: 3, or in a ring as many as
+    /// --replication-factor].
     #[arg(long, value_name = "COUNT")]
     bootstrap_expect: Option<Whole<1, { NODES_MAX as i64 }>>,
 
@@ -249,12 +250,12 @@ pub struct Options {
     #[arg(long, value_name = "NAME")]
     zone: Option<Name>,
 
-    /// Layout of a new cluster: in a ring each key has its own replicas, in a mirror every member has every key and one
-    /// primary runs all commands [default: ring].
+    /// Layout of a new cluster: in a mirror every member has every key and one primary runs all commands, and in a ring
+    /// each key has its own replicas [default: mirror].
     #[arg(long, value_name = "LAYOUT", value_parser = Named(|name| ClusterLayout::from_str(name, true).ok()))]
     layout: Option<ClusterLayout>,
 
-    /// Number of virtual nodes, which is the weight of this node [default: 256].
+    /// Number of virtual nodes, which is the weight of this node in a ring [default: 256].
     #[arg(long, value_name = "COUNT")]
     virtual_nodes: Option<Whole<1, { VIRTUAL_NODES_MAX as i64 }>>,
 
@@ -292,7 +293,7 @@ fn flag(row: &'static SettingRow) -> Arg {
     let help = row.help.trim().trim_end_matches('.');
     let default = match row.unit {
         Unit::EventClasses => "no events".into(),
-        unit => values::in_words(row.default, unit),
+        unit => values::in_words(defaults::of_row(row), unit),
     };
     Arg::new(row.name)
         .long(row.name)
@@ -393,8 +394,8 @@ impl Options {
             unix: self.unix().expect("its error is a contradiction"),
             http,
             sentinel,
-            data_dir: self.data_dir.clone().filter(|_| cluster.is_none()),
-            durability: self.durability.unwrap_or_default(),
+            data_dir: self.directory().filter(|_| cluster.is_none()),
+            durability: self.own_durability(),
             accepts_loss: self.accept_loss,
             cluster,
             huge_pages: self.huge_pages.unwrap_or_default(),
@@ -461,17 +462,17 @@ impl Options {
     /// The cluster configuration, if any.
     fn cluster(&self, identity: Option<Identity>) -> Result<Option<ClusterConfig>, OptionsError> {
         let Some(name) = &self.id else { return Ok(None) };
-        let data_dir = self.data_dir.clone().or_else(|| state_directory(name));
         let given = CLUSTER_ROWS.iter().filter_map(|it| self.rows.get(it.row.name).copied().map(it.set));
         let value_max = self.value_max.map(|size| Setting::ValueBytesMax(size.bytes() as u32));
         let chosen: Vec<Setting> = given.chain(value_max).collect();
-        let mut settings = chosen.iter().fold(Settings::new(0), |settings, setting| settings.with(*setting));
+        let defaults = Settings::of_new_cluster(self.layout.unwrap_or_default());
+        let mut settings = chosen.iter().fold(defaults, |settings, setting| settings.with(*setting));
         settings.bootstrap_expect =
             self.bootstrap_expect.map_or(settings.replication_factor.into(), Whole::get);
-        settings.durability = self.durability.unwrap_or_default();
+        settings.durability = self.durability.unwrap_or(settings.durability);
         Ok(Some(ClusterConfig {
             name: name.clone(),
-            data_dir: data_dir.ok_or(OptionsError::NoDirectory)?,
+            data_dir: self.directory().ok_or(OptionsError::NoDirectory)?,
             peer_listen: self.peer_listen.unwrap_or(PEER_LISTEN_DEFAULT),
             peer_advertise: self.peer_advertise.clone(),
             advertise: self.advertise.clone(),
@@ -483,6 +484,7 @@ impl Options {
             zone: self.zone.clone().or_else(|| ZONE_DEFAULT.parse().ok()).expect("the default is a name"),
             virtual_nodes: self.virtual_nodes.map_or(VIRTUAL_NODES_DEFAULT, Whole::get),
             layout: self.layout,
+            ring_option: self.ring_option(),
             chosen,
             settings,
             users: UserTable::default(),
@@ -515,14 +517,6 @@ fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
     let text = text.trim();
     let text = text.strip_prefix("localhost:").map_or(text.to_owned(), |port| format!("127.0.0.1:{port}"));
     text.parse().map_err(|_| "expected an IP address and a port, such as 127.0.0.1:7400")
-}
-
-/// The default directory of a node's metadata, by the XDG Base Directory Specification.
-fn state_directory(name: &Name) -> Option<PathBuf> {
-    let absolute = |path: PathBuf| path.is_absolute().then_some(path);
-    let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).and_then(absolute);
-    let state = state.or_else(|| Some(std::env::home_dir()?.join(".local/state")))?;
-    Some(state.join("annulus").join(name.text()))
 }
 
 /// A random seed, so that clients cannot choose keys that all belong to one shard.

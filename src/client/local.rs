@@ -210,11 +210,15 @@ impl Nodes {
         if advertised != peers {
             command.args(["--peer-advertise", &advertised.to_string()]);
         }
-        let (option, value, replicas) = match self.plan.layout {
-            ClusterLayout::Ring => ("--replication-factor", factor.to_string(), usize::from(factor)),
-            layout @ ClusterLayout::Mirror => ("--layout", layout.to_string(), MEMBERS_MAX),
+        command.args(["--layout", &self.plan.layout.to_string()]);
+        let replicas = match self.plan.layout {
+            ClusterLayout::Mirror => MEMBERS_MAX,
+            ClusterLayout::Ring => {
+                command.args(["--replication-factor", &factor.to_string()]);
+                usize::from(factor)
+            }
         };
-        command.args([option, &value, "--bootstrap-expect", &self.count().min(replicas).to_string()]);
+        command.args(["--bootstrap-expect", &self.count().min(replicas).to_string()]);
         command.arg("--data-dir").arg(self.directory.join(&name)).args(&self.options);
         if node > 0 {
             command.args(["--join", &self.plan.places[0].advertised.to_string()]);

@@ -354,7 +354,7 @@ pub enum SettingError {
     OneOf(&'static [&'static str]),
     #[error("argument must be 'yes' or 'no'")]
     NotYesOrNo,
-    #[error("this node saves nothing: set durability, or start it with --durability")]
+    #[error("this node saves nothing: set durability, or start it with --durability interval")]
     SavesNothing,
     #[error("this node has no directory for its values: start it with --data-dir")]
     NoDirectory,

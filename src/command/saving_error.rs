@@ -7,7 +7,7 @@ use annulus_core::config::capture::CAPTURES_MAX;
 /// The texts that Valkey has too are the same as there.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SavingError {
-    #[error("ERR this node saves nothing: start it with --durability, or use `annulus backup`")]
+    #[error("ERR this node saves nothing: start it with --durability interval, or use `annulus backup`")]
     NoDurability,
     #[error("ERR the snapshot was not completed: see the log of this node")]
     Incomplete,
@@ -71,7 +71,7 @@ pub enum SavingError {
     #[error("ERR SHUTDOWN FAILOVER is only supported in cluster mode.")]
     NoFailover,
     #[error(
-        "ERR Errors trying to SHUTDOWN: this node cannot save without --durability; FORCE stops it anyway"
+        "ERR Errors trying to SHUTDOWN: this node cannot save while its durability is none; FORCE stops it anyway"
     )]
     UnsavedStop,
 

@@ -31,7 +31,7 @@ use annulus_protocol::codec::control::{decode_control, encode_control};
 use annulus_protocol::codec::frame::{Split, split_frame};
 use annulus_protocol::codec::handshake::{Handshake, Purpose};
 use annulus_protocol::message::control::{ChangeResponse, ControlMessage};
-use annulus_protocol::message::topology::{Denial, JoinRequest, Topology, TopologyChange};
+use annulus_protocol::message::topology::{ClusterLayout, Denial, JoinRequest, Topology, TopologyChange};
 use annulus_protocol::node::ClusterConfig;
 use annulus_reactor::net::stream::{Blocking, connect_blocking, explain};
 
@@ -174,6 +174,10 @@ impl Applicant<'_> {
                     );
                 }
                 None if waiting.is_founder(own, expected) && has_listened => return Ok(None),
+                // Otherwise only the founder would be refused, and the other seeds would wait for it.
+                None if self.competes && has_listened && self.config.refusal_to_found().is_some() => {
+                    return Ok(None);
+                }
                 None if waiting.seeds.is_empty() => {}
                 None if waiting.count() >= expected && !waiting.most_answered => {
                     waits_for = format!("most nodes of --join must answer to form a cluster; {waits_for}");
@@ -284,10 +288,7 @@ impl Applicant<'_> {
             _ => return Err(io::Error::other("it is no node")),
         }
         let layout = decode_layout(&extension);
-        if let Some(given) = self.config.layout.filter(|given| *given != layout) {
-            let why = format!(
-                "it is a {layout}, and this node has --layout {given}: give --layout {layout}, or leave the option out"
-            );
+        if let Some(why) = misfit(self.config, layout) {
             return Ok(SeedAnswer::Response(Box::new(ChangeResponse::Denied(Denial::OutOfBounds(why)))));
         }
         let command = Box::new(TopologyChange::Join(self.join_request.clone()));
@@ -299,6 +300,19 @@ impl Applicant<'_> {
             _ => Err(io::Error::other("it answered something else")),
         }
     }
+}
+
+/// Why the options of the node do not suit a cluster of this layout, if they do not.
+fn misfit(config: &ClusterConfig, layout: ClusterLayout) -> Option<String> {
+    if let Some(given) = config.layout.filter(|given| *given != layout) {
+        return Some(format!(
+            "it is a {layout}, and this node has --layout {given}: give --layout {layout}, or leave the option out"
+        ));
+    }
+    let option = config.ring_option.as_ref().filter(|_| layout == ClusterLayout::Mirror)?;
+    Some(format!(
+        "it is a mirror, and {option} needs a cluster that was created with --layout ring: leave it out"
+    ))
 }
 
 /// Why the topology is invalid for a node that was just admitted, if it is.

@@ -16,7 +16,7 @@ use annulus_machine::files;
 use annulus_machine::sockets::Poll;
 use annulus_protocol::message::consensus::{Change, LogEntry, Metadata, PersistentState};
 use annulus_protocol::message::endpoint::Endpoint;
-use annulus_protocol::message::settings::{ClusterRow, ModeSetting};
+use annulus_protocol::message::settings::ClusterRow;
 use annulus_protocol::message::topology::{
     ClusterLayout, Denial, JoinRequest, ProtocolVersions, Setting, Settings, Topology, TopologyChange,
     UserTable,
@@ -64,6 +64,9 @@ pub enum BeginError {
         /// The layout of that cluster.
         found: ClusterLayout,
     },
+    /// The node would create a mirror, and has an option for rings.
+    #[error("{0}")]
+    OnlyForRings(String),
     /// The metadata cannot be written.
     #[error("cannot write the metadata to {directory}: {source}")]
     Write {
@@ -97,7 +100,11 @@ impl BeginError {
     #[must_use]
     pub fn is_permanent(&self) -> bool {
         match self {
-            Self::OtherNode { .. } | Self::OtherLayout { .. } | Self::NoPlace(_) | Self::Denied(_) => true,
+            Self::OtherNode { .. }
+            | Self::OtherLayout { .. }
+            | Self::OnlyForRings(_)
+            | Self::NoPlace(_)
+            | Self::Denied(_) => true,
             // The standard library gives the errors of the resolver no kinds.
             Self::Advertised { source, .. } => !source.to_string().contains("Temporary failure"),
             Self::File(error) => error.is_permanent(),
@@ -176,9 +183,13 @@ pub fn check(config: &ClusterConfig, found: Option<&Metadata>) -> Result<(), Beg
     peer_address(config, config.peer_listen, found).map(drop)
 }
 
-/// Refuses the metadata of another node or layout, and that of a node which has lost its place.
+/// Refuses the metadata of another node or layout, that of a node which has lost its place, and a ring's option for a
+/// new mirror.
 fn check_metadata(config: &ClusterConfig, found: Option<&Metadata>) -> Result<(), BeginError> {
-    let Some(metadata) = found.filter(|found| !gives_up(config, found)) else { return Ok(()) };
+    let Some(metadata) = found.filter(|found| !gives_up(config, found)) else {
+        let refusal = config.refusal_to_found().filter(|_| config.join.is_empty());
+        return refusal.map_or(Ok(()), |why| Err(BeginError::OnlyForRings(why)));
+    };
     if metadata.name != config.name {
         let directory = config.data_dir.display().to_string();
         return Err(BeginError::OtherNode { directory, found: metadata.name.to_string() });
@@ -314,10 +325,7 @@ fn found_cluster(config: &ClusterConfig, founder: &JoinRequest) -> Result<Metada
     let cluster = ClusterId(fastrand::u64(1..));
     let mut topology = Topology::new(cluster, fastrand::u64(..), config.settings.clone());
     topology.users = config.users.clone();
-    topology.mirror = (config.layout == Some(ClusterLayout::Mirror)).then(Box::default);
-    if topology.mirror.is_none() && topology.settings.redis_mode == ModeSetting::Replicated {
-        return Err(Denial::OutOfBounds("--redis-mode replicated needs --layout mirror".into()));
-    }
+    topology.mirror = (config.layout.unwrap_or_default() == ClusterLayout::Mirror).then(Box::default);
     let number = topology.next_node;
     let persistent_state = PersistentState::founding(topology, founder.clone())?;
     tracing::info!(
@@ -334,9 +342,12 @@ fn join_or_create(
     join_request: &JoinRequest,
     listening: SocketAddr,
     ports: &Ports<'_>,
-) -> Result<Metadata, Denial> {
+) -> Result<Metadata, BeginError> {
     let Some(topology) = join(config, join_request, listening, ports)? else {
-        return found_cluster(config, join_request);
+        if let Some(why) = config.refusal_to_found() {
+            return Err(BeginError::OnlyForRings(why));
+        }
+        return Ok(found_cluster(config, join_request)?);
     };
     let number = topology.node_named(&config.name).map_or(NodeNumber(0), |(number, _)| number);
     tracing::info!("joined the cluster {:016x} as node {}", topology.cluster.0, number.0);

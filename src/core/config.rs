@@ -30,6 +30,9 @@ pub use memory::{
 /// Default address for clients.
 pub const LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7400);
 
+/// Default durability of a node with a directory, and of a new cluster.
+pub const DURABILITY_DEFAULT: Durability = Durability::Interval;
+
 /// Default number of shards of the store.
 pub const SHARDS_DEFAULT: usize = 4096;
 

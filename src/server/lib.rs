@@ -33,7 +33,7 @@ use annulus_cluster::topology::Leadership;
 use annulus_control::config::control::{self, READY_PAUSE};
 use annulus_control::waiting::ClientPorts;
 use annulus_control::{Beginning, Control, FinalBound, Ports};
-use annulus_core::config::{HugePages, Password, StoreConfig};
+use annulus_core::config::{Durability, HugePages, Password, StoreConfig};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::types::{ProcessId, Timestamp, WriterId};
 use annulus_execute::worker_context::WorkerContext;
@@ -186,14 +186,25 @@ impl RunningNode {
         if self.shared.has_all_keys() {
             self.shared.store.journal().set_writers_wait();
         }
-        let Some(directory) = data_dir(config).cloned() else { return Ok(()) };
+        let durability = self.shared.saving.wanted();
+        let Some(directory) = data_dir(config).cloned() else {
+            tracing::info!("this node is temporary: it has no directory, so its keys and users end with it");
+            return Ok(());
+        };
+        match durability {
+            Durability::None => tracing::info!("this node saves no values: its durability is none"),
+            _ => tracing::info!(
+                "saving values in {} with durability {}",
+                directory.display(),
+                durability.name()
+            ),
+        }
         if self.shared.mirror.is_some() {
             self.shared.store.journal().prepare_mirror();
         }
         let shared = Arc::clone(&self.shared);
         let accepts_loss = config.accepts_loss;
         let saving = &shared.saving;
-        let durability = shared.saving.wanted();
         let opened = annulus_control::while_loading(clients, &saving.loaded_percent, || {
             annulus_disk::open(
                 &directory,

@@ -98,7 +98,7 @@ impl Drop for Local {
 #[test]
 #[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_demonstration_passes() {
-    let output = annulus(&["demo"]);
+    let output = annulus(&["demo", "--layout", "ring"]);
     let told = text(&output);
     assert!(output.status.success(), "{told}{}", String::from_utf8_lossy(&output.stderr));
     for words in [

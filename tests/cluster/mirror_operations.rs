@@ -397,7 +397,7 @@ fn a_backup_through_a_follower_is_restored_through_a_follower() {
 #[test]
 #[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_demonstration_shows_a_failover() {
-    let output = annulus(&["demo", "--layout", "mirror"]);
+    let output = annulus(&["demo"]);
     let told = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{told}{}", String::from_utf8_lossy(&output.stderr));
     assert!(

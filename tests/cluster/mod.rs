@@ -17,6 +17,7 @@ mod clients;
 mod culprits;
 mod databases;
 mod default_password;
+mod defaults;
 mod departures;
 mod derived;
 mod durability;

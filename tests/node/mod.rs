@@ -13,6 +13,7 @@ pub(crate) mod client_pause;
 pub(crate) mod collections;
 pub(crate) mod commands;
 mod contended_shards;
+mod defaults;
 mod documentation;
 pub(crate) mod durability;
 mod embedded;

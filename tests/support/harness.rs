@@ -402,6 +402,21 @@ pub fn assert_serves(address: SocketAddr) {
     assert_eq!(client.call(&["GET", "healthy"]), Reply::bulk("yes"));
 }
 
+/// The settings of a node under test, unless its `arguments` name others. It saves nothing, so that no test waits for a
+/// disk that it does not examine, and it creates the ring that has the weakest order and the most replies.
+fn settings_of_tests(arguments: &[&str]) -> Vec<(&'static str, &'static str)> {
+    let has = |word| arguments.contains(&word);
+    let mut settings = vec![("ANNULUS_DURABILITY", "none")];
+    if has("--id") && !has("mirror") && (!has("--join") || has("--bootstrap-expect")) {
+        settings.extend([
+            ("ANNULUS_LAYOUT", "ring"),
+            ("ANNULUS_DEFAULT_LEVEL", "quorum"),
+            ("ANNULUS_REDIS_MODE", "cluster"),
+        ]);
+    }
+    settings
+}
+
 /// A node in a process of its own, killed if the test does not end it.
 pub struct Process {
     pub child: Child,
@@ -433,7 +448,7 @@ impl Process {
         if !arguments.contains(&"--workers") {
             command.args(["--workers", "2"]);
         }
-        command.args(arguments);
+        command.args(arguments).envs(settings_of_tests(arguments));
         command
     }
 

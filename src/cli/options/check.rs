@@ -18,7 +18,7 @@ use rustls::Error::InvalidCertificate;
 use rustls::pki_types::UnixTime;
 
 use super::files::invisible;
-use super::{Options, Whole, state_directory};
+use super::{Options, Whole};
 use annulus_core::config::{DEAD_SHARE_DEFAULT, Durability, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
 use annulus_machine::memory;
 use annulus_protocol::message::endpoint::Endpoint;
@@ -119,9 +119,13 @@ impl Options {
 
     /// Whether the node can use its directory. A standalone node that saves no values starts with a read-only one.
     fn check_access(&self) -> Option<Found> {
-        let directory = self.data_dir.clone().or_else(|| state_directory(self.id.as_ref()?))?;
-        let saves = self.id.is_some() || self.durability.unwrap_or_default() != Durability::None;
-        check_access(&directory, saves || !directory.exists())
+        let directory = self.directory()?;
+        let saves = self.id.is_some() || self.own_durability() != Durability::None;
+        let mut found = check_access(&directory, saves || !directory.exists())?;
+        if found.is_error && self.data_dir.is_none() {
+            found.message.push_str("; that is the default directory, so name another one");
+        }
+        Some(found)
     }
 
     /// Looks up the names that the node tells clients, and those that it joins through.

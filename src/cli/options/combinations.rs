@@ -6,7 +6,8 @@ use std::net::{Ipv6Addr, SocketAddr};
 
 use super::{Options, OptionsError};
 use annulus_client::arguments::values::Whole;
-use annulus_core::config::{Durability, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
+use annulus_core::config::{LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
+use annulus_core::types::Level;
 use annulus_protocol::config::mirror::MEMBERS_MAX;
 use annulus_protocol::message::endpoint::Endpoint;
 use annulus_protocol::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
@@ -24,8 +25,7 @@ impl Options {
         match &self.id {
             Some(name) => errors.extend(self.contradictions_of_member(name)),
             None => {
-                let saves = self.durability.is_some_and(|durability| durability != Durability::None);
-                errors.extend((saves && self.data_dir.is_none()).then_some(OptionsError::NeedsDirectory));
+                errors.extend(self.lacks_directory());
                 errors.extend(self.only_for_clusters().map(OptionsError::NeedsId));
             }
         }
@@ -116,15 +116,25 @@ impl Options {
         errors.extend(without_port.map(|name| OptionsError::NoPort(name.to_owned())));
         if self.layout == Some(ClusterLayout::Mirror) {
             errors.extend(self.only_for_rings().map(OptionsError::OnlyForRings));
-            let expected = self.bootstrap_expect.map(Whole::get::<u16>);
-            errors.extend(
-                expected.filter(|it| usize::from(*it) > MEMBERS_MAX).map(OptionsError::TooManyMembers),
-            );
+            errors.extend(self.too_many_members().map(OptionsError::TooManyMembers));
         }
         if self.layout == Some(ClusterLayout::Ring) && self.redis_mode() == Some(ModeSetting::Replicated) {
             errors.push(OptionsError::Needs("--redis-mode replicated", "--layout mirror"));
         }
         errors
+    }
+
+    /// An option that only a ring can obey. Without `--layout`, it is wrong only if the node finds no ring.
+    pub(super) fn ring_option(&self) -> Option<String> {
+        let level = self.rows.get("default-level").map(|number| Level::ALL[*number as usize]);
+        let level = level.filter(|level| matches!(level, Level::One | Level::All));
+        let option = self.only_for_rings().chain(level.map(|_| "--default-level")).next();
+        option.map(str::to_owned).or_else(|| Some(format!("--bootstrap-expect {}", self.too_many_members()?)))
+    }
+
+    /// The number of nodes with which the cluster is to open, if a mirror has fewer seats.
+    fn too_many_members(&self) -> Option<u16> {
+        self.bootstrap_expect.map(Whole::get::<u16>).filter(|count| usize::from(*count) > MEMBERS_MAX)
     }
 
     fn redis_mode(&self) -> Option<ModeSetting> {

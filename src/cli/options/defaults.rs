@@ -5,11 +5,11 @@ use serde_json::{Value, json};
 use super::{LogFormat, Options, flag_rows};
 use annulus_client::arguments::values::in_words;
 use annulus_core::config::{
-    DEAD_SHARE_DEFAULT, Durability, Eviction, HugePages, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT, SHARDS_DEFAULT,
-    VALUE_BYTES_MAX_DEFAULT, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT,
+    DEAD_SHARE_DEFAULT, DURABILITY_DEFAULT, Eviction, HugePages, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT,
+    SHARDS_DEFAULT, VALUE_BYTES_MAX_DEFAULT, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT,
 };
-use annulus_protocol::message::settings::Settings;
-use annulus_protocol::message::settings::row::Unit;
+use annulus_protocol::message::settings::row::{SettingRow, Unit};
+use annulus_protocol::message::settings::{ClusterRow, Settings};
 use annulus_protocol::message::topology::ClusterLayout;
 use annulus_protocol::node::{LogLevel, UNIX_PERMISSIONS_DEFAULT, sentinel};
 
@@ -34,7 +34,7 @@ pub(crate) fn defaults() -> Value {
         "peer-listen": PEER_LISTEN_DEFAULT,
         "peer-advertise": PEER_LISTEN_DEFAULT,
         "advertise": LISTEN_DEFAULT,
-        "durability": Durability::default(),
+        "durability": DURABILITY_DEFAULT,
         "bootstrap-expect": Settings::new(0).replication_factor,
         "layout": ClusterLayout::default(),
         "zone": ZONE_DEFAULT,
@@ -43,13 +43,20 @@ pub(crate) fn defaults() -> Value {
         "log-level": LogLevel::default(),
     });
     for row in flag_rows() {
+        let default = of_row(row);
         defaults[row.name] = match row.unit {
-            Unit::Count | Unit::Time(_) => json!(row.default),
-            Unit::EventClasses => json!(row.unit.text(row.default)),
-            Unit::Bytes | Unit::Names(_) => json!(in_words(row.default, row.unit)),
+            Unit::Count | Unit::Time(_) => json!(default),
+            Unit::EventClasses => json!(row.unit.text(default)),
+            Unit::Bytes | Unit::Names(_) => json!(in_words(default, row.unit)),
         };
     }
     defaults
+}
+
+/// The default of a row. Only a ring has a use for the level.
+pub(super) fn of_row(row: &SettingRow) -> i64 {
+    let settings = Settings::of_new_cluster(ClusterLayout::Ring);
+    ClusterRow::named(row.name).map_or(row.default, |it| (it.get)(&settings))
 }
 
 /// An example for each option without a default.

@@ -29,12 +29,14 @@ pub enum OptionsError {
     #[error("{0} is for a node of a cluster: name this node with --id")]
     NeedsId(&'static str),
     /// An option for rings was given for a mirror.
-    #[error("{0} has no meaning with --layout mirror, in which every member has every key: leave it out")]
+    #[error(
+        "{0} has no meaning in a mirror, in which every member has every key: leave it out, or give --layout ring"
+    )]
     OnlyForRings(&'static str),
     /// A mirror would wait for more nodes than it has seats.
     #[error(
         "--bootstrap-expect {0}: a mirror has at most {MEMBERS_MAX} members, so give 1, 3 or 5; further nodes may join \
-         later as spares"
+         later as spares, or share the keys with --layout ring"
     )]
     TooManyMembers(u16),
     /// Others would connect to an address that does not work.
@@ -84,11 +86,13 @@ pub enum OptionsError {
     /// The machine does not allow the cores or the lock that an option asks for.
     #[error("{}", .0.message)]
     NotAllowed(Refusal),
-    /// There is no default directory for metadata.
-    #[error("no home directory for this node's metadata: name a directory with --data-dir")]
+    /// There is no default directory.
+    #[error("no home directory for this node's files: name a directory with --data-dir")]
     NoDirectory,
     /// Values have no place on disk.
-    #[error("--durability needs a directory for the values: name one with --data-dir")]
+    #[error(
+        "--durability needs a directory, and a node on port 0 has none by default: name one with --data-dir"
+    )]
     NeedsDirectory,
     /// A file cannot be read or used.
     #[error(transparent)]

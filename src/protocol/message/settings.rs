@@ -13,8 +13,10 @@ use serde::{Deserialize, Serialize};
 #[cfg(feature = "node")]
 use serde::{de::Error, de::SeqAccess, ser::SerializeTuple};
 
+use crate::message::topology::ClusterLayout;
 use annulus_core::config::{
-    DRIFT_MAX_DEFAULT, OPERATION_TIMEOUT_MS_MAX, REPLICAS_MAX, VALUE_BYTES_MAX_BOUND, VALUE_BYTES_MAX_DEFAULT,
+    DRIFT_MAX_DEFAULT, DURABILITY_DEFAULT, OPERATION_TIMEOUT_MS_MAX, REPLICAS_MAX, VALUE_BYTES_MAX_BOUND,
+    VALUE_BYTES_MAX_DEFAULT,
 };
 use annulus_core::notification::EventClasses;
 use annulus_core::types::{Durability, Level};
@@ -73,7 +75,8 @@ macro_rules! cluster_settings {
         }),+];
 
         impl Settings {
-            /// The defaults, for a cluster that opens with this number of nodes.
+            /// The settings of a cluster that opens with this number of nodes, and whose stored topology has no others.
+            /// They are part of the format, so the defaults for users are those of [`Self::of_new_cluster`].
             pub fn new(bootstrap_expect: u16) -> Self {
                 Self { bootstrap_expect, $($field: Number::of($default, $unit)),+ }
             }
@@ -122,7 +125,7 @@ cluster_settings! {
     replication_factor: u8, ReplicationFactor {
         name: "replication-factor", unit: Unit::Count, bounds: 1..=REPLICAS_MAX as i64, default: 3,
         since: 0, subject: "the replication factor", flag_before: Some("bootstrap-expect"),
-        help: "Replication factor; applies when a cluster is created",
+        help: "Replication factor of a ring; applies when a cluster is created",
     }
     /// How far ahead of a replica's clock a new version may be, in milliseconds.
     drift_max_ms: u32, DriftMaxMs {
@@ -172,6 +175,18 @@ cluster_settings! {
         name: "primary-timeout-ms", unit: MILLISECONDS, bounds: 250..=60_000, default: 500,
         since: 24, subject: "the timeout of a primary", flag_before: Some("zone"),
         help: "Milliseconds of silence after which a mirror replaces its primary; applies when a cluster is created",
+    }
+}
+
+impl Settings {
+    /// The settings of a new cluster whose founder has no options.
+    pub fn of_new_cluster(layout: ClusterLayout) -> Self {
+        let stored = Self::new(0);
+        let default_level = match layout {
+            ClusterLayout::Mirror => stored.default_level,
+            ClusterLayout::Ring => Level::Linearizable,
+        };
+        Self { durability: DURABILITY_DEFAULT, default_level, redis_mode: ModeSetting::Standalone, ..stored }
     }
 }
 

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::config::coordinator::CoordinatorConfig;
+use crate::config::mirror::MEMBERS_MAX;
 use crate::message::address::SocketPath;
 use crate::message::endpoint::Endpoint;
-use crate::message::topology::{Name, Setting, Settings, UserTable};
+use crate::message::topology::{ClusterLayout, Name, Setting, Settings, UserTable};
 use crate::node::{LatencyConfig, Limits, sentinel};
 use crate::tls::Identity;
 use annulus_core::config::coordinator::PROMISES_MAX;
@@ -78,8 +79,10 @@ pub struct ClusterConfig {
     pub zone: Name,
     /// The node's weight: its number of positions on the ring.
     pub virtual_nodes: u16,
-    /// The layout, if it was chosen explicitly. A new cluster is a ring by default.
-    pub layout: Option<crate::message::topology::ClusterLayout>,
+    /// The layout, if it was chosen explicitly. A new cluster is a mirror by default.
+    pub layout: Option<ClusterLayout>,
+    /// An option of the node that only a ring can obey, so that the node neither creates nor joins a mirror.
+    pub ring_option: Option<String>,
     /// The settings of a new cluster.
     pub settings: Settings,
     /// The users of a new cluster: those that the node had when it was standalone.
@@ -88,6 +91,18 @@ pub struct ClusterConfig {
     pub chosen: Vec<Setting>,
     /// How operations are coordinated.
     pub coordinator: CoordinatorConfig,
+}
+
+impl ClusterConfig {
+    /// Why the node cannot create a cluster, if that would be a mirror and the node has an option for rings.
+    #[must_use]
+    pub fn refusal_to_found(&self) -> Option<String> {
+        let option = self.ring_option.as_ref().filter(|_| self.layout != Some(ClusterLayout::Ring))?;
+        Some(format!(
+            "{option} needs --layout ring: a new cluster is a mirror, in which each of up to {MEMBERS_MAX} members has \
+             every key"
+        ))
+    }
 }
 
 /// The settings of a new cluster with this replication factor. It opens with `bootstrap_expect` nodes, by default as

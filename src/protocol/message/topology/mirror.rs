@@ -16,9 +16,9 @@ use annulus_core::types::{Incarnation, NodeNumber, WallTime};
 #[serde(rename_all = "lowercase")]
 pub enum ClusterLayout {
     /// Each key has its own replicas, and any node coordinates any request.
-    #[default]
     Ring,
     /// Every member has every key, and one primary runs all requests.
+    #[default]
     Mirror,
 }
 
