@@ -68,7 +68,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value | humanizePercentage }} of all keys of {{ $labels.job }} cannot be read or written at quorum."
-          action: Start the dead nodes; if their data is gone for good, see "Recover from the loss of many nodes".
+          action: Start the dead nodes; if their data is gone for good, see docs/reference/ring.md.
       - alert: AnnulusLeaderMissing
         expr: max by (job) (annulus_leader_known) == 0
         for: 30s

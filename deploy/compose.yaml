@@ -1,9 +1,13 @@
-# A cluster of three nodes on one machine. Before the first start, beside this file:
+# A cluster of three nodes on one machine, which save their values in their volumes. Before the first start, run this
+# beside the file:
 #
 #   openssl rand -base64 32 > cluster-secret && openssl rand -base64 24 > password
 #   chmod 600 cluster-secret password && sudo chown 65532 cluster-secret password
 #
 # Then `docker compose up -d`, and: redis-cli -p 7400 -a "$(sudo cat password)" --no-auth-warning ping
+#
+# Clients use any of the ports 7400 to 7402, or ask the Sentinels at 26379 to 26381, with the same password.
+# This file names no layout and no durability, so a cluster that the volumes already hold keeps its own.
 name: annulus
 
 x-node: &node
@@ -30,12 +34,14 @@ x-options: &options
   ANNULUS_BOOTSTRAP_EXPECT: "3"
   ANNULUS_CLUSTER_SECRET_FILE: /run/secrets/cluster-secret
   ANNULUS_PASSWORD_FILE: /run/secrets/password
+  ANNULUS_SENTINEL_LISTEN: 0.0.0.0:26379
+  ANNULUS_SENTINEL_PASSWORD_FILE: /run/secrets/password
 
 services:
   n1:
     <<: *node
     hostname: n1
-    ports: ["127.0.0.1:7400:7400"]
+    ports: ["127.0.0.1:7400:7400", "127.0.0.1:26379:26379"]
     volumes: ["n1:/var/lib/annulus"]
     environment:
       <<: *options
@@ -45,7 +51,7 @@ services:
   n2:
     <<: *node
     hostname: n2
-    ports: ["127.0.0.1:7401:7400"]
+    ports: ["127.0.0.1:7401:7400", "127.0.0.1:26380:26379"]
     volumes: ["n2:/var/lib/annulus"]
     environment:
       <<: *options
@@ -55,7 +61,7 @@ services:
   n3:
     <<: *node
     hostname: n3
-    ports: ["127.0.0.1:7402:7400"]
+    ports: ["127.0.0.1:7402:7400", "127.0.0.1:26381:26379"]
     volumes: ["n3:/var/lib/annulus"]
     environment:
       <<: *options

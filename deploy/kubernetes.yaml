@@ -1,9 +1,10 @@
-# A cluster of three nodes. Create its secrets first, then apply this file:
+# A cluster of three nodes, which save their values in their volumes. Create its secrets first, then apply this file:
 #
 #   for name in cluster-secret password http-token; do openssl rand -base64 32 | tr -d '\n' > $name; done
 #   kubectl create secret generic annulus --from-file=cluster-secret --from-file=password --from-file=http-token
 #
-# Clients in the same namespace connect to annulus:7400.
+# Clients in the same namespace connect to annulus:7400, or ask the Sentinels at annulus:26379, with the same password.
+# This file names no layout and no durability, so a cluster that the volumes already hold keeps its own.
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,6 +14,7 @@ spec:
   selector: {app: annulus}
   ports:
     - {name: clients, port: 7400}
+    - {name: sentinel, port: 26379}
 ---
 # Gives each node a name, also while it is not ready: nodes find each other by these.
 apiVersion: v1
@@ -28,7 +30,7 @@ spec:
     - {name: clients, port: 7400}
     - {name: peers, port: 7500}
 ---
-# Without `--durability`, values are in memory only: with two of three replicas gone, acknowledged writes can be lost.
+# With two of three nodes gone, keys are not served.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -79,6 +81,7 @@ spec:
             - {name: clients, containerPort: 7400}
             - {name: peers, containerPort: 7500}
             - {name: http, containerPort: 7480}
+            - {name: sentinel, containerPort: 26379}
           env:
             - name: ANNULUS_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -96,6 +99,8 @@ spec:
             - {name: ANNULUS_HTTP_TOKEN_FILE, value: /etc/annulus/http-token}
             - {name: ANNULUS_PASSWORD_FILE, value: /etc/annulus/password}
             - {name: ANNULUS_CLUSTER_SECRET_FILE, value: /etc/annulus/cluster-secret}
+            - {name: ANNULUS_SENTINEL_LISTEN, value: "[::]:26379"}
+            - {name: ANNULUS_SENTINEL_PASSWORD_FILE, value: /etc/annulus/password}
           # A node starts a worker for each core of the CPU limit, and takes 60% of the memory limit for keys and values.
           resources:
             requests: {cpu: "2", memory: 4Gi}
@@ -125,9 +130,10 @@ spec:
         - {name: tmp, emptyDir: {}}
         - name: secrets
           secret: {secretName: annulus, defaultMode: 0440}
+  # These volumes also hold the values. Kubernetes lets no upgrade change their name.
   volumeClaimTemplates:
     - metadata: {name: metadata}
       spec:
         accessModes: [ReadWriteOnce]
-        # With durability, a node needs 3.5 times the size of its values, and 384 MiB more.
+        # A node needs 3.5 times the size of its values, 1 GiB of log for followers, and 384 MiB more.
         resources: {requests: {storage: 16Gi}}

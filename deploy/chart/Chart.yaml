@@ -1,6 +1,6 @@
 apiVersion: v2
 name: annulus
-description: A distributed key-value store that speaks the Redis protocol, as a ring or a mirror
+description: A distributed key-value store that speaks the Redis protocol
 # Both are the version of the program.
 version: 0.8.1-dev
 appVersion: 0.8.1-dev

@@ -6,11 +6,11 @@ secret: ""
 # name of the release, and in a dependency RELEASE-annulus, or RELEASE-ALIAS. Under a new name, the nodes start empty.
 fullnameOverride: ""
 
-# A `ring` spreads the keys over its nodes. A `mirror` has all keys on each node, and behaves as one Redis server.
-# The layout of a cluster never changes.
-layout: ring
+# A `mirror` has all keys on each node, and behaves as one Redis server. A `ring` spreads the keys over its nodes.
+# If it is empty, a new cluster is a mirror. The layout of a cluster never changes.
+layout: ""
 
-# A ring has 3 to 128 nodes, and a mirror 1, 3 or 5.
+# A mirror has 1, 3 or 5 nodes, and a ring 3 to 128.
 # Before you lower the number, take the last nodes out with `annulus cluster leave`.
 nodes: 3
 
@@ -19,8 +19,9 @@ nodes: 3
 shareMachines: false
 
 # What acknowledged writes survive: nothing (`none`), the end of the process (`interval`), or a loss of power too
-# (`always`). To weaken it later, also run `annulus cluster settings durability`.
-durability: interval
+# (`always`). If it is empty, an installed release keeps its value, and a new one has `interval`.
+# To weaken it later, also run `annulus cluster settings durability`.
+durability: ""
 
 # Whether each node also answers as a Redis Sentinel, on port 26379, with the password of the clients.
 sentinel: true

@@ -33,6 +33,39 @@ the name under which the cluster has its StatefulSet, or else its volumes. An an
 {{- .annulusName }}
 {{- end }}
 
+{{/* The layout that the installed StatefulSet names, if Helm can see one. */}}
+{{- define "annulus.installedLayout" -}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "annulus.name" .) }}
+{{- dig "metadata" "annotations" "annulus/layout" "" $installed }}
+{{- end }}
+
+{{/*
+The layout of the cluster. It is empty if the volumes may hold a cluster whose layout Helm cannot see, as after
+`helm uninstall` and in `helm template`. The nodes then keep the layout of their volumes, or form a mirror.
+*/}}
+{{- define "annulus.layout" -}}
+{{- $namespace := .Release.Namespace }}
+{{- $layout := .Values.layout | default (include "annulus.installedLayout" .) }}
+{{- if $layout }}
+  {{- $layout }}
+{{- else if lookup "v1" "Secret" $namespace .Values.secret }}
+  {{- $claim := printf "data-%s-0" (include "annulus.name" .) }}
+  {{- if not (lookup "v1" "PersistentVolumeClaim" $namespace $claim) }}mirror{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* The durability of the nodes: that of the values, or else that of the installed pods, or else `interval`. */}}
+{{- define "annulus.durability" -}}
+{{- $durability := "interval" }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "annulus.name" .) }}
+{{- range dig "spec" "template" "spec" "containers" list $installed }}
+  {{- range .env }}
+    {{- if eq .name "ANNULUS_DURABILITY" }}{{ $durability = .value }}{{ end }}
+  {{- end }}
+{{- end }}
+{{- .Values.durability | default $durability }}
+{{- end }}
+
 {{/* The labels of the nodes. No upgrade may change them, and the pods of the backup job must not match them. */}}
 {{- define "annulus.nodeLabels" -}}
 app.kubernetes.io/name: annulus

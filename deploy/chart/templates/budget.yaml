@@ -1,5 +1,5 @@
 {{- $name := include "annulus.name" . -}}
-# With two of three replicas gone, keys are not served.
+# With two of three nodes gone, keys are not served.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -13,9 +13,13 @@
       " most 45 letters, digits and dashes, with a letter first") }}
 {{- end }}
 
-{{- if and (eq .Values.layout "mirror") (not (has $nodes (list 1 3 5))) }}
-  {{- fail (printf "nodes is %d: give a mirror 1, 3 or 5 nodes" $nodes) }}
-{{- else if and (eq .Values.layout "ring") (or (lt $nodes 3) (gt $nodes 128)) }}
+{{- $installed := include "annulus.installedLayout" . }}
+{{- $layout := include "annulus.layout" . }}
+{{- if and $installed (ne $installed $layout) }}
+  {{- fail (printf "layout cannot change: set layout=%s, or restore a backup into a new release" $installed) }}
+{{- else if and (ne $layout "ring") (not (has $nodes (list 1 3 5))) }}
+  {{- fail (printf "nodes is %d: give a mirror 1, 3 or 5 nodes, or set layout=ring for a ring" $nodes) }}
+{{- else if and (eq $layout "ring") (or (lt $nodes 3) (gt $nodes 128)) }}
   {{- fail (printf "nodes is %d: give a ring 3 to 128 nodes, or set layout=mirror for a single node" $nodes) }}
 {{- end }}
 
@@ -91,9 +95,4 @@
       {{- end }}
     {{- end }}
   {{- end }}
-{{- end }}
-
-{{- $layout := dig "metadata" "annotations" "annulus/layout" "" (lookup "apps/v1" "StatefulSet" $namespace $name) }}
-{{- if and $layout (ne $layout .Values.layout) }}
-  {{- fail (printf "layout cannot change: set layout=%s, or restore a backup into a new release" $layout) }}
 {{- end }}

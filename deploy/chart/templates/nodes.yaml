@@ -2,7 +2,8 @@
 {{- $tls := (.Values.tls).secret }}
 {{- $port := include "annulus.clientPort" . }}
 {{- $affinity := .Values.affinity | default dict }}
-{{- $annotations := dict "annulus/layout" .Values.layout "annulus/chart" .Chart.Name }}
+{{- $layout := include "annulus.layout" . }}
+{{- $annotations := dict "annulus/layout" $layout "annulus/chart" .Chart.Name }}
 {{- $domain := printf "%s-nodes.%s.svc" $name .Release.Namespace }}
 {{- /* Only the first three nodes are seeds, so that a cluster grows without a restart of the nodes that it has. */}}
 {{- $seeds := list }}
@@ -77,8 +78,10 @@ spec:
             - name: ANNULUS_ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             {{- end }}
-            - {name: ANNULUS_LAYOUT, value: {{ .Values.layout }}}
-            - {name: ANNULUS_DURABILITY, value: {{ .Values.durability }}}
+            {{- with $layout }}
+            - {name: ANNULUS_LAYOUT, value: {{ . }}}
+            {{- end }}
+            - {name: ANNULUS_DURABILITY, value: {{ include "annulus.durability" . }}}
             # The root of a volume belongs to root, so the node can only keep a directory below it private.
             - {name: ANNULUS_DATA_DIR, value: /var/lib/annulus/node}
             # The addresses with [::] fit IPv4, IPv6 and both together.

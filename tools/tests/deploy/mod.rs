@@ -78,8 +78,9 @@ fn the_manifest_advertises_a_pod_of_either_family() {
 #[test]
 fn the_volume_of_the_manifest_has_room_for_the_values_of_a_full_node() {
     let gibibytes = |before| between("kubernetes.yaml", before, "Gi").parse::<f64>().unwrap();
-    // The share of memory for values, their size on disk, the least log, and the space that stays free.
-    assert!(gibibytes("storage: ") >= gibibytes("memory: ") * 0.6 * 3.5 + 0.25 + 0.125);
+    // The share of memory for values, their size on disk, the least log, the log for followers, and the space that
+    // stays free.
+    assert!(gibibytes("storage: ") >= gibibytes("memory: ") * 0.6 * 3.5 + 0.25 + 1.0 + 0.125);
 }
 
 #[test]
