@@ -10,6 +10,8 @@ import tempfile
 import time
 
 DEPTH = 500
+QUORUM_RING = ("--layout", "ring", "--default-level", "quorum")
+SAVES_NOTHING = ("--durability", "none")
 
 
 class Client:

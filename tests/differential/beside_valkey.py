@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "clients"))
-from local_cluster import Client, Cluster, program, wait
+from local_cluster import QUORUM_RING, SAVES_NOTHING, Client, Cluster, program, wait
 
 # The output of each run is kept here.
 HOME = Path(os.environ.get("CARGO_TARGET_DIR", Path(__file__).parent / "../../target")).resolve() / "suites"
@@ -43,7 +43,7 @@ class Fronted(Cluster):
     """A cluster whose first node has the given port. The others leave the ports near it to the tests."""
 
     def __init__(self, front: int, *options: str) -> None:
-        super().__init__("--redis-mode", "standalone", *options, port=front + 12000)
+        super().__init__("--redis-mode", "standalone", *SAVES_NOTHING, *options, port=front + 12000)
         self.front = front
 
     def address(self, node: int) -> str:
@@ -73,10 +73,11 @@ def serving(server: str, port: int) -> Iterator[None]:
             with running(port, "valkey-server", *options):
                 yield
     elif server == "node":
-        with running(port, program("annulus"), "node", "--listen", f"127.0.0.1:{port}", "--workers", "1"):
+        options = ["--listen", f"127.0.0.1:{port}", "--workers", "1", *SAVES_NOTHING]
+        with running(port, program("annulus"), "node", *options):
             yield
     elif server == "ring":
-        with Fronted(port):
+        with Fronted(port, *QUORUM_RING):
             yield
     else:
         with Fronted(port, "--layout", "mirror") as cluster:

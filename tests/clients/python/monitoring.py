@@ -306,7 +306,8 @@ def watch_mirror(folder, browser, has_prometheus):
 
 def main(folder, resources):
     (folder / "token").write_text(TOKEN)
-    nodes = [Node("n1", folder)]
+    ring = ["--layout", "ring", "--default-level", "quorum", "--redis-mode", "cluster", "--durability", "none"]
+    nodes = [Node("n1", folder, more=ring)]
     nodes += [Node(name, folder, nodes[:1]) for name in ("n2", "n3")]
     for node in nodes:
         eventually(f"{node.name} is ready", node.is_ready)

@@ -47,7 +47,7 @@ class Move:
         is_cluster = self.other.is_cluster
         if is_cluster and plan.event == "failover":
             self.other.replicate_first_shard()
-        nodes = site.annulus(plan.layout)
+        nodes = site.annulus(plan.layout, "--durability", "none")
         self.port, self.address = self.random.choice(nodes), f"127.0.0.1:{self.random.choice(nodes)}"
         # What is left out is what one of the servers lacks, or the guide forbids.
         self.workload = Workload(

@@ -10,7 +10,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from beside_valkey import Cluster, program, running, wait
+from beside_valkey import QUORUM_RING, Cluster, program, running, wait
 
 from .connection import Connection, Word, ask, info
 
@@ -89,7 +89,8 @@ class Site(ExitStack):
             node = [program("annulus"), "node", "--listen", f"127.0.0.1:{port}", "--workers", "1"]
             self.enter_context(running(port, *node, *options))
             return [port]
-        cluster = Cluster("--layout", layout, *options, port=port)
+        kind = (*QUORUM_RING, "--redis-mode", "cluster") if layout == "ring" else ("--layout", layout)
+        cluster = Cluster(*kind, *options, port=port)
         # The logs of the nodes stay for as long as the other files of the move.
         cluster.directory = str(Path(cluster.directory).rename(self.directory / "nodes"))
         for node in cluster.__enter__().nodes:
