@@ -110,6 +110,8 @@ impl EngineBuilder {
                     .map_err(|error| directory.failure(error))?;
                 store.journal().begin(loaded.group);
                 store.journal().record_all_expiry();
+                // Each call waits until its changes are saved, so the journal holds one write of each thread at most.
+                store.journal().set_writers_wait();
                 store.loading().remove_expired(now);
                 store.cache().evict_only_plain_strings();
                 let snapshots = Snapshots::new(directory, loaded.snapshot, &store, &log);

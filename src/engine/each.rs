@@ -140,7 +140,7 @@ impl Progress {
         self.awaited = self.awaited.max(state.take_awaited());
         written?;
         self.stored += 1;
-        // The journal would refuse values if it grew much further.
+        // Nothing else bounds the journal.
         if self.awaited.is_some() && state.store.journal().is_crowded() {
             state.save(self.awaited.take())?;
         }

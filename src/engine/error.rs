@@ -36,11 +36,8 @@ pub enum EngineError {
     /// too few keys may be evicted.
     #[error("the memory limit leaves no room for this write: raise the limit, or store less")]
     MemoryFull,
-    /// The disk of the directory has less than 128 MiB free, or is far slower than the writes. Keys can still be
-    /// read and removed.
-    #[error(
-        "the disk of the directory is too slow or nearly full: try again, and free some space if it is full"
-    )]
+    /// The disk of the directory has less than 128 MiB free. Keys can still be read and removed.
+    #[error("the disk of the directory is nearly full: free some space")]
     DiskFull,
     /// The closure of an [update](crate::Engine::update) has tried to write.
     #[error("the closure of an update may run several times, so it must not write: write after the update")]

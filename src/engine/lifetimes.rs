@@ -61,7 +61,7 @@ impl State {
         let updated = self.store.update(self.store.hash(key), key, &mut clock(), change);
         let awaited = self.take_awaited();
         updated.map_err(|full| self.refusal(full))?;
-        // The journal would refuse changes if it grew much further.
+        // Nothing else bounds the journal.
         self.save(awaited.filter(|_| self.store.journal().is_crowded()))
     }
 }

@@ -5,7 +5,7 @@
 pub const KEY_BUCKETS: usize = 1 << 15;
 
 /// While a thread has recorded more than this since the disk has taken a group, no value of a client is stored.
-/// On a node with all keys the writes wait, and elsewhere they are refused.
+/// On a node with all keys the writes wait, and in a ring they are refused. The calls of an engine always wait.
 pub const UNSAVED_BYTES_MAX: usize = 64 << 20;
 
 /// Beyond so many of these bytes, a connection whose replies wait for the disk runs no further request, and no

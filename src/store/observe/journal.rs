@@ -418,7 +418,7 @@ impl Journal {
         self.is_behind.load(Ordering::Relaxed)
     }
 
-    /// Records that the owner of the store begins no write while the journal [is behind](Self::is_behind).
+    /// Records that the store's owner has its writers wait for the disk, so that a journal that is behind refuses none.
     pub fn set_writers_wait(&self) {
         seeded_bug!(BurstRefused => return);
         self.writers_wait.store(true, Ordering::Relaxed);

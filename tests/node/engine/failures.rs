@@ -127,3 +127,21 @@ fn a_failed_sync_is_final_whatever_its_error_and_later_writes_change_nothing() {
         assert!((failed..=failed + 1).contains(&open(directory).unwrap().len()));
     });
 }
+
+#[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn large_writes_of_some_threads_make_no_write_of_another_one_fail() {
+    let directory = Scratch::new();
+    let engine = open(&*directory).unwrap();
+    let value = vec![7; 70 << 20];
+    std::thread::scope(|scope| {
+        let (engine, value) = (&engine, &value);
+        let put = |key| scope.spawn(move || (0..4).for_each(|_| engine.put(key, value).unwrap()));
+        let large = ["first", "second"].map(put);
+        while !large.iter().all(std::thread::ScopedJoinHandle::is_finished) {
+            scope.spawn(move || engine.increment("visits", 1).unwrap());
+            // Each new thread finds the log at another moment, whereas one that stays would mostly wait for it.
+            std::thread::sleep(std::time::Duration::from_millis(5));
+        }
+    });
+}
