@@ -22,6 +22,7 @@ use annulus_core::types::{NodeNumber, Timestamp, WallTime};
 use annulus_durability::config::SPACE_INTERVAL;
 use annulus_durability::is_full;
 use annulus_machine::clock::{Clock, pause};
+use annulus_machine::shortage::outlast;
 use annulus_protocol::message::consensus::{Metadata, PersistentState};
 use annulus_protocol::message::control::{ChangeResponse, ClockReadings, ControlMessage};
 use annulus_reactor::net::limited_log::LimitedLog;
@@ -210,7 +211,12 @@ impl Core {
             tracing::error!("the metadata are not written, so the node stops: {fault}");
             return Err(io::Error::other(fault));
         }
-        let has_space = match self.file.write(&self.metadata) {
+        let is_stopping = || self.shared.run.stopping.load(Ordering::Relaxed);
+        let write = || {
+            self.cluster.on_turn();
+            self.file.write(&self.metadata)
+        };
+        let has_space = match outlast("write the metadata", is_stopping, write) {
             Ok(()) => true,
             Err(error) if is_full(&error) => false,
             Err(error) => {

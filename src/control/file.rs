@@ -159,7 +159,7 @@ impl MetadataFile {
     /// Replaces the metadata, and returns when it is on disk.
     ///
     /// # Errors
-    /// An I/O error. Unless the disk is full, its content is then unknown.
+    /// An I/O error. Unless it is a passing one, the content of the disk is then unknown.
     pub(crate) fn write(&mut self, metadata: &Metadata) -> io::Result<()> {
         self.sequence += 1;
         let bytes = encode_metadata(metadata, self.sequence);

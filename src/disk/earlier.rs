@@ -12,7 +12,7 @@ use crate::files::Directory;
 use crate::history::{HISTORY, Keeping, completed_at, files_in};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::WallTime;
-use annulus_durability::{Disk, precedes};
+use annulus_durability::{Disk, is_shortage, precedes};
 use annulus_machine::files::{VALUES, create_directory, sync_path};
 
 /// The name of the directory, beside that of the values.
@@ -21,17 +21,16 @@ const EARLIER: &str = "earlier";
 /// The name of a directory in it that is being filled or removed.
 const UNFINISHED: &str = "unfinished";
 
-fn numbers_in(earlier: &Path) -> Vec<u64> {
-    let mut numbers: Vec<u64> =
-        files_in(earlier).iter().flatten().filter_map(|(name, _)| name.parse().ok()).collect();
+fn numbers_in(earlier: &Path) -> io::Result<Vec<u64>> {
+    let mut numbers: Vec<u64> = files_in(earlier)?.keys().filter_map(|name| name.parse().ok()).collect();
     numbers.sort_unstable();
-    numbers
+    Ok(numbers)
 }
 
 /// The directories in a `--data-dir`, the oldest first. Each is laid out like a `--data-dir`.
 pub(super) fn earlier_in(data_dir: &Path) -> Vec<PathBuf> {
     let earlier = data_dir.join(EARLIER);
-    numbers_in(&earlier).into_iter().map(|number| earlier.join(number.to_string())).collect()
+    numbers_in(&earlier).into_iter().flatten().map(|number| earlier.join(number.to_string())).collect()
 }
 
 /// The space that only the files in a directory take.
@@ -64,7 +63,10 @@ impl Directory {
         let unfinished = earlier.join(UNFINISHED);
         let values = self.names()?;
         let _ = fs::remove_dir_all(&unfinished);
-        let history = files_in(&self.path().with_file_name(HISTORY)).unwrap_or_default();
+        let history = match files_in(&self.path().with_file_name(HISTORY)) {
+            Err(error) if is_shortage(&error) => return Err(error),
+            files => files.unwrap_or_default(),
+        };
         let history: Vec<String> = history.into_keys().filter(|name| !values.contains(name)).collect();
         for (directory, names) in [(HISTORY, history), (VALUES, values)] {
             let from = self.path().with_file_name(directory);
@@ -75,7 +77,7 @@ impl Directory {
             }
             sync_path(&to)?;
         }
-        let number = numbers_in(&earlier).last().map_or(1, |last| last.saturating_add(1));
+        let number = numbers_in(&earlier)?.last().map_or(1, |last| last.saturating_add(1));
         fs::rename(unfinished, earlier.join(number.to_string()))?;
         sync_path(&earlier)
     }

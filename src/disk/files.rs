@@ -16,8 +16,8 @@ use annulus_durability::layout::{
     ACKNOWLEDGED, FORMAT, LOCK, MARKER, PAUSED, UNFINISHED_MARKER, VOID, check_formats, file_bytes,
     identity_of, names_in, read_marker,
 };
-use annulus_durability::{Disk, DiskFile, LogDirectory, LogEnd, Note, is_full};
-use annulus_machine::files::{NodeFile, boot_id, create_directory, open_private, sync_path};
+use annulus_durability::{Disk, DiskFile, LogDirectory, LogEnd, Note, final_sync_error, is_full};
+use annulus_machine::files::{NodeFile, boot_id, create_directory, open_private, sync_all, sync_path};
 use annulus_machine::reserve::{Reserve, free_bytes};
 
 /// The last word of the marker if the values are what could be read of damaged files.
@@ -35,6 +35,8 @@ pub struct Directory {
     path: PathBuf,
     /// Locked while the node runs.
     lock: Arc<Locked>,
+    /// The directory itself. It stays open, so that no lack of descriptors comes between a new name and its sync.
+    handle: Arc<File>,
     reserve: Reserve,
 }
 
@@ -61,10 +63,12 @@ impl Directory {
         let data_dir = path.parent().unwrap_or(path);
         sync_path(data_dir)?;
         let lock = open_private(&path.join(LOCK), true)?;
+        let handle = Arc::new(File::open(path)?);
         match lock.try_lock() {
             Ok(()) => Ok(Some(Self {
                 path: path.into(),
                 lock: Arc::new(Locked(lock)),
+                handle,
                 reserve: Reserve::of(data_dir),
             })),
             Err(TryLockError::WouldBlock) => Ok(None),
@@ -73,7 +77,7 @@ impl Directory {
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
-        sync_path(&self.path)
+        sync_all(&self.handle).map_err(|error| final_sync_error(&error))
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -163,7 +167,7 @@ impl Directory {
             // Whether a loss of power costs the last of them depends on the setting.
             KeptValues::All(owners) => {
                 let setting = durability.name();
-                let boot_id = boot_id();
+                let boot_id = boot_id()?;
                 format!("{setting} {} {} format={FORMAT} {boot_id}", numbers(owners), self.identity()?)
             }
         };
@@ -213,7 +217,8 @@ impl Directory {
         let mut processes = words.next().unwrap_or_default().split(',');
         let mut process = || processes.next()?.parse().ok().map(ProcessId);
         let owners = Owners { joined: process(), loaded: std::array::from_fn(|_| process()) };
-        let same_boot = || !boot_id().is_empty() && mark.ends_with(&boot_id());
+        let boot_id = boot_id()?;
+        let same_boot = || !boot_id.is_empty() && mark.ends_with(&boot_id);
         let is_whole = setting != MOST && (has_ended || setting == Durability::Always.name() || same_boot());
         seeded_bug!(LostTailTrusted => let is_whole = true);
         Ok(if is_whole { KeptValues::All(owners) } else { KeptValues::Most(owners) })

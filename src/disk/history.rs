@@ -104,10 +104,11 @@ impl Directory {
         let files = files_in(&path)?;
         for (directory, files) in [(&*path, &files), (self.path(), &files_in(self.path())?)] {
             for (name, metadata) in files.iter().filter(|(name, _)| snapshot_in(name).is_some()) {
-                let Some(snapshot) =
-                    File::open(directory.join(name)).ok().and_then(|it| Manifest::read(it).ok())
-                else {
-                    continue;
+                // Without this snapshot, more would be removed than the limits ask for.
+                let snapshot = match File::open(directory.join(name)).map(Manifest::read) {
+                    Err(error) if annulus_durability::is_shortage(&error) => return Err(error),
+                    Ok(Ok(snapshot)) => snapshot,
+                    _ => continue,
                 };
                 later.insert(snapshot.segment, (snapshot, completed_at(metadata)));
             }

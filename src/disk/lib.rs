@@ -41,7 +41,7 @@ use annulus_core::config::Durability;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::WallTime;
 use annulus_durability::layout::{check_formats, names_in};
-use annulus_durability::{Disk, LoadError, LogDirectory, LogWriter, Manifest, newest_snapshot};
+use annulus_durability::{Disk, LoadError, LogDirectory, LogWriter, Manifest, is_shortage, newest_snapshot};
 use annulus_machine::clock::Clock;
 use annulus_machine::files::{VALUES, is_permanent};
 use annulus_shared::Shared;
@@ -97,6 +97,17 @@ pub enum ValuesError {
          cluster status` shows them as active"
     )]
     Unused(PathBuf),
+}
+
+impl ValuesError {
+    /// Whether the system has lacked descriptors, threads or memory, which says nothing about the values.
+    fn is_shortage(&self) -> bool {
+        match self {
+            Self::Directory { source, .. } => is_shortage(source),
+            Self::Load { source, .. } => source.is_shortage(),
+            _ => false,
+        }
+    }
 }
 
 /// The files of a store that was loaded.

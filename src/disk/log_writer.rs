@@ -1,7 +1,9 @@
 //! The thread that writes the commit log, and polls snapshots and checks of the files.
 //!
 //! Invariant: what arrives while a group is being written is the next group, so the cost of a sync is shared by all
-//! clients that wait for it. While the disk is full, new values are refused, and what was recorded before waits.
+//! clients that wait for it. While the disk is full, new values are refused, and what was recorded before waits. In a
+//! shortage of descriptors, threads or the system's memory, a group that cannot be written waits too, and all other
+//! work is left for later.
 
 use std::io;
 use std::sync::Arc;
@@ -19,8 +21,9 @@ use annulus_core::config::Durability;
 use annulus_core::config::durability::RESERVE_BYTES_LEAST;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_durability::config::SPACE_INTERVAL;
-use annulus_durability::{WrittenGroup, is_full};
+use annulus_durability::{WrittenGroup, is_full, is_passing, unless_passing};
 use annulus_machine::clock::{Clock, pause};
+use annulus_machine::shortage::outlast;
 use annulus_machine::threads;
 use annulus_shared::Shared;
 use annulus_store::Records;
@@ -48,7 +51,7 @@ impl LogThread {
             log: SyncedLog::new(log, Arc::clone(&shared), clock),
             gathering: Gathering::default(),
             snapshots: Snapshots::new(Arc::clone(&shared), clock, disk.clone(), manifest),
-            scrubs: Scrubs { running: None, ended_at: clock.now() },
+            scrubs: Scrubs::new(clock.now()),
             shared,
             clock,
             disk,
@@ -87,8 +90,7 @@ impl LogThread {
         if let Some(thread) = self.scrubs.running.take() {
             let _ = thread.join();
         }
-        self.log.sync()?;
-        self.log.writer.end().map(|()| (!is_wanted).then_some(self.disk))
+        self.log.end().map(|()| (!is_wanted).then_some(self.disk))
     }
 
     /// Whether nothing is to be saved any more. If so, no durable request is accepted from now on, although the setting
@@ -112,7 +114,8 @@ impl LogThread {
     fn poll(&mut self) -> io::Result<()> {
         self.shared.saving.synced_group.store(self.log.writer.log().synced(), Ordering::Relaxed);
         self.snapshots.poll_space(self.log.writer.log())?;
-        self.poll_marker()?;
+        // After a passing error the marker is still wanted at the next poll.
+        unless_passing(self.write_marker())?;
         let is_saving = self.durability != Durability::None;
         self.scrubs.poll(&mut self.snapshots, self.log.writer.log_mut(), is_saving)?;
         self.snapshots.poll(self.log.writer.log_mut(), is_saving, self.scrubs.running.is_some())?;
@@ -194,10 +197,9 @@ impl LogThread {
             let Some(mark) = marked.or(cluster.is_none().then_some(KeptValues::Nothing)) else {
                 return Ok(());
             };
-            match self.disk.mark(mark, wanted) {
-                // It is tried again.
-                Err(error) if is_full(&error) => return Ok(()),
-                marked => marked?,
+            // After a passing error the setting still differs at the next poll.
+            if unless_passing(self.disk.mark(mark, wanted))?.is_none() {
+                return Ok(());
             }
             store.journal().set_syncs_later();
             // What was compared before this call must be synced too.
@@ -226,8 +228,13 @@ impl LogThread {
         self.durability = wanted;
         // The marker comes first, because the previous files lose theirs when these count.
         self.shared.saving.mark_again();
-        self.poll_marker()?;
-        self.disk.validate()?;
+        let ends = || self.shared.saving.ends();
+        match outlast("mark the saved values", ends, || self.write_marker()) {
+            // The next poll tries again.
+            Err(error) if is_full(&error) => {}
+            marked => marked?,
+        }
+        outlast("let the saved values count", ends, || self.disk.validate())?;
         if let Some(mirror) = &self.shared.mirror {
             mirror.handover.record_left_files_gone();
         }
@@ -236,19 +243,26 @@ impl LogThread {
         Ok(())
     }
 
-    /// Writes the next group, if there is one, as soon as there is space for it.
+    /// Writes the next group, if there is one, as soon as there is space for it and no shortage prevents it.
     fn write_next(&mut self) -> io::Result<Option<WrittenGroup>> {
         let mut is_blocked = false;
         loop {
             // FLUSHALL needs a little space before it frees any, also after removals have used up the rest.
             let is_flushed = || self.shared.store.counts(annulus_core::space::Spaces::DATABASES).cells == 0;
             let kept_bytes = if is_blocked && is_flushed() { 0 } else { RESERVE_BYTES_LEAST };
-            let write = || self.log.writer.write_next(|records| take_group(&self.shared, records));
-            match self.disk.reserve().spend(kept_bytes, write) {
+            let write = || {
+                let write = || self.log.writer.write_next(|records| take_group(&self.shared, records));
+                let written = self.disk.reserve().spend(kept_bytes, write);
+                // The earlier groups must not wait for this one.
+                if written.as_ref().is_err_and(is_passing) {
+                    self.log.sync()?;
+                }
+                written
+            };
+            match outlast("write the commit log", || self.shared.saving.ends(), write) {
                 Err(error) if is_full(&error) && !self.shared.saving.ends() => {
                     is_blocked = true;
                     self.snapshots.record_no_space();
-                    self.log.sync()?;
                     pause(SPACE_INTERVAL);
                 }
                 written => return written,
@@ -257,14 +271,10 @@ impl LogThread {
     }
 
     /// Marks the values as the control thread has asked for.
-    fn poll_marker(&self) -> io::Result<()> {
+    fn write_marker(&self) -> io::Result<()> {
         let Shared { saving, .. } = &*self.shared;
         if let Some(mark) = saving.wanted_marker().filter(|_| self.durability != Durability::None) {
-            match self.disk.mark(mark, self.durability) {
-                // It is tried again.
-                Err(error) if is_full(&error) => return Ok(()),
-                marked => marked?,
-            }
+            self.disk.mark(mark, self.durability)?;
             saving.set_marked(mark);
             if let Some(mirror) = &self.shared.mirror {
                 mirror.wake();

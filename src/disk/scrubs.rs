@@ -1,4 +1,6 @@
 //! Checks the saved files now and then, and has a snapshot replace them if one is damaged.
+//!
+//! Invariant: a shortage of descriptors, threads or memory is no damage. A check that meets one is repeated soon.
 
 use std::io;
 use std::sync::Arc;
@@ -6,18 +8,34 @@ use std::sync::atomic::Ordering;
 
 use crate::files::Directory;
 use crate::snapshots::Snapshots;
-use annulus_core::config::durability::LOG_BYTES_MIN;
+use annulus_core::config::durability::{FULL_SNAPSHOT_RETRY_PAUSE, LOG_BYTES_MIN};
 use annulus_core::types::Timestamp;
-use annulus_durability::{CommitLog, LoadError, is_full, scrub};
+use annulus_durability::config::SPACE_INTERVAL;
+use annulus_durability::{CommitLog, LoadError, scrub, segment_name, unless_passing};
 use annulus_machine::threads::{self, JoinHandle};
 
 /// The check that is running, and when the last one ended.
 pub(super) struct Scrubs {
     pub(super) running: Option<JoinHandle<Result<(), LoadError>>>,
-    pub(super) ended_at: Timestamp,
+    ended_at: Timestamp,
+    /// Whether a passing error has prevented that one.
+    is_owed: bool,
+    /// When the segment that is being written is looked for next.
+    look_at: Timestamp,
+}
+
+fn record_damage(snapshots: &mut Snapshots, error: &LoadError) {
+    let path = snapshots.disk.path().display();
+    tracing::error!("{path}: {}: writing all values again; check the disk", error.finding());
+    snapshots.shared.saving.scrubs_failed.fetch_add(1, Ordering::Relaxed);
+    snapshots.policy.on_damage();
 }
 
 impl Scrubs {
+    pub(super) const fn new(now: Timestamp) -> Self {
+        Self { running: None, ended_at: now, is_owed: false, look_at: now }
+    }
+
     /// Checks the files now and then, between two snapshots.
     pub(super) fn poll(
         &mut self,
@@ -25,33 +43,46 @@ impl Scrubs {
         log: &mut CommitLog<Directory>,
         is_saving: bool,
     ) -> io::Result<()> {
-        let saving = &snapshots.shared.saving;
         let now = snapshots.clock.now();
         if let Some(thread) = self.running.take_if(|thread| thread.is_finished()) {
             self.ended_at = now;
-            let Ok(Err(error)) = thread.join() else { return Ok(()) };
-            let found = error.finding();
-            tracing::error!(
-                "{}: {found}: writing all values again; check the disk",
-                snapshots.disk.path().display()
-            );
-            saving.scrubs_failed.fetch_add(1, Ordering::Relaxed);
-            snapshots.policy.on_damage();
+            match thread.join() {
+                Ok(Err(error)) if error.is_shortage() => self.is_owed = true,
+                Ok(Err(error)) => record_damage(snapshots, &error),
+                Ok(Ok(())) | Err(_) => {}
+            }
         }
-        let is_due = now >= self.ended_at.after(snapshots.shared.settings.scrub_interval());
-        if !is_due
-            || !is_saving
+        if !is_saving
             || snapshots.policy.is_damaged()
             || self.running.is_some()
             || snapshots.policy.is_writing()
         {
             return Ok(());
         }
-        self.ended_at = now;
-        let open = match log.begin_segment() {
-            Err(error) if is_full(&error) => return Ok(()),
-            begun => begun?,
-        };
+        if now >= self.look_at {
+            self.look_at = now.after(SPACE_INTERVAL);
+            // Writes and syncs of a file that was removed succeed, and save nothing.
+            let name = segment_name(log.state().segment);
+            if snapshots.disk.path().join(&name).try_exists().is_ok_and(|exists| !exists) {
+                record_damage(snapshots, &LoadError::Missing(name));
+                return Ok(());
+            }
+        }
+        let is_due = now >= self.ended_at.after(snapshots.shared.settings.scrub_interval())
+            || self.is_owed && now >= self.ended_at.after(FULL_SNAPSHOT_RETRY_PAUSE);
+        if is_due {
+            self.ended_at = now;
+            self.running = unless_passing(Self::begin(snapshots, log))?;
+            self.is_owed = self.running.is_none();
+        }
+        Ok(())
+    }
+
+    fn begin(
+        snapshots: &Snapshots,
+        log: &mut CommitLog<Directory>,
+    ) -> io::Result<JoinHandle<Result<(), LoadError>>> {
+        let open = log.begin_segment()?;
         let disk = snapshots.disk.clone();
         let mut pace = snapshots.pace();
         // Beyond this, a snapshot may be waiting for the end of the check.
@@ -63,7 +94,6 @@ impl Scrubs {
                 pace.rest(if shared.saving.requests.are_pending() { 0 } else { log_bytes_max })
             })
         };
-        self.running = Some(threads::spawn("scrub", check)?);
-        Ok(())
+        threads::spawn("scrub", check)
     }
 }

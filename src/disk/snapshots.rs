@@ -14,7 +14,9 @@ use crate::history::{self, Keeping};
 use crate::pace::Pace;
 use annulus_core::config::durability::{RESERVE_BYTES, RESERVE_BYTES_LEAST};
 use annulus_core::types::Timestamp;
-use annulus_durability::{CommitLog, Manifest, SnapshotPolicy, SnapshotStep, is_full};
+use annulus_durability::{
+    CommitLog, Manifest, SnapshotPolicy, SnapshotStep, is_passing, is_shortage, unless_passing,
+};
 use annulus_machine::clock::{Clock, pause};
 use annulus_machine::threads::{self, JoinHandle};
 use annulus_protocol::message::trace::EventKind;
@@ -81,8 +83,10 @@ impl Snapshots {
             if self.writing.is_none() {
                 self.disk.reserve().fill(RESERVE_BYTES);
             }
-            self.policy.measure_space(&self.shared.store, log.state(), now)?;
-            self.record_space();
+            // After a passing error, the last measurement stays in force.
+            if unless_passing(self.policy.measure_space(&self.shared.store, log.state(), now))?.is_some() {
+                self.record_space();
+            }
             self.shorten_history(now);
         }
         Ok(())
@@ -149,7 +153,7 @@ impl Snapshots {
             let fits =
                 self.policy.space().fits_snapshot().then_some(()).ok_or(io::ErrorKind::StorageFull.into());
             match fits.and_then(|()| self.begin(log, request, is_saving)) {
-                Err(error) if is_full(&error) => self.record_failed(&error, request),
+                Err(error) if is_passing(&error) => self.record_failed(&error, request),
                 begun => begun?,
             }
         }
@@ -214,6 +218,10 @@ impl Snapshots {
             && !space.is_tight
             && let Err(error) = self.disk.add_to_history(segment)
         {
+            // The snapshot would remove what the next try can keep.
+            if is_shortage(&error) {
+                return Err(error);
+            }
             tracing::error!("cannot keep the log that the next snapshot replaces: {error}");
         }
         let is_worth_keeping = is_saving && !space.is_tight && !self.policy.is_damaged();
@@ -221,6 +229,9 @@ impl Snapshots {
         if backlog_bytes > 0
             && let Err(error) = self.disk.add_to_backlog(segment)
         {
+            if is_shortage(&error) {
+                return Err(error);
+            }
             tracing::warn!("cannot keep the replaced log for followers: {error}");
         }
         let disk = self.disk.clone();

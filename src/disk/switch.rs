@@ -19,16 +19,15 @@ use crate::files::Directory;
 use crate::history::Keeping;
 use crate::log_writer::LogThread;
 use crate::quarantine::OUTDATED;
-use crate::{Opened, Remedies};
+use crate::{Opened, Remedies, ValuesError};
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::Durability;
-use annulus_core::config::durability::{
-    FULL_SNAPSHOT_RETRY_PAUSE, RESERVE_BYTES_LEAST, SNAPSHOT_RETRY_PAUSE,
-};
+use annulus_core::config::durability::RESERVE_BYTES_LEAST;
 use annulus_core::types::Timestamp;
-use annulus_durability::{Loaded, LogWriter, Manifest, is_full};
+use annulus_durability::{Loaded, LogWriter, Manifest, is_passing, is_shortage, retry_pause};
 use annulus_machine::clock::Clock;
 use annulus_machine::files::VALUES;
+use annulus_machine::shortage::outlast;
 use annulus_machine::threads;
 use annulus_shared::Shared;
 use annulus_shared::mirror::handover::{Handover, LeftFiles};
@@ -65,7 +64,8 @@ pub fn save_while_wanted(
         let handover = shared.mirror.as_ref().map(|it| &it.handover);
         // A member of a mirror that gets a copy keeps its files until the copy is on disk.
         if handover.is_none_or(Handover::is_taking) || shared.saving.wanted() == Durability::None {
-            leave(&disk, shared).map_err(failed)?;
+            outlast("leave the saved values", || shared.saving.ends(), || leave(&disk, shared))
+                .map_err(failed)?;
             if let Some(handover) = handover {
                 handover.record_left_files_gone();
             }
@@ -106,9 +106,9 @@ fn leave(disk: &Directory, shared: &Shared) -> io::Result<()> {
 /// Tells the next process that the last writes may be missing: after an error, the system may drop what it has not
 /// written. Under `always` these were not acknowledged.
 pub(super) fn doubt(disk: &Directory, error: &io::Error) {
-    // What found no space was neither written nor acknowledged.
-    if !is_full(error)
-        && let Err(error) = disk.doubt()
+    // What has met a passing error was neither written nor acknowledged.
+    if !is_passing(error)
+        && let Err(error) = outlast("mark the saved values", || true, || disk.doubt())
     {
         let path = disk.path().display();
         tracing::error!(
@@ -145,8 +145,7 @@ fn wait_until_wanted(shared: &Shared, clock: Clock, data_dir: &Path, has_loaded:
                 Ok(Some(opened)) => return Some(opened),
                 Ok(None) => continue,
                 Err(error) => {
-                    let pause =
-                        if is_full(&error) { FULL_SNAPSHOT_RETRY_PAUSE } else { SNAPSHOT_RETRY_PAUSE };
+                    let pause = retry_pause(&error);
                     let path = path.display();
                     let seconds = pause.as_secs();
                     tracing::error!(
@@ -160,7 +159,7 @@ fn wait_until_wanted(shared: &Shared, clock: Clock, data_dir: &Path, has_loaded:
             && let Err(error) = give_up_left_files(shared, path)
         {
             tracing::error!("cannot set {} aside, so this member does not count: {error}", path.display());
-            try_at = clock.now().after(SNAPSHOT_RETRY_PAUSE);
+            try_at = clock.now().after(retry_pause(&error));
         }
         if !saving.ends() {
             threads::park_timeout(IDLE);
@@ -187,7 +186,13 @@ fn lock(path: &Path) -> io::Result<Directory> {
 fn load_again(shared: &Shared, clock: Clock, data_dir: &Path) -> Option<Opened> {
     let mirror = shared.mirror.as_ref()?;
     let remedies = Remedies { has_replicas: true, accepts_loss: false };
-    let opened = super::open(data_dir, shared, remedies, clock).unwrap_or_else(|error| {
+    let opened = super::open(data_dir, shared, remedies, clock);
+    if opened.as_ref().is_err_and(ValuesError::is_shortage) {
+        // The files are still to be loaded, so the caller tries again.
+        drop(shared.store.clear());
+        return None;
+    }
+    let opened = opened.unwrap_or_else(|error| {
         tracing::error!("cannot return to the saved values: {error}");
         drop(shared.store.clear());
         None
@@ -212,6 +217,9 @@ fn begin(shared: &Shared, path: &Path, has_loaded: bool) -> io::Result<Option<Op
         && disk.has_values()?
         && let Err(error) = disk.add_to_earlier()
     {
+        if is_shortage(&error) {
+            return Err(error);
+        }
         tracing::error!("cannot keep the log that the next snapshot replaces: {error}");
     }
     if disk.has_values()? && has_loaded {
@@ -252,14 +260,18 @@ mod tests {
     use annulus_cluster::kept_values::Owners;
 
     #[test]
-    fn writes_may_be_missing_after_any_error_but_a_full_disk() {
+    fn writes_may_be_missing_after_any_error_but_a_passing_one() {
         let path = std::env::temp_dir().join(format!("annulus-doubt-{}", std::process::id()));
         let disk = Directory::open(&path).expect("it can be created").expect("no other process uses it");
         let all = KeptValues::All(Owners::default());
         let most = KeptValues::Most(Owners::default());
-        for (error, kept) in
-            [(libc::ENOSPC, all), (libc::EDQUOT, all), (libc::EIO, most), (libc::EROFS, most)]
-        {
+        for (error, kept) in [
+            (libc::ENOSPC, all),
+            (libc::EDQUOT, all),
+            (libc::EMFILE, all),
+            (libc::EIO, most),
+            (libc::EROFS, most),
+        ] {
             disk.mark(all, Durability::Interval).expect("there is space");
             doubt(&disk, &io::Error::from_raw_os_error(error));
             assert_eq!(disk.kept_values(true).expect("it is there"), kept, "{error}");

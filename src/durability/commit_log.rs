@@ -9,7 +9,7 @@ use std::io;
 
 use crate::block::{BlockFile, BlockHead, BlockKind, Format};
 use crate::config::{PREALLOCATED_BYTES_MAX, SEGMENT_BYTES, SHORT_SYNC_BYTES};
-use crate::disk::{Disk, DiskFile, LogEnd, is_full, is_shortage};
+use crate::disk::{Disk, DiskFile, LogEnd, final_sync_error, is_shortage, unless_passing};
 use crate::load::Loaded;
 use crate::names::segment_name;
 use crate::spares::{self, remove_spares};
@@ -116,10 +116,7 @@ impl<D: Disk> CommitLog<D> {
         // A sync costs half as much if the file does not grow by it. That is worth writing short groups twice.
         if self.written == self.synced + 1 && self.group_bytes <= SHORT_SYNC_BYTES {
             self.wants_spares = true;
-            match self.file.preallocate(self.file.offset.min(PREALLOCATED_BYTES_MAX)) {
-                Err(error) if is_full(&error) => {}
-                preallocated => preallocated?,
-            }
+            unless_passing(self.file.preallocate(self.file.offset.min(PREALLOCATED_BYTES_MAX)))?;
         }
         self.sync_file()
     }
@@ -131,8 +128,7 @@ impl<D: Disk> CommitLog<D> {
     }
 
     fn sync_file(&mut self) -> io::Result<()> {
-        // A disk that was full may have lost what it was to sync, so this is never to be repeated.
-        self.file.sync().map_err(|error| io::Error::other(format!("a sync has failed: {error}")))?;
+        self.file.sync().map_err(|error| final_sync_error(&error))?;
         self.synced = self.written;
         Ok(())
     }
@@ -227,21 +223,19 @@ impl<D: Disk> CommitLog<D> {
         self.bytes = self.bytes.saturating_sub(bytes);
     }
 
-    /// Ends the log of a node that stops.
+    /// Ends the log of a process that stops.
     ///
     /// # Errors
-    /// An I/O error.
+    /// An I/O error that is not [passing](super::is_passing).
     pub fn end(mut self) -> io::Result<()> {
         self.close()?;
-        remove_spares(&self.disk)?;
+        // The next process removes the spares that stay.
+        unless_passing(remove_spares(&self.disk))?;
         if self.must_begin {
             return Ok(());
         }
         let head = BlockHead { kind: BlockKind::End, number: self.written, saved: self.written };
-        match self.file.write(head, &[]) {
-            // The log is complete, although its end is not marked.
-            Err(error) if is_full(&error) => Ok(()),
-            written => written.and_then(|()| self.file.sync()),
-        }
+        // The log is complete, even if its end is not marked.
+        unless_passing(self.file.write(head, &[]).and_then(|()| self.file.sync())).map(drop)
     }
 }

@@ -139,19 +139,44 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Whether an operation has failed for a lack of descriptors, or of the system's memory.
-pub(crate) fn is_shortage(error: &io::Error) -> bool {
+/// Whether an operation has failed for a lack of descriptors, threads or the system's memory.
+#[must_use]
+pub fn is_shortage(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),
         Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM | libc::ENOBUFS | libc::EAGAIN)
     )
 }
 
-/// Whether an operation has failed for a lack of space, descriptors or memory, so that it can be repeated. The log
-/// never reports a failed sync of its groups as such an error.
+/// Whether an operation has failed for a lack of space or in a [shortage](is_shortage), so that it can be repeated. The
+/// log never reports a failed sync of its groups as such an error.
 #[must_use]
 pub fn is_passing(error: &io::Error) -> bool {
     is_full(error) || is_shortage(error)
+}
+
+/// The result of work that can be left out or done later: `None` after a [passing](is_passing) error.
+///
+/// # Errors
+/// Any other error.
+pub fn unless_passing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if is_passing(&error) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// The error of a sync that the system has refused. It is no [shortage](is_shortage), whatever its number says.
+#[must_use]
+pub fn sync_error(error: io::Error) -> io::Error {
+    if is_shortage(&error) { io::Error::new(error.kind(), error) } else { error }
+}
+
+/// The error of a sync whose data is not written again. It does not even count as a full disk, because a repeated sync
+/// would report success without the data.
+#[must_use]
+pub fn final_sync_error(error: &io::Error) -> io::Error {
+    io::Error::other(format!("a sync has failed: {error}"))
 }
 
 /// Whether an operation has failed because the disk cannot read a sector, or the file system has found it damaged.

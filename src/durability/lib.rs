@@ -39,7 +39,10 @@ mod writer;
 pub use block::bytes_on_disk;
 pub use cell_file::{CellFileError, CellFileReader, CellFileWriter, NO_SEGMENT};
 pub use commit_log::{CommitLog, LogState};
-pub use disk::{Disk, DiskFile, LogDirectory, LogEnd, is_full, is_passing};
+pub use disk::{
+    Disk, DiskFile, LogDirectory, LogEnd, final_sync_error, is_full, is_passing, is_shortage, sync_error,
+    unless_passing,
+};
 pub use load::{
     LoadError, Loaded, Replay, check_patched, has_ended, load, load_log, newest_snapshot, read_part,
 };
@@ -48,7 +51,7 @@ pub use manifest::{Manifest, Part};
 pub use names::{backlog_in, backlog_name, holds_values, segment_in, segment_name};
 pub use note::Note;
 pub use past::{KeptLog, LogCut, LoggedFlush, precedes, snapshot_in, stamp_of};
-pub use policy::SnapshotPolicy;
+pub use policy::{SnapshotPolicy, retry_pause};
 pub use salvage::salvage;
 pub use scrub::scrub;
 pub use snapshot::{SnapshotSizes, SnapshotStep, SnapshotWriter};

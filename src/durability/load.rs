@@ -8,7 +8,7 @@ use std::io;
 
 use crate::block::{BlockFile, BlockKind, Format, SECTOR_BYTES};
 use crate::cell_file::{CellFileError, NO_SEGMENT};
-use crate::disk::{Disk, DiskFile, is_unreadable};
+use crate::disk::{Disk, DiskFile, is_shortage, is_unreadable};
 use crate::manifest::{Manifest, Part, remove_replaced};
 use crate::names::{PART, number_in, segment_name, snapshot_name};
 use annulus_core::seeded_bug::seeded_bug;
@@ -85,6 +85,12 @@ impl LoadError {
             Self::Unpatched(keys) => format!("the log changes {keys} values that the snapshot lacks"),
             Self::Io(_) | Self::Unusable { .. } => self.to_string(),
         }
+    }
+
+    /// Whether the system has lacked descriptors, threads or memory, which says nothing about the files.
+    #[must_use]
+    pub fn is_shortage(&self) -> bool {
+        matches!(self, Self::Io(source) | Self::Unusable { source, .. } if is_shortage(source))
     }
 
     /// The error in the file with this name.

@@ -14,7 +14,7 @@ use crate::config::{
     LOG_PER_OUTDATED, SEGMENT_BYTES, SHORT_SEGMENTS_MAX, SPACE_INTERVAL, SPACE_INTERVAL_BYTES,
     SPARES_UNUSED_MAX,
 };
-use crate::disk::{LogDirectory, is_passing};
+use crate::disk::{LogDirectory, is_passing, unless_passing};
 use crate::manifest::Manifest;
 use crate::snapshot::{SnapshotSizes, SnapshotWriter};
 use crate::space::Space;
@@ -24,6 +24,12 @@ use annulus_core::config::durability::{
 };
 use annulus_core::types::Timestamp;
 use annulus_store::Store;
+
+/// The pause before work on the files is tried again that has failed with this error, and for which no write waits.
+#[must_use]
+pub fn retry_pause(error: &io::Error) -> Duration {
+    if is_passing(error) { FULL_SNAPSHOT_RETRY_PAUSE } else { SNAPSHOT_RETRY_PAUSE }
+}
 
 /// The snapshots of one directory.
 pub struct SnapshotPolicy<D> {
@@ -119,7 +125,7 @@ impl<D: LogDirectory> SnapshotPolicy<D> {
         let measure = || Space::measure(&self.disk, store, log.bytes);
         let mut space = measure()?;
         let is_idle = now >= self.segment_since.1.after(SPARES_UNUSED_MAX);
-        if (space.is_tight || is_idle) && remove_spares(&self.disk)? {
+        if (space.is_tight || is_idle) && unless_passing(remove_spares(&self.disk))? == Some(true) {
             space = measure()?;
         }
         while space.is_tight && self.disk.give_up_oldest() {
@@ -134,9 +140,13 @@ impl<D: LogDirectory> SnapshotPolicy<D> {
         !self.is_writing() && now >= self.retry_at
     }
 
-    /// Whether a snapshot is needed, because the log is long, space is short, or a file is damaged.
+    /// Whether a snapshot is needed, because the log is long or has many short segments, space is short, or a file is
+    /// damaged.
     pub fn is_due(&self, log: LogState, now: Timestamp) -> bool {
-        self.is_damaged || log.bytes > self.log_bytes_max() || self.frees_space(log, now)
+        self.is_damaged
+            || log.bytes > self.log_bytes_max()
+            || self.is_overdue(log)
+            || self.frees_space(log, now)
     }
 
     /// The length of the log above which a snapshot is worth its cost.
@@ -194,7 +204,7 @@ impl<D: LogDirectory> SnapshotPolicy<D> {
     /// Records that a snapshot has failed, or could not begin. Returns the pause before the next try.
     pub fn on_failure(&mut self, error: &io::Error, now: Timestamp) -> Duration {
         self.end(now);
-        let pause = if is_passing(error) { FULL_SNAPSHOT_RETRY_PAUSE } else { SNAPSHOT_RETRY_PAUSE };
+        let pause = retry_pause(error);
         self.retry_at = now.after(pause);
         pause
     }

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, IoSlice};
 use std::os::unix::fs::FileExt;
 
-use super::DiskFile;
+use super::{DiskFile, sync_error};
 
 /// Maximum number of parts that the system writes in one call.
 const PARTS_MAX: usize = 1024;
@@ -54,6 +54,6 @@ impl DiskFile for File {
 
     fn sync(&mut self) -> io::Result<()> {
         // On macOS the standard library uses `F_FULLFSYNC`, without which the data may stay in the drive's cache.
-        self.sync_data()
+        self.sync_data().map_err(sync_error)
     }
 }

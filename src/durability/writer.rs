@@ -1,15 +1,16 @@
 //! The writer of the commit log, which a node and an engine share: it takes groups, writes and syncs them, and notes
 //! how far the log reaches.
 //!
-//! Invariant: a group that has found no space is written before the next one is taken. The system reports a failed
-//! sync only once, so no sync may report success while another one, which may have received the error, has not ended.
+//! Invariant: a group that has met a passing error is written before the next one is taken. No other work fails with
+//! such an error once the log has begun. The system reports a failed sync only once, so no sync may report success
+//! while another one, which may have received the error, has not ended.
 //!
 //! The caller provides the threads and the time, and decides what an error means for its users.
 
 use std::io;
 
 use crate::commit_log::CommitLog;
-use crate::disk::{DiskFile, LogDirectory, is_full};
+use crate::disk::{DiskFile, LogDirectory, final_sync_error, unless_passing};
 use crate::load::Loaded;
 use crate::note::Note;
 use annulus_core::config::durability::SYNC_INTERVAL;
@@ -71,7 +72,7 @@ impl<D: LogDirectory> LogWriter<D> {
     /// node of a cluster needs it, because the other nodes rely on its having all groups after a kill.
     ///
     /// # Errors
-    /// An I/O error. If the disk [is full](is_full), the call can be repeated.
+    /// An I/O error. If the disk [is full](crate::is_full), the call can be repeated.
     pub fn begin(disk: &D, loaded: &Loaded, notes_unsynced: bool, seed: u64) -> io::Result<Self> {
         let log = CommitLog::begin(disk.clone(), loaded, seed)?;
         let (file, seed) = disk.open_note()?;
@@ -99,7 +100,7 @@ impl<D: LogDirectory> LogWriter<D> {
         &mut self.log
     }
 
-    /// Writes the next group, if there is one. That is the group that has found no space before, or otherwise the one
+    /// Writes the next group, if there is one. That is the group whose write has failed before, or otherwise the one
     /// that `take` puts into the empty records, and whose number it returns.
     ///
     /// # Errors
@@ -117,7 +118,7 @@ impl<D: LogDirectory> LogWriter<D> {
         Ok(Some(WrittenGroup { number, bytes }))
     }
 
-    /// Whether a group has found no space, and waits for the next [`write_next`](Self::write_next).
+    /// Whether the write of a group has failed, so that it waits for the next [`write_next`](Self::write_next).
     #[must_use]
     pub const fn has_unwritten(&self) -> bool {
         self.unwritten.is_some()
@@ -145,15 +146,16 @@ impl<D: LogDirectory> LogWriter<D> {
         self.sync_at
     }
 
-    /// Returns a sync for which no write has to wait, if one is due and none is running.
+    /// Returns a sync for which no write has to wait, if one is due and none is running. Without a second
+    /// descriptor of the file, this call syncs.
     ///
     /// # Errors
-    /// An I/O error.
+    /// That of [`sync`](Self::sync).
     pub fn begin_background_sync(&mut self, now: Timestamp) -> io::Result<Option<BackgroundSync<D::File>>> {
         if self.is_syncing_in_background || !self.log.is_dirty() || now < self.sync_at {
             return Ok(None);
         }
-        let (file, group) = self.log.begin_sync()?;
+        let Ok((file, group)) = self.log.begin_sync() else { return self.sync(now).map(|_| None) };
         self.sync_at = now.after(SYNC_INTERVAL);
         self.is_syncing_in_background = true;
         Ok(Some(BackgroundSync { file, group }))
@@ -168,8 +170,7 @@ impl<D: LogDirectory> LogWriter<D> {
     /// If no background sync has begun.
     pub fn end_background_sync(&mut self, synced: io::Result<u64>) -> io::Result<()> {
         assert!(self.is_syncing_in_background, "a background sync ends once");
-        // The error must not look like a full disk: a repeated sync would report success without the data.
-        let group = synced.map_err(|error| io::Error::other(format!("a sync has failed: {error}")))?;
+        let group = synced.map_err(|error| final_sync_error(&error))?;
         self.is_syncing_in_background = false;
         self.log.record_synced(group);
         Ok(())
@@ -180,11 +181,8 @@ impl<D: LogDirectory> LogWriter<D> {
     /// # Errors
     /// An I/O error.
     pub fn write_note(&mut self) -> io::Result<()> {
-        match self.note.write(Note::of(&self.log, self.note.notes_unsynced)) {
-            // Only a file system that copies on write needs space for this. The earlier note is still true.
-            Err(error) if is_full(&error) => Ok(()),
-            written => written,
-        }
+        // The earlier note is still true, and the next call writes this one again.
+        unless_passing(self.note.write(Note::of(&self.log, self.note.notes_unsynced))).map(drop)
     }
 
     /// Ends the log, with a note that is valid in copies of the directory too.

@@ -19,7 +19,8 @@ use annulus_durability::layout::{
     free_bytes, names_in, open_private,
 };
 use annulus_durability::{
-    Disk, LoadError, Loaded, LogDirectory, LogEnd, Note, holds_values, load, newest_snapshot,
+    Disk, LoadError, Loaded, LogDirectory, LogEnd, Note, final_sync_error, holds_values, load,
+    newest_snapshot,
 };
 use annulus_store::{ExpiredValues, Loader, Store};
 
@@ -88,8 +89,7 @@ impl Directory {
     }
 
     fn sync(&self) -> io::Result<()> {
-        // The error must not look like a passing one: a repeated sync would report success without the names.
-        self.handle.sync_all().map_err(|error| io::Error::other(format!("a sync has failed: {error}")))
+        self.handle.sync_all().map_err(|error| final_sync_error(&error))
     }
 
     fn needed(&self) -> MutexGuard<'_, BTreeSet<String>> {

@@ -209,8 +209,7 @@ impl Log {
         let sync = self.with(store, |writer| {
             // Under `Always` this leaves nothing for a background sync, so no caller's sync ever meets one.
             self.write(writer, store, self.durability == Durability::Always)?;
-            // Without a second descriptor of the file, the writers have to wait for the sync.
-            writer.begin_background_sync(self.now()).or_else(|_| writer.sync(self.now()).map(|_| None))
+            writer.begin_background_sync(self.now())
         })?;
         let synced = sync.map(BackgroundSync::run);
         self.with(store, |writer| {
@@ -243,10 +242,6 @@ impl Log {
     pub(crate) fn end(&self, store: &Store) -> Result<(), EngineError> {
         self.sync(store)?;
         let writer = self.take(|| false)?.expect("it is never done before");
-        match writer.end() {
-            Err(error) if !is_passing(&error) => Err(EngineError::Unsaved(Arc::new(error))),
-            // The log is complete, even if its end is not marked.
-            _ => Ok(()),
-        }
+        writer.end().map_err(|error| EngineError::Unsaved(Arc::new(error)))
     }
 }

@@ -6,8 +6,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use super::simulate;
-use annulus_durability::DiskFile;
 pub use annulus_durability::layout::{DIRECTORY_MODE, VALUES, check_format, open_if_there, open_private};
+use annulus_durability::{DiskFile, is_shortage, sync_error};
 
 /// Creates a directory to which only the node's user has access, and those above it that are missing. When this
 /// returns, their names are on disk.
@@ -26,15 +26,19 @@ pub fn create_directory(path: &Path) -> io::Result<()> {
 
 /// Waits until a file, or the names in a directory, are on disk.
 pub fn sync_path(path: &Path) -> io::Result<()> {
-    let file = File::open(path)?;
-    simulate!(kernel => kernel.sync(&file));
-    file.sync_all()
+    sync_all(&File::open(path)?)
+}
+
+/// The same for a file or directory that is open.
+pub fn sync_all(file: &File) -> io::Result<()> {
+    simulate!(kernel => kernel.sync(file));
+    file.sync_all().map_err(sync_error)
 }
 
 /// Waits until what was written to a file is on disk.
 pub fn sync_data(file: &File) -> io::Result<()> {
     simulate!(kernel => kernel.sync(file));
-    file.sync_data()
+    file.sync_data().map_err(sync_error)
 }
 
 /// Announces a write, which a simulated disk may refuse now or lose later.
@@ -45,9 +49,12 @@ pub fn before_write(file: &File, offset: u64, length: usize) -> io::Result<()> {
 }
 
 /// The id of this start of the system; empty if it has none.
-pub fn boot_id() -> String {
-    simulate!(kernel => kernel.boot_id());
-    fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().into()
+pub fn boot_id() -> io::Result<String> {
+    simulate!(kernel => Ok(kernel.boot_id()));
+    match fs::read_to_string("/proc/sys/kernel/random/boot_id") {
+        Err(error) if is_shortage(&error) => Err(error),
+        read => Ok(read.unwrap_or_default().trim().into()),
+    }
 }
 
 /// Whether an error of a file recurs until an operator acts. A full or failing disk may work at the next attempt.

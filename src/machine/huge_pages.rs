@@ -18,6 +18,7 @@ use crate::config::huge_pages::{
 };
 use crate::memory::resident_bytes;
 use annulus_core::config::huge_pages::{MADV_COLLAPSE, PAUSE, REPORTED_SHARE};
+use annulus_durability::is_shortage;
 
 /// Bytes of a huge page.
 const HUGE_BYTES: usize = 2 << 20;
@@ -56,6 +57,7 @@ fn move_all(is_stopping: impl Fn() -> bool, spares_clients: impl Fn() -> bool) {
         match move_full(from, resident, &is_stopping, &spares_clients) {
             Ok(None) => (moved, from) = (resident, 0),
             Ok(Some(next)) => from = next,
+            Err(error) if is_shortage(&error) => {}
             Err(error) => return tracing::debug!(%error, "the kernel moves nothing into huge pages"),
         }
     }

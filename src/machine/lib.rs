@@ -14,6 +14,7 @@ pub mod memory;
 pub mod process;
 pub mod purge;
 pub mod reserve;
+pub mod shortage;
 #[cfg(all(feature = "simulation", debug_assertions))]
 pub mod simulated;
 pub mod sockets;

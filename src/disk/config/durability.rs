@@ -32,6 +32,9 @@ pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the thread that writes the commit log sleeps if it is not woken.
 pub const IDLE: Duration = Duration::from_millis(100);
 
+/// The same for the thread that syncs it, which then looks whether the log has failed.
+pub const SYNC_THREAD_IDLE: Duration = Duration::from_secs(1);
+
 /// How often a snapshot that is written looks whether the commit log has been synced as far.
 pub const SNAPSHOT_SYNC_PAUSE: Duration = Duration::from_millis(2);
 

@@ -37,6 +37,13 @@ impl<T> JoinHandle<T> {
         }
     }
 
+    pub fn thread(&self) -> Thread {
+        match self {
+            Self::Real(thread) => Thread::Real(thread.thread().clone()),
+            Self::Simulated(thread, _) => Thread::Simulated(*thread),
+        }
+    }
+
     pub fn join(self) -> thread::Result<T> {
         match self {
             Self::Real(thread) => thread.join(),

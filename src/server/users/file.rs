@@ -231,6 +231,8 @@ impl UserFile {
 
     /// Replaces the file, and returns when it is on disk. After an error, the old one is there.
     pub(crate) fn write(&self, table: &UserTable) -> io::Result<()> {
+        // No lack of descriptors may come between the new name and its sync.
+        let directory = File::open(self.directory())?;
         let unfinished = self.0.with_extension("new");
         let mut options = OpenOptions::new();
         let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
@@ -238,7 +240,7 @@ impl UserFile {
         file.sync_all()?;
         fs::rename(&unfinished, &self.0)?;
         // The directory has the name of the file.
-        File::open(self.directory())?.sync_all()
+        directory.sync_all()
     }
 }
 
