@@ -4,12 +4,14 @@
 //! that starting it again cannot help, and 1 if it could not start or continue for another reason.
 
 use std::error::Error;
+use std::ffi::OsString;
 use std::io::{self, Write};
 use std::net::SocketAddr;
+use std::os::unix::net::UnixDatagram;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Sender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 
 use clap::{CommandFactory, FromArgMatches};
@@ -24,6 +26,7 @@ use annulus_core::config::HugePages;
 use annulus_core::panics::abort_on_panic;
 use annulus_machine::clock::pause;
 use annulus_machine::process::CONTINUED;
+use annulus_machine::shortage::outlast;
 use annulus_protocol::message::topology::Denial;
 use annulus_protocol::node::Config;
 use annulus_reactor::config::process::{RENEWAL_INTERVAL, other_descriptors};
@@ -107,6 +110,9 @@ const IGNORED: [i32; 3] = [SIGUSR1, SIGUSR2, SIGALRM];
 
 fn run(config: &mut Config, renewal: Renewal, stops_at_eof: bool) -> Result<(), Box<dyn Error>> {
     fit_descriptors(config);
+    if let Some(path) = std::env::var_os("NOTIFY_SOCKET") {
+        let _ = SYSTEMD.set((UnixDatagram::unbound()?, path));
+    }
     // Before any thread of the node starts, so that no signal is missed.
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP].iter().chain(&IGNORED))?;
     signal_hook::flag::register(SIGCONT, Arc::clone(&CONTINUED))?;
@@ -169,7 +175,8 @@ fn run(config: &mut Config, renewal: Renewal, stops_at_eof: bool) -> Result<(), 
         notify(&[NotifyState::Ready]);
     }
     if let Some(period) = sd_notify::watchdog_enabled() {
-        node.watch(period / 3, || notify(&[NotifyState::Watchdog]))?;
+        let watch = || node.watch(period / 3, || notify(&[NotifyState::Watchdog]));
+        outlast("start the watchdog", || false, watch)?;
     }
     node.wait()?;
     Ok(())
@@ -203,7 +210,7 @@ fn announce(address: SocketAddr) {
 }
 
 /// Writes to another program on a thread of its own, and waits for that only for a while: the program may not read.
-fn report_to_reader(write: impl FnOnce() + Send + 'static) {
+fn report_to_reader(write: impl FnOnce() + Clone + Send + 'static) {
     /// Further messages are left out while so many threads wait.
     const WAITING_MAX: usize = 16;
     static WAITING: AtomicUsize = AtomicUsize::new(0);
@@ -211,6 +218,7 @@ fn report_to_reader(write: impl FnOnce() + Send + 'static) {
         return;
     }
     let (done, is_done) = mpsc::channel::<()>();
+    let write_here = write.clone();
     let spawned = std::thread::Builder::new().name("report".into()).spawn(move || {
         WAITING.fetch_add(1, Ordering::Relaxed);
         write();
@@ -219,7 +227,8 @@ fn report_to_reader(write: impl FnOnce() + Send + 'static) {
     });
     match spawned {
         Ok(_) => _ = is_done.recv_timeout(log::READER_TIME_MAX),
-        Err(error) => tracing::warn!("cannot start a thread to report the state of this node: {error}"),
+        // systemd ends a node from which it does not hear.
+        Err(_) => write_here(),
     }
 }
 
@@ -242,14 +251,16 @@ fn stop_at_eof() -> io::Result<Sender<Stopper>> {
     Ok(started)
 }
 
+/// A socket for messages to systemd, and their address. It stays open, so no lack of descriptors silences the node.
+static SYSTEMD: OnceLock<(UnixDatagram, OsString)> = OnceLock::new();
+
 /// Tells systemd the state of this service, if it started this process.
 fn notify(state: &[NotifyState<'static>]) {
-    if std::env::var_os("NOTIFY_SOCKET").is_none() {
-        return;
-    }
+    let Some((socket, path)) = SYSTEMD.get() else { return };
     let state = state.to_vec();
     report_to_reader(move || {
-        if let Err(error) = sd_notify::notify(&state) {
+        let message = Vec::from_iter(state.iter().map(ToString::to_string)).join("\n") + "\n";
+        if let Err(error) = socket.send_to(message.as_bytes(), path) {
             tracing::warn!("cannot send {state:?} to $NOTIFY_SOCKET: {error}");
         }
     });

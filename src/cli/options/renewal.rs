@@ -43,6 +43,8 @@ struct Watched {
     paths: Vec<PathBuf>,
     /// What was last used, or found to be unusable.
     tried: Contents,
+    /// Whether it was unusable. It is tried again, because the system may only have lacked a descriptor to read it.
+    has_failed: bool,
     /// What the last reading has found.
     seen: Contents,
 }
@@ -80,7 +82,13 @@ impl Renewal {
         let watched = files.into_iter().filter_map(|(secret, paths)| {
             let paths: Vec<PathBuf> = paths.into_iter().flatten().cloned().collect();
             let seen = contents(&paths);
-            (!paths.is_empty()).then(|| Watched { secret, paths, tried: seen.clone(), seen })
+            (!paths.is_empty()).then(|| Watched {
+                secret,
+                paths,
+                tried: seen.clone(),
+                has_failed: false,
+                seen,
+            })
         });
         Self { options: options.clone(), watched: watched.collect(), identity: None, node: None }
     }
@@ -108,20 +116,25 @@ impl Renewal {
     /// Reads the files, and uses those that have changed and stayed so since the last call.
     pub(crate) fn poll(&mut self) {
         for place in 0..self.watched.len() {
-            let Watched { secret, paths, tried, seen } = &mut self.watched[place];
+            let Watched { secret, paths, tried, has_failed, seen } = &mut self.watched[place];
             let secret = *secret;
             let before = std::mem::replace(seen, contents(paths));
-            if *seen != before || seen == tried || self.node.is_none() && secret != Secret::Identity {
+            let is_new = seen != tried;
+            if *seen != before || !is_new && !*has_failed || self.node.is_none() && secret != Secret::Identity
+            {
                 continue;
             }
             *tried = before;
-            match self.renew(secret) {
+            let renewed = self.renew(secret);
+            self.watched[place].has_failed = renewed.is_err();
+            match renewed {
                 Ok(()) => {
                     tracing::info!("renewed {}, because a file has changed; connections stay", secret.name());
                 }
-                Err(error) => {
+                Err(error) if is_new => {
                     tracing::error!("a file has changed, but {} stays as it was: {error}", secret.name());
                 }
+                Err(_) => {}
             }
         }
     }
@@ -135,7 +148,9 @@ impl Renewal {
             let Watched { secret, paths, tried, .. } = &mut self.watched[place];
             *tried = contents(paths);
             let secret = *secret;
-            match (self.renew(secret), secret) {
+            let renewed = self.renew(secret);
+            self.watched[place].has_failed = renewed.is_err();
+            match (renewed, secret) {
                 (Err(error), _) => tracing::error!("SIGHUP: {} stays as it was: {error}", secret.name()),
                 (_, Secret::Password) => {
                     tracing::info!("SIGHUP: read the password file again; clients that are connected stay");
