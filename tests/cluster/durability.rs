@@ -3,6 +3,7 @@
 pub(crate) mod damage;
 mod full_disk;
 mod memory;
+mod shortage;
 
 use std::collections::BTreeMap;
 use std::path::Path;

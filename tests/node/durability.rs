@@ -5,6 +5,7 @@ mod kept_files;
 mod latency;
 mod log_end;
 pub(crate) mod memory;
+mod shortage;
 mod spares;
 
 use std::collections::BTreeMap;

@@ -27,6 +27,8 @@ pub mod scratch;
 #[cfg(all(feature = "simulation", debug_assertions))]
 pub mod seeded_bug;
 #[cfg(feature = "node")]
+pub mod shortage;
+#[cfg(feature = "node")]
 pub mod stops;
 pub mod waiting;
 #[cfg(feature = "node")]
