@@ -28,12 +28,20 @@ impl EmbeddedNode {
     ///
     /// # Errors
     ///
-    /// The address is invalid or in use, or a thread cannot be started.
+    /// The address is invalid or in use, other machines could reach it, or a thread cannot be started.
     pub fn start(address: impl ToSocketAddrs) -> io::Result<Self> {
-        Self::start_with(Config { listen: first_of(address)?, ..Config::default() })
+        Self::start_with(Config { listen: first_of(address)?, ..Config::default() }, false)
     }
 
-    fn start_with(config: Config) -> io::Result<Self> {
+    fn start_with(config: Config, is_insecure: bool) -> io::Result<Self> {
+        if !config.listen.ip().is_loopback() && config.password.is_none() && !is_insecure {
+            let why = format!(
+                "{} can be reached from other machines and there is no password: listen on 127.0.0.1, or use \
+                 `EmbeddedNode::builder` with `password`, or with `insecure` if only trusted machines can reach it",
+                config.listen
+            );
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+        }
         // With a random seed, clients cannot choose keys that are all in one shard.
         let store = StoreConfig { hash_seed: fastrand::u64(..), ..config.store };
         let node = RunningNode::start(&Config { store, ..config });

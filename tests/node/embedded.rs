@@ -47,3 +47,12 @@ fn an_invalid_setting_and_an_open_port_without_a_password_are_refused() {
         assert!(error.kind() == ErrorKind::InvalidInput && error.to_string().contains(words), "{error}");
     }
 }
+
+#[test]
+fn a_node_without_a_builder_listens_only_on_loopback() {
+    for address in ["0.0.0.0:0", "[::]:0"] {
+        let error = EmbeddedNode::start(address).unwrap_err();
+        assert!(error.to_string().contains("there is no password"), "{error}");
+    }
+    EmbeddedNode::start("127.0.0.1:0").unwrap().stop().unwrap();
+}

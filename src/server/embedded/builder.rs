@@ -151,13 +151,6 @@ impl NodeBuilder {
         self.rows
             .iter()
             .for_each(|(place, number)| (NODE_ROWS[*place].set_at_start)(&mut config.limits, *number));
-        if !config.listen.ip().is_loopback() && config.password.is_none() && !self.is_insecure {
-            return Err(invalid(format!(
-                "{} can be reached from other machines and there is no password: listen on 127.0.0.1, set a password, \
-                 or call `insecure` if only trusted machines can reach it",
-                config.listen
-            )));
-        }
-        EmbeddedNode::start_with(config)
+        EmbeddedNode::start_with(config, self.is_insecure)
     }
 }
