@@ -23,7 +23,7 @@ pub(crate) fn explain(addresses: &[Address], options: &ClientOptions, error: &Er
     match error {
         Error::Refused { reason: Refusal::AuthenticationRequired, .. } => {
             let other = if options.tls.is_some() && !addresses.iter().all(Address::is_unix) {
-                ", or the certificate of a user with --tls-cert"
+                ", or the certificate of a user with --tls-cert if the node has --tls-auth-clients user"
             } else {
                 ""
             };

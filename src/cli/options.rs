@@ -152,7 +152,7 @@ pub struct Options {
     #[arg(long, value_name = "FILE")]
     http_token_file: Option<PathBuf>,
 
-    /// Address for clients with TLS; needs --tls-cert. Clients whose certificate names a user need no password.
+    /// Address for clients with TLS; needs --tls-cert. They must log in, even if the node has no password.
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse_address)]
     tls_listen: Option<SocketAddr>,
 
@@ -187,7 +187,7 @@ pub struct Options {
     tls_client_ca: Option<PathBuf>,
 
     /// Whether clients with TLS need a certificate beside their password: yes, optional or no, as in Redis. With user,
-    /// a certificate is optional and logs in the user that it names [default: user].
+    /// a certificate is optional and logs in the user that it names, without a password [default: optional].
     #[arg(long, value_name = "MODE", value_parser = ClientCertificates::named)]
     tls_auth_clients: Option<ClientCertificates>,
 

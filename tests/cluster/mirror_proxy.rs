@@ -200,7 +200,18 @@ fn certified_mirror(directory: &Path) -> (Mirror, Certificates) {
     }
     let [cert, key, trusted] =
         ["%.pem", "%.key", "ca.pem"].map(|file| directory.join(file).display().to_string());
-    (Mirror::start(&["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &trusted]), certificates)
+    (
+        Mirror::start(&[
+            "--tls-cert",
+            &cert,
+            "--tls-key",
+            &key,
+            "--tls-ca",
+            &trusted,
+            "--tls-auth-clients=user",
+        ]),
+        certificates,
+    )
 }
 
 /// The others are stopped meanwhile, so that the node cannot learn of the user before the clients have asked.

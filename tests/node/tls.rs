@@ -10,7 +10,7 @@ use annulus::config::{ClientTls, Password};
 use annulus::message::{Condition, ExpiryChange, Outcome, Request};
 use annulus::server::RunningNode;
 use annulus::tls::authority::{Authority, Holder, Validity};
-use annulus::tls::{Identity, TlsOptions};
+use annulus::tls::{ClientCertificates, Identity, TlsOptions};
 use rustix::process::Signal;
 use rustls::crypto::ring::ALL_KX_GROUPS;
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
@@ -46,6 +46,7 @@ impl Certificates {
         let (certificate, key) = self.issue("localhost", Holder::Node);
         let identity =
             Identity::of_certificate(certificate.as_bytes(), key.as_bytes(), self.ca.as_bytes()).unwrap();
+        let identity = identity.with_client_certificates(ClientCertificates::LogIn).unwrap();
         node(|config| {
             config.tls = Some(ClientTls { listen: ([127, 0, 0, 1], 0).into(), identity });
             config.password = password;
@@ -115,7 +116,7 @@ impl TlsProcess {
         let ((certificate, key), ca) = (certificates.issue("localhost", Holder::Node), &certificates.ca);
         let files = [("cert", &certificate), ("key", &key), ("ca", ca), ("client-ca", ca)]
             .map(|(name, text)| format!("--tls-{name}={}", directory.file(name, text)));
-        let options = ["--workers", "1", "--tls-listen", "127.0.0.1:0"];
+        let options = ["--workers", "1", "--tls-listen=127.0.0.1:0", "--tls-auth-clients=user"];
         let log = std::fs::File::create(directory.join("log")).unwrap();
         let process =
             Process::start_logging(&[options, files.each_ref().map(String::as_str)].concat(), log.into());

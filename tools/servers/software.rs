@@ -103,6 +103,7 @@ impl Servers {
             let line =
                 format!("--tls-listen {} --tls-cert {{}} --tls-key {{}} --tls-ca {{}}", self.target(node));
             arguments.extend(words(&line, &[certificate, key, &tls.ca]));
+            arguments.push("--tls-auth-clients=user".into());
         }
         arguments
     }

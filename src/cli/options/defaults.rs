@@ -29,7 +29,7 @@ pub(crate) fn defaults() -> Value {
         "buffered-max": size(Options::default().limits().buffered_bytes_max as u64),
         "shards": SHARDS_DEFAULT,
         "huge-pages": HugePages::default(),
-        "tls-auth-clients": "user",
+        "tls-auth-clients": "optional",
         "sentinel-name": sentinel::NAME_DEFAULT,
         "peer-listen": PEER_LISTEN_DEFAULT,
         "peer-advertise": PEER_LISTEN_DEFAULT,

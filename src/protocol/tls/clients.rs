@@ -18,13 +18,14 @@ use super::tickets::Tickets;
 use super::{IdentityError, cheap_cryptography, cryptography};
 
 /// What the certificates of clients mean. All but the first are as in Redis.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum ClientCertificates {
     /// A certificate is optional, and logs in the user that it names.
     LogIn,
     /// The node asks for no certificate.
     Unasked,
     /// A client may show a certificate, which must then be valid.
+    #[default]
     Optional,
     /// Every client must show a valid certificate.
     Required,

@@ -237,7 +237,7 @@ impl Credentials {
         let provider = Arc::new(cheap_cryptography());
         let expires_at_s = is_named.then(|| first_expiry_s(&chain, &authorities)).flatten();
         let trusted = trusted(authorities)?;
-        let serves = ClientSessions::new(&chain, &key, Arc::clone(&trusted), ClientCertificates::LogIn)?;
+        let serves = ClientSessions::new(&chain, &key, Arc::clone(&trusted), ClientCertificates::default())?;
         let nodes = Arc::new(CertificateVerifier::new(trusted, None, &provider));
         let accepts = server(&chain, &key, Arc::clone(&nodes) as Arc<dyn ClientCertVerifier>)?;
         let mut connects = ClientConfig::builder_with_provider(provider)

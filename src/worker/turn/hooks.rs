@@ -64,7 +64,9 @@ impl Service for Features {
             && session.protocol != Protocol::Unknown
         {
             let why = match stream.is_certified() {
-                true if stream.client_names().is_empty() => "its certificate logs in no user".into(),
+                true if stream.client_names().is_empty() => {
+"its certificate logs in no user: that needs a user's name in it, and --tls-auth-clients user".into()
+}
                 true => format!("its certificate names no enabled user, only {:?}", stream.client_names()),
                 false => format!(
                     "it showed no certificate; one with a key such as P-521 is left out, so use {KEYS}"

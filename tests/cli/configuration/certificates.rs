@@ -53,13 +53,33 @@ fn an_authority_for_clients_makes_users_and_no_nodes() {
     bench.issue("clients", "ca", OF_AUTHORITY);
     bench.issue("app", "clients", OF_NODE);
     bench.write("app.pem", [bench.read("app.pem"), bench.read("clients.pem")].concat());
-    let node = founder(&bench, "--tls-listen 127.0.0.1:0 --tls-client-ca clients.pem");
+    let node =
+        founder(&bench, "--tls-listen 127.0.0.1:0 --tls-auth-clients user --tls-client-ca clients.pem");
     node.until("ACL SETUSER app on +ping", &Reply::ok());
     assert_eq!(bench.over_tls(node.tls_address(), Some("app"), "PING").unwrap(), "+PONG");
     bench.over_tls(node.tls_address(), Some("default"), "PING").unwrap_err();
     node.logs("TLS failed with a client: no trusted authority has signed");
     joining(&bench, "app", &node).logs("must not be from the authority for clients");
     bench.assert_refused("--tls-client-ca clients.pem", "--tls-client-ca needs a certificate");
+}
+
+#[test]
+fn a_certificate_replaces_no_password_by_default() {
+    let bench = with_authority();
+    bench.issue("n1", "ca", OF_NODE);
+    let node = bench.start(&format!("--tls-listen 127.0.0.1:0 {}", certified("n1")));
+    node.until("ACL SETUSER app on >secret +@all", &Reply::ok());
+    node.until("CONFIG SET requirepass secret", &Reply::ok());
+    for user in ["default", "app"] {
+        bench.issue(user, "ca", OF_ANYONE);
+        let reply = bench.over_tls(node.tls_address(), Some(user), "PING").unwrap();
+        assert!(reply.starts_with("-NOAUTH"), "{user}: {reply}");
+        for certificate in [Some(user), None] {
+            let login = format!("AUTH {user} secret");
+            assert_eq!(bench.over_tls(node.tls_address(), certificate, &login).unwrap(), "+OK");
+        }
+    }
+    node.logs("--tls-auth-clients user");
 }
 
 #[test]
@@ -73,7 +93,7 @@ fn chains_in_any_order_and_several_common_names_work() {
     let long = "o".repeat(60);
     let subject = format!("{P256} -multivalue-rdn -subj /O={long}+OU={long}/CN=Users/CN=app");
     bench.issue_with("app", "ca", &subject, OF_ANYONE);
-    let node = founder(&bench, "--tls-listen 127.0.0.1:0");
+    let node = founder(&bench, "--tls-listen 127.0.0.1:0 --tls-auth-clients user");
     node.until("ACL SETUSER app on +ping", &Reply::ok());
     assert_eq!(bench.over_tls(node.tls_address(), Some("app"), "PING").unwrap(), "+PONG");
 }
@@ -111,7 +131,7 @@ fn the_log_says_why_a_client_is_refused() {
     bench.issue("stranger", "ca", OF_ANYONE);
     bench.issue_with("v1", "ca", &format!("{P256} -subj /CN=default"), "");
     bench.issue_with("p521", "ca", P521, OF_ANYONE);
-    let node = bench.start(&format!("--tls-listen 127.0.0.1:0 {}", certified("n1")));
+    let node = bench.start(&format!("--tls-listen 127.0.0.1:0 --tls-auth-clients user {}", certified("n1")));
     for (options, words) in [
         ("-cert v1.pem -key v1.key", "X.509 v1"),
         ("-cert p521.pem -key p521.key", "P-521"),

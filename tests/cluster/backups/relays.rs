@@ -65,7 +65,7 @@ fn a_certificate_is_relayed_to_nodes_without_a_port_for_tls() {
             .map(|(option, file)| format!("--tls-{option}={}", scratch.path(&file)))
     };
     let (address, [ca, cert, key]) = (unused_address(), tls_of("%"));
-    let cluster = ring(&[&ca, &cert, &key], &["--tls-listen", &address]);
+    let cluster = ring(&[&ca, &cert, &key, "--tls-auth-clients=user"], &["--tls-listen", &address]);
     (0..20).for_each(|n| _ = cluster.resp(2).call(&["SCRIPT", "LOAD", &format!("return {n}")]));
     for (user, words) in [("saver", "it has the state of 20"), ("default", "20 loaded scripts")] {
         let [ca, cert, key] = tls_of(user);

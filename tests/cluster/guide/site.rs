@@ -93,7 +93,7 @@ impl Site {
         format!(
             "--id {name} --data-dir {name} --zone {zone} --listen {plain} --tls-listen {clients} --advertise {told} \
              --peer-listen {peers} --tls-cert {name}.pem --tls-key {name}.key --tls-ca ca.pem --password-file default \
-             --durability interval --bootstrap-expect 5 --workers 1 --operation-timeout-ms 8000"
+             --durability interval --bootstrap-expect 5 --workers 1 --operation-timeout-ms 8000 --tls-auth-clients user"
         )
     }
 

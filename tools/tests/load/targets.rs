@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use annulus_protocol::message::topology::ClusterLayout;
 use annulus_protocol::node::ClientTls;
-use annulus_protocol::tls::Identity;
 use annulus_protocol::tls::authority::{Authority, Holder, Validity};
+use annulus_protocol::tls::{ClientCertificates, Identity};
 use annulus_tools::servers::{Servers, Setup};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -298,6 +298,7 @@ fn a_load_over_tls_is_answered_in_whole() {
     let issue = |name: &str, holder| authority.issue(&[name.to_owned()], holder, VALIDITY).unwrap();
     let (certificate, key) = issue("localhost", Holder::Node);
     let identity = Identity::of_certificate(certificate.as_bytes(), key.as_bytes(), ca.as_bytes()).unwrap();
+    let identity = identity.with_client_certificates(ClientCertificates::LogIn).unwrap();
     let node = node(|config| config.tls = Some(ClientTls { listen: ([127, 0, 0, 1], 0).into(), identity }));
     let directory = Scratch::new();
     // The client logs in as the user whose name the certificate has.
