@@ -123,7 +123,7 @@ impl CertOptions {
     }
 }
 
-fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), CliError> {
+pub(crate) fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), CliError> {
     let written = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
     written
         .and_then(|mut file| file.write_all(text.as_bytes()))

@@ -4,7 +4,7 @@
 //! user has given remain.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,11 +13,13 @@ use clap::Args;
 use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
+use super::cert::write_new;
 use super::clock::pause;
 use super::cluster::status;
 use super::options::OptionsError;
 use super::output::{CliError, show};
 use crate::config::local::TICK_INTERVAL;
+use annulus_client::arguments::credentials::password;
 use annulus_client::arguments::values::Microseconds;
 use annulus_client::local::{LocalAddresses, Nodes, Plan, Proxy, workers_each};
 use annulus_core::config::WorkerCount;
@@ -26,6 +28,7 @@ use annulus_machine::latency::resources::Resources;
 use annulus_protocol::config::mirror::MEMBERS_MAX;
 use annulus_protocol::message::description::Cluster;
 use annulus_protocol::message::topology::{ClusterLayout, ModeSetting, Settings};
+use annulus_protocol::tls::authority::Secret;
 use annulus_server::read_metadata;
 
 /// The names of the nodes, without their numbers.
@@ -193,8 +196,10 @@ impl Local {
         if let Some(mode) = self.redis_mode {
             nodes.add_option("--redis-mode", ModeSetting::NAMES[mode as usize]);
         }
+        let secret = follow_password(&mut nodes)?;
         for node in 0..nodes.count() {
             let mut command = nodes.command(node);
+            command.envs(secret.iter().map(|path| (SECRET_VARIABLE, path)));
             command.arg("--stop-at-eof");
             // The nodes may also get --low-latency from the environment.
             command.args(["--machine-share", &Share::of_local_node(node, nodes.count()).to_string()]);
@@ -222,6 +227,26 @@ impl Local {
         }
         Err(CliError::NotDone(format!("killed nodes that did not stop in time: {}", killed.join(", "))))
     }
+}
+
+/// The variable that gives a node its `--cluster-secret-file`.
+const SECRET_VARIABLE: &str = "ANNULUS_CLUSTER_SECRET_FILE";
+
+/// If the nodes get a password from the environment, logs in with it. They then need a secret too, so this returns the
+/// file of one in their directory, unless the environment has a secret or a certificate.
+fn follow_password(nodes: &mut Nodes) -> Result<Option<PathBuf>, CliError> {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+    let Some(path) = variable("ANNULUS_PASSWORD_FILE") else { return Ok(None) };
+    let password = password(Path::new(&path)).map_err(|error| CliError::Usage(error.to_string()))?;
+    nodes.set_password(password.bytes());
+    if variable(SECRET_VARIABLE).or_else(|| variable("ANNULUS_TLS_CERT")).is_some() {
+        return Ok(None);
+    }
+    let secret = nodes.directory().join("cluster-secret");
+    if !secret.exists() {
+        write_new(&secret, &Secret::generate_line(), 0o600)?;
+    }
+    Ok(Some(secret))
 }
 
 /// Says which layout runs, and whom the other one suits.

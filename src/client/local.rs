@@ -88,6 +88,8 @@ pub struct Nodes {
     children: Vec<Option<Child>>,
     /// Words of the command line that do not follow from the plan.
     options: Vec<&'static str>,
+    /// The password that the nodes ask for, if any.
+    password: Option<Vec<u8>>,
 }
 
 /// Makes a temporary directory. One that exists is never used: it may be another user's, or that of an earlier process
@@ -121,7 +123,12 @@ impl Nodes {
         };
         made.map_err(|error| LocalError::Directory(directory.clone(), error))?;
         let children = plan.places.iter().map(|_| None).collect();
-        Ok(Self { plan, directory, children, options: Vec::new() })
+        Ok(Self { plan, directory, children, options: Vec::new(), password: None })
+    }
+
+    /// Logs in with this password to ask the nodes about their cluster.
+    pub fn set_password(&mut self, password: &[u8]) {
+        self.password = Some(password.into());
     }
 
     /// Gives an option to all nodes that are started from now on.
@@ -278,6 +285,7 @@ impl Nodes {
         let options = ClientOptions {
             connect_timeout: timeout,
             read_timeout: Some(timeout),
+            password: self.password.clone(),
             ..ClientOptions::default()
         };
         Client::connect_with(self.address(node), options).ok()?.cluster().ok()?

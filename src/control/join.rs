@@ -10,7 +10,7 @@ mod founder;
 mod own_name;
 
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -44,6 +44,9 @@ pub(super) use own_name::advertised;
 /// their attempts to connect.
 const FOUNDER_LISTENS_FOR: Duration = RETRY_PAUSE_MAX.saturating_add(Duration::from_millis(250));
 
+/// The first byte of an alert of TLS (RFC 8446, section 5.1), with which a node that has a secret answers plain bytes.
+const TLS_ALERT: u8 = 21;
+
 /// The answer of one address.
 enum SeedAnswer {
     /// A node of a cluster has answered.
@@ -52,6 +55,13 @@ enum SeedAnswer {
     Waits(ProcessId, SocketAddr),
     /// A process has accepted the connection and says nothing, as a node does while it loads its values.
     Silent,
+}
+
+impl SeedAnswer {
+    /// A final refusal, which this process has concluded from the answer.
+    fn denied(why: String) -> Self {
+        Self::Response(Box::new(ChangeResponse::Denied(Denial::OutOfBounds(why))))
+    }
 }
 
 /// What one round of asking has found, short of admission.
@@ -270,7 +280,17 @@ impl Applicant<'_> {
         let own =
             Handshake { purpose: Purpose::Join, cluster: ClusterId(0), node: NodeNumber(0), process_id };
         stream.write_all(&encode_ranked(&own, self.competes.then_some(self.callers.rank)))?;
-        let (theirs, extension) = read_handshake(stream).map_err(|error| match error.kind() {
+        let mut first = [0];
+        let answer = stream
+            .read_exact(&mut first)
+            .and_then(|()| read_handshake(Read::chain(&first[..], &mut *stream)));
+        if first == [TLS_ALERT] && self.config.identity.is_none() {
+            return Ok(SeedAnswer::denied(format!(
+                "{address} uses TLS, and this node has neither --cluster-secret-file nor --tls-cert: give it what the \
+                 other nodes have, and check that --join has addresses of their --peer-listen"
+            )));
+        }
+        let (theirs, extension) = answer.map_err(|error| match error.kind() {
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => io::Error::other(
                 "no node answers: --join takes addresses of --peer-listen, and nodes need the same \
                  --cluster-secret-file",
@@ -289,7 +309,7 @@ impl Applicant<'_> {
         }
         let layout = decode_layout(&extension);
         if let Some(why) = misfit(self.config, layout) {
-            return Ok(SeedAnswer::Response(Box::new(ChangeResponse::Denied(Denial::OutOfBounds(why)))));
+            return Ok(SeedAnswer::denied(why));
         }
         let command = Box::new(TopologyChange::Join(self.join_request.clone()));
         let mut request = Vec::new();

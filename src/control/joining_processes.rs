@@ -2,8 +2,8 @@
 //!
 //! Invariant: a process without a node number may only exchange clock readings and ask to join. It gets a number when
 //! it has answered at the address that it advertises; so does a node whose address has changed. Only the leader checks
-//! this. No process takes the place or the address of a live node. The state kept for joining processes is bounded in
-//! number and time.
+//! this. No process takes the place or the address of a live node. A cluster with a password or users takes no new
+//! process over links that prove no secret. The state kept for joining processes is bounded in number and time.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +18,7 @@ use crate::core::Core;
 use crate::lines::Source;
 use annulus_cluster::membership::Liveness;
 use annulus_cluster::rate_limit::RateLimit;
+use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp, WallTime};
 use annulus_link::{Link, LinkEvent};
 use annulus_machine::sockets::{Event, Registry};
@@ -118,6 +119,7 @@ impl JoiningProcesses {
         {
             return Err(Denial::CertificateOfAnother(name.clone()));
         }
+        judge_newcomer(core, command)?;
         let speaker = core.lines.speaker(source);
         match command {
             TopologyChange::Recovered { node, latest, .. }
@@ -197,6 +199,26 @@ pub(super) fn was_just_admitted(core: &Core, command: &TopologyChange) -> bool {
     let TopologyChange::Join(join_request) = command else { return false };
     let holder = core.log.topology().node_named(&join_request.name);
     holder.is_some_and(|(number, _)| !core.lines.link(number).is_some_and(Link::is_up))
+}
+
+/// Refuses a new node or a replacement that has proved no secret, if clients need one: a member can serve all keys to
+/// anyone. Every node checks this, because each has a password of its own, and a follower acts on a replacement too.
+fn judge_newcomer(core: &Core, command: &TopologyChange) -> Result<(), Denial> {
+    seeded_bug!(StrangerAdmitted => return Ok(()));
+    let topology = core.log.topology();
+    let is_new = matches!(command, TopologyChange::Join(JoinRequest { previous_number: None, .. }))
+        && !topology.has(command);
+    if is_new
+        && core.cluster.identity.get().is_none()
+        && core.shared.users.has_password_or_users(&topology.users)
+    {
+        return Err(Denial::OutOfBounds(
+            "it has a password or users, so it admits only nodes that prove a secret, and it has no secret yet: turn \
+             on its durability, stop all of its nodes, and start them and this one with the same --cluster-secret-file"
+                .into(),
+        ));
+    }
+    Ok(())
 }
 
 /// Refuses an address that another node has. A node that was last reached elsewhere has moved, and will report its new

@@ -542,6 +542,7 @@ fn meet(
     let process_id = ProcessId(NonZeroU64::new(fastrand::u64(..)).unwrap_or(NonZeroU64::MIN));
     let file = UserFile::in_directory(&cluster.data_dir);
     let found = read_metadata(&cluster.data_dir).map_err(BeginError::File)?;
+    preflight::check_secret(config, found.is_some())?;
     let cluster = &mut ClusterConfig { users: file.for_cluster(cluster, found.as_ref())?, ..cluster.clone() };
     if found.is_none() && cluster.join.is_empty() && annulus_disk::has_values(&cluster.data_dir) {
         // Other nodes get the keys of a former standalone node only by a rebalance, which needs an open cluster.
@@ -598,9 +599,15 @@ fn users(
     config: &Config,
     membership: Option<&Membership>,
 ) -> Result<(Option<UserFile>, UserRegistry), StartError> {
-    if let Some((_, beginning)) = membership {
+    if let Some((cluster, beginning)) = membership {
         let users = UserRegistry::new(beginning.users(), true, config.password.clone());
         users.set_up_to_date(false);
+        if cluster.identity.get().is_none() && users.has_password_or_users(&users.current().table) {
+            tracing::warn!(
+                "this cluster has a password or users, and no secret: it admits no new node, but a program on this \
+                 machine can pose as a member; restart all nodes together with --cluster-secret-file"
+            );
+        }
         return Ok((None, users));
     }
     let file = config.data_dir.as_deref().map(UserFile::in_directory);

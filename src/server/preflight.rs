@@ -21,6 +21,16 @@ pub struct Findings {
     pub damage: Option<ValuesError>,
 }
 
+/// Refuses a new node of a cluster that has a password and no secret. A member that `has_metadata` keeps its place.
+pub(crate) fn check_secret(config: &Config, has_metadata: bool) -> Result<(), StartError> {
+    let lacks_secret = config.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_none());
+    if lacks_secret && config.password.is_some() && !has_metadata {
+        Err(StartError::NeedsSecret)
+    } else {
+        Ok(())
+    }
+}
+
 /// Checks the directory. That of a node which `is_running` is locked, and its values are not read.
 ///
 /// # Errors
@@ -34,6 +44,7 @@ pub fn check_directory(config: &Config, is_running: bool) -> Result<Findings, St
             return Err(BeginError::File(MetadataFileError::InUse(directory.display().to_string())).into());
         }
         found = read_metadata(directory).map_err(BeginError::File)?;
+        check_secret(config, found.is_some())?;
         users.for_cluster(cluster, found.as_ref())?;
         annulus_control::check(cluster, found.as_ref())?;
     } else {

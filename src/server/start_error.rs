@@ -38,6 +38,13 @@ pub enum StartError {
     /// It cannot create, join or rejoin its cluster.
     #[error(transparent)]
     Cluster(#[from] BeginError),
+    /// A new node of a cluster has a password, and any process of the machine could get around it as a node.
+    #[error(
+        "a new node of a cluster that has --password-file needs a secret too, or any program on this machine could \
+         join and read all keys: make one with `openssl rand -hex 32`, and give it to all nodes with \
+         --cluster-secret-file, or give them certificates with --tls-cert"
+    )]
+    NeedsSecret,
     /// The users of a standalone node cannot be read.
     #[error(transparent)]
     Users(#[from] UserFileError),
@@ -68,7 +75,7 @@ impl StartError {
             ) => files::is_permanent(source),
             Self::Users(UserFileError::Metadata(error)) => error.is_permanent(),
             Self::Values(ValuesError::InUse(_)) | Self::Worker(_) => false,
-            Self::Users(_) | Self::Values(_) => true,
+            Self::NeedsSecret | Self::Users(_) | Self::Values(_) => true,
         }
     }
 }

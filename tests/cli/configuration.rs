@@ -1,5 +1,6 @@
 //! What is wrong with a configuration, or missing on the machine, is told before a node starts.
 
+mod admission;
 mod bench;
 mod certificates;
 mod inputs;

@@ -12,6 +12,7 @@ use serde_json::Value;
 use support::harness::{Reply, wait_until};
 use support::mocks::serve;
 use support::programs::{annulus_command, outcome};
+use support::scratch::Scratch;
 
 use crate::cluster::metrics::ask;
 use crate::cluster::moves::{fill, kill_and_wait};
@@ -201,7 +202,10 @@ fn a_change_that_is_cancelled_or_unfinished_is_no_success() {
 #[test]
 #[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn changes_are_audited_with_their_user_client_and_outcome() {
-    let mut cluster = Cluster::start(3);
+    let files = Scratch::new();
+    let secret = files.file("secret", "s".repeat(32));
+    let options = ["--operation-timeout-ms", "8000", "--cluster-secret-file", &secret];
+    let mut cluster = Cluster::start_with_options(3, &options);
     let mut client = cluster.resp(1);
     let mut call = |line: &str| client.call(&line.split(' ').collect::<Vec<_>>());
     assert_eq!(call("ACL SETUSER ada on >secret allkeys allcommands"), Reply::ok());

@@ -349,6 +349,8 @@ pub enum SeededBug {
     OldUsersChangeCluster,
     /// A starting node answers that there is no user to delete, although it may have missed that user.
     MissedUserNotDeleted,
+    /// A cluster with users admits a new node that has proved no secret.
+    StrangerAdmitted,
     /// Passwords that a starting node did not know yet go on barring their address.
     NewPasswordsBarAddress,
     /// The link to a vanished process stays in use although its node has returned.

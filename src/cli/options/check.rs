@@ -99,6 +99,9 @@ impl Options {
             Some(Err(reason @ StartError::Cluster(BeginError::Advertised { .. }))) => {
                 found.push(error("--peer-advertise", reason.to_string()));
             }
+            Some(Err(reason @ StartError::NeedsSecret)) => {
+                found.push(error("--password-file", reason.to_string()))
+            }
             Some(Err(reason)) => found.push(error("--data-dir", reason.to_string())),
         }
         if self.id.is_some() {

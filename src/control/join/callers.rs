@@ -19,7 +19,7 @@ use annulus_protocol::codec::handshake::{
 };
 use annulus_protocol::config::topology::NODES_MAX;
 use annulus_protocol::tls::Identity;
-use annulus_reactor::net::stream::{Blocking, accept_blocking};
+use annulus_reactor::net::stream::accept_blocking;
 
 /// A member of a cluster that has opened a control link.
 #[derive(Clone, Copy, Debug)]
@@ -91,7 +91,7 @@ impl Callers<'_> {
     fn introduce(&self, socket: BlockingStream, now: Timestamp) -> io::Result<()> {
         block_for(&socket, PROBE_TIMEOUT)?;
         let stream = &mut *accept_blocking(socket, self.identity)?;
-        let (theirs, extension) = read_handshake(stream)?;
+        let (theirs, extension) = read_handshake(&mut *stream)?;
         let addresses: Vec<NodeAddress> = decode_addresses(&extension).collect();
         if let Some(member) = Member::calling(&theirs, &addresses, self.own) {
             self.heard().record_member(member);
@@ -125,7 +125,7 @@ pub(super) fn rank_in(extension: &[u8]) -> Option<SocketAddr> {
 }
 
 /// Reads a handshake, and its extension.
-pub(super) fn read_handshake(stream: &mut dyn Blocking) -> io::Result<(Handshake, Vec<u8>)> {
+pub(super) fn read_handshake(mut stream: impl Read) -> io::Result<(Handshake, Vec<u8>)> {
     let mut bytes = [0; HANDSHAKE_BYTES];
     let mut extension = Vec::new();
     stream.read_exact(&mut bytes)?;

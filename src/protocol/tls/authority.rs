@@ -9,6 +9,7 @@ use rcgen::{
     IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ED25519, date_time_ymd,
 };
 use ring::hkdf::{HKDF_SHA256, Salt};
+use ring::rand::SystemRandom;
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::pem::PemObject;
@@ -34,6 +35,14 @@ impl Secret {
     #[must_use]
     pub fn new(bytes: &[u8]) -> Option<Self> {
         (bytes.len() >= SECRET_BYTES_MIN).then(|| Self(bytes.into()))
+    }
+
+    /// A new random secret, as a line for its file.
+    #[must_use]
+    pub fn generate_line() -> String {
+        let half =
+            || ring::rand::generate(&SystemRandom::new()).expect("the system has random numbers").expose();
+        format!("{:032x}{:032x}\n", u128::from_be_bytes(half()), u128::from_be_bytes(half()))
     }
 }
 

@@ -307,6 +307,20 @@ impl UserRegistry {
         self.password.is_set() || self.current().default_has_password()
     }
 
+    /// Whether the node has a password, or `table` has any user other than a default user that is open to all.
+    pub fn has_password_or_users(&self, table: &UserTable) -> bool {
+        let is_open = |user: User| {
+            user.is_enabled()
+                && user.passwords().len() == 0
+                && user.is_unrestricted()
+                && !user.limits_channels()
+        };
+        let is_open_default = |(name, stored): (&String, &StoredUser)| {
+            name == DEFAULT_USER && User::parse(name, &stored.rules.0).is_ok_and(is_open)
+        };
+        self.password.is_set() || !table.users.iter().all(is_open_default)
+    }
+
     /// The present users.
     pub fn current(&self) -> Arc<Users> {
         Arc::clone(&self.users.read().unwrap_or_else(PoisonError::into_inner))

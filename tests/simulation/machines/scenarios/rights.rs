@@ -324,3 +324,28 @@ fn a_starting_node_does_not_deny_a_user_that_it_has_missed() {
     };
     Scenario(Layout::default(), delete).holds().finds(SeededBug::MissedUserNotDeleted, KEEPS);
 }
+
+const STRANGER: &str = "a node without a secret was admitted";
+
+/// Simulated nodes have no secret. One asks for a new place, and another for that of a member that is down.
+fn let_strangers_ask(cluster: &Rc<Cluster>) -> Verdict {
+    cluster.served(0, &["ACL", "SETUSER", "app", "on", "nopass"])?;
+    cluster.kill(2);
+    std::fs::remove_dir_all(cluster.directory(2)).map_err(|error| error.to_string())?;
+    for (node, replaces) in [(3, false), (2, true)] {
+        cluster.start_with(node, |config| config.cluster.iter_mut().for_each(|it| it.replace = replaces));
+        let is_admitted = || cluster.state(node, node).is_some();
+        cluster.wait_until("it has an answer", || cluster.ending(node).is_some() || is_admitted())?;
+        ensure(matches!(cluster.ending(node), Some(Err(why)) if why.contains("prove a secret")), STRANGER)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_cluster_with_users_admits_no_node_without_a_secret() {
+    for is_mirror in [false, true] {
+        Scenario(Layout { is_mirror, ..Layout::default() }, let_strangers_ask)
+            .holds()
+            .finds(SeededBug::StrangerAdmitted, STRANGER);
+    }
+}
