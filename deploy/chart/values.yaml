@@ -26,6 +26,9 @@ durability: ""
 # Whether each node also answers as a Redis Sentinel, on port 26379, with the password of the clients.
 sentinel: true
 
+# Whether the Secret also has the key console-token. The console shows keys only with that token, not with http-token.
+consoleToken: false
+
 # Whether the pods must be spread evenly over the zones, and each node gets the zone of its machine as `--zone`.
 # This needs Kubernetes 1.35, and the label topology.kubernetes.io/zone on the machines. A ring takes a node's zone
 # only when the node first joins. With `false`, the scheduler still prefers to spread the pods.

@@ -148,9 +148,14 @@ pub struct Options {
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse_address)]
     http_listen: Option<SocketAddr>,
 
-    /// File with the token that console and /metrics require, as `Authorization: Bearer TOKEN`.
+    /// File with the token that console and /metrics require, as `Authorization: Bearer TOKEN`. It shows no keys.
     #[arg(long, value_name = "FILE")]
     http_token_file: Option<PathBuf>,
+
+    /// File with a second token, with which the console, /debug and /key also show keys and slow commands with their
+    /// values.
+    #[arg(long, value_name = "FILE")]
+    console_token_file: Option<PathBuf>,
 
     /// Address for clients with TLS; needs --tls-cert. They must log in, even if the node has no password.
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse_address)]

@@ -48,7 +48,7 @@ use annulus_protocol::codec::handshake::{Handshake, Purpose};
 use annulus_protocol::config::coordinator::CoordinatorConfig;
 use annulus_protocol::message::consensus::VoterSet;
 use annulus_protocol::message::settings::of_node::NodeSettings;
-use annulus_protocol::node::{ClusterConfig, Config, Limits};
+use annulus_protocol::node::{ClusterConfig, Config, HttpTokens, Limits};
 use annulus_protocol::tls::CurrentIdentity;
 use annulus_reactor::acceptor::Listener;
 use annulus_reactor::config::turn;
@@ -358,10 +358,10 @@ impl RunningNode {
         move |password| shared.users.password.replace(password)
     }
 
-    /// Returns a function that changes the token of the HTTP endpoint, if that requires one.
-    pub fn token_setter(&self) -> impl Fn(Box<str>) + Send + 'static {
+    /// Returns a function that changes the tokens of the HTTP endpoint, if that requires any.
+    pub fn token_setter(&self) -> impl Fn(HttpTokens) + Send + 'static {
         let set = self.http.as_ref().map(HttpPort::token_setter);
-        move |token| set.iter().for_each(|set| set(token.clone()))
+        move |tokens| set.iter().for_each(|set| set(tokens.clone()))
     }
 
     /// Returns a function that changes the password of the Sentinel port, if that has one.

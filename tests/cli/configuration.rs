@@ -8,6 +8,7 @@ mod limits;
 mod redis;
 mod renewal;
 mod starting;
+mod tokens;
 mod users;
 
 use serde_json::Value;

@@ -5,9 +5,14 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use annulus::Operations;
-use annulus::config::HttpConfig;
 use annulus::config::metrics::{HTTP_CONNECTIONS_MAX, WATCHERS_MAX};
+use annulus::config::{HttpConfig, HttpTokens};
 use support::harness::{Client, Reply, assert_serves, node, wait_until};
+
+/// A token for metrics, and none for the console.
+fn only(token: &str) -> HttpTokens {
+    HttpTokens { metrics: token.into(), console: None }
+}
 
 /// Status and body of the reply to a request with these lines.
 fn ask(address: SocketAddr, request: &str) -> (u16, String) {
@@ -35,7 +40,7 @@ pub(super) fn value(metrics: &str, name: &str) -> u64 {
 #[test]
 fn metrics_are_those_of_info_and_need_the_token() {
     let node = node(|config| {
-        config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), token: Some("secret".into()) });
+        config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), tokens: Some(only("secret")) });
     });
     let address = node.http_address().expect("it has one");
     let mut client = Client::connect(node.address());
@@ -67,7 +72,7 @@ fn metrics_are_those_of_info_and_need_the_token() {
 #[test]
 fn health_is_told_without_a_token_and_silent_clients_do_no_harm() {
     let node = node(|config| {
-        config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), token: Some("secret".into()) });
+        config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), tokens: Some(only("secret")) });
     });
     let address = node.http_address().expect("it has one");
     // If their requests were waited for, these would keep out others for ten times the timeout of a request.
@@ -88,7 +93,7 @@ fn health_is_told_without_a_token_and_silent_clients_do_no_harm() {
 #[test]
 fn every_counter_of_stats_is_a_metric_and_dashboards_of_redis_find_their_names() {
     let node = node(|config| {
-        config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), token: None });
+        config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), tokens: None });
     });
     let address = node.http_address().expect("it has one");
     let mut native = annulus::Client::connect(node.address()).unwrap();
@@ -114,8 +119,7 @@ fn keys_are_shown_to_those_with_the_token_or_on_this_machine_alone() {
         let password = password.and_then(annulus::config::Password::new);
         node(|config| {
             config.password = password;
-            config.http =
-                Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), token: token.map(Into::into) });
+            config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), tokens: token.map(only) });
         })
     };
     let status = |address, path: &str, host: &str| {
@@ -149,7 +153,11 @@ fn keys_are_shown_to_those_with_the_token_or_on_this_machine_alone() {
     let address = with_token.http_address().expect("it has one");
     assert_eq!(status(address, "/debug", "localhost"), "401");
     assert_eq!(status(address, "/", "localhost"), "200", "the page asks for the token");
-    assert_eq!(ask(address, "GET /debug HTTP/1.1\r\nAuthorization: Bearer token").0, 200);
+    assert_eq!(
+        ask(address, "GET /debug HTTP/1.1\r\nAuthorization: Bearer token").0,
+        403,
+        "it is for metrics"
+    );
 }
 
 /// Opens the events of the console; returns the status line and the rest of the reply.
@@ -165,7 +173,7 @@ pub(super) fn follow(address: SocketAddr) -> (String, BufReader<TcpStream>) {
 #[test]
 fn debug_names_the_database_of_a_busy_key_and_the_type_of_a_large_one() {
     let node = node(|config| {
-        config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), token: None });
+        config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), tokens: None });
     });
     let mut client = Client::connect(node.address());
     assert_eq!(client.call(&["SELECT", "3"]), Reply::ok());
@@ -182,7 +190,7 @@ fn debug_names_the_database_of_a_busy_key_and_the_type_of_a_large_one() {
 #[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_bounded_number_of_consoles_is_updated_and_debug_names_busy_keys() {
     let node = node(|config| {
-        config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), token: None });
+        config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), tokens: None });
     });
     let address = node.http_address().expect("it has one");
     let mut client = Client::connect(node.address());

@@ -175,7 +175,7 @@ fn a_stall_of_a_worker_counts_the_clients_whose_requests_lay_unread() {
 fn the_metrics_and_the_console_say_how_long_requests_have_waited_and_for_what() {
     let node = node(|config| {
         config.workers = WorkerCount::new(1).unwrap();
-        config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), token: None });
+        config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), tokens: None });
     });
     let http = node.http_address().unwrap();
     let operator = &mut Client::connect(node.address());

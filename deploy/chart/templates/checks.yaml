@@ -64,6 +64,9 @@
 
 {{- $secret := .Values.secret }}
 {{- $keys := concat ($tls | empty | ternary (list "cluster-secret") list) (list "password" "http-token") }}
+{{- if .Values.consoleToken }}
+  {{- $keys = append $keys "console-token" }}
+{{- end }}
 {{- $create := print "\n\n  for key in " (join " " $keys) "; do openssl rand -hex 32 | tr -d '\\n' > $key; done\n"
     "  kubectl create secret generic " ($secret | default $name) " --namespace " $namespace
     " --from-file=" (join " --from-file=" $keys) }}

@@ -105,6 +105,9 @@ spec:
             - {name: ANNULUS_BOOTSTRAP_EXPECT, value: "{{ len $seeds }}"}
             - {name: ANNULUS_HTTP_LISTEN, value: "[::]:7480"}
             - {name: ANNULUS_HTTP_TOKEN_FILE, value: /etc/annulus/http-token}
+            {{- if .Values.consoleToken }}
+            - {name: ANNULUS_CONSOLE_TOKEN_FILE, value: /etc/annulus/console-token}
+            {{- end }}
             - {name: ANNULUS_PASSWORD_FILE, value: /etc/annulus/password}
             {{- if .Values.sentinel }}
             - {name: ANNULUS_SENTINEL_LISTEN, value: "[::]:26379"}

@@ -143,6 +143,7 @@ impl Options {
 
     /// Whether others can read the files with secrets, and whether a person can type what is in them.
     pub(super) fn check_secrets(&self) -> Vec<Found> {
+        let tokens = self.tokens().ok().flatten();
         let files = [
             (
                 "--password-file",
@@ -152,7 +153,12 @@ impl Options {
             (
                 "--http-token-file",
                 &self.http_token_file,
-                self.token().ok().flatten().map(|it| it.as_bytes().to_vec()),
+                tokens.as_ref().map(|it| it.metrics.as_bytes().to_vec()),
+            ),
+            (
+                "--console-token-file",
+                &self.console_token_file,
+                tokens.and_then(|it| it.console).map(|it| it.as_bytes().to_vec()),
             ),
             (
                 "--sentinel-password-file",

@@ -73,6 +73,7 @@ pub(crate) fn examples() -> Value {
         "tls-cert": "/etc/annulus/n1.pem",
         "http-listen": "127.0.0.1:7480",
         "http-token-file": "/etc/annulus/http-token",
+        "console-token-file": "/etc/annulus/console-token",
         "tls-listen": "127.0.0.1:7443",
         "sentinel-listen": "127.0.0.1:26379",
         "sentinel-password-file": "/etc/annulus/sentinel-password",

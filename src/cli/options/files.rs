@@ -11,7 +11,7 @@ use annulus_client::arguments::credentials::{
 };
 use annulus_core::config::Password;
 use annulus_protocol::node::sentinel::{NAME_DEFAULT, SentinelConfig};
-use annulus_protocol::node::{ClientTls, HttpConfig};
+use annulus_protocol::node::{ClientTls, HttpConfig, HttpTokens};
 use annulus_protocol::tls::Identity;
 use annulus_protocol::tls::authority::Secret;
 
@@ -29,21 +29,30 @@ impl Options {
     /// The HTTP endpoint, if one is configured.
     pub(super) fn http(&self) -> Result<Option<HttpConfig>, OptionsError> {
         let Some(listen) = self.http_listen else { return Ok(None) };
-        let token = self.token()?;
-        if token.is_none() && !listen.ip().is_loopback() {
+        let tokens = self.tokens()?;
+        if tokens.is_none() && !listen.ip().is_loopback() {
             return Err(OptionsError::MetricsExposed(listen));
         }
-        Ok(Some(HttpConfig { listen, token }))
+        Ok(Some(HttpConfig { listen, tokens }))
     }
 
-    /// Reads the token of the HTTP endpoint; `None` if it needs none.
-    pub(super) fn token(&self) -> Result<Option<Box<str>>, OptionsError> {
-        const OPTION: &str = "--http-token-file";
-        let Some(path) = self.http_token_file.as_deref() else { return Ok(None) };
-        let token = only_secret(OPTION, path)?.and_then(|token| String::from_utf8(token).ok());
-        // HTTP removes the blanks around the value of a header.
-        let token = token.as_deref().map(str::trim).filter(|token| !token.is_empty());
-        Ok(Some(token.ok_or_else(|| unusable(OPTION, path, &"it must contain one line"))?.into()))
+    /// Reads the tokens of the HTTP endpoint; `None` if it needs none.
+    pub(super) fn tokens(&self) -> Result<Option<HttpTokens>, OptionsError> {
+        const METRICS: &str = "--http-token-file";
+        const CONSOLE: &str = "--console-token-file";
+        match (self.http_token_file.as_deref(), self.console_token_file.as_deref()) {
+            (None, None) => Ok(None),
+            (None, Some(_)) => Err(OptionsError::Needs(CONSOLE, METRICS)),
+            (Some(path), None) => Ok(Some(HttpTokens { metrics: token(METRICS, path)?, console: None })),
+            (Some(path), Some(other)) => {
+                let metrics = token(METRICS, path)?;
+                let console = token(CONSOLE, other)?;
+                if console == metrics {
+                    return Err(unusable(CONSOLE, other, &"it must differ from the token for metrics").into());
+                }
+                Ok(Some(HttpTokens { metrics, console: Some(console) }))
+            }
+        }
     }
 
     /// The port for clients of Sentinel, if one is configured.
@@ -95,6 +104,13 @@ impl Options {
             identity: identity.ok_or(OptionsError::NeedsCertificate("--tls-listen"))?,
         }))
     }
+}
+
+fn token(option: &'static str, path: &Path) -> Result<Box<str>, OptionsError> {
+    let token = only_secret(option, path)?.and_then(|token| String::from_utf8(token).ok());
+    // HTTP removes the blanks around the value of a header.
+    let token = token.as_deref().map(str::trim).filter(|token| !token.is_empty());
+    Ok(token.ok_or_else(|| unusable(option, path, &"it must contain one line"))?.into())
 }
 
 /// What a secret contains that a person who reads its file does not see, and so does not type.

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Options, input};
 use annulus_core::config::Password;
-use annulus_protocol::node::Config;
+use annulus_protocol::node::{Config, HttpTokens};
 use annulus_protocol::tls::Identity;
 use annulus_server::RunningNode;
 
@@ -57,7 +57,7 @@ fn contents(paths: &[PathBuf]) -> Contents {
 struct Setters {
     password: Box<dyn Fn(Password) + Send>,
     sentinel_password: Box<dyn Fn(Password) + Send>,
-    token: Box<dyn Fn(Box<str>) + Send>,
+    tokens: Box<dyn Fn(HttpTokens) + Send>,
 }
 
 /// The watched files, and what they are for.
@@ -76,7 +76,7 @@ impl Renewal {
         let files = [
             (Secret::Password, vec![&options.password_file]),
             (Secret::SentinelPassword, vec![&options.sentinel_password_file]),
-            (Secret::Token, vec![&options.http_token_file]),
+            (Secret::Token, vec![&options.http_token_file, &options.console_token_file]),
             (Secret::Identity, vec![cluster_secret_file, tls_cert, tls_key, tls_ca, tls_client_ca]),
         ];
         let watched = files.into_iter().filter_map(|(secret, paths)| {
@@ -109,7 +109,7 @@ impl Renewal {
         self.node = Some(Setters {
             password: Box::new(node.password_setter()),
             sentinel_password: Box::new(node.sentinel_password_setter()),
-            token: Box::new(node.token_setter()),
+            tokens: Box::new(node.token_setter()),
         });
     }
 
@@ -172,7 +172,7 @@ impl Renewal {
             (Secret::SentinelPassword, Some(node)) => {
                 options.sentinel_password()?.into_iter().for_each(&node.sentinel_password);
             }
-            (Secret::Token, Some(node)) => options.token()?.into_iter().for_each(&node.token),
+            (Secret::Token, Some(node)) => options.tokens()?.into_iter().for_each(&node.tokens),
             (Secret::Password | Secret::SentinelPassword | Secret::Token, None) => {
                 return Err("the node does not serve yet".into());
             }

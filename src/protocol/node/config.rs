@@ -20,8 +20,23 @@ use annulus_core::notification::EventClasses;
 pub struct HttpConfig {
     /// The address.
     pub listen: SocketAddr,
-    /// The token that is required for metrics.
-    pub token: Option<Box<str>>,
+    /// The tokens that are required, if any.
+    pub tokens: Option<HttpTokens>,
+}
+
+/// The tokens of the HTTP endpoint.
+#[derive(Clone)]
+pub struct HttpTokens {
+    /// The token for metrics, which gives neither keys nor values.
+    pub metrics: Box<str>,
+    /// The token that also gives the names of keys, and the arguments of slow commands.
+    pub console: Option<Box<str>>,
+}
+
+impl std::fmt::Debug for HttpTokens {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("HttpTokens(hidden)")
+    }
 }
 
 impl std::fmt::Debug for HttpConfig {

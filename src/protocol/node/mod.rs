@@ -11,7 +11,7 @@ mod values;
 
 pub use crate::message::settings::of_node::{BUFFERED_SHARE, Limits};
 pub use config::{
-    ClientTls, ClusterConfig, Config, HttpConfig, UNIX_PERMISSIONS_DEFAULT, UnixConfig, settings,
+    ClientTls, ClusterConfig, Config, HttpConfig, HttpTokens, UNIX_PERMISSIONS_DEFAULT, UnixConfig, settings,
 };
 pub use cores::{CORES_MAX, CoreList};
 pub use latency::{LatencyConfig, Pinning};

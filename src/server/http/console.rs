@@ -4,7 +4,6 @@
 //! one file, which loads nothing else.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use http_body_util::channel::Channel;
 use hyper::body::Bytes;
@@ -13,14 +12,16 @@ use serde_json::{Map, Value, json};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
+use super::access::Access;
 use super::debug::slow;
 use super::{Endpoint, health};
 use crate::config::metrics::{WATCH_INTERVAL, WATCH_WINDOW, WATCHER_TIMEOUT, WATCHERS_MAX};
 use annulus_command::counted::operation_name;
 use annulus_core::types::{Level, NodeNumber, Timestamp, ValueType, WallTime};
-use annulus_protocol::message::control::{ControlMessage, CopyState, KeyCopy};
-use annulus_protocol::message::description::survey::Survey;
+use annulus_protocol::message::control::{ControlMessage, CopyState, KeyCopy, SlowEntry};
+use annulus_protocol::message::description::survey::{Culprits, Survey};
 use annulus_protocol::message::description::{Cluster, ClusterNode};
+use annulus_protocol::message::trace::Culprit;
 use annulus_protocol::metrics::{Histograms, Recorder, WaitTimes};
 use annulus_protocol::placement::{Placement, replicas};
 use annulus_shared::Shared;
@@ -30,7 +31,7 @@ use annulus_shared::config::metrics::KEYS_SHOWN;
 use annulus_shared::description::culprits::own_culprits;
 use annulus_shared::description::survey::{health_of, own_report, survey};
 use annulus_shared::statistics::stall_reasons::StallReason;
-use annulus_shared::statistics::stalls::Stall;
+use annulus_shared::statistics::stalls::{Cause, Stall};
 use annulus_worker::queries::info::stats_counters;
 
 const PAGE: &str = include_str!("console.html");
@@ -53,30 +54,42 @@ pub(super) fn page() -> (String, String) {
     (PAGE.replace(NONCE, &nonce), policy)
 }
 
+/// One state of the node, as an event for each kind of access.
+#[derive(Default)]
+struct Update {
+    with_keys: Bytes,
+    without_keys: Bytes,
+}
+
 /// Sends the state of the node to all open pages.
 pub(super) struct Updates {
-    latest: watch::Sender<Bytes>,
+    latest: watch::Sender<Update>,
     opened: Notify,
 }
 
 impl Updates {
     pub(super) fn new() -> Self {
-        Self { latest: watch::Sender::new(Bytes::new()), opened: Notify::new() }
+        Self { latest: watch::Sender::new(Update::default()), opened: Notify::new() }
     }
 
-    /// The events for another page; `None` if too many are open. They end when users change: the page then connects
-    /// again, if it still may.
-    pub(super) fn follow(&self, shared: &Arc<Shared>) -> Option<Channel<Bytes>> {
+    /// The events for another page; `None` if too many are open. They end when `is_allowed` no longer holds: the
+    /// page then connects again, if it still may.
+    pub(super) fn follow(
+        &self,
+        access: Access,
+        is_allowed: impl Fn() -> bool + Send + 'static,
+    ) -> Option<Channel<Bytes>> {
         if self.latest.receiver_count() >= WATCHERS_MAX {
             return None;
         }
         let mut latest = self.latest.subscribe();
         let (mut sender, events) = Channel::new(1);
-        let shared = Arc::clone(shared);
-        let version = shared.users.version();
         tokio::spawn(async move {
-            while latest.changed().await.is_ok() && shared.users.version() == version {
-                let event = latest.borrow_and_update().clone();
+            while latest.changed().await.is_ok() && is_allowed() {
+                let event = match access {
+                    Access::Keys => latest.borrow_and_update().with_keys.clone(),
+                    Access::Metrics => latest.borrow_and_update().without_keys.clone(),
+                };
                 // The page is gone, or does not read.
                 if !matches!(timeout(WATCHER_TIMEOUT, sender.send_data(event)).await, Ok(Ok(()))) {
                     return;
@@ -95,11 +108,20 @@ impl Updates {
             while self.latest.receiver_count() > 0 {
                 let wanted =
                     Wanted { counters: Some(Histograms::OF_REQUESTS), slow_log: true, ..Wanted::default() };
-                let collected = collect(&endpoint.shared.mailboxes, wanted).await;
+                let mut collected = collect(&endpoint.shared.mailboxes, wanted).await;
                 let Endpoint { shared, clock, .. } = endpoint;
                 let survey = survey(shared, || clock.now()).await;
-                let state = state(shared, clock.now(), clock.wall(), survey, collected, &mut history);
-                self.latest.send_replace(format!("data: {state}\n\n").into());
+                let mut slow_log =
+                    collected.as_mut().map(|it| std::mem::take(&mut it.slow)).unwrap_or_default();
+                slow_log.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.id));
+                slow_log.truncate(KEYS_SHOWN);
+                let state =
+                    state(shared, clock.now(), clock.wall(), survey.as_ref(), collected, &mut history);
+                let event = |access| event(shared, state.clone(), survey.clone(), &slow_log, access);
+                self.latest.send_replace(Update {
+                    with_keys: event(Access::Keys),
+                    without_keys: event(Access::Metrics),
+                });
                 sleep(WATCH_INTERVAL).await;
             }
         }
@@ -184,12 +206,12 @@ fn quantiles(all: &[&Vec<u64>]) -> Value {
     json!({ "count": count, "p50_us": at(0.5), "p99_us": at(0.99), "p999_us": at(0.999) })
 }
 
-/// The state of the node, for the page.
+/// The part of the node's state that names no key.
 fn state(
     shared: &Shared,
     now: Timestamp,
     wall: WallTime,
-    survey: Option<Survey>,
+    survey: Option<&Survey>,
     collected: Option<Collected>,
     history: &mut RecentCounts,
 ) -> Value {
@@ -203,17 +225,12 @@ fn state(
         "checks": checks.results().map(|(name, passed)| (name.to_owned(), passed.into())).collect::<Map<_, _>>(),
         "answers": collected.is_some(),
     });
-    state["health"] = json!(health_of(shared, now, survey.as_ref()));
+    state["health"] = json!(health_of(shared, now, survey));
     match (survey, &shared.cluster) {
         (Some(survey), Some(handle)) => add_cluster(&mut state, survey, handle),
-        _ => {
-            state["report"] = json!(own_report(shared, now));
-            state["culprits"] = json!(own_culprits(shared));
-        }
+        _ => state["report"] = json!(own_report(shared, now)),
     }
-    state["stalls"] = shared.stalls.worst().iter().map(|it| stall(shared, it)).collect();
-    let Some(mut collected) = collected else { return state };
-    let Some(merged) = collected.counters else { return state };
+    let Some(merged) = collected.and_then(|collected| collected.counters) else { return state };
     let counters = stats_counters(shared, now, &merged);
     let counters = counters.into_iter().map(|(name, value)| (name.to_owned(), value.into()));
     state["counters"] = counters.collect::<Map<_, _>>().into();
@@ -235,12 +252,48 @@ fn state(
         let groups = groups.into_iter().map(|(name, counts)| (name.to_owned(), quantiles(&counts)));
         state[name] = groups.collect::<Map<_, _>>().into();
     }
-    collected.slow.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.id));
-    state["slow_log"] = collected.slow.iter().take(KEYS_SHOWN).map(slow).collect();
     state
 }
 
-fn stall(shared: &Shared, Stall { cause, ended_at, took, waiting, .. }: &Stall) -> Value {
+/// The event for a page: `state`, and the parts that can name keys, as far as `access` allows.
+fn event(
+    shared: &Shared,
+    mut state: Value,
+    survey: Option<Survey>,
+    slow_log: &[SlowEntry],
+    access: Access,
+) -> Bytes {
+    let shows_keys = access == Access::Keys;
+    state["shows_keys"] = shows_keys.into();
+    if let Some(mut survey) = survey {
+        survey.cluster.hash_seed.clear();
+        if !shows_keys {
+            survey.culprits.values_mut().for_each(Culprits::hide_keys);
+        }
+        state["cluster"] = survey.to_json();
+    } else {
+        let mut culprits = own_culprits(shared);
+        if !shows_keys {
+            culprits.hide_keys();
+        }
+        state["culprits"] = json!(culprits);
+    }
+    state["stalls"] = shared.stalls.worst().iter().map(|it| stall(shared, it, access)).collect();
+    let entry = |entry: &SlowEntry| match access {
+        Access::Keys => slow(entry),
+        Access::Metrics => {
+            slow(&SlowEntry { arguments: entry.arguments.iter().take(1).cloned().collect(), ..entry.clone() })
+        }
+    };
+    state["slow_log"] = slow_log.iter().map(entry).collect();
+    format!("data: {state}\n\n").into()
+}
+
+fn stall(shared: &Shared, Stall { cause, ended_at, took, waiting, .. }: &Stall, access: Access) -> Value {
+    let cause = match (&**cause, access) {
+        (Cause::Work(culprit), Access::Metrics) => Cause::Work(Culprit { key: None, ..culprit.clone() }),
+        (cause, _) => cause.clone(),
+    };
     json!({
         "at_ms": ended_at.0,
         "duration_us": took.as_micros() as u64,
@@ -253,8 +306,8 @@ fn stall(shared: &Shared, Stall { cause, ended_at, took, waiting, .. }: &Stall) 
     })
 }
 
-/// Adds the cluster as this node and the others report it, and what has happened to it.
-fn add_cluster(state: &mut Value, mut survey: Survey, handle: &ClusterHandle) {
+/// Adds figures about the cluster, and what has happened to it.
+fn add_cluster(state: &mut Value, survey: &Survey, handle: &ClusterHandle) {
     let nodes = &survey.cluster.nodes;
     state["clock_offset_ms"] = handle.time.machine_ahead_ms().into();
     state["without_quorum"] = survey.without_quorum().into();
@@ -264,8 +317,6 @@ fn add_cluster(state: &mut Value, mut survey: Survey, handle: &ClusterHandle) {
         |node: &ClusterNode| Some((node.name.clone(), (*received.get(&NodeNumber(node.number))?).into()));
     state["received_permille"] = nodes.iter().filter_map(name).collect::<Map<_, _>>().into();
     state["events"] = json!(handle.events.history().events);
-    survey.cluster.hash_seed.clear();
-    state["cluster"] = survey.to_json();
 }
 
 /// Where a key is, and what each of its replicas stores of it.

@@ -4,6 +4,7 @@
 //! and gives up after `COLLECTION_TIMEOUT`. It changes nothing. The port is open from the beginning of the start, so
 //! that a node which waits for its cluster is not taken for a dead one.
 
+mod access;
 mod console;
 mod debug;
 mod families;
@@ -13,7 +14,7 @@ mod metrics;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
@@ -21,19 +22,19 @@ use http_body_util::channel::Channel;
 use http_body_util::{Either, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{
-    AUTHORIZATION, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderValue, REFERRER_POLICY,
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, REFERRER_POLICY,
     X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode, Uri};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use subtle::ConstantTimeEq;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
+use access::{Access, Denied};
 use console::Updates;
 
 use crate::config::metrics::{HTTP_CONNECTIONS_MAX, HTTP_HEADER_TIMEOUT};
@@ -41,7 +42,7 @@ use annulus_core::space::Space;
 use annulus_machine::clock::Clock;
 use annulus_machine::process::spares_files;
 use annulus_protocol::metrics::Histograms;
-use annulus_protocol::node::HttpConfig;
+use annulus_protocol::node::{HttpConfig, HttpTokens};
 use annulus_shared::Shared;
 use annulus_shared::clients::scatter_gather::{Wanted, collect};
 use annulus_shared::config::metrics::{COLLECTION_PAUSE, KEYS_SHOWN};
@@ -50,8 +51,8 @@ use annulus_shared::config::metrics::{COLLECTION_PAUSE, KEYS_SHOWN};
 struct Endpoint {
     shared: Arc<Shared>,
     clock: Clock,
-    /// The token that is required, if any. It can be renewed.
-    token: Option<Arc<RwLock<Box<str>>>>,
+    /// The tokens that are required, if any. They can be renewed.
+    tokens: Option<Arc<RwLock<HttpTokens>>>,
     updates: Updates,
 }
 
@@ -65,7 +66,7 @@ struct Source {
 pub(crate) struct HttpPort {
     address: SocketAddr,
     source: Arc<Source>,
-    token: Option<Arc<RwLock<Box<str>>>>,
+    tokens: Option<Arc<RwLock<HttpTokens>>>,
     runtime: Handle,
     stop: Arc<Notify>,
 }
@@ -85,9 +86,9 @@ impl HttpPort {
         let source = Arc::new(Source { status, endpoint: OnceLock::new() });
         let stop = Arc::new(Notify::new());
         runtime.spawn(serve(listener, Arc::clone(&source)));
-        let token = config.token.clone().map(|token| Arc::new(RwLock::new(token)));
+        let tokens = config.tokens.clone().map(|tokens| Arc::new(RwLock::new(tokens)));
         let port =
-            Self { address, source, token, runtime: runtime.handle().clone(), stop: Arc::clone(&stop) };
+            Self { address, source, tokens, runtime: runtime.handle().clone(), stop: Arc::clone(&stop) };
         // Dropping the runtime ends its tasks.
         std::thread::Builder::new().name("http".into()).spawn(move || runtime.block_on(stop.notified()))?;
         tracing::info!("console, metrics and health checks: http://{address}/");
@@ -96,7 +97,7 @@ impl HttpPort {
 
     /// Answers from this node from now on.
     pub(crate) fn serve_node(&self, shared: Arc<Shared>, clock: Clock) {
-        let endpoint = Endpoint { shared, clock, token: self.token.clone(), updates: Updates::new() };
+        let endpoint = Endpoint { shared, clock, tokens: self.tokens.clone(), updates: Updates::new() };
         let endpoint = self.source.endpoint.get_or_init(|| Arc::new(endpoint));
         let publisher = Arc::clone(endpoint);
         let shared = Arc::clone(&endpoint.shared);
@@ -112,12 +113,12 @@ impl HttpPort {
         self.address
     }
 
-    /// Returns a function that replaces the token, if one is required.
-    pub(crate) fn token_setter(&self) -> impl Fn(Box<str>) + Send + use<> {
-        let token = self.token.clone();
+    /// Returns a function that replaces the tokens, if any are required.
+    pub(crate) fn token_setter(&self) -> impl Fn(HttpTokens) + Send + use<> {
+        let tokens = self.tokens.clone();
         move |renewed| {
-            if let Some(token) = &token {
-                *token.write().unwrap_or_else(PoisonError::into_inner) = renewed;
+            if let Some(tokens) = &tokens {
+                *tokens.write().unwrap_or_else(PoisonError::into_inner) = renewed;
             }
         }
     }
@@ -198,7 +199,7 @@ async fn serve(listener: std::net::TcpListener, source: Arc<Source>) {
 }
 
 impl Endpoint {
-    async fn answer(&self, request: &Request<Incoming>) -> Response<Body> {
+    async fn answer(self: &Arc<Self>, request: &Request<Incoming>) -> Response<Body> {
         let uri = request.uri();
         let has = |wanted: &str| uri.query().is_some_and(|query| query.split('&').any(|word| word == wanted));
         if self.shared.saving.is_loading.load(Ordering::Relaxed) {
@@ -219,12 +220,18 @@ impl Endpoint {
                 }
                 response
             }
-            "/metrics" if !self.is_authorized(request) => unauthorized(),
-            "/metrics" if self.is_foreign(request) => foreign(),
-            "/metrics" => self.metrics(has("names=redis_exporter")).await,
-            "/debug" | "/events" | "/key" => match self.refusal(request) {
-                Some(refusal) => refusal,
-                None => self.inspect(uri).await,
+            "/metrics" => match self.access(request.headers()) {
+                Ok(_) | Err(Denied::NodeHasNoToken) => self.metrics(has("names=redis_exporter")).await,
+                Err(denied) => denied.response(),
+            },
+            "/events" => match self.access(request.headers()) {
+                Ok(access) => self.events(access, request.headers().clone()),
+                Err(denied) => denied.response(),
+            },
+            "/debug" | "/key" => match self.access(request.headers()) {
+                Ok(Access::Keys) => self.inspect(uri).await,
+                Ok(Access::Metrics) => Denied::NeedsConsoleToken.response(),
+                Err(denied) => denied.response(),
             },
             _ => text(
                 StatusCode::NOT_FOUND,
@@ -242,15 +249,20 @@ impl Endpoint {
         typed(metrics::CONTENT_TYPE, metrics::scrape(&self.shared, &self.clock, &merged, redis_names).await)
     }
 
-    /// Answers requests for data that may contain keys.
+    /// The events of a console. They end when its request would no longer get the same access.
+    fn events(self: &Arc<Self>, access: Access, headers: HeaderMap) -> Response<Body> {
+        let endpoint = Arc::clone(self);
+        match self.updates.follow(access, move || endpoint.access(&headers) == Ok(access)) {
+            Some(events) => with_type("text/event-stream", Either::Right(events)),
+            None => text(StatusCode::SERVICE_UNAVAILABLE, "too many consoles are open\n".into()),
+        }
+    }
+
+    /// Answers requests for data that contain keys.
     async fn inspect(&self, uri: &Uri) -> Response<Body> {
         let wall = self.clock.wall();
         let json = |value: serde_json::Value| typed("application/json", format!("{value:#}\n"));
         match uri.path() {
-            "/events" => match self.updates.follow(&self.shared) {
-                Some(events) => with_type("text/event-stream", Either::Right(events)),
-                None => text(StatusCode::SERVICE_UNAVAILABLE, "too many consoles are open\n".into()),
-            },
             "/key" => match uri.query().and_then(stored_key) {
                 Some(key) => json(console::locate(&self.shared, self.clock.now(), wall, &key).await),
                 None => text(StatusCode::BAD_REQUEST, KEY_USAGE.into()),
@@ -276,41 +288,6 @@ impl Endpoint {
             }
         }
     }
-
-    /// Why a request for data that may contain keys is refused.
-    fn refusal(&self, request: &Request<Incoming>) -> Option<Response<Body>> {
-        if self.token.is_some() {
-            return (!self.is_authorized(request)).then(unauthorized);
-        }
-        let users = self.shared.users.current();
-        let anyone = &users.default_user().user;
-        if self.shared.users.needs_password() || !anyone.is_enabled() || !anyone.is_unrestricted() {
-            let why =
-                "clients of this node must log in, so this needs a token: start it with --http-token-file\n";
-            return Some(text(StatusCode::FORBIDDEN, why.into()));
-        }
-        self.is_foreign(request).then(foreign)
-    }
-
-    /// Whether a browser may have sent the request for a foreign page, which could give its name this node's address
-    /// to read the answer, or take the places of all consoles. Without a token, clients use an IP address or
-    /// `localhost`.
-    fn is_foreign(&self, request: &Request<Incoming>) -> bool {
-        let host = request.headers().get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-        let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-        let is_local = name == "localhost" || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-        let site = request.headers().get("sec-fetch-site");
-        let is_own = site.is_none_or(|site| site == "same-origin" || site == "none");
-        self.token.is_none() && !(is_local && is_own)
-    }
-
-    fn is_authorized(&self, request: &Request<Incoming>) -> bool {
-        let Some(token) = &self.token else { return true };
-        let token = token.read().unwrap_or_else(PoisonError::into_inner);
-        let given = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes);
-        let given = given.and_then(|value| value.strip_prefix(b"Bearer "));
-        given.is_some_and(|given| given.ct_eq(token.as_bytes()).into())
-    }
 }
 
 /// A text, or events until the client leaves.
@@ -334,17 +311,6 @@ fn text(status: StatusCode, body: String) -> Response<Body> {
     let mut response = typed("text/plain; charset=utf-8", body);
     *response.status_mut() = status;
     response
-}
-
-fn unauthorized() -> Response<Body> {
-    text(StatusCode::UNAUTHORIZED, "the header `Authorization: Bearer TOKEN` is required\n".into())
-}
-
-fn foreign() -> Response<Body> {
-    text(
-        StatusCode::FORBIDDEN,
-        "without a token, use an IP address or localhost in the URL, and open it directly\n".into(),
-    )
 }
 
 fn no_answer() -> Response<Body> {

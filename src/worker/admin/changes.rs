@@ -266,9 +266,7 @@ fn answer_survey(context: &mut TaskContext<'_>, mut survey: Survey) -> Poll {
     let user = context.connection().and_then(|it| it.session.restricted_user());
     let reads_keys = user.is_none_or(User::reads_all_keys);
     if !reads_keys {
-        for culprits in survey.culprits.values_mut() {
-            *culprits = Culprits { blocked_clients: culprits.blocked_clients, ..Culprits::default() };
-        }
+        survey.culprits.values_mut().for_each(Culprits::hide_keys);
     }
     let mut value = serde_json::json!(survey);
     // The position of an import is a key, and a node of a large ring has only some keys.

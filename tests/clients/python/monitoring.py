@@ -34,6 +34,7 @@ SCREENSHOTS = pathlib.Path(sys.argv[2]) if len(sys.argv) > 2 else None
 DEADLINE_S = 60
 KEYS = 200
 TOKEN = "a secret"
+CONSOLE_TOKEN = "another secret"
 WIDTHS = (360, 768, 1024, 1200, 1280, 1366, 1400, 1920)
 HOSTILE = "<img src=x onerror=document.title='harmed'>"
 
@@ -100,7 +101,7 @@ class Node:
         ports = [f"127.0.0.1:{it}" if isinstance(it, int) else it for it in ports]
         join = [it for node in join for it in ("--join", f"127.0.0.1:{node.peers}")]
         limits = ["--workers", "1", "--memory-max", "64MiB", "--data-dir", str(folder / name)]
-        limits += ["--http-token-file", str(folder / "token")]
+        limits += ["--http-token-file", str(folder / "token"), "--console-token-file", str(folder / "console-token")]
         self.command, self.log = [PROGRAM, "node", "--id", name, *ports, *limits, *join], folder / f"{name}.log"
         self.start(*more)
 
@@ -211,7 +212,7 @@ def watch_console(browser, node, scheme):
     page.on("console", lambda message: check("messages of the console", message.text, None)
             if message.type == "error" and not re.search("ERR_|401", message.text) else None)
     page.goto(f"http://127.0.0.1:{node.http}/")
-    page.fill("#token", TOKEN)
+    page.fill("#token", CONSOLE_TOKEN)
     page.press("#token", "Enter")
     return page
 
@@ -306,6 +307,7 @@ def watch_mirror(folder, browser, has_prometheus):
 
 def main(folder, resources):
     (folder / "token").write_text(TOKEN)
+    (folder / "console-token").write_text(CONSOLE_TOKEN)
     ring = ["--layout", "ring", "--default-level", "quorum", "--redis-mode", "cluster", "--durability", "none"]
     nodes = [Node("n1", folder, more=ring)]
     nodes += [Node(name, folder, nodes[:1]) for name in ("n2", "n3")]

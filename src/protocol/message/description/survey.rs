@@ -85,6 +85,13 @@ pub struct Culprits {
     pub awaited_keys: Vec<AwaitedKey>,
 }
 
+impl Culprits {
+    /// Removes all that names a key.
+    pub fn hide_keys(&mut self) {
+        *self = Self { blocked_clients: self.blocked_clients, ..Self::default() };
+    }
+}
+
 /// A key for people to read. A long name is cut.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct KeyName {
