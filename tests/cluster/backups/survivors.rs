@@ -10,6 +10,7 @@ use annulus::types::{KeyHash, NodeNumber, Stamp, Version, WallTime, WriterId};
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, request, wait_until};
 use support::programs::{annulus_command, outcome};
+use support::scratch::Scratch;
 
 use super::{content, run};
 use crate::cluster::nodes::{Cluster, name, topology};
@@ -123,7 +124,11 @@ fn the_directory_of_a_stopped_node_is_later_than_a_copy_from_just_before_its_sto
 #[test]
 #[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_guide_rescues_what_two_survivors_of_five_have_in_memory() {
-    let mut cluster = Cluster::start(5);
+    // The cluster gets a user, so a node joins it only with a secret.
+    let files = Scratch::new();
+    let secret = files.file("secret", "s".repeat(32));
+    let options = ["--operation-timeout-ms", "8000", "--cluster-secret-file", &secret];
+    let mut cluster = Cluster::start_with_options(5, &options);
     fill(&cluster);
     let mut client = cluster.resp(0);
     for (_, key) in keys().step_by(3) {
