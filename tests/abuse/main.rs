@@ -52,7 +52,7 @@ fn allow_descriptors(wanted: u64) {
 
 /// What the load generator measured with these arguments.
 fn load(address: SocketAddr, arguments: &[&str]) -> Value {
-    let line = format!("--target {address} --keys 10000 --json -");
+    let line = format!("--target {address} --keys 10000 --allow-data-loss --json -");
     let output = command_of("annulus-load", &line).args(arguments).output().unwrap();
     let report: Value = serde_json::from_slice(&output.stdout).expect("a report");
     assert!(report["failure"].is_null(), "{}", report["failure"]);

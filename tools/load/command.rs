@@ -15,7 +15,7 @@ const NUMBER_MAX: u64 = 999_999;
 
 /// A part of an argument.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Part {
+pub(crate) enum Part {
     Text(String),
     /// The placeholder for a key; each occurrence is another key.
     Key,
@@ -139,7 +139,7 @@ fn commands(mut text: &str, may_end_in_semicolon: bool) -> Result<Vec<Vec<Vec<Pa
 }
 
 /// The words of a command, with `*` for each place.
-fn outline(command: &[Vec<Part>]) -> Vec<String> {
+pub(crate) fn outline(command: &[Vec<Part>]) -> Vec<String> {
     let word = |parts: &Vec<Part>| {
         parts.iter().map(|it| if let Part::Text(text) = it { text } else { "*" }).collect()
     };
@@ -277,6 +277,11 @@ impl Template {
     /// Number of commands, and so of replies.
     pub(crate) const fn replies(&self) -> usize {
         self.commands.len()
+    }
+
+    /// Its commands, their arguments, and the parts of these.
+    pub(crate) fn commands(&self) -> &[Vec<Vec<Part>>] {
+        &self.commands
     }
 
     /// The words of each command, with `*` for each place.

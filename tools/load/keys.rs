@@ -54,6 +54,12 @@ impl KeyText {
         key[self.digits_at..].iter().fold(0, |number, digit| number * 10 + u64::from(digit - b'0'))
     }
 
+    /// The length of the keys, if `name` begins with one that has their form.
+    pub(crate) fn length_at_start_of(&self, name: &[u8]) -> Option<usize> {
+        let fits = |(own, byte): (&u8, &u8)| own == byte || own.is_ascii_digit() && byte.is_ascii_digit();
+        self.text.iter().zip(name.get(..self.text.len())?).all(fits).then_some(self.text.len())
+    }
+
     /// The key of `index`.
     #[inline]
     pub(crate) fn of(&mut self, mut index: u64) -> &[u8] {

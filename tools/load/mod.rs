@@ -16,7 +16,7 @@
 //! bursts, `replay` supplies recorded requests instead of generated ones, and `objective` judges a result. `primary`
 //! and `shards` find the servers of a mirror or a Redis Cluster, `successors` those after its failovers, and `routes`
 //! the keys of commands there. `consumers` receive what the load produces. `disturb` does other things to the servers
-//! meanwhile, and `verify` checks that they keep what was written.
+//! meanwhile, and `verify` checks that they keep what was written. `safety` refuses a run that may destroy data.
 //!
 //! Invariant: each error is one line on standard error and a non-zero exit code; earlier results are printed
 //! nevertheless.
@@ -60,6 +60,7 @@ mod replay;
 mod routes;
 mod run;
 mod run_file;
+mod safety;
 mod schedule;
 mod search;
 mod sections;
@@ -94,12 +95,13 @@ pub use crate::load::background::Background;
 pub use crate::load::command::words;
 use crate::load::options::{Options, OutputOptions, RunOptions, Subcommand};
 pub use crate::load::page::figures::{FigurePage, Series};
+use crate::load::safety::Refusal;
 use crate::load::settings::Settings;
 use crate::load::sides::Side;
 use crate::load::stop::Stop;
 use crate::load::watch::{LogFile, Watch};
 
-/// The command line is invalid.
+/// The command line is invalid, or the run might destroy data.
 const WRONG_OPTIONS: u8 = 2;
 /// An objective was missed, or an open loop did not reach its rate or was late.
 const MISSED: u8 = 3;
@@ -148,6 +150,9 @@ pub enum Error {
     /// The arguments are invalid, and nothing was sent.
     #[error("{0}")]
     Arguments(String),
+    /// The run might destroy data that the generator has not made, and nothing was written.
+    #[error("{0}")]
+    Refused(String),
     /// The run ended early, or got error replies. The report has what was counted until then.
     #[error("{}", .0.failure.as_deref().unwrap_or_default())]
     Failed(Box<Report>),
@@ -197,7 +202,11 @@ fn run(options: &RunOptions, settings: &Settings) -> ExitCode {
     let reported = watched(settings, output, &stop).and_then(|(report, logged)| {
         write_files(&report, output).and(print(&report, output)).and(logged).map(|()| report)
     });
-    reported.map_or_else(|error| fail(&error, 1), |report| outcome(&report))
+    match reported {
+        Ok(report) => outcome(&report),
+        Err(error @ Error::Refused(_)) => fail(&error, WRONG_OPTIONS),
+        Err(error) => fail(&error, 1),
+    }
 }
 
 fn merge(results: &[String], output: &OutputOptions, arguments: &[OsString]) -> ExitCode {
@@ -225,6 +234,13 @@ fn watched(
     output: &OutputOptions,
     stop: &Stop,
 ) -> Result<(Report, Result<(), Error>), Error> {
+    let admitted = match safety::admit(settings, stop) {
+        Ok(admitted) => admitted,
+        Err(failure @ (Refusal::Unwelcome(_) | Refusal::Interrupted)) => {
+            return Ok((run::not_begun(settings, stop, failure.to_string()), Ok(())));
+        }
+        Err(refusal) => return Err(Error::Refused(refusal.to_string())),
+    };
     for path in [&output.html, &output.json].into_iter().flatten().filter(|path| *path != "-") {
         // This keeps an earlier result until there is a new one.
         File::options().append(true).create(true).open(path).map_err(unwritable(path))?;
@@ -237,6 +253,10 @@ fn watched(
         None => run::run(settings, stop, &mut watch),
     };
     let failed = watch.end().or_else(|| log.and_then(|log| log.end().err()).map(|error| error.to_string()));
+    for server in admitted {
+        // Without its receipt, the next run is refused and says why.
+        let _ = server.leave_receipt();
+    }
     Ok((report, failed.map_or(Ok(()), Err).map_err(unwritable(log_path))))
 }
 

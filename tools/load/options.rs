@@ -32,11 +32,11 @@ use crate::load::verify::VerifyOptions;
 /// outstanding requests, so a server that stalls receives fewer requests. --find-max searches for the highest rate at
 /// which latencies meet an objective. Counts and rates may end in k or M, as in 50k.
 ///
-/// Exit codes: 0 for success; 1 if the run failed or ended early; 2 for an invalid command line; 3 if an objective was
-/// missed, or an open loop fell short of its rate by more than 1%, or the generator was too late for the latencies to
-/// be of use, or B is worse than --fail-above allows, or --verify found lost writes, or a part is missing or was late;
-/// 4 if connections were lost with --keep-going; 130 if the run was interrupted. The results until then are always
-/// printed.
+/// Exit codes: 0 for success; 1 if the run failed or ended early; 2 for an invalid command line, or a run that might
+/// destroy data; 3 if an objective was missed, or an open loop fell short of its rate by more than 1%, or the generator
+/// was too late for the latencies to be of use, or B is worse than --fail-above allows, or --verify found lost writes,
+/// or a part is missing or was late; 4 if connections were lost with --keep-going; 130 if the run was interrupted. The
+/// results until then are always printed.
 #[derive(Parser)]
 #[command(name = "annulus-load", version, args_conflicts_with_subcommands = true, max_term_width = 110)]
 pub(crate) struct Options {
@@ -166,6 +166,10 @@ pub(crate) struct ServerOptions {
     /// run.
     #[arg(long)]
     pub(crate) keep_going: bool,
+    /// Run even if this may overwrite, remove or flush data that annulus-load has not made. The servers are then not
+    /// examined before the run.
+    #[arg(long)]
+    pub(crate) allow_data_loss: bool,
     /// Process id of a server on this machine, to measure its CPU time. With several, the times are added.
     #[arg(long = "server-pid", value_delimiter = ',', value_name = "PID")]
     pub(crate) server_pids: Vec<u32>,

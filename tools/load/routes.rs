@@ -33,7 +33,7 @@ impl Route {
 }
 
 /// The words of encoded commands, and `None` before each command.
-fn elements(mut encoded: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
+pub(crate) fn elements(mut encoded: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
     std::iter::from_fn(move || {
         let (length, words, _) = element(encoded).ok()??;
         let text = encoded.split_off(..length)?;

@@ -39,6 +39,19 @@ pub(crate) fn run(settings: &Settings, stop: &Stop, watch: &mut Watch<'_>) -> Re
     report
 }
 
+/// The report of a run that has failed before its first stage.
+pub(crate) fn not_begun(settings: &Settings, stop: &Stop, failure: String) -> Report {
+    Report {
+        label: settings.label.clone(),
+        load: settings.load.clone(),
+        part: settings.part.map(|part| part.report(settings)),
+        environment: Beginning::now().environment(settings, false),
+        interrupted: stop.is_interrupted(),
+        failure: Some(failure),
+        ..Report::default()
+    }
+}
+
 struct Run<'a, 'w> {
     settings: &'a Settings,
     shared: &'a Shared,

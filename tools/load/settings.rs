@@ -79,6 +79,7 @@ pub(crate) struct Settings {
     pub(crate) level: Option<Level>,
     pub(crate) login: Login,
     pub(crate) keep_going: bool,
+    pub(crate) allows_data_loss: bool,
     /// Number of the slowest requests to list, if the latency is to be explained.
     pub(crate) slowest: Option<usize>,
     pub(crate) server_pids: Vec<u32>,
@@ -392,6 +393,7 @@ impl RunOptions {
             login,
             slowest: self.explain.slowest(),
             keep_going: servers.keep_going,
+            allows_data_loss: servers.allow_data_loss,
             server_pids: servers.server_pids.clone(),
             sending: sending.send,
             arrivals: sending.arrivals,

@@ -317,12 +317,13 @@ impl Servers {
         (0..self.count()).filter_map(|node| self.process(node)).collect()
     }
 
-    /// The arguments with which the load generator connects to one server and reads the CPU time of all.
+    /// The arguments with which the load generator connects to one server and reads the CPU time of all. The
+    /// servers are ours, so the load may destroy their data.
     #[must_use]
     pub fn load_arguments(&self, node: usize) -> Vec<String> {
         let target =
             self.socket(node).map_or(self.target(node).to_string(), |path| path.display().to_string());
-        let mut arguments = vec![format!("--target={target}")];
+        let mut arguments = vec![format!("--target={target}"), "--allow-data-loss".to_owned()];
         arguments.extend(self.pids().iter().map(|pid| format!("--server-pid={pid}")));
         if let Some(TlsFiles { ca, client: [certificate, key], .. }) = &self.tls {
             arguments.extend([format!("--tls-ca={ca}"), format!("--tls-cert={certificate}")]);

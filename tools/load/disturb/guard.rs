@@ -32,7 +32,7 @@ const MANAGING: [(&str, &str); 11] = [
 ];
 
 /// Whether the command with these words flushes, kills or reconfigures.
-pub(super) fn is_harmful(words: &[String]) -> bool {
+pub(crate) fn is_harmful(words: &[String]) -> bool {
     let words = without_level(words);
     let is_among = |place: usize, names: &str| {
         words.get(place).is_some_and(|word| names.split(' ').any(|name| word.eq_ignore_ascii_case(name)))

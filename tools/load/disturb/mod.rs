@@ -24,8 +24,8 @@ use crate::report::Disturbed;
 use crate::resp::Connection;
 use crate::socket::BlockingSocket;
 
-use options::Action;
-pub(crate) use options::{Disturbance, DisturbanceOptions};
+pub(crate) use guard::is_harmful;
+pub(crate) use options::{Action, Disturbance, DisturbanceOptions};
 
 /// The time before a disturbance that follows another one, and before the end of a run that ends with them.
 const GAP: Duration = Duration::from_millis(200);

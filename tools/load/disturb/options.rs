@@ -48,7 +48,7 @@ pub(crate) struct Disturbance {
     pub(super) at: Option<Duration>,
     /// The least time for which it counts.
     pub(super) lasts: Duration,
-    pub(super) action: Action,
+    pub(crate) action: Action,
     /// Whether it flushes, kills or reconfigures.
     pub(super) is_harmful: bool,
 }
@@ -66,7 +66,7 @@ impl Disturbance {
     }
 }
 
-pub(super) enum Action {
+pub(crate) enum Action {
     Nothing,
     Send(Box<Pipeline>),
     Load(Box<Settings>),

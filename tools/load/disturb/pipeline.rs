@@ -10,7 +10,7 @@ use std::time::Duration;
 use mio::{Events, Poll, Token};
 
 use super::guard::is_harmful;
-use crate::load::command::{Filling, NoCommand, Template};
+use crate::load::command::{Filling, NoCommand, Part, Template};
 use crate::load::connection::Broken;
 use crate::load::dialect::{Dialect, Outcome, Resp, push_bulk, push_command, push_head};
 use crate::socket::BlockingSocket;
@@ -21,13 +21,15 @@ const BYTES_MAX: usize = 256 << 20;
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// Commands `count` times, or once with so many times further words.
-pub(super) struct Pipeline {
+pub(crate) struct Pipeline {
     /// With `append`, the bytes before the further words.
     head: Option<Vec<u8>>,
     repeated: Template,
     count: usize,
     replies: usize,
     pub(super) is_harmful: bool,
+    /// The commands, with the further words at most twice.
+    pub(crate) commands: Vec<Vec<Vec<Part>>>,
 }
 
 impl Pipeline {
@@ -49,6 +51,7 @@ impl Pipeline {
             return Ok(Self {
                 head: None,
                 replies: sent.replies() * count,
+                commands: sent.commands().to_vec(),
                 repeated: sent,
                 count,
                 is_harmful,
@@ -65,7 +68,17 @@ impl Pipeline {
         last.iter().for_each(|word| push_bulk(&mut head, word.as_bytes()));
         last.extend(further);
         let is_harmful = commands.iter().any(|words| is_harmful(words));
-        Ok(Self { head: Some(head), repeated: appended, count, replies: sent.replies(), is_harmful })
+        let mut commands = sent.commands().to_vec();
+        let last = commands.last_mut().expect("a template has a command");
+        (0..count.min(2)).for_each(|_| last.extend_from_slice(&appended.commands()[0]));
+        Ok(Self {
+            head: Some(head),
+            repeated: appended,
+            count,
+            replies: sent.replies(),
+            is_harmful,
+            commands,
+        })
     }
 
     /// Appends the repetition with this number.

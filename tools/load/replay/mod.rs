@@ -14,6 +14,7 @@ mod twitter;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::fmt::{self, Display, Formatter};
+use std::io;
 use std::str::FromStr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -308,6 +309,12 @@ impl Replay {
             time = time.max(self.speed.factor().map(|times| recorded.div_f64(times)));
         }
         Ok((count, time))
+    }
+
+    /// Visits the requests that were read before the run. They are all of them if there is a `span`.
+    pub(crate) fn for_each_ahead(&self, visit: impl FnMut(&Recorded) -> io::Result<()>) -> io::Result<()> {
+        let recording = locked(&self.recording);
+        recording.iter().flat_map(|it| &it.ahead).map(|entry| &entry.request).try_for_each(visit)
     }
 
     /// Lets the feeds pause after each of so many equal `slices` of the recording's `requests`.

@@ -20,6 +20,7 @@ mod programs;
 mod recorder;
 mod replay;
 mod results;
+mod safety;
 mod search;
 mod targets;
 mod verify;

@@ -105,8 +105,10 @@ fn a_late_generator_is_blamed_unless_the_objective_is_met_all_the_same() {
 #[test]
 fn lateness_discredits_only_the_percentiles_beside_which_it_is_large() {
     let recorder = Recorder::start();
-    let mut phase =
-        measure(&[&COUNTED[..], &["--target", &recorder.address]].concat()).unwrap().measured.unwrap();
+    let mut phase = measure(&[&COUNTED[..], &["--target", &recorder.address, "--allow-data-loss"]].concat())
+        .unwrap()
+        .measured
+        .unwrap();
     let mut late_by = |late_us: f64| {
         let open = phase.open_loop.as_mut().unwrap();
         open.sent_late = open.due;

@@ -39,7 +39,7 @@ impl Run {
             folder.file("run.toml", format!("target = '{target}'\nstart-at = {}\n{file}", start_at(ahead)));
         let start = |number: usize| {
             let [json, log] = ["json", "log"].map(|ending| folder.path(&format!("{number}.{ending}")));
-            let own = ["--config", &file, "--json", &json, "--hdr-log", &log];
+            let own = ["--config", &file, "--json", &json, "--hdr-log", &log, "--allow-data-loss"];
             spawn_piped(command_of("annulus-load", &format!("--part {number}/3")).args(own))
         };
         for child in [1, 2, 3].map(start) {

@@ -48,10 +48,11 @@ impl Baseline {
     }
 }
 
-/// The command that loads `target` as the words of `line` say, and prints JSON.
+/// The command that loads `target` as the words of `line` say, and prints JSON. It does not examine the target,
+/// so that a mock sees only the load.
 pub(crate) fn load_command(target: &str, line: &str) -> Command {
     let mut command = command_of("annulus-load", line);
-    command.args(["--target", target, "--json", "-"]);
+    command.args(["--target", target, "--json", "-", "--allow-data-loss"]);
     command
 }
 

@@ -135,8 +135,16 @@ fn a_fault_in_a_file_is_named_with_its_line() {
 #[test]
 fn the_library_measures_many_times_and_tells_failures_apart() {
     let recorder = Recorder::answering(|number| if number < 1001 { "+OK\r\n" } else { "-ERR no\r\n" });
-    let run =
-        |requests| measure(&["--target", &recorder.address, "--connections", "2", "--requests", requests]);
+    let run = |requests| {
+        measure(&[
+            "--target",
+            &recorder.address,
+            "--connections=2",
+            "--requests",
+            requests,
+            "--allow-data-loss",
+        ])
+    };
     assert_eq!(["1", "1k"].map(|requests| run(requests).unwrap().measured.unwrap().operations), [1, 1000]);
     assert!(matches!(run("3"), Err(Error::Failed(report)) if report.measured.as_ref().unwrap().errors == 3));
     assert!(matches!(run("0"), Err(Error::Arguments(_))));

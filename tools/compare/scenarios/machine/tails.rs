@@ -128,7 +128,9 @@ fn change_primary(run: &mut Run<'_>, mirror: &mut [Started], rate: f64) -> Falli
             let load = format!(
                 "--target {targets} --primary --keep-going --errors-max 100% --read-ratio 0 --keys 1000"
             );
-            let load = Background::start(words(&format!("{load} --rate {rate} --duration {length}")));
+            let load = Background::start(words(&format!(
+                "{load} --rate {rate} --duration {length} --allow-data-loss"
+            )));
             interrupt::pause(Duration::from_millis(700))?;
             if kills {
                 servers.kill(0)?;
