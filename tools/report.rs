@@ -37,6 +37,9 @@ pub struct Environment {
     pub generator: String,
     /// Names and versions of the servers, if they report them.
     pub servers: Vec<String>,
+    /// What the servers save, if they report it: `none`, `interval` or `always`, or the settings of a Redis.
+    #[serde(default)]
+    pub durability: Vec<String>,
     /// Command line of the generator.
     pub arguments: Vec<String>,
 }

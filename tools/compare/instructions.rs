@@ -1,9 +1,10 @@
 //! The gate's guard against requests that become dearer: their instructions, beside recorded counts.
 //!
 //! A node runs under callgrind, which counts only within the function that reads, runs and answers requests, and writes
-//! a dump after each call of it. One client sends one batch at a time, so each dump with a reply is one batch, and the
+//! a dump after each call of it. One client sends one batch at a time, so each dump that reads is one batch, and the
 //! median of these is the figure. Timers, idle turns and other threads never count, however slowly the node runs. The C
-//! library does not count either, because its code depends on the system and the processor.
+//! library does not count either, because its code depends on the system and the processor. Under `interval`, the count
+//! includes the journal, but neither the log writer nor the later turn in which a reply that has waited is sent.
 //!
 //! Invariant: counts are compared only with those of the same compiler and architecture.
 
@@ -14,6 +15,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use annulus_client::{Client, ClientOptions};
+use annulus_core::types::Durability;
 use annulus_protocol::message::{Condition, ExpiryChange, Outcome, Request};
 use annulus_tools::interrupt;
 use annulus_tools::resp::Reply;
@@ -55,7 +57,8 @@ const USER: &str = "ACL SETUSER app on nopass ~hash:* ~counter:* ~key:* &* +@all
 
 /// The ending of a row's name, its user, and its database. Only the first session sends all pipelines, and only
 /// RESP selects a database.
-const SESSIONS: [(&str, &str, &str); 4] = [
+type Session = (&'static str, &'static str, &'static str);
+const SESSIONS: [Session; 4] = [
     ("", "default", "0"),
     (", user", "app", "0"),
     (", database 1", "default", "1"),
@@ -145,18 +148,24 @@ fn compiler(program: &Path) -> Fallible<String> {
 
 fn count(program: &Path) -> Fallible<BTreeMap<String, f64>> {
     needed("valgrind")?;
+    let mut counts = count_at(program, Durability::None, &SESSIONS)?;
+    let saving = count_at(program, Durability::Interval, &SESSIONS[..1])?;
+    counts.extend(saving.into_iter().map(|(name, count)| (name + ", interval", count)));
+    Ok(counts)
+}
+
+fn count_at(program: &Path, durability: Durability, sessions: &[Session]) -> Fallible<BTreeMap<String, f64>> {
     let under = format!(
         "valgrind --tool=callgrind --toggle-collect={COUNTED} --dump-after={COUNTED} --compress-strings=no \
          --vgdb=no --callgrind-out-file=dump"
     );
-    let servers =
-        Setup { under: under.split(' ').map(str::to_owned).collect(), ..Setup::annulus(program, 1) }
-            .start()?;
+    let under = under.split(' ').map(str::to_owned).collect();
+    let servers = Setup { under, durability: Some(durability), ..Setup::annulus(program, 1) }.start()?;
     let patience = Duration::from_secs(60);
     servers.connect(0)?.call(&[USER.split(' ').collect::<Vec<_>>()])?;
     let mut counts = BTreeMap::new();
     let mut next_dump = 1;
-    for (ending, user, database) in SESSIONS {
+    for &(ending, user, database) in sessions {
         let mut options = ClientOptions {
             connect_timeout: patience,
             read_timeout: Some(patience),
@@ -232,10 +241,10 @@ fn batches(servers: &Servers, next: &mut u64) -> Vec<u64> {
     }
 }
 
-/// The instructions of the program itself in a dump, if a reply was sent in it.
+/// The instructions of the program itself in a dump, if requests were read in it.
 fn own_instructions(dump: &str) -> Option<u64> {
     let mut count = 0;
-    let mut has_sent = false;
+    let mut has_read = false;
     let mut is_library = false;
     let mut function = "";
     let mut is_call = false;
@@ -250,14 +259,14 @@ fn own_instructions(dump: &str) -> Option<u64> {
             None if line.starts_with(|first: char| first.is_ascii_digit() || "+-*".contains(first)) => {
                 let cost = line.split(' ').nth(1).and_then(|cost| cost.parse().ok()).unwrap_or(0);
                 let cost = if std::mem::take(&mut is_call) { 0 } else { cost };
-                has_sent |=
-                    is_library && cost > 0 && (function.contains("send") || function.contains("write"));
+                has_read |=
+                    is_library && cost > 0 && (function.contains("recv") || function.ends_with("read"));
                 count += if is_library { 0 } else { cost };
             }
             _ => {}
         }
     }
-    has_sent.then_some(count)
+    has_read.then_some(count)
 }
 
 #[cfg(test)]
@@ -265,12 +274,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_own_lines_of_the_program_count_and_only_if_a_reply_was_sent() {
+    fn only_the_own_lines_of_the_program_count_and_only_if_requests_were_read() {
         let idle =
             "summary: 9\nob=/a.so/annulus\nfn=serve\n0 100\ncfn=get\ncalls=2 0\n* 900\nfn=get\n+3 20\n-1 3\n";
         assert_eq!(own_instructions(idle), None);
-        let sending = format!("{idle}ob=/lib/libc.so.6\nfn=send\n27 15\nfn=memcpy\n5 40\ntotals: 178\n");
-        assert_eq!(own_instructions(&sending), Some(123));
+        let reading = format!("{idle}ob=/lib/libc.so.6\nfn=recv\n27 15\nfn=memcpy\n5 40\ntotals: 178\n");
+        assert_eq!(own_instructions(&reading), Some(123));
     }
 
     #[test]

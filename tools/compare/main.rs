@@ -30,7 +30,7 @@ use serde::Serialize;
 
 use crate::comparison::{Comparison, Settings};
 use crate::instructions::GuardOptions;
-use crate::peer::Peer;
+use crate::peer::{Peer, durability_text};
 use crate::scenarios::{RunOptions, ScenarioOptions};
 use crate::server::Kind;
 use crate::summary::{Cell, RowSummary, baseline_line, markdown};
@@ -84,6 +84,7 @@ enum Command {
 #[derive(Serialize)]
 struct Results<'a> {
     settings: &'a Settings,
+    durability: &'a str,
     notes: &'a [String],
     rows: &'a [RowSummary],
     cells: &'a [Cell],
@@ -121,7 +122,8 @@ fn compare(options: Options) -> ExitCode {
     };
     let Comparison { settings, notes, cells, .. } = &comparison;
     let failure = outcome.as_ref().err().map(ToString::to_string);
-    let results = Results { settings, notes, rows: &rows, cells, verdicts: &verdicts, failure };
+    let durability = durability_text(settings.durability);
+    let results = Results { settings, durability, notes, rows: &rows, cells, verdicts: &verdicts, failure };
     if let Err(error) = results.print(options.json.as_deref()) {
         return fail(&format_args!("cannot write the results: {error}"));
     }
@@ -135,7 +137,7 @@ fn compare(options: Options) -> ExitCode {
 
 impl Results<'_> {
     fn print(&self, json: Option<&str>) -> io::Result<()> {
-        let Self { settings, notes, rows, cells, verdicts, .. } = *self;
+        let Self { settings, durability, notes, rows, cells, verdicts, .. } = *self;
         if let Some(path) = json {
             let text = serde_json::to_string_pretty(self)?;
             if path == "-" {
@@ -150,6 +152,7 @@ impl Results<'_> {
         if let Some(line) = baseline_line(rows) {
             writeln!(output, "{line}")?;
         }
+        writeln!(output, "Durability: {durability}.")?;
         for note in notes {
             writeln!(output, "Note: {note}.")?;
         }

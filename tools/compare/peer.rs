@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::str::FromStr;
 
+use annulus_core::types::Durability;
 use annulus_tools::servers::{Setup, Software, find};
 use serde::{Serialize, Serializer};
 
@@ -20,11 +21,19 @@ pub(crate) struct Peer {
     pub(crate) software: Software,
     pub(crate) program: PathBuf,
     options: Vec<String>,
+    /// What it saves, unless a scenario says otherwise.
+    pub(crate) durability: Option<Durability>,
 }
 
 impl Peer {
     pub(crate) fn new(name: &str, software: Software, program: impl Into<PathBuf>) -> Self {
-        Self { name: name.to_owned(), software, program: program.into(), options: Vec::new() }
+        Self {
+            name: name.to_owned(),
+            software,
+            program: program.into(),
+            options: Vec::new(),
+            durability: None,
+        }
     }
 
     /// The build of Annulus in a directory.
@@ -43,7 +52,11 @@ impl Peer {
 
     /// What starts `count` processes of it.
     pub(crate) fn setup(&self, count: usize) -> Setup {
-        Setup { options: self.options.clone(), ..Setup::new(self.software, &self.program, count) }
+        Setup {
+            options: self.options.clone(),
+            durability: self.durability,
+            ..Setup::new(self.software, &self.program, count)
+        }
     }
 
     /// Its version, if it is a known program. Another one might begin to serve when it gets `--version`.
@@ -68,6 +81,19 @@ impl Peer {
 fn version_in(text: &str) -> Option<&str> {
     let mut words = text.split_whitespace().map(|word| word.trim_start_matches("v="));
     words.find(|word| word.starts_with(|first: char| first.is_ascii_digit()))
+}
+
+/// How reports name a durability, with its counterpart.
+pub(crate) fn durability_text(durability: Option<Durability>) -> &'static str {
+    match durability {
+        None | Some(Durability::None) => "none; Valkey and Redis have appendonly no and write no snapshots",
+        Some(Durability::Interval) => {
+            "interval; Valkey and Redis have appendfsync everysec and never rewrite their log"
+        }
+        Some(Durability::Always) => {
+            "always; Valkey and Redis have appendfsync always and never rewrite their log"
+        }
+    }
 }
 
 impl FromStr for Peer {

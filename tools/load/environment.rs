@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 use crate::Protocol;
 use crate::load::settings::Settings;
 use crate::report::Environment;
-use crate::resp::Connection;
+use crate::resp::{Connection, Reply};
 use crate::socket::BlockingSocket;
 use crate::targets::Target;
 
@@ -38,7 +38,9 @@ impl Beginning {
             let text = fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default();
             text.trim().to_owned()
         };
-        let servers = settings.targets.iter().filter(|_| answer && settings.is_program);
+        let targets = settings.targets.iter().filter(|_| answer && settings.is_program);
+        let (servers, durability) =
+            targets.map(|target| server(target, settings).unwrap_or_default()).unzip();
         Environment {
             began_at: self.date,
             seconds,
@@ -46,21 +48,23 @@ impl Beginning {
             kernel: of_kernel("osrelease"),
             cores: std::thread::available_parallelism().map_or(0, usize::from),
             generator: format!("annulus-load {}", env!("CARGO_PKG_VERSION")),
-            servers: servers.map(|target| server(target, settings).unwrap_or_default()).collect(),
+            servers,
+            durability,
             arguments: settings.arguments.clone(),
         }
     }
 }
 
-/// Name and version of the server.
-fn server(target: &Target, settings: &Settings) -> Option<String> {
+/// Name and version of the server, and its durability.
+fn server(target: &Target, settings: &Settings) -> Option<(String, String)> {
     let login = settings.login.to(target);
     if settings.protocol == Protocol::Memcached {
         let mut stream = BlockingSocket::open(target.address, ANSWERS_WITHIN, login.tls.as_ref()).ok()?;
         stream.write_all(b"version\r\n").ok()?;
         let mut line = String::new();
         BufReader::new(stream.take(ANSWER_BYTES_MAX)).read_line(&mut line).ok()?;
-        return line.strip_prefix("VERSION ").map(|version| format!("memcached {}", version.trim()));
+        let version = line.strip_prefix("VERSION ")?.trim();
+        return Some((format!("memcached {version}"), "none".to_owned()));
     }
     let mut connection = Connection::with_patience(target.address, &login, ANSWERS_WITHIN).ok()?;
     let info = connection.ask(&["INFO", "server"]).ok()?;
@@ -74,5 +78,22 @@ fn server(target: &Target, settings: &Settings) -> Option<String> {
             found = Some(format!("{name} {version}"));
         }
     }
-    found
+    Some((found?, durability(&mut connection).unwrap_or_default()))
+}
+
+/// The durability of a node, or the settings of a Redis that correspond to it.
+fn durability(connection: &mut Connection) -> Option<String> {
+    let info = connection.ask(&["INFO", "persistence"]).ok()?;
+    let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name));
+    if let Some(durability) = field("durability:") {
+        return Some(durability.to_owned());
+    }
+    if field("aof_enabled:")? == "0" {
+        return Some("appendonly no".to_owned());
+    }
+    // Hosted servers often refuse CONFIG.
+    Some(match connection.call(&[vec!["CONFIG", "GET", "appendfsync"]]).as_deref() {
+        Ok([Reply::Array(pair)]) if let [_, when] = &pair[..] => format!("appendfsync {}", when.text()),
+        _ => "appendonly yes".to_owned(),
+    })
 }

@@ -77,8 +77,10 @@ fn traits(report: &Report) -> BTreeMap<String, String> {
     let Ok(Value::Object(mut traits)) = serde_json::to_value(&report.load) else { return BTreeMap::new() };
     traits.retain(|name, value| !FREE.contains(&name.as_str()) && !value.is_null());
     let Report { environment, load, search, .. } = report;
-    let servers: BTreeSet<&str> = environment.servers.iter().map(String::as_str).collect();
-    traits.insert("servers".to_owned(), Vec::from_iter(servers).join(" and ").into());
+    for (name, of_each) in [("servers", &environment.servers), ("durability", &environment.durability)] {
+        let distinct: BTreeSet<&str> = of_each.iter().map(String::as_str).collect();
+        traits.insert(name.to_owned(), Vec::from_iter(distinct).join(" and ").into());
+    }
     traits.insert("targets".to_owned(), load.target.split(',').count().into());
     traits.insert("host".to_owned(), environment.host.clone().into());
     if let Some(search) = search {

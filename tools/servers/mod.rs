@@ -56,11 +56,11 @@ pub struct Setup {
     pub program: PathBuf,
     /// The number of processes. One node is standalone; several are a cluster with up to three copies of each key.
     pub count: usize,
-    /// The layout of a cluster of Annulus.
+    /// The layout of a cluster of Annulus. A ring is at `quorum` and in the mode `cluster`, unless the options differ.
     pub layout: ClusterLayout,
     /// The threads with which each process serves.
     pub workers: usize,
-    /// What is saved. A standalone node has a data directory only if this is given.
+    /// What is saved; without a value, nothing.
     pub durability: Option<Durability>,
     /// Whether there is a second port with TLS. The nodes of a cluster then use TLS with each other too.
     pub tls: bool,
@@ -228,6 +228,8 @@ impl Servers {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", WATCHED, "sh"]).args(&self.setup.under).arg(&self.setup.program);
         command.args(self.arguments(node)).args(options).current_dir(self.directory());
+        // A node that is started as any other server chooses its own directory, which must not be the user's.
+        command.env("XDG_STATE_HOME", self.data_directory(node));
         Ok(self.nodes.spawn(node, command)?)
     }
 

@@ -1,7 +1,8 @@
 //! What differs between the programs that serve: their command lines, and how one sees that they are ready.
 //!
 //! Invariant: a server listens on loopback only, serves with one thread unless it is told otherwise, and writes to disk
-//! only if it is told to save.
+//! only if it is told to save. A node gets its directory, durability, level and mode by name, so that no default of
+//! the program changes what is measured.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -11,6 +12,7 @@ use std::os::unix::net::UnixStream;
 use annulus_client::local::Proxy;
 use annulus_core::types::Durability;
 use annulus_protocol::message::description::Cluster;
+use annulus_protocol::message::topology::ClusterLayout;
 
 use super::Servers;
 
@@ -87,15 +89,20 @@ impl Servers {
     fn annulus_arguments(&self, node: usize) -> Vec<OsString> {
         let address = self.address(node);
         let workers = self.setup.workers;
-        let durability = self.setup.durability;
         let mut arguments = match self.count() {
             1 => words(&format!("node --listen {address} --workers {workers}"), &[]),
             _ => self.command(node).get_args().map(OsStr::to_owned).collect(),
         };
-        if let Some(durability) = durability {
-            arguments.extend(words(&format!("--durability {}", durability.name()), &[]));
-            if self.count() == 1 {
-                arguments.extend(words("--data-dir {}", &[&self.data_directory(node)]));
+        let durability = self.setup.durability.unwrap_or(Durability::None);
+        let mut named = vec![("--durability", OsString::from(durability.name()))];
+        if self.count() == 1 {
+            named.push(("--data-dir", self.data_directory(node).into()));
+        } else if self.setup.layout == ClusterLayout::Ring {
+            named.extend([("--default-level", "quorum".into()), ("--redis-mode", "cluster".into())]);
+        }
+        for (option, value) in named {
+            if !self.setup.options.iter().any(|given| given.split('=').next() == Some(option)) {
+                arguments.extend([option.into(), value]);
             }
         }
         if let Some(tls) = &self.tls {
@@ -110,7 +117,7 @@ impl Servers {
 
     fn redis_arguments(&self, node: usize) -> Vec<OsString> {
         // The log is never rewritten, because that is the work of another process, whose CPU time would be missed.
-        let log = match self.setup.durability.unwrap_or_default() {
+        let log = match self.setup.durability.unwrap_or(Durability::None) {
             Durability::None => "no",
             Durability::Interval => "yes --appendfsync everysec --auto-aof-rewrite-percentage 0",
             Durability::Always => "yes --appendfsync always --auto-aof-rewrite-percentage 0",

@@ -1,6 +1,7 @@
 //! The scenarios of `annulus-compare` at tiny sizes, and its guard of instructions.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
@@ -21,7 +22,8 @@ fn errors(output: &Output) -> String {
 
 /// A node that is named by its command line, as any server of RESP can be.
 fn any_server() -> String {
-    format!("--peer=other={} node --listen 127.0.0.1:{{port}} --workers 1", program("annulus").display())
+    let options = "--listen 127.0.0.1:{port} --workers 1 --durability none";
+    format!("--peer=other={} node {options}", program("annulus").display())
 }
 
 #[test]
@@ -60,6 +62,7 @@ fn the_page_of_a_machine_has_a_node_and_a_mirror_without_any_peer() {
     for part in [
         " of memory, Linux ",
         "<dt>servers<dd>Annulus 0.",
+        "<dt>durability<dd>none;",
         "GET of one hot key, pipeline 16",
         "restricted user",
         "through a follower",
@@ -79,11 +82,30 @@ fn the_tail_of_a_node_is_judged_by_the_echo_server_that_a_row_names() {
     for (name, peer, goal) in [
         ("a node: p99, judged by echo", "echo", Some(1.0)),
         ("a node that saves: p99, judged by echo that polls", "echo that polls", Some(1.2)),
-        ("a mirror's writes: p50", "Annulus by default", None),
+        ("a mirror's writes: p50", "Annulus without --low-latency", None),
     ] {
         let row = rows.iter().find(|row| row["name"] == name).expect(name);
         assert_eq!((row["servers"][1]["server"].as_str(), row["goal"].as_f64()), (Some(peer), goal));
         assert!(row["servers"][1]["share"]["median"].as_f64().unwrap() > 0.0, "{row}");
+    }
+}
+
+#[test]
+fn a_scenario_saves_as_it_is_asked_to_and_names_its_durability() {
+    // The wrapper records the arguments of the node.
+    let scratch = Scratch::new().unwrap();
+    let wrapper = scratch.join("annulus");
+    let script =
+        format!("#!/bin/sh\necho \"$@\" >>\"$0.log\"\nexec '{}' \"$@\"\n", program("annulus").display());
+    fs::write(&wrapper, script).unwrap();
+    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o700)).unwrap();
+    for (option, durability) in [("", "none"), ("--durability interval", "interval")] {
+        let line = format!("edits --only APPEND --scale 0.002 --binaries {} {option}", scratch.display());
+        let findings = findings(&line);
+        assert!(findings["durability"].as_str().unwrap().starts_with(durability), "{findings:#}");
+        let log = fs::read_to_string(scratch.join("annulus.log")).unwrap();
+        let started = log.lines().rfind(|line| line.starts_with("node ")).unwrap();
+        assert!(started.contains(&format!("--durability {durability} --data-dir ")), "{log}");
     }
 }
 

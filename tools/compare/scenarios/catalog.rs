@@ -15,6 +15,8 @@ pub(super) struct Scenario {
     pub(super) peers: &'static [&'static str],
     pub(super) rounds: usize,
     pub(super) method: Method,
+    /// What its servers save, if `--durability` does not decide that.
+    pub(super) durability: Option<&'static str>,
 }
 
 pub(super) enum Method {
@@ -55,6 +57,10 @@ const VALKEY: &[&str] = &["valkey-server"];
 const REDIS: &[&str] = &["redis-server"];
 const BOTH: &[&str] = &["valkey-server", "redis-server"];
 
+const BY_ROW: &str =
+    "that of each row; Valkey and Redis have appendonly no, or appendfsync everysec or always";
+const ALWAYS: &str = "always; the peers sync before each reply too";
+
 impl Scenario {
     const fn new(
         name: &'static str,
@@ -62,11 +68,15 @@ impl Scenario {
         method: Method,
         about: &'static str,
     ) -> Self {
-        Self { name, about, peers, rounds: 5, method }
+        Self { name, about, peers, rounds: 5, method, durability: None }
     }
 
     const fn rounds(self, rounds: usize) -> Self {
         Self { rounds, ..self }
+    }
+
+    const fn saving(self, durability: &'static str) -> Self {
+        Self { durability: Some(durability), ..self }
     }
 
     /// Whether a word of the command line asks for it.
@@ -121,17 +131,19 @@ pub(super) const SCENARIOS: &[Scenario] = {
         Scenario::new("collection-memory", VALKEY, Procedure(resident::of_collections),
             "Resident memory of one node for an element of a collection").rounds(1),
         Scenario::new("saved-writes", BOTH, Procedure(saving::writes),
-            "CPU time for a write that is saved, on one node and on three"),
+            "CPU time for a write that is saved, on one node and on three").saving(BY_ROW),
         Scenario::new("saved-reads", BOTH, Procedure(saving::reads),
-            "The latency of reads beside writers that wait for the disk"),
+            "The latency of reads beside writers that wait for the disk").saving(ALWAYS),
         Scenario::new("saved-agreed", &["etcd"], Procedure(etcd::agreed_writes),
-            "CPU time of three nodes for a linearizable write that is on disk"),
+            "CPU time of three nodes for a linearizable write that is on disk").saving(ALWAYS),
         Scenario::new("saved-bytes", &[], Procedure(saving::bytes_written),
-            "Bytes that go to the disk for each byte of keys and values").rounds(1),
+            "Bytes that go to the disk for each byte of keys and values").rounds(1).saving(BY_ROW),
         Scenario::new("restart", BOTH, Procedure(saving::restart),
-            "The time until a node serves its keys again, from a snapshot and from a log").rounds(3),
+            "The time until a node serves its keys again, from a snapshot and from a log").rounds(3)
+            .saving("interval; Valkey and Redis load an RDB file, or a log with appendfsync everysec"),
         Scenario::new("snapshot", BOTH, Procedure(saving::snapshot),
-            "Time, latency and memory while a snapshot is written").rounds(3),
+            "Time, latency and memory while a snapshot is written").rounds(3)
+            .saving("none, and interval during the snapshot; Valkey and Redis get BGSAVE"),
         Scenario::new("memory", VALKEY, Procedure(standalone::memory),
             "Resident memory of one node for an entry").rounds(1),
         Scenario::new("cache", VALKEY, Procedure(cache::hit_rates),

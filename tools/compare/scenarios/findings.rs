@@ -15,6 +15,8 @@ use serde::Serialize;
 pub(crate) struct Findings {
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
+    /// What the servers save.
+    pub(crate) durability: &'static str,
     /// The version of each server that states one, by the server's name.
     pub(crate) versions: BTreeMap<String, String>,
     pub(crate) rows: Vec<Finding>,
@@ -157,7 +159,7 @@ impl Findings {
 
     /// A section of Markdown.
     pub(crate) fn markdown(&self) -> String {
-        let mut text = format!("## {}\n\n{}.\n\n", self.name, self.about);
+        let mut text = format!("## {}\n\n{}. Durability: {}.\n\n", self.name, self.about, self.durability);
         match self.rows.first() {
             Some(first) if first.heading.place.is_some() => {
                 for subject in 1.min(first.servers.len() - 1)..first.servers.len() {

@@ -30,6 +30,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use annulus_core::types::Durability;
 use annulus_tools::servers::{Servers, Setup, Software, beside_us, find};
 use annulus_tools::table::Table;
 use annulus_tools::{interrupt, quantities};
@@ -40,7 +41,7 @@ use serde::Serialize;
 use self::catalog::{ALIASES, Method, SCENARIOS, Scenario};
 use self::findings::{Finding, Findings, Heading, Measured};
 pub(crate) use self::saving::sync_times;
-use crate::peer::Peer;
+use crate::peer::{Peer, durability_text};
 use crate::{Fallible, TARGET_MISSED};
 
 /// What `run` is asked for.
@@ -78,6 +79,10 @@ pub(crate) struct RunOptions {
     /// Measure the `annulus` in this directory [default: that of this program].
     #[arg(long, value_name = "DIRECTORY")]
     binaries: Option<PathBuf>,
+    /// What the nodes save [default: none]. Valkey and Redis get the counterpart, and other peers are left out. The
+    /// scenarios about saving keep their own settings.
+    #[arg(long, value_enum, value_name = "WHEN")]
+    durability: Option<Durability>,
     /// Measure only the rows whose names contain this text.
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
@@ -206,10 +211,15 @@ impl Started {
 
 impl<'o> Run<'o> {
     fn measure(scenario: &Scenario, options: &'o RunOptions) -> Findings {
-        let findings = Findings { name: scenario.name, about: scenario.about, ..Findings::default() };
+        let durability = scenario.durability.unwrap_or_else(|| durability_text(options.durability));
+        let findings =
+            Findings { name: scenario.name, about: scenario.about, durability, ..Findings::default() };
         let rounds = options.rounds.unwrap_or(scenario.rounds);
         let mut run = Self { options, subjects: Vec::new(), rounds, findings };
         run.choose_subjects(scenario);
+        if scenario.durability.is_none() {
+            run.let_subjects_save();
+        }
         let measured = match scenario.method {
             Method::Rows(table) => rows::measure(&table(&run), &mut run),
             Method::Procedure(procedure) => procedure(&mut run),
@@ -236,6 +246,16 @@ impl<'o> Run<'o> {
             }
         }
         named.into_iter().for_each(|peer| self.add_subject(peer));
+    }
+
+    /// Gives the subjects the durability of `--durability`, and leaves out those that have no counterpart of it.
+    fn let_subjects_save(&mut self) {
+        let Some(durability) = self.options.durability.filter(|it| *it != Durability::None) else { return };
+        let cannot = |peer: &mut Peer| !matches!(peer.software, Software::Annulus | Software::Redis);
+        for Peer { name, .. } in self.subjects.extract_if(.., cannot) {
+            self.findings.note(format!("NOT MEASURED: {name} cannot be told to save"));
+        }
+        self.subjects.iter_mut().for_each(|peer| peer.durability = Some(durability));
     }
 
     fn add_subject(&mut self, mut peer: Peer) {
@@ -331,9 +351,10 @@ impl<'o> Run<'o> {
     }
 
     fn record(&mut self, mut heading: Heading, measured: Measured) {
-        // Goals are shares of a peer's figure, and say nothing about another build.
+        // Goals are shares of a peer's figure. They say nothing about another build, or about another durability.
         let other_build = self.options.beside.as_ref().map(|build| &build.name);
-        if !heading.is_absolute && measured.get(1).is_some_and(|(name, _)| Some(name) == other_build) {
+        let is_other_build = measured.get(1).is_some_and(|(name, _)| Some(name) == other_build);
+        if !heading.is_absolute && (is_other_build || self.subjects[0].durability.is_some()) {
             heading.goal = None;
             heading.wanted = None;
         }

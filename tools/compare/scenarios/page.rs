@@ -22,6 +22,7 @@ pub(super) fn page(all: &[Findings], machine: &str) -> String {
         page.heading(findings.about);
         let versions = findings.versions.iter().map(|(server, version)| format!("{server} {version}"));
         page.line("servers", &Vec::from_iter(versions).join(", "));
+        page.line("durability", findings.durability);
         findings.failure.iter().for_each(|failure| page.verdict(false, &format!("FAILED: {failure}.")));
         findings.limit_lines(|heading| &heading.label).iter().for_each(|line| page.verdict(false, line));
         draw(&findings.labelled_rows(), &mut page);

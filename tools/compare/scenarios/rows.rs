@@ -31,8 +31,10 @@ pub(super) struct Row {
 pub(super) fn measure(rows: &[Row], run: &mut Run<'_>) -> Fallible<()> {
     let rows: Vec<&Row> = rows.iter().filter(|row| run.wants(&row.name)).collect();
     for rows in rows.chunk_by(|row, next| (row.nodes, row.durability) == (next.nodes, next.durability)) {
-        let mut started =
-            run.start(rows[0].nodes, |setup| Setup { durability: rows[0].durability, ..setup })?;
+        let mut started = run.start(rows[0].nodes, |setup| Setup {
+            durability: rows[0].durability.or(setup.durability),
+            ..setup
+        })?;
         for rows in rows.chunk_by(|row, next| row.prepare == next.prepare) {
             for subject in &started {
                 let failed = |error| format!("{}, {}: {error}", rows[0].name, subject.peer.name);

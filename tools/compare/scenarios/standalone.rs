@@ -14,16 +14,23 @@ use clap::Parser;
 use super::Run;
 use super::findings::Heading;
 use super::rows::CPU;
-use crate::comparison::Comparison;
+use crate::comparison::{Comparison, Settings};
 use crate::memory::Memory;
 use crate::server::Kind;
 use crate::summary::Row;
 use crate::targets::EXCESS_SHARE_MAX;
 use crate::{Fallible, Options};
 
+/// The settings of a comparison with these arguments of the program, at the durability of the subjects.
+fn settings(run: &Run<'_>, arguments: &str) -> Fallible<Settings> {
+    let mut settings = Options::try_parse_from(words(&format!("annulus-compare {arguments}")))?.settings;
+    settings.durability = run.subjects[0].durability;
+    Ok(settings)
+}
+
 /// Runs a comparison of the subjects and `others`, with these arguments of the program.
 fn compare(run: &mut Run<'_>, others: &[Kind], arguments: &str) -> Fallible<Comparison> {
-    let settings = Options::try_parse_from(words(&format!("annulus-compare {arguments}")))?.settings;
+    let settings = settings(run, arguments)?;
     let kinds = run.subjects.iter().cloned().map(Kind::of).chain(others.iter().copied());
     let mut comparison = Comparison::new(settings, &kinds.collect::<Vec<_>>());
     if comparison.rows.first().is_none_or(|row| row.server.title() != run.subjects[0].name) {
@@ -98,8 +105,7 @@ pub(super) fn memory_row(
 ) -> Fallible<()> {
     let entries = entries.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
     let sizes = format!("--key-bytes {key_bytes} --value-bytes {value_bytes} --memory-entries {entries}");
-    let settings = Options::try_parse_from(words(&format!("annulus-compare {sizes}")))?.settings;
-    let comparison = Comparison::new(settings, &[]);
+    let comparison = Comparison::new(settings(run, &sizes)?, &[]);
     let subjects = run.subjects.clone();
     let names: Vec<String> = subjects.iter().map(|peer| peer.name.clone()).collect();
     run.by_names([heading], &names, |subject| {

@@ -206,6 +206,7 @@ fn environment(inputs: &[Input<'_>]) -> Environment {
         cores: machines.iter().map(|(_, cores)| cores).sum(),
         generator: listed(|it| &it.generator),
         servers: all().map(|it| it.servers.clone()).find(|it| !it.is_empty()).unwrap_or_default(),
+        durability: all().map(|it| it.durability.clone()).find(|it| !it.is_empty()).unwrap_or_default(),
         arguments: Vec::new(),
     }
 }

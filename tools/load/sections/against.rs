@@ -1,6 +1,6 @@
 //! The section that compares A with B: each figure with its interval, and the verdict.
 
-use super::circumstances::target;
+use super::circumstances::{self, target};
 use crate::load::page::changes;
 use crate::load::sheet::Sheet;
 use crate::load::sides::is_labelled;
@@ -13,7 +13,8 @@ pub(crate) fn write(report: &Report, sheet: &mut Sheet) {
     sheet.heading("A against B");
     for (name, side) in [("A", report), ("B", &against.b)] {
         let label = if is_labelled(side) { format!("{}, ", side.label) } else { String::new() };
-        sheet.line(name, format_args!("{label}{}", target(&side.load)));
+        let servers = circumstances::against(&side.environment);
+        sheet.line(name, format_args!("{label}{}{servers}", target(&side.load)));
     }
     let is_good = matches!(against.verdict, Finding::NoDifference | Finding::Better);
     if sheet.is_page() {

@@ -45,12 +45,22 @@ pub(crate) fn write(report: &Report, sheet: &mut Sheet) {
 
 /// Time, machine and servers.
 fn made(environment: &Environment) -> String {
-    let Environment { began_at, seconds, host, kernel, cores, generator, servers, .. } = environment;
+    let Environment { began_at, seconds, host, kernel, cores, generator, .. } = environment;
     let took = latency(seconds * 1e6);
     let made = format!("{began_at}, in {took}, by {generator} on {host} ({cores} cores, Linux {kernel})");
-    let mut servers: Vec<&str> = servers.iter().map(String::as_str).filter(|name| !name.is_empty()).collect();
+    made + &against(environment)
+}
+
+/// The names, versions and durability of the servers, as the end of a line.
+pub(super) fn against(environment: &Environment) -> String {
+    let described = |(place, name): (usize, &String)| match environment.durability.get(place) {
+        Some(durability) if !durability.is_empty() => format!("{name} (durability: {durability})"),
+        _ => name.clone(),
+    };
+    let mut servers =
+        Vec::from_iter(environment.servers.iter().enumerate().map(described).filter(|it| !it.is_empty()));
     servers.dedup();
-    if servers.is_empty() { made } else { format!("{made}, against {}", servers.join(", ")) }
+    if servers.is_empty() { String::new() } else { format!(", against {}", servers.join(", ")) }
 }
 
 /// The servers, and how they are spoken to.

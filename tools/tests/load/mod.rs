@@ -127,6 +127,17 @@ fn values_as_long_as_the_server_allows_are_written_and_read() {
 }
 
 #[test]
+fn a_report_names_the_durability_of_its_server() {
+    for durability in ["none", "interval"] {
+        let node = Baseline::node(&["--durability", durability]);
+        let output = load(&node.address, &["--requests", "5"]);
+        assert_eq!(report(&output)["environment"]["durability"][0], durability);
+        let table = command_of("annulus-load", "--requests 5 --target").arg(&node.address).output().unwrap();
+        assert!(String::from_utf8_lossy(&table.stdout).contains(&format!("(durability: {durability})")));
+    }
+}
+
+#[test]
 fn a_timed_run_takes_its_time_behind_its_warm_up() {
     let baseline = Baseline::start();
     let output =

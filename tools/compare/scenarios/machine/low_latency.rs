@@ -26,7 +26,7 @@ const MIX: &str = "--command '90: GET {key}' --command '8: SET {key} {value}' \
 /// A mirror shares the cores among more processes.
 const MIRROR_LOAD: &str = "--rate 5k --connections 8 --threads 1";
 
-const DEFAULT: &str = "Annulus by default";
+const DEFAULT: &str = "Annulus without --low-latency";
 const SLEEPING_ECHO: &str = "echo";
 const POLLING_ECHO: &str = "echo that polls";
 
@@ -40,8 +40,17 @@ const GOALS: [(&str, Option<&str>, [f64; 2]); 5] = [
 ];
 
 pub(in crate::scenarios) fn tail(run: &mut Run<'_>) -> Fallible<()> {
-    standalone(run, "a node", None)?;
-    standalone(run, "a node that saves", Some(Durability::Interval))?;
+    let asked = run.options.durability;
+    if asked.is_none() {
+        run.findings.durability =
+            "none, but interval for a node that saves, beside Valkey and Redis with appendfsync everysec";
+    }
+    if asked.is_none_or(|durability| durability == Durability::None) {
+        standalone(run, "a node", None)?;
+    }
+    if asked != Some(Durability::None) {
+        standalone(run, "a node that saves", asked.or(Some(Durability::Interval)))?;
+    }
     mirror(run)
 }
 

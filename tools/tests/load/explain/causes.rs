@@ -183,7 +183,12 @@ fn an_election_and_a_recovery_are_events() {
 #[test]
 fn a_snapshot_is_an_event() {
     let directory = Scratch::new().unwrap();
-    let node = Process::start(&["--data-dir", &directory.join("data").display().to_string()]);
+    let node = Process::start(&[
+        "--data-dir",
+        &directory.join("data").display().to_string(),
+        "--durability",
+        "none",
+    ]);
     let phase = explained(GATE, node.address, &SETS, |_| {
         let mut client = Client::connect(node.address);
         assert_eq!(client.call(&["CONFIG", "SET", "durability", "interval"]), Reply::ok());
