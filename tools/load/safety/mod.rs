@@ -5,7 +5,7 @@
 //! which an admitted run leaves in the server's cache of scripts. A receipt is no key, so it changes no measurement,
 //! and it stops matching as soon as another client changes those keys.
 //!
-//! Invariant: nothing is written before every server has been examined, and a server that cannot be examined is refused.
+//! Invariant: nothing is written before every server has been examined, and one that cannot be is refused.
 
 mod made;
 mod memcached;
@@ -47,6 +47,11 @@ pub(crate) enum Refusal {
          the keys, or give --allow-data-loss"
     )]
     Unseen { target: String, cause: String },
+    #[error(
+        "clients of {0} wait for a queue, and this run may take their jobs or give them its own; use another server, \
+         begin the names of its queues with annulus-load:, or give --allow-data-loss"
+    )]
+    Queues(String),
     #[error(transparent)]
     Unwelcome(#[from] Unwelcome),
     #[error("interrupted before the run began")]
@@ -107,11 +112,18 @@ fn examine(loads: &[&Settings], target: &Target, stop: &Stop) -> Result<Option<R
     let examined = Reach::of(loads, &mut server)
         .and_then(|reach| Ok((without_receipt(&mut server, &reach, stop)?, reach)));
     match examined {
+        Ok((None, reach)) if reach.has_queues && has_waiters(&mut server).map_err(unseen)? => {
+            Err(Refusal::Queues(name()))
+        }
         Ok((None, reach)) => Ok(Some(reach)),
         Ok((Some(what), reach)) => Err(Refusal::Foreign { target: name(), what, harm: reach.harm() }),
         Err(_) if stores_nothing(settings, target) => Ok(None),
         Err(error) => Err(unseen(error)),
     }
+}
+
+fn has_waiters(server: &mut Connection) -> io::Result<bool> {
+    reach::info_differs(server, "clients", "blocked_clients:", "0")
 }
 
 fn connect(settings: &Settings, target: &Target) -> io::Result<Connection> {

@@ -7,7 +7,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
 
-use super::made::KEY_BYTES_MIN;
+use super::made::{KEY_BYTES_MIN, OWN_PREFIX};
 use crate::load::command::{Part, outline};
 use crate::load::dialect::without_level;
 use crate::load::disturb::{Action, is_harmful};
@@ -29,6 +29,8 @@ pub(super) struct Reach {
     pub(super) has_all_databases: bool,
     pub(super) has_libraries: bool,
     pub(super) has_users: bool,
+    /// Whether it pushes or pops under a name that a program may use too. An empty queue has no key to be found.
+    pub(super) has_queues: bool,
     /// Whether the run may make keys that cannot be told by their looks.
     pub(super) needs_receipt: bool,
     /// How the run may harm keys of any name, if it may.
@@ -163,9 +165,13 @@ impl Reach {
             },
             _ => {
                 self.has_all_databases |= verb == "move" || verb == "copy";
+                let is_queued = ["push", "pop", "lmove"].iter().any(|part| verb.contains(part));
                 let written = self.written(verb, server)?;
                 let keys = words.iter().enumerate().filter(|(place, _)| written.has(*place, words.len()));
-                keys.for_each(|(_, parts)| self.add_name(parts, key));
+                for (place, parts) in keys {
+                    self.has_queues |= is_queued && !texts[place].starts_with(OWN_PREFIX);
+                    self.add_name(parts, key);
+                }
             }
         }
         Ok(())
@@ -218,10 +224,19 @@ impl Written {
 
 /// Whether the server says that it removes keys when it is full.
 fn evicts(server: &mut Connection) -> io::Result<bool> {
-    let info = server.call(&[vec!["INFO", "memory"]])?.remove(0);
-    let field = |name: &str| info.text().lines().find_map(|line| line.strip_prefix(name));
-    Ok(field("maxmemory:").is_some_and(|limit| limit != "0")
-        && field("maxmemory_policy:").is_some_and(|policy| policy != "noeviction"))
+    Ok(info_differs(server, "memory", "maxmemory:", "0")?
+        && info_differs(server, "memory", "maxmemory_policy:", "noeviction")?)
+}
+
+/// Whether the server shows a field of `INFO` with another value than `usual`.
+pub(super) fn info_differs(
+    server: &mut Connection,
+    section: &str,
+    field: &str,
+    usual: &str,
+) -> io::Result<bool> {
+    let info = server.call(&[vec!["INFO", section]])?.remove(0);
+    Ok(info.text().lines().find_map(|line| line.strip_prefix(field)).is_some_and(|value| value != usual))
 }
 
 /// Whether filling the places among `parts` can give `name`.

@@ -7,11 +7,11 @@ use annulus_protocol::message::topology::ClusterLayout;
 use annulus_tools::load::{Error, measure, words};
 use annulus_tools::resp::Reply;
 use annulus_tools::servers::{Servers, Setup};
-use support::harness::program;
+use support::harness::{program, wait_until};
 use support::mocks::serve;
-use support::programs::command_of;
+use support::programs::{command_of, printed};
 
-use crate::load::processes::{Baseline, complaint, report};
+use crate::load::processes::{Baseline, report};
 use crate::load::recorder::Input;
 
 const SHORT: &str = "--connections 2 --requests 60";
@@ -26,14 +26,14 @@ fn run(target: &str, line: &str) -> Output {
 fn assert_runs(target: &str, line: &str) {
     let output = run(target, line);
     // On a busy machine, an open loop may be late.
-    assert!(matches!(output.status.code(), Some(0 | 3)), "{line}: {}", complaint(&output));
+    assert!(matches!(output.status.code(), Some(0 | 3)), "{line}: {}", printed(&output));
 }
 
 #[track_caller]
 fn assert_refused(target: &str, line: &str, says: &str) {
     let output = run(target, line);
     assert_eq!(output.status.code(), Some(2), "{line}");
-    let said = complaint(&output);
+    let said = printed(&output);
     assert!(said.contains(says) && said.contains("--allow-data-loss"), "{line}: {said}");
 }
 
@@ -94,7 +94,8 @@ fn no_kind_of_load_changes_the_keys_of_a_program() {
         (2, "FLUSHDB", "\"far\" in database 2"),
         (0, "SCRIPT FLUSH", "flushes"),
     ] {
-        assert_refused(&node.address, &format!("--replay {}", recording(database, commands).path()), says);
+        let file = recording(database, commands);
+        assert_refused(&node.address, &format!("--replay {}", file.path()), says);
     }
     assert!(matches!(measure(&["--target", &node.address, "--requests", "9"]), Err(Error::Refused(_))));
     assert_eq!(call(&node.servers, reads), before);
@@ -115,7 +116,7 @@ fn no_kind_of_load_changes_the_keys_of_a_program() {
 fn a_run_can_be_repeated_until_a_program_changes_its_keys() {
     let recording = recording(0, "FLUSHDB ; SET order paid ; RPUSH mail a ; HSET user name ann");
     let replay = format!("--replay {}", recording.path());
-    for (layout, count) in [(ClusterLayout::Ring, 1), (ClusterLayout::Mirror, 3)] {
+    for (layout, count) in [(ClusterLayout::Ring, 1), (ClusterLayout::Mirror, 3), (ClusterLayout::Ring, 3)] {
         let servers = Setup { layout, ..Setup::annulus(program("annulus"), count) }.start().unwrap();
         let target = servers.address(count - 1).to_string();
         assert_runs(&target, &replay);
@@ -130,7 +131,7 @@ fn the_loads_of_the_guides_run_twice_beside_other_keys() {
     let node = Baseline::node(&[]);
     let file = |name: &str| format!("--config {RUNS}/{name}.toml");
     let twice = |line: &str| {
-        (0..2).for_each(|_| assert_runs(&node.address, &format!("--keys 30 --requests 60 {line}")));
+        (0..2).for_each(|_| assert_runs(&node.address, &format!("--keys 50 --requests 60 {line}")));
     };
     twice(&file("rate-limiter"));
     call(&node.servers, "SET greeting hello");
@@ -148,6 +149,18 @@ fn the_loads_of_the_guides_run_twice_beside_other_keys() {
     (0..2).for_each(|_| assert_runs(&node.address, &format!("--keys 30 --rate 100 --mix set=1 {mset}")));
     assert_eq!(node.servers.ask(0, &["GET", "greeting"]).unwrap(), "hello");
     assert_eq!(node.servers.ask(0, &["GET", "big:1999"]).unwrap(), "value");
+}
+
+#[test]
+fn an_empty_queue_belongs_to_the_workers_that_wait_for_it() {
+    let node = Baseline::node(&[]);
+    let mut worker = node.servers.connect(0).unwrap();
+    worker.send(b"BRPOP jobs 0\r\n").unwrap();
+    let info = || node.servers.ask(0, &["INFO", "clients"]).unwrap();
+    wait_until("the worker waits", || info().contains("blocked_clients:1"));
+    assert_refused(&node.address, &format!("{SHORT} --command 'LPUSH jobs {{value}}'"), "wait for a queue");
+    assert_runs(&node.address, &format!("{SHORT} --config {RUNS}/job-queue.toml"));
+    assert!(info().contains("blocked_clients:") && !info().contains("blocked_clients:0"));
 }
 
 #[test]
