@@ -26,6 +26,7 @@ impl Standings {
         println!(
             "\nThe time of an operation where it is least, and the multiple that the other servers take.\n"
         );
+        println!("The durability is none, unless a case names another.\n");
         println!("{:28} {:50} wall time", "case", "CPU time of the servers");
         for (place, Line { row, .. }) in self.0.iter().enumerate() {
             if self.0[..place].iter().all(|earlier| earlier.row != *row) {

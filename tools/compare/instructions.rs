@@ -163,6 +163,11 @@ fn count_at(program: &Path, durability: Durability, sessions: &[Session]) -> Fal
     let servers = Setup { under, durability: Some(durability), ..Setup::annulus(program, 1) }.start()?;
     let patience = Duration::from_secs(60);
     servers.connect(0)?.call(&[USER.split(' ').collect::<Vec<_>>()])?;
+    // Otherwise a batch that the machine has delayed would be recorded as slow, which takes instructions.
+    servers.ask(
+        0,
+        &["CONFIG", "SET", "slowlog-log-slower-than", "60000000", "latency-monitor-threshold", "60000"],
+    )?;
     let mut counts = BTreeMap::new();
     let mut next_dump = 1;
     for &(ending, user, database) in sessions {
