@@ -96,7 +96,10 @@ impl Reach {
 
     fn add_load(&mut self, load: &Settings, server: &mut Connection) -> io::Result<()> {
         let Settings { mix, key_text, .. } = load;
-        self.databases.insert(load.database);
+        // A recording names its own databases.
+        if load.replay.is_none() || !load.disturbances.is_empty() {
+            self.databases.insert(load.database);
+        }
         self.needs_receipt |= load.load.key_bytes < KEY_BYTES_MIN;
         let sets_keys = load.preload && load.preload_command.is_none() && load.replay.is_none();
         if sets_keys || mix.overwrites() || mix.has(Operation::Insert) || mix.has(Operation::Delete) {
@@ -133,7 +136,7 @@ impl Reach {
             return Ok(());
         }
         replay.for_each_ahead(|request| {
-            self.databases.extend(request.database);
+            self.databases.insert(request.database.unwrap_or(0));
             let elements: Vec<_> = elements(&request.bytes).collect();
             elements.split(Option::is_none).skip(1).try_for_each(|command| {
                 let text = |word: &&[u8]| vec![Part::Text(String::from_utf8_lossy(word).into_owned())];
