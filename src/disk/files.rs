@@ -84,6 +84,11 @@ impl Directory {
         &self.path
     }
 
+    /// The `--data-dir` that the directory is in.
+    pub(super) fn data_dir(&self) -> &Path {
+        self.path.parent().unwrap_or(&self.path)
+    }
+
     pub(super) fn lock(&self) -> &File {
         &self.lock.0
     }

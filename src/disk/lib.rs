@@ -18,6 +18,7 @@ mod earlier;
 mod files;
 mod gathering;
 mod history;
+mod history_limits;
 pub mod inspect;
 mod loading;
 pub mod locks;
@@ -50,6 +51,7 @@ use annulus_shared::saving::Doubt;
 
 pub use damage::Remedies;
 pub use files::Directory;
+pub use history_limits::resume_history_limits;
 pub use inspect::{PastState, PastValues, adopt_values, read_values};
 pub use loading::expired_in_ring;
 pub use switch::save_while_wanted;
@@ -207,6 +209,9 @@ pub fn open(
     if is_new {
         disk.forget_history().map_err(failed)?;
     } else {
+        if process.is_none() && !remedies.accepts_loss {
+            shortfall::check_copy(directory)?;
+        }
         shortfall::warn_of_copy(directory, &disk);
     }
     let progress = progress(clock, disk.file_bytes().map_err(failed)?, percent);

@@ -13,6 +13,7 @@ use crate::Opened;
 use crate::config::durability::{GATHERING_PAUSE, IDLE};
 use crate::files::Directory;
 use crate::gathering::Gathering;
+use crate::history_limits::LimitsFile;
 use crate::scrubs::Scrubs;
 use crate::snapshots::Snapshots;
 use crate::synced_log::SyncedLog;
@@ -39,6 +40,7 @@ pub(super) struct LogThread {
     /// The setting that writers can rely on: `None` until the first snapshot, if saving began while the node ran.
     durability: Durability,
     gathering: Gathering,
+    history_limits: LimitsFile,
     snapshots: Snapshots,
     scrubs: Scrubs,
 }
@@ -50,6 +52,7 @@ impl LogThread {
             durability: shared.saving.durability(),
             log: SyncedLog::new(log, Arc::clone(&shared), clock),
             gathering: Gathering::default(),
+            history_limits: LimitsFile::of(disk.clone()),
             snapshots: Snapshots::new(Arc::clone(&shared), clock, disk.clone(), manifest),
             scrubs: Scrubs::new(clock.now()),
             shared,
@@ -137,6 +140,7 @@ impl LogThread {
             }
         }
         self.poll_setting()?;
+        self.history_limits.update(&self.shared)?;
         is_relied_on |= group.is_some_and(|group| self.shared.store.journal().is_relied_on(group));
         if self.durability == Durability::Always || is_relied_on {
             self.log.sync()?;

@@ -65,6 +65,24 @@ impl Shortfall {
     }
 }
 
+/// Refuses a copied `--data-dir` whose own note says that its log lacks writes. A standalone node has no other source
+/// of them.
+///
+/// # Errors
+/// [`ValuesError::NotKept`]. All other errors are left to the loading.
+pub fn check_copy(data_dir: &Path) -> Result<(), ValuesError> {
+    let path = data_dir.join(VALUES);
+    let is_copy = Note::read(&path, File::open(path.join(LOCK)).ok().as_ref()).is_none()
+        && Note::read_copied(&path).is_some();
+    if is_copy && let Ok(Some(shortfall)) = Shortfall::of(data_dir) {
+        return Err(ValuesError::NotKept(format!(
+            "{}: {shortfall}: stop the node and copy its directory again, or start once with --accept-loss",
+            path.display()
+        )));
+    }
+    Ok(())
+}
+
 /// Logs the shortfall of a copy on which a node starts. Without a valid note that is no proof of damage.
 pub(super) fn warn_of_copy(data_dir: &Path, disk: &Directory) {
     if Note::read(disk.path(), Some(disk.lock())).is_none()

@@ -202,6 +202,8 @@ impl RunningNode {
         if self.shared.mirror.is_some() {
             self.shared.store.journal().prepare_mirror();
         }
+        annulus_disk::resume_history_limits(&directory, &self.shared)
+            .map_err(|source| ValuesError::Directory { path: directory.clone(), source })?;
         let shared = Arc::clone(&self.shared);
         let accepts_loss = config.accepts_loss;
         let saving = &shared.saving;

@@ -68,6 +68,10 @@ pub fn check_directory(config: &Config, is_running: bool) -> Result<Findings, St
     let expired =
         ring.map_or(ExpiredValues::Removed { now }, |ring| annulus_disk::expired_in_ring(ring, now));
     let damage = match loads.then(|| check_values(directory, expired).err()).flatten() {
+        None if loads && config.cluster.is_none() => match annulus_disk::shortfall::check_copy(directory) {
+            Err(error) if !config.accepts_loss => return Err(error.into()),
+            checked => checked.err(),
+        },
         None | Some(ValuesError::NoValues(_)) => None,
         Some(error) if goes_on(&error) => Some(error),
         Some(error) => return Err(error.into()),

@@ -91,6 +91,8 @@ pub struct Saving {
     pub(crate) snapshot_at_s: AtomicU64,
     /// Checks of all files that have found damage.
     pub scrubs_failed: AtomicU64,
+    /// Whether the node has chosen `keep-log-size` itself. That size holds only until an operator sets a limit.
+    pub assumes_history_size: AtomicBool,
     /// Free space on the disk in bytes.
     pub free_bytes: AtomicU64,
 }

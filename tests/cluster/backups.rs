@@ -1,5 +1,6 @@
 //! Backups that are made while clients write and a node is dead, and restored into clusters of other sizes.
 
+mod history;
 mod locks;
 mod moments;
 mod relays;

@@ -26,6 +26,9 @@ pub const SNAPSHOT_LEAD: u64 = 2;
 /// How often a node looks for old files that it need not keep any more.
 pub const HISTORY_INTERVAL: Duration = Duration::from_secs(2);
 
+/// A history whose limits are not known may grow to at least this size, if the disk has twice as much free.
+pub const ASSUMED_HISTORY_BYTES_MIN: u64 = 1 << 30;
+
 /// How often a starting node logs how much it has loaded.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -1,11 +1,12 @@
 //! CONFIG: settings of the node under the names of Redis.
 //!
 //! Invariant: CONFIG SET changes all of its settings or none. Settings that only the command line can change are
-//! read-only. No file is written. In a mirror, the settings that decide replies mean all members, and the others mean
-//! the member that the client has connected to, also when that has proxied the client.
+//! read-only. No configuration file is written. In a mirror, the settings that decide replies mean all members, and the
+//! others mean the member that the client has connected to, also when that has proxied the client.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::admin::cluster_request::{ClusterRequest, RequestStep, living_members};
@@ -28,7 +29,9 @@ use annulus_machine::{memory, process};
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::message::member::{GivenSettings, MemberQuestion};
-use annulus_protocol::message::settings::of_node::{NODE_ROWS, NodeRow, Nodes, aliases_of, unaliased};
+use annulus_protocol::message::settings::of_node::{
+    KEEP_LOG_FOR, KEEP_LOG_SIZE, NODE_ROWS, NodeRow, Nodes, aliases_of, unaliased,
+};
 use annulus_protocol::message::settings::row::Unit;
 use annulus_protocol::message::settings::{CLUSTER_ROWS, DURABILITIES, NOTIFY_KEYSPACE_EVENTS};
 use annulus_protocol::message::topology::{
@@ -481,6 +484,18 @@ impl Change {
             Self::LogLevel(level, name) => {
                 shared.kept_settings.set("loglevel", name.into());
                 set_log_level(level);
+            }
+            Self::Node(it, number) if [KEEP_LOG_FOR, KEEP_LOG_SIZE].contains(&it.row.name) => {
+                (it.set)(&shared.settings, number);
+                if shared.saving.assumes_history_size.swap(false, Ordering::Relaxed)
+                    && it.row.name == KEEP_LOG_FOR
+                {
+                    shared.settings.set_row(KEEP_LOG_SIZE, 0);
+                }
+                if shared.store.journal().is_on() {
+                    // The reply waits for the next group, before which the log writer stores the limits.
+                    shared.store.journal().begin_group();
+                }
             }
             Self::Node(row, number) => (row.set)(&shared.settings, number),
             Self::Durability(durability) => {

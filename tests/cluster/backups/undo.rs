@@ -27,14 +27,14 @@ fn time_of_flush(directory: &str) -> String {
 }
 
 /// A time in Unix milliseconds that lies between the earlier changes and the later ones.
-fn between_changes() -> String {
+pub(super) fn between_changes() -> String {
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
     let time = now() + 5;
     wait_until("the time has passed", || now() > time + 5);
     time.to_string()
 }
 
-fn start(directory: &str, more: &[&str]) -> Process {
+pub(super) fn start(directory: &str, more: &[&str]) -> Process {
     Process::start(&[&["--data-dir", directory, "--durability", "interval"], more].concat())
 }
 

@@ -65,7 +65,7 @@ fn damage_to_the_last_block_of_a_killed_node_is_not_taken_for_a_torn_write() {
 }
 
 #[test]
-fn a_copy_whose_log_was_taken_before_the_other_files_starts() {
+fn a_copy_whose_log_was_taken_before_the_other_files_starts_if_the_loss_is_accepted() {
     let (directory, copy) = (Directory::new(), Directory::new());
     let process = directory.start("always");
     let mut client = Client::connect(process.address);
@@ -74,6 +74,10 @@ fn a_copy_whose_log_was_taken_before_the_other_files_starts() {
         assert_eq!(client.call(&["SET", name, "value"]), Reply::ok());
         fs::copy(directory.path().join("values").join(name), copy.path().join("values").join(name)).unwrap();
     }
-    let process = copy.start("always");
+    let options = ["--data-dir", copy.path().to_str().unwrap(), "--durability", "always"];
+    let mut refused = Process::command(&options).spawn().unwrap();
+    wait_until("it ends", || refused.try_wait().unwrap().is_some());
+    assert_eq!(refused.wait().unwrap().code(), Some(2));
+    let process = Process::start(&[&options[..], &["--accept-loss"]].concat());
     assert_eq!(Client::connect(process.address).call(&["DBSIZE"]), Reply::Integer(1));
 }

@@ -62,6 +62,8 @@ macro_rules! node_settings {
             /// Maximum size of the buffers of all links with other nodes. Above it, the link with the largest buffers
             /// is closed.
             pub peer_buffered_bytes_max: usize,
+            /// The names of the rows that an option has set, even if only to their default.
+            pub given_rows: Vec<&'static str>,
             $($(#[doc = $help])+ pub $field: $type,)+
         }
 
@@ -78,6 +80,7 @@ macro_rules! node_settings {
                     output_bytes_max: 16 * value_bytes_max + (16 << 20),
                     buffered_bytes_max: BUFFERED_BYTES_MAX_DEFAULT,
                     peer_buffered_bytes_max: PEER_BUFFERED_BYTES_MAX_DEFAULT.max(PEER_MESSAGES_MIN * message_bytes_max),
+                    given_rows: Vec::new(),
                     $($field: Number::of($default, $unit),)+
                 }
             }
@@ -115,7 +118,10 @@ macro_rules! node_settings {
                 help: concat!($($help),+),
             },
             redis: $redis,
-            set_at_start: |limits, number| limits.$field = Number::of(number, $unit),
+            set_at_start: |limits, number| {
+                limits.$field = Number::of(number, $unit);
+                limits.given_rows.push($name);
+            },
             get: |settings| settings.$field().number($unit),
             set: |settings, number| {
                 settings.$field.store(<$type>::of(number, $unit).number(MICROSECONDS), Ordering::Relaxed);
@@ -187,12 +193,13 @@ node_settings! {
         flag_before: Some("shards"), redis: Some(("background-p99", Nodes::All)),
     }
     /// Seconds for which a node with durability keeps its log, so that `annulus restore --until` can undo changes; 0
-    /// means no time.
+    /// means no time. Without the option, a node keeps its last value.
     keep_log_for: Option<Duration> {
         name: "keep-log-for", unit: SECONDS, bounds: 0..=U32_MAX, default: 0,
         flag_before: Some("shards"), redis: Some(("keep-log-for", Nodes::Durable)),
     }
-    /// Size up to which such a node keeps old files for that; 0 means no size. With both options, the stricter counts.
+    /// Size up to which such a node keeps old files for that; 0 means no size. With both options, the stricter counts,
+    /// and if both are 0, the old files are removed. Without the option, a node keeps its last value.
     keep_log_bytes: usize {
         name: "keep-log-size", unit: Unit::Bytes, bounds: 0..=i64::MAX, default: 0,
         flag_before: Some("shards"), redis: Some(("keep-log-size", Nodes::Durable)),
@@ -241,6 +248,12 @@ node_settings! {
         flag_before: None, redis: Some(("slowlog-max-len", Nodes::All)),
     }
 }
+
+/// The name of the row that limits the age of the kept log.
+pub const KEEP_LOG_FOR: &str = "keep-log-for";
+
+/// The name of the row that limits its size. A node stores both in its directory.
+pub const KEEP_LOG_SIZE: &str = "keep-log-size";
 
 /// Further names of rows: those that Redis has for the nearest setting. They work as flags, in files and in CONFIG.
 pub(crate) const ALIASES: [(&str, &str); 5] = [
@@ -310,6 +323,12 @@ impl NodeSettings {
     #[inline]
     pub fn output_bytes_max(&self) -> usize {
         self.output_bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// Changes the row with this name.
+    pub fn set_row(&self, name: &str, number: i64) {
+        let row = NODE_ROWS.iter().find(|it| it.row.name == name).expect("callers name a row of the table");
+        (row.set)(self, number);
     }
 
     /// Sets the maximum length of values.
