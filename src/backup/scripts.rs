@@ -12,23 +12,19 @@ use super::libraries::SavedLibrary;
 use super::members::{Members, at_once};
 use annulus_client::{ClusterClient, CommandReply, Error};
 use annulus_core::space::Space;
-use annulus_protocol::message::Refusal;
 use annulus_protocol::message::description::Cluster;
 
 /// A node that is still storing a script is asked so often, with this pause.
 const TRIES_MAX: usize = 10;
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The sources of the scripts that a node has stored, or none if it does not tell them; `None` if the user
-/// may not read them.
+/// The sources of the scripts that a node has stored; `None` if it does not tell them to this user.
 fn stored_scripts(mut call: impl FnMut(&[&[u8]]) -> Result<CommandReply, Error>) -> Option<Vec<Vec<u8>>> {
     let mut sources = Vec::new();
     for _ in 0..TRIES_MAX {
-        let reply = call(&[b"CAPTURE", b"SCRIPTS"]);
-        if let Err(Error::Refused { reason: Refusal::NotPermitted, .. }) = reply {
-            return None;
-        }
-        let items = || reply.iter().flat_map(CommandReply::items);
+        let reply =
+            call(&[b"CAPTURE", b"SCRIPTS"]).ok().filter(|it| !matches!(it, CommandReply::Error(_)))?;
+        let items = || reply.items().iter();
         sources.extend(items().filter(|it| **it != CommandReply::Null).map(|source| source.bytes().to_vec()));
         if items().all(|it| *it != CommandReply::Null) {
             break;
@@ -38,7 +34,7 @@ fn stored_scripts(mut call: impl FnMut(&[&[u8]]) -> Result<CommandReply, Error>)
     Some(sources)
 }
 
-/// The scripts of all nodes that tell them; `None` if the user may not read them. A node of a ring has only some.
+/// The scripts of all nodes that tell them; `None` if the first one does not. A node of a ring has only some.
 pub fn read_scripts(client: &ClusterClient, cluster: Option<&Cluster>) -> Option<Vec<SavedLibrary>> {
     let mut commands = Commands::beside(client);
     let mut all = vec![stored_scripts(|words| commands.call(Space::DEFAULT, words.into()).reply)?];

@@ -25,8 +25,8 @@ pub enum AllKeys {
     Captured(Box<CaptureReader>),
     /// They wait in a spool, as they were at this time.
     Spooled(Spool, WallTime),
-    /// They are read one after another, while they change.
-    Scanned(Torn),
+    /// They are read one after another, while they change. Only the operator can choose that.
+    Scanned,
     /// They were merged from the files of nodes, and are in memory.
     Merged(Vec<SavedKey>),
 }
@@ -67,17 +67,13 @@ impl AllKeys {
         earlier: &Unmet,
         done: KeysDone<'_>,
     ) -> Result<Self, BackupError> {
-        let begun = match ring_of(client)? {
+        match ring_of(client)? {
             Some(ring) => RingCopy::begin(KeyReader::new(client, earlier).withholding_in(scratch), ring)
                 .and_then(|copy| Self::spooled(copy, scratch, Counter { done, count: 0 })),
             None => named
                 .and_then(|named| on_follower(client, named))
                 .map_or_else(|| CaptureReader::begin(Commands::beside(client), false), Ok)
                 .map(|capture| Self::Captured(capture.into())),
-        };
-        match begun {
-            Err(BackupError::Torn(torn)) => Ok(Self::Scanned(torn)),
-            begun => begun,
         }
     }
 
@@ -99,7 +95,7 @@ impl AllKeys {
         match self {
             Self::Captured(capture) => Ok(capture.moment),
             Self::Spooled(_, moment) => Ok(*moment),
-            Self::Scanned(torn) => Err(torn.clone()),
+            Self::Scanned => Err(Torn::Allowed),
             Self::Merged(_) => Err(Torn::Merged),
         }
     }
@@ -114,7 +110,7 @@ impl AllKeys {
         match self {
             Self::Captured(mut capture) => capture.pass(sink),
             Self::Spooled(spool, _) => spool.replay(sink),
-            Self::Scanned(_) => KeyReader::new(client, earlier).scan(Spaces::DATABASES, sink, &mut || Ok(())),
+            Self::Scanned => KeyReader::new(client, earlier).scan(Spaces::DATABASES, sink, &mut || Ok(())),
             Self::Merged(keys) => {
                 keys.iter().try_for_each(|saved| sink(Change::Value(&saved.key, saved.cell())))
             }

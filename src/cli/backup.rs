@@ -1,7 +1,8 @@
 //! `annulus backup`: all keys, users, settings, scripts and libraries of a cluster in a file.
 //!
-//! Invariant: a backup has a name only when it is complete, and no file is overwritten. The submodules have
-//! `annulus restore`, and what both commands share.
+//! Invariant: a backup has a name only when it is complete, and no file is overwritten. The exit code is 0 only if
+//! the backup is all of one moment, or the operator has allowed less. The submodules have `annulus restore`, and what
+//! both commands share.
 
 mod destination;
 pub(crate) mod omissions;
@@ -54,13 +55,18 @@ pub struct Backup {
     /// Let --keep remove backups although they are much larger than the new one.
     #[arg(long, requires = "keep")]
     allow_smaller: bool,
-    /// Save what the nodes that still answer hold, although they are too few for a quorum. Keys may be missing or old.
+    /// Save what the nodes that still answer hold, although they are too few for a quorum. Keys may be missing or old,
+    /// and are not of one moment. This includes --allow-incomplete.
     #[arg(long, conflicts_with_all = ["incremental", "keep"])]
     accept_loss: bool,
     /// Read the keys one after another, and hold no writes. The backup may then have half of a transaction, or lack a
-    /// key that was moved meanwhile.
+    /// key that was moved meanwhile. This includes --allow-incomplete.
     #[arg(long)]
     allow_torn: bool,
+    /// Exit with 0, and let --keep remove old backups, although the users, the libraries of functions or the loaded
+    /// scripts could not be read.
+    #[arg(long)]
+    allow_incomplete: bool,
     /// Which node to ask, and how.
     #[command(flatten)]
     target: Target,
@@ -87,7 +93,8 @@ struct Job {
 }
 
 const NO_LIBRARIES: &str = "\nlibraries of functions were not saved: that needs +function|dump";
-const NO_SCRIPTS: &str = "\nloaded scripts were not saved: that needs +script|show";
+const NO_SCRIPTS: &str =
+    "\nloaded scripts were not saved: that needs +script|show, and a node that tells them";
 
 impl Job {
     /// Fixes the moment, and completes the description. Temporary files lie in `scratch`.
@@ -95,7 +102,7 @@ impl Job {
         let Self { client, named, description, progress, .. } = self;
         let keys = match (&mut self.rescued, &self.torn) {
             (Some(rescued), _) => AllKeys::Merged(std::mem::take(&mut rescued.keys)),
-            (None, Some(Torn::Allowed)) => AllKeys::Scanned(Torn::Allowed),
+            (None, Some(Torn::Allowed)) => AllKeys::Scanned,
             (None, _) => {
                 let done = &mut |keys| progress.note("read", keys, None);
                 AllKeys::of_one_moment(client, *named, scratch, earlier, done)?
@@ -136,18 +143,25 @@ impl Job {
     fn remark_on_moment(&self) -> String {
         match (&self.description.moment, &self.torn) {
             (Some(moment), _) => format!("\nit has the state of {moment}"),
-            (None, Some(torn @ Torn::Unreachable(_))) => {
-                format!("\nit is not the state of one moment: {torn}; --allow-torn accepts that")
-            }
             (None, torn) => {
                 torn.iter().map(|torn| format!("\nit is not the state of one moment: {torn}")).collect()
             }
         }
     }
 
-    /// Whether it lacks a moment for a reason that the operator should look into.
-    const fn misses_moment(&self) -> bool {
-        matches!(self.torn, Some(Torn::Unreachable(_)))
+    /// Whether it lacks anything besides keys.
+    const fn is_incomplete(&self) -> bool {
+        self.description.users.is_none() || self.lacks_libraries || self.lacks_scripts
+    }
+}
+
+/// Words after an error that name the option with which keys can be read all the same.
+const fn advice_on_moment(error: &BackupError) -> &'static str {
+    match error {
+        BackupError::Torn(_) => {
+            "; --allow-torn reads the keys one after another, so transactions may be there in part"
+        }
+        _ => "",
     }
 }
 
@@ -164,25 +178,28 @@ impl Backup {
                 BackupError::Client(
                     Error::Refused { reason: Refusal::Unavailable, .. } | Error::Unknown { .. },
                 ) => "; if nodes are lost for good, --accept-loss saves what the others hold",
-                _ => "",
+                other => advice_on_moment(other),
             };
             let left = if let Destination::New(_) = destination { ", and no file was left" } else { "" };
             CliError::NotDone(format!("the backup is not complete{left}: {error}{advice}"))
         })?;
         let mut remarks = job.remark_on_moment();
-        let misses_moment = job.misses_moment();
+        let is_short = job.is_incomplete() && !(self.allow_incomplete || self.allow_torn || self.accept_loss);
         let Job { description, rescued, progress, lacks_libraries, lacks_scripts, .. } = job;
         drop(progress);
         remarks.extend(rescued.map(|rescued| survivors::remarks(&rescued, &description.nodes)));
         self.report(&destination, copied, &description, lacks_libraries, lacks_scripts, &remarks)?;
+        if is_short {
+            let kept = if self.keep.is_some() { ", so no old backup was removed" } else { "" };
+            return Err(CliError::Part(format!(
+                "the backup has all keys, but lacks users, libraries or scripts{kept}: give this user the rights to \
+                 read them, or accept that with --allow-incomplete"
+            )));
+        }
         if let (Some(keep), Destination::New(path)) = (self.keep, &destination) {
             rotation::remove_old(path, keep, self.allow_smaller)?;
         }
-        Ok(if description.missing_permille == 0 && !misses_moment {
-            ExitCode::SUCCESS
-        } else {
-            EXIT_PART.into()
-        })
+        Ok(if description.missing_permille == 0 { ExitCode::SUCCESS } else { EXIT_PART.into() })
     }
 
     /// Connects, and reads all but the keys; with `--accept-loss`, the keys too.
@@ -315,6 +332,7 @@ pub(crate) fn temporary_backup(target: &Target, allow_torn: bool) -> Result<(Key
         allow_smaller: false,
         accept_loss: false,
         allow_torn,
+        allow_incomplete: false,
         target,
     };
     let mut job = backup.prepare()?;
@@ -322,10 +340,15 @@ pub(crate) fn temporary_backup(target: &Target, allow_torn: bool) -> Result<(Key
         let file = FileDraft::create(&backup.file)?.file()?;
         job.write(file.try_clone()?, &backup.file).map(|_| file)
     });
-    let failed = |error| format!("cannot copy the keys to {} (TMPDIR): {error}", backup.file.display());
+    let failed = |error: BackupError| {
+        format!(
+            "cannot copy the keys to {} (TMPDIR): {error}{}",
+            backup.file.display(),
+            advice_on_moment(&error)
+        )
+    };
     let file = written.map_err(|error| CliError::NotDone(failed(error)))?;
-    let mut remarks = String::from(if job.lacks_libraries { NO_LIBRARIES } else { "" });
-    remarks.extend(job.misses_moment().then(|| job.remark_on_moment()));
+    let remarks = String::from(if job.lacks_libraries { NO_LIBRARIES } else { "" });
     Ok((KeySource::File { path: backup.file, file, _copy: None, persists_fields_at: None }, remarks))
 }
 

@@ -15,7 +15,7 @@ use serde_json::json;
 use super::backup::undo::Past;
 use super::backup::{KeySource, Progress, Selection, TypeCounts, each_cell, is_data_dir};
 use super::database::parse_database;
-use super::output::{CliError, note, print, write};
+use super::output::{CliError, EXIT_PART, note, print, write};
 use super::times::{TypedTime, in_utc};
 use annulus_backup::{FileEntry, SavedKey};
 use annulus_command::keyspace::held::is_position;
@@ -165,6 +165,8 @@ impl Inspect {
             }
             adopt_values(&self.path).map_err(failed)?;
         }
+        let is_behind = matches!(shortfall, Some(Shortfall::Behind(_)));
+        let code = if is_behind { EXIT_PART.into() } else { ExitCode::SUCCESS };
         if let Some(resolved) = resolve_locks(&store).filter(|_| !self.json) {
             note(&resolved.to_string());
         }
@@ -174,7 +176,7 @@ impl Inspect {
             let mut out = Vec::new();
             each_key(&store, &mut |key| format.put(&mut out, key))?;
             write(&out)?;
-            return Ok(ExitCode::SUCCESS);
+            return Ok(code);
         }
         let mut types = TypeCounts::default();
         each_key(&store, &mut |key| {
@@ -210,6 +212,7 @@ impl Inspect {
                 ByteSize(loaded.log_bytes).display().iec(),
             )
         })
+        .map(|_| code)
     }
 
     fn inspect_file(&self) -> Result<ExitCode, CliError> {
@@ -241,7 +244,7 @@ impl Inspect {
             }
         }
         write(&out)?;
-        Ok(ExitCode::SUCCESS)
+        Ok(if contents.left_out.is_empty() { ExitCode::SUCCESS } else { EXIT_PART.into() })
     }
 }
 

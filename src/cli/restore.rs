@@ -1,7 +1,7 @@
 //! `annulus restore`: writes the keys of a backup, an RDB file or the directories of nodes to a running cluster.
 //!
 //! Invariant: a damaged source changes nothing. The exit code is 0 only if every key of the source that has not expired
-//! exists in the cluster afterwards, or was left out on request. The same holds for its libraries of functions.
+//! exists in the cluster afterwards, or was left out on request. The same holds for its libraries and scripts.
 
 use std::collections::HashSet;
 use std::error::Error;
@@ -67,14 +67,15 @@ pub struct Restore {
     /// Restore the keys of `--database` into this database instead of 0.
     #[arg(long, value_name = "NUMBER", requires = "database", value_parser = parse_database)]
     into: Option<Space>,
-    /// Exit with 0 although keys of other types or databases, or libraries of functions, were left out.
+    /// Exit with 0 although keys of other types or databases, libraries of functions, or loaded scripts were left out.
     #[arg(long)]
     skip_other: bool,
     /// Import the hashes of an RDB file without the expiry times of their fields: fields that have expired are dropped,
     /// and the others never expire.
     #[arg(long)]
     drop_field_expiry: bool,
-    /// Restore what can still be read of damaged directories of nodes. Some keys may be old, or were removed.
+    /// Restore what can still be read of damaged or incomplete directories of nodes. Some keys may be old, or were
+    /// removed.
     #[arg(long)]
     accept_loss: bool,
     /// Which node to ask, and how.
@@ -120,11 +121,9 @@ impl Restore {
             return self.following.run(&self.target, self.skip_other);
         }
         let (source, contents) = self.open()?;
-        let (users, missing_permille, mut remarks) = match &source {
-            KeySource::Directories { users, missing_permille, remarks, .. } => {
-                (users.as_ref(), *missing_permille, contents.remarks() + remarks)
-            }
-            _ => (contents.description.as_ref().and_then(|it| it.users.as_ref()), 0, contents.remarks()),
+        let (users, mut remarks) = match &source {
+            KeySource::Directories { users, remarks, .. } => (users.as_ref(), contents.remarks() + remarks),
+            _ => (contents.description.as_ref().and_then(|it| it.users.as_ref()), contents.remarks()),
         };
         let plan = match users {
             Some(users) if self.users => Some(UserRestoration::plan(users, &self.target, self.replace)?),
@@ -160,7 +159,7 @@ impl Restore {
             "left_out_keys": contents.named.json(),
             "passed_over": contents.passed_over.json(),
             "missing_keys": missing.json(),
-            "missing_permille": missing_permille,
+            "missing_permille": source.missing_permille(&contents),
             "libraries_restored": libraries.written,
             "libraries_kept": libraries.kept,
             "libraries_missing": libraries.failed.iter().map(|(name, _)| name).collect::<Vec<_>>(),
@@ -172,10 +171,14 @@ impl Restore {
             "users_kept": plan.map(|plan| plan.kept),
         });
         show(self.target.json, &value, || summary(restored, evicted) + &remarks)?;
-        let has_all =
-            restored.too_large == 0 && evicted == 0 && missing_permille == 0 && settings.refused.is_empty();
-        let is_whole =
-            has_all && (contents.left_out.is_empty() && libraries.failed.is_empty() || self.skip_other);
+        let has_all = restored.too_large == 0
+            && evicted == 0
+            && !source.is_short(&contents)
+            && !contents.hides_times
+            && settings.refused.is_empty();
+        let has_others =
+            contents.left_out.is_empty() && libraries.failed.is_empty() && scripts == contents.scripts.len();
+        let is_whole = has_all && (has_others || self.skip_other);
         Ok(if is_whole { ExitCode::SUCCESS } else { EXIT_PART.into() })
     }
 
@@ -204,7 +207,7 @@ impl Restore {
         Ok(restored)
     }
 
-    /// Loads the scripts of a source, and returns their number. Clients load them too, so a failure is a remark.
+    /// Loads the scripts of a source, and returns their number. A failure adds a line to `remarks`.
     fn write_scripts(&self, scripts: &[SavedLibrary], remarks: &mut String) -> usize {
         let load = || Ok::<_, CliError>(restore_scripts(&self.target.connect()?, scripts)?);
         match if scripts.is_empty() { Ok(()) } else { load() } {

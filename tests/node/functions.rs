@@ -261,5 +261,5 @@ fn libraries_return_after_a_crash_and_from_every_kind_of_backup() {
     converse(client, &[("FCALL deleted 0", "-ERR Function not found")]);
     assert_billing_works(client);
     assert_eq!(client.call(&["ACL", "SETUSER", "default", "-function|dump"]), Reply::ok());
-    assert_says(&at(&second, &["backup", &scratch.path("without")]), 0, "needs +function|dump");
+    assert_says(&at(&second, &["backup", &scratch.path("without")]), 5, "needs +function|dump");
 }

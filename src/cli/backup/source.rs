@@ -18,7 +18,7 @@ use super::progress::Progress;
 use super::rotation::backups_in;
 use super::survivors::{self, share};
 use crate::clock::wall_time;
-use crate::output::{CliError, note};
+use crate::output::CliError;
 use crate::times::{TypedTime, in_utc};
 use annulus_backup::{
     BEGINNING_BYTES, BackupDescription, FileDraft, FileEntry, KeyFile, KeyFileError, LeftOut, PassedOver,
@@ -55,6 +55,8 @@ pub(crate) enum KeySource {
         moment: Option<WallTime>,
         users: Option<SavedUsers>,
         missing_permille: u16,
+        /// Whether they are known to lack writes, apart from that share of the ring.
+        lacks_writes: bool,
         remarks: String,
     },
 }
@@ -284,6 +286,19 @@ impl KeySource {
         }
     }
 
+    /// The share of the ring, in thousandths, whose keys it lacks because no replica of them was read.
+    pub(crate) fn missing_permille(&self, contents: &FileContents) -> u16 {
+        match self {
+            Self::Directories { missing_permille, .. } => *missing_permille,
+            _ => contents.description.as_ref().map_or(0, |it| it.missing_permille),
+        }
+    }
+
+    /// Whether it is known to lack keys or writes that its cluster has acknowledged.
+    pub(crate) fn is_short(&self, contents: &FileContents) -> bool {
+        self.missing_permille(contents) > 0 || matches!(self, Self::Directories { lacks_writes: true, .. })
+    }
+
     /// Has the hashes of an RDB file read without the expiry times of their fields.
     pub(crate) fn drop_field_expiry(&mut self) {
         if let Self::File { persists_fields_at, .. } = self {
@@ -383,12 +398,7 @@ impl KeySource {
         for found in self.keys(selection)? {
             match found? {
                 FileEntry::Key(key) => {
-                    if hides_times(&key.key, &key.value, key.expires_at) {
-                        note(
-                            "warning: these keys are of an unfinished import of release 0.6.4, and do not expire \
-                             until `annulus import --finish` has run",
-                        );
-                    }
+                    contents.hides_times |= hides_times(&key.key, &key.value, key.expires_at);
                     contents.keys += 1;
                     contents.types.count(key.value_type);
                     *contents.databases.entry(Space::of(&key.key).0.number()).or_default() += 1;
@@ -442,6 +452,8 @@ impl TypeCounts {
 pub(crate) struct FileContents {
     pub(crate) keys: u64,
     keys_expiring: u64,
+    /// Whether it is of an import that keeps its keys from expiring.
+    pub(crate) hides_times: bool,
     pub(crate) types: TypeCounts,
     /// The number of keys in each database that has any.
     databases: BTreeMap<u8, u64>,
@@ -464,7 +476,10 @@ impl FileContents {
 
     /// Whether it has anything that a list of its keys lacks.
     pub(crate) fn has_omissions(&self) -> bool {
-        !self.left_out.is_empty() || !self.passed_over.is_empty() || !self.libraries.is_empty()
+        !self.left_out.is_empty()
+            || !self.passed_over.is_empty()
+            || !self.libraries.is_empty()
+            || self.hides_times
     }
 
     fn library_names(&self) -> Vec<String> {
@@ -488,6 +503,10 @@ impl FileContents {
         }
         if !left_out.is_empty() {
             text += &format!("\nleft out: {}", left_out.join(", "));
+        }
+        if self.hides_times {
+            text += "\nthese keys are of an unfinished import of release 0.6.4, and do not expire until `annulus \
+                     import --finish` has run";
         }
         text += &(self.named.lines("left out") + &self.passed_over.lines("passed over"));
         let Some(BackupDescription { made_at, moment, cluster, nodes, missing_permille, .. }) =

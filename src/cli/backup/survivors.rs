@@ -269,6 +269,7 @@ pub(super) fn read_directories(
     let past = until.map(|until| Past::find(directories, until, progress)).transpose()?;
     let filter = &|key: &[u8]| selection.needs(key);
     let mut doubts = String::new();
+    let mut is_behind = false;
     for (index, directory) in directories.iter().enumerate() {
         let read = match &past {
             Some(past) => past.values(index, filter).map(|(store, _)| (store, None)),
@@ -282,6 +283,7 @@ pub(super) fn read_directories(
             }
             intact => {
                 let (store, shortfall) = intact.map_err(failed)?;
+                is_behind |= matches!(shortfall, Some(Shortfall::Behind(_)));
                 doubts.extend(shortfall.map(|shortfall| format!("\n{}: {shortfall}", names[index])));
                 if directories.len() > 1 && are_alone && past.is_none() {
                     let tombstone =
@@ -307,6 +309,8 @@ pub(super) fn read_directories(
         None => read_user_file(directories)?,
     };
     let remarks = remarks(&merged, &names) + &past.as_ref().map_or(doubts, Past::remark);
+    // At an earlier time, a key may have been on nodes that have ceased to be its replicas since.
+    let lacks_writes = is_behind && !accepts_loss || past.is_some() && merged.outdated_keys > 0;
     Ok(KeySource::Directories {
         keys: merged.keys,
         libraries: merged.libraries,
@@ -314,6 +318,7 @@ pub(super) fn read_directories(
         moment: past.map(|past| past.time),
         users,
         missing_permille: merged.missing_permille,
+        lacks_writes,
         remarks,
     })
 }

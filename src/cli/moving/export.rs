@@ -90,9 +90,6 @@ impl Export {
             [] => temporary_backup(&self.target, self.allow_torn)?,
             paths => (KeySource::of(paths, false, self.target.json)?, String::new()),
         };
-        if let KeySource::Directories { missing_permille: 1.., remarks: of_nodes, .. } = &source {
-            remarks += of_nodes;
-        }
         let (keys, bytes) = match &destination {
             Destination::Stream(stream) => self.write(&source, format, stream.share()?, &mut remarks)?,
             Destination::New(path) => {
@@ -128,6 +125,11 @@ impl Export {
         let contents = source.check(&all, self.target.json)?;
         let now = wall_time();
         let mut keys = 0;
+        match source {
+            _ if !source.is_short(&contents) => {}
+            KeySource::Directories { remarks: of_nodes, .. } => *remarks += of_nodes,
+            _ => *remarks += "\nthe backup lacks the keys of which no replica was left when it was made",
+        }
         *remarks += &contents.named.lines("left out");
         for library in &contents.libraries {
             let refused = |why| CliError::NotDone(format!("the library {:?} {why}", library.name()));

@@ -109,17 +109,21 @@ fn every_type_returns_from_a_file_a_pipe_and_the_directory_of_a_node() {
     let (mut node, mut client) = filled(&["--data-dir", &scratch.path("node"), "--durability", "always"]);
     run_all(&mut client, &["ACL SETUSER saver on >secret ~* +@read +cluster -@admin +acl|list +select"]);
     let as_saver = ["--user", "saver", "--password-file", &scratch.file("password", "secret")];
-    assert_says(&at(&node, &[&["backup", &scratch.path("file")], &as_saver[..]].concat()), 0, "7 keys");
+    assert_says(&at(&node, &[&["backup", &scratch.path("file")], &as_saver[..]].concat()), 5, "7 keys");
     scratch.file("piped", at(&node, &["backup", "-"]).stdout);
     run_all(&mut client, &["ACL SETUSER saver -capture"]);
     assert_says(
         &at(&node, &[&["backup", &scratch.path("torn")], &as_saver[..]].concat()),
-        0,
+        1,
         "needs +capture",
     );
     // A user that cannot read collections gets no backup without them.
     run_all(&mut client, &["ACL SETUSER saver -dumpblocks"]);
-    assert_says(&at(&node, &[&["backup", &scratch.path("none")], &as_saver[..]].concat()), 1, "dumpblocks");
+    assert_says(
+        &at(&node, &[&["backup", &scratch.path("none"), "--allow-torn"], &as_saver[..]].concat()),
+        1,
+        "dumpblocks",
+    );
     assert_says(&at(&node, &["get", "set", "-n", "9"]), 1, "holds a set");
     node.end(Signal::TERM);
     assert_says(&annulus(&["inspect", &scratch.path("node")]), 0, "hash: 1, list: 1, set: 2");

@@ -96,8 +96,11 @@ fn what_may_be_the_copy_of_a_running_node_is_read_but_not_called_intact() {
     let (scratch, target) = (Scratch::new(), Process::start(&[]));
     write_and_end(&scratch, Signal::KILL);
     let behind = copy(&scratch, Some(HALF_BYTES), NOTE);
-    assert!(!assert_says(&annulus(&["inspect", &behind]), 0, "lacks 5 groups").contains("intact"));
-    assert_says(&at(&target, &["restore", &behind]), 0, "lacks 5 groups");
+    assert!(!assert_says(&annulus(&["inspect", &behind]), 5, "lacks 5 groups").contains("intact"));
+    assert_says(&annulus(&["inspect", &behind, "--dump"]), 5, "lacks 5 groups");
+    assert_says(&annulus(&["export", "-", "--for", "valkey9", "--from", &behind]), 5, "lacks 5 groups");
+    assert_says(&at(&target, &["restore", &behind]), 5, "lacks 5 groups");
+    assert_says(&at(&target, &["restore", &behind, "--accept-loss"]), 0, "lacks 5 groups");
     assert_says(&at(&target, &["restore", &behind, "--until", "0s ago"]), 1, "give a time before");
     assert_says(&annulus(&["inspect", &behind, "--adopt"]), 1, "stop the node");
     fs::remove_file(format!("{behind}/{NOTE}")).expect("it is there");
@@ -106,6 +109,25 @@ fn what_may_be_the_copy_of_a_running_node_is_read_but_not_called_intact() {
     let torn = copy(&scratch, Some(HALF_BYTES + 512), LOG);
     fs::remove_file(format!("{torn}/{NOTE}")).expect("it is there");
     assert_refused(&torn, &target);
+}
+
+#[test]
+fn a_standalone_node_starts_on_a_copy_that_lacks_writes_only_if_the_loss_is_accepted() {
+    let scratch = Scratch::new();
+    write_and_end(&scratch, Signal::KILL);
+    for (bytes, last) in [(HALF_BYTES, NOTE), (HALF_BYTES, LOG), (HALF_BYTES + 512, LOG)] {
+        let short = copy(&scratch, Some(bytes), last);
+        let options = ["--data-dir", &short, "--durability", "always"];
+        assert_says(&annulus(&[&["config", "check"], &options[..]].concat()), 2, "--accept-loss");
+        let mut refused = Process::command(&options).spawn().expect("it runs");
+        wait_until("it refuses to start", || refused.try_wait().expect("it is our child").is_some());
+        assert_eq!(refused.wait().expect("it has ended").code(), Some(2));
+        Process::start(&[&options[..], &["--accept-loss"]].concat()).end(Signal::KILL);
+        let node = Process::start(&options);
+        assert_eq!(Client::connect(node.address).call(&["DBSIZE"]), Reply::Integer(5));
+    }
+    let node = Process::start(&["--data-dir", &copy(&scratch, None, LOG), "--durability", "always"]);
+    assert_eq!(Client::connect(node.address).call(&["DBSIZE"]), Reply::Integer(10));
 }
 
 #[test]

@@ -69,7 +69,7 @@ fn a_backup_has_the_users_and_restore_brings_them_back_on_request() {
         assert_eq!(call(&source, &format!("ACL SETUSER {line}")), Reply::ok());
     }
     let by_reader = ["backup", &scratch.path("by-reader"), "--user", "reader", "--password-file", &password];
-    assert_says(&at(&source, &by_reader), 0, "users were not saved");
+    assert_says(&at(&source, &by_reader), 5, "users were not saved");
     assert_says(&at(&source, &["restore", &scratch.path("by-reader"), "--users"]), 1, "has no users");
     for kind in [&[][..], &["--incremental"]] {
         let made = json_of(&at(&source, &[&["backup", &scratch.path(""), "--json"], kind].concat()));

@@ -182,6 +182,17 @@ fn an_import_names_what_it_leaves_out() {
         assert_says(&output, 5, line);
     }
     assert_says(&at(&node, &["import", &path, "--json"]), 5, "\"report\"");
+    for form in ["--dump", "--commands"] {
+        assert_says(&crate::cli::annulus(&["inspect", &path, form]), 5, "left out, value of a module");
+    }
     Client::connect(node.address).call(&["SCRIPT", "LOAD", "return 1"]);
     assert_says(&at(&node, &["backup", &scratch.path("backup")]), 0, "1 loaded scripts");
+}
+
+#[test]
+fn keys_whose_times_an_old_import_still_holds_are_restored_only_in_part() {
+    let (scratch, node) = (Scratch::new(), Process::start(&[]));
+    let position = [&b"\0"[..], &string(b"annulus:follow:0"), &string(b"following - 0 0 true")].concat();
+    let path = scratch.file("dump.rdb", file(&position));
+    assert_says(&at(&node, &["import", &path]), 5, "do not expire until `annulus import --finish`");
 }

@@ -19,7 +19,7 @@ fn ring(all: &[&str], third: &[&str]) -> Cluster {
     let mut cluster = Cluster::start_with_options(2, &[&["--operation-timeout-ms", "30000"], all].concat());
     cluster.add(2, third);
     settle(&cluster, 2);
-    let user = "ACL SETUSER saver on >secret ~* +@read +cluster -@admin +acl|list +select +function|dump";
+    let user = "ACL SETUSER saver on >secret ~* +@read +cluster -@admin +acl|list +select +function|dump +script|show";
     assert_eq!(cluster.resp(0).call(&user.split(' ').collect::<Vec<_>>()), Reply::ok());
     let knows = |node| matches!(cluster.resp(node).call(&["ACL", "GETUSER", "saver"]), Reply::List(_));
     wait_until("all know the user", || (0..3).all(knows));

@@ -63,17 +63,72 @@ fn the_user_of_the_guide_gets_one_moment_in_every_layout_and_hears_what_it_lacks
         let scratch = Scratch::new();
         let operator = &mut Client::connect(nodes[0].address);
         converse(operator, &[("SELECT 1", "+OK"), ("HSET h f v", ""), ("SCRIPT|LOAD|return 1", "")]);
-        for (more, remark) in [("", "scripts were not saved"), (" +script|show", "1 loaded scripts")] {
+        for (more, code, remark) in
+            [("", 5, "scripts were not saved"), (" +script|show", 0, "1 loaded scripts")]
+        {
             user(&nodes[0], &format!("{SAVER}{more}"));
             let users = |node: &Process| Client::connect(node.address).call(&["ACL", "LIST"]);
             wait_until("all know the user", || nodes.iter().all(|node| users(node) == users(&nodes[0])));
             let made = as_user(&nodes[nodes.len() - 1], &["backup", &scratch.path(&more.len().to_string())]);
-            ["1 keys", "it has the state of", remark].iter().for_each(|it| _ = assert_says(&made, 0, it));
+            ["1 keys", "it has the state of", remark].iter().for_each(|it| _ = assert_says(&made, code, it));
         }
     };
     check(&[Process::start(&[])]);
     check(&Cluster::start(3).nodes);
     check(&mirror(3, &[]).nodes);
+}
+
+#[test]
+fn nothing_is_torn_unless_that_is_allowed() {
+    let check = |node: &Process| {
+        let scratch = Scratch::new();
+        converse(&mut user(node, "~* +@all -capture"), &[("SET k v", "+OK")]);
+        let file = scratch.path("file");
+        let directory = scratch.path("");
+        let lines: [&[&str]; 4] = [
+            &["backup", &file],
+            &["backup", "-"],
+            &["backup", &directory, "--incremental"],
+            &["export", &file, "--for", "valkey9"],
+        ];
+        for line in lines {
+            let refused = as_user(node, line);
+            assert!(assert_says(&refused, 1, "needs +capture").contains("--allow-torn"));
+            assert!(refused.stdout.is_empty() && scratch.0.read_dir().unwrap().next().is_none(), "{line:?}");
+        }
+        assert_says(&as_user(node, &["backup", &file, "--allow-incomplete"]), 1, "--allow-torn");
+        assert_says(&as_user(node, &["backup", &file, "--allow-torn"]), 0, "not the state of one moment");
+    };
+    check(&Process::start(&[]));
+    check(&Cluster::start(1).nodes[0]);
+}
+
+#[test]
+fn a_backup_that_lacks_users_libraries_or_scripts_says_so_by_its_code_and_displaces_no_other() {
+    let node = Process::start(&[]);
+    for right in ["acl|list", "function|dump", "script|show"] {
+        let scratch = Scratch::new();
+        let directory = scratch.path("");
+        let count = || scratch.0.read_dir().unwrap().count();
+        assert_says(&at(&node, &["backup", &directory]), 0, "");
+        user(&node, &format!("~* +@all -{right}"));
+        assert_says(&as_user(&node, &["backup", &directory, "--keep", "1"]), 5, &format!("needs +{right}"));
+        assert_eq!(count(), 2);
+        let allowed = as_user(&node, &["backup", &directory, "--keep", "1", "--allow-incomplete"]);
+        assert_says(&allowed, 0, "it has the state of");
+        assert_eq!(count(), 1);
+    }
+}
+
+#[test]
+fn a_restore_that_cannot_load_the_scripts_is_done_in_part() {
+    let (node, scratch) = (Process::start(&[]), Scratch::new());
+    let file = scratch.path("file");
+    converse(&mut Client::connect(node.address), &[("SCRIPT|LOAD|return 1", "")]);
+    assert_says(&at(&node, &["backup", &file]), 0, "1 loaded scripts");
+    user(&node, "~* +@all -script|load");
+    assert_says(&as_user(&node, &["restore", &file]), 5, "the scripts were not loaded");
+    assert_says(&as_user(&node, &["restore", &file, "--skip-other"]), 0, "the scripts were not loaded");
 }
 
 #[test]

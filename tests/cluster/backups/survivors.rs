@@ -149,9 +149,12 @@ fn the_guide_rescues_what_two_survivors_of_five_have_in_memory() {
     start_anew(&mut cluster);
     let (code, said) = as_in_the_guide(&cluster, "annulus restore rescued.backup");
     assert!(
-        code == Some(0) && said.contains(&format!("the cluster {:016x}", before.cluster.0)),
+        code == Some(5) && said.contains(&format!("the cluster {:016x}", before.cluster.0)),
         "{code:?}: {said}"
     );
+    let mut export = annulus_command("export rescued.rdb --for valkey9 --from rescued.backup");
+    let (code, said) = outcome(export.current_dir(&cluster.directory));
+    assert!(code == Some(5) && said.contains("no replica was left"), "{code:?}: {said}");
     let survives =
         |(number, key): &(usize, String)| number % 3 > 0 && (0..2).any(|node| holds(&before, node, key));
     assert_eq!(values(&cluster), keys().filter(survives).map(|(_, key)| (key, "old".into())).collect());
