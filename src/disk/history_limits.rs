@@ -17,7 +17,7 @@ use crate::earlier::earlier_in;
 use crate::files::Directory;
 use crate::history::{HISTORY, files_in};
 use annulus_durability::layout::read_marker;
-use annulus_durability::{DiskFile, is_full};
+use annulus_durability::{DiskFile, unless_passing};
 use annulus_machine::files::{NodeFile, VALUES, check_format, open_private, sync_path};
 use annulus_machine::reserve::free_bytes;
 use annulus_protocol::message::settings::of_node::{KEEP_LOG_FOR, KEEP_LOG_SIZE};
@@ -141,15 +141,15 @@ impl LimitsFile {
         Self { disk, stored }
     }
 
-    /// Stores the present limits if they have changed. On a full disk, the next call tries again.
+    /// Stores the present limits if they have changed. After a passing error, the next call tries again.
     pub(super) fn update(&mut self, shared: &Shared) -> io::Result<()> {
         let limits = HistoryLimits::of(shared);
         if self.stored == Some(limits) {
             return Ok(());
         }
-        match self.disk.reserve().spend(0, || limits.write(self.disk.data_dir())) {
-            Err(error) if is_full(&error) => Ok(()),
-            written => written.map(|()| self.stored = Some(limits)),
+        if unless_passing(self.disk.reserve().spend(0, || limits.write(self.disk.data_dir())))?.is_some() {
+            self.stored = Some(limits);
         }
+        Ok(())
     }
 }

@@ -238,7 +238,7 @@ pub fn open(
         None => KeptValues::Nothing,
     };
     if !record_member(&disk, shared, kept, remedies).map_err(failed)? {
-        disk.void().and_then(|()| disk.validate()).map_err(failed)?;
+        disk.validate().map_err(failed)?;
         drop((disk, store.clear()));
         return open(directory, shared, remedies, clock);
     }
@@ -289,7 +289,7 @@ pub fn has_values(directory: &Path) -> bool {
 }
 
 /// Prepares for the recovery of a cluster's node, which may drop the values that it has loaded. Returns `false` if it
-/// must drop them now.
+/// must drop them now, and has set them aside.
 fn record_member(
     disk: &Directory,
     shared: &Shared,
@@ -317,7 +317,7 @@ fn record_member(
     // replicas would answer that these do not exist.
     let is_foreign = !topology.open || is_new && topology.nodes.len() > 1;
     let path = disk.path().display();
-    let quarantine = disk.quarantine(quarantine::OUTDATED)?;
+    let quarantine = if is_foreign { disk.set_aside()? } else { disk.quarantine(quarantine::OUTDATED)? };
     let quarantine = quarantine.display();
     if is_foreign {
         tracing::warn!(

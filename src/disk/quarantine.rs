@@ -32,7 +32,7 @@ impl Directory {
         link(names_in(self.path())?, self.path(), &quarantine.join(VALUES)).map(|()| quarantine)
     }
 
-    /// Moves values that lack later changes to [`OUTDATED`], with their history, and leaves this directory void. Returns
+    /// Moves values that are not to be loaded again to [`OUTDATED`], with their history, and leaves this directory void. Returns
     /// where they are.
     pub(super) fn set_aside(&self) -> io::Result<PathBuf> {
         let quarantine = self.reserve().spend(0, || self.quarantine(OUTDATED))?;
