@@ -60,8 +60,8 @@ pub use annulus_server::{EmbeddedNode, NodeBuilder};
 pub use annulus_store::Allocator;
 #[cfg(feature = "client")]
 pub use client::{
-    Answers, Batch, Client, ClientOptions, ClusterClient, ConditionalWrite, Entry, Error, Operations,
-    Pipeline, Scan,
+    Answers, Batch, Client, ClientOptions, ClusterClient, ConditionalWrite, Entry, Error, HostAndPort,
+    Operations, Pipeline, Scan,
 };
 pub use message::description::{
     Cluster, ClusterNode, ClusterSettings, LossDescription, RebalanceDescription,

@@ -49,11 +49,7 @@ impl BlockingSocket {
             return Ok(Self::Unix(socket));
         }
         let Some(tls) = tls else { return Ok(Self::Plain(socket)) };
-        let mut stream = StreamOwned::new(tls.connect().map_err(io::Error::other)?, socket);
-        while stream.conn.is_handshaking() {
-            stream.conn.complete_io(&mut stream.sock)?;
-        }
-        Ok(Self::Tls(Box::new(stream)))
+        Ok(Self::Tls(Box::new(tls.connect(address, socket)?)))
     }
 
     /// The socket of the system.

@@ -3,9 +3,10 @@
 //! Invariant: a target may be a URL with a password, which neither errors nor reports repeat.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use annulus_client::NamedAddress;
 use annulus_client::arguments::address::TargetAddress;
 use annulus_client::arguments::credentials::{self, TlsTarget};
 use annulus_protocol::message::address::Address;
@@ -32,10 +33,35 @@ pub struct LoginOptions {
 pub struct Target {
     /// Its host and port, or its Unix socket.
     pub name: String,
-    /// Its host as it was named to this program; empty for a Unix socket.
-    pub host: String,
+    /// Its certificate must have one of these hosts.
+    pub hosts: Vec<String>,
     /// The first address of its host.
     pub address: Address,
+}
+
+impl Target {
+    /// A server that another one has named.
+    #[must_use]
+    pub fn learnt(server: NamedAddress) -> Self {
+        Self { name: server.to_string(), hosts: server.hosts, address: server.address }
+    }
+
+    /// The form in which Annulus' own clients take it.
+    #[must_use]
+    pub fn named_address(&self) -> NamedAddress {
+        NamedAddress { address: self.address, hosts: self.hosts.clone() }
+    }
+
+    /// A server that this one has named. Servers often name each other by IP addresses and share a certificate, so the
+    /// hosts of this one are accepted too.
+    ///
+    /// # Errors
+    /// The host cannot be resolved.
+    pub fn beside(&self, host: &str, port: u16) -> io::Result<Self> {
+        let first = NamedAddress::resolve((host, port))?.into_iter().next();
+        let first = first.ok_or_else(|| io::Error::other(format!("{host} names no address")))?;
+        Ok(Self::learnt(first.or_hosts(&self.hosts)))
+    }
 }
 
 /// How to log in.
@@ -50,12 +76,12 @@ pub struct Login {
 }
 
 impl Login {
-    /// The login at `target`. A server that is known only by its address gets the name of the first target.
+    /// The login at `target`.
     #[must_use]
     pub fn to(&self, target: &Target) -> Self {
         let mut login = self.clone();
         if let Some(tls) = &mut login.tls {
-            tls.name_host(&target.host);
+            tls.hosts = Some(target.hosts.clone());
         }
         login
     }
@@ -79,13 +105,10 @@ pub fn resolve(given: &[String], options: &LoginOptions) -> Result<(Vec<Target>,
         }
         agree(&mut login.user, target.user.clone(), "users")?;
         agree(&mut login.password, target.password.clone(), "passwords")?;
-        let address =
-            *target.resolve()?.first().ok_or_else(|| format!("{} names no address", target.name))?;
-        let host = target.name.rsplit_once(':').filter(|_| !address.is_unix()).map_or("", |(host, _)| host);
-        targets.push(Target { host: host.to_owned(), name: target.name, address });
-    }
-    if let Some(first) = targets.first() {
-        login = login.to(first);
+        let first = target.resolve()?.into_iter().next();
+        let NamedAddress { address, hosts } =
+            first.ok_or_else(|| format!("{} names no address", target.name))?;
+        targets.push(Target { name: target.name, hosts, address });
     }
     // Servers from before users were introduced refuse every name.
     login.user = login.user.filter(|user| user != "default");

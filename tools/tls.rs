@@ -1,29 +1,27 @@
 //! TLS for connections to any server.
 //!
 //! Invariant: a certificate is checked as Annulus' own clients check it: it must come from an authority of `--tls-ca`,
-//! and needs a name only with `--tls-name`. Unlike those clients, the tools also speak TLS 1.2, and always send the
-//! name of the host, because proxies and hosted services route by it.
+//! and have the server's host or the name of `--tls-name`. Unlike those clients, the tools also speak TLS 1.2.
 
-use std::net::Ipv4Addr;
+use std::io;
+use std::net::TcpStream;
 use std::path::Path;
-use std::sync::Arc;
 
+use annulus_client::NamedAddress;
 use annulus_client::arguments::credentials::{CERTIFICATE, TlsTarget, read_file};
-use annulus_protocol::tls::{TlsOptions, client_config};
-use rustls::pki_types::ServerName;
+use annulus_protocol::message::address::Address;
+use annulus_protocol::tls::{IdentityError, TlsOptions, remedy_for_name};
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, ClientConnection, Error};
+use rustls::{ClientConnection, StreamOwned};
 
 /// How to connect with TLS.
 #[derive(Clone)]
 pub struct Tls {
     /// The same for Annulus' own clients.
     pub options: TlsOptions,
-    config: Arc<ClientConfig>,
-    /// The name in the handshake. An address is not sent.
-    name: ServerName<'static>,
-    /// Whether that is the name of `--tls-name`, which holds for all servers.
-    is_named: bool,
+    both_versions: TlsOptions,
+    /// The hosts of the server to which it connects; `None` if only its address is known.
+    pub(crate) hosts: Option<Vec<String>>,
 }
 
 impl Tls {
@@ -52,29 +50,28 @@ impl Tls {
         authorities: &[u8],
         name: Option<&str>,
         certificate: Option<(&[u8], &[u8])>,
-    ) -> Result<Self, Box<dyn std::error::Error>> {
+    ) -> Result<Self, IdentityError> {
         let options = TlsOptions::new(authorities, name, certificate)?;
-        let given = name.map(|name| ServerName::try_from(name.to_owned())).transpose()?;
-        let config = client_config(authorities, given.clone(), certificate, &[&TLS13, &TLS12])?;
-        let is_named = given.is_some();
-        let name = given.unwrap_or_else(|| Ipv4Addr::UNSPECIFIED.into());
-        Ok(Self { options, config: config.into(), name, is_named })
+        let both_versions = TlsOptions::with_versions(authorities, name, certificate, &[&TLS13, &TLS12])?;
+        Ok(Self { options, both_versions, hosts: None })
     }
 
-    /// Sends `host` in the handshake from now on, if it is a name and `--tls-name` gives no other.
-    pub fn name_host(&mut self, host: &str) {
-        if let Ok(name @ ServerName::DnsName(_)) = ServerName::try_from(host)
-            && !self.is_named
-        {
-            self.name = name.to_owned();
+    /// Makes the handshake on a socket that is connected to `address`.
+    pub(crate) fn connect(
+        &self,
+        address: Address,
+        socket: TcpStream,
+    ) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
+        let hosts = self.hosts.clone().unwrap_or_else(|| NamedAddress::from(address).hosts);
+        let session = self.both_versions.connect_to(&hosts).map_err(io::Error::other)?;
+        let mut stream = StreamOwned::new(session, socket);
+        let explained = |error: io::Error| match remedy_for_name(&error, "--tls-name") {
+            Some(remedy) => io::Error::new(error.kind(), format!("{error}; {remedy}")),
+            None => error,
+        };
+        while stream.conn.is_handshaking() {
+            stream.conn.complete_io(&mut stream.sock).map_err(explained)?;
         }
-    }
-
-    /// The client side of a session.
-    ///
-    /// # Errors
-    /// The operating system has no random numbers.
-    pub fn connect(&self) -> Result<ClientConnection, Error> {
-        ClientConnection::new(Arc::clone(&self.config), self.name.clone())
+        Ok(stream)
     }
 }

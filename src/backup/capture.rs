@@ -9,13 +9,12 @@ use std::time::{Duration, Instant};
 
 use super::change::{BackupError, Change, Sink, Torn};
 use super::commands::{Commands, checked};
-use annulus_client::{ClientOptions, CommandClient, CommandReply, Error};
+use annulus_client::{ClientOptions, CommandClient, CommandReply, Error, NamedAddress};
 use annulus_command::rdb::DOUBLED_BYTES_MAX;
 use annulus_core::encoding::record::Record;
 use annulus_core::space::Space;
 use annulus_core::types::WallTime;
 use annulus_protocol::message::Refusal;
-use annulus_protocol::message::address::Address;
 
 /// A follower that is further behind leaves the backup to its primary.
 const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -72,7 +71,7 @@ impl CaptureReader {
     /// Begins one on a follower of a mirror; `None` if it cannot give one.
     pub(crate) fn begin_on_follower(
         commands: Commands,
-        follower: Address,
+        follower: NamedAddress,
         options: &ClientOptions,
     ) -> Option<Self> {
         let mark: [&[u8]; 2] = [b"CAPTURE", b"MARK"];

@@ -9,12 +9,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use annulus_client::config::client::{PAUSE_MAX, PAUSE_MIN};
-use annulus_client::{ClientOptions, ClusterClient, CommandClient, CommandReply, Error};
+use annulus_client::{ClientOptions, ClusterClient, CommandClient, CommandReply, Error, NamedAddress};
 use annulus_command::dump::TOO_LARGE;
 use annulus_command::error::WRONG_TYPE;
 use annulus_core::space::Space;
 use annulus_protocol::message::Refusal;
-use annulus_protocol::message::address::Address;
 
 /// How often a command without a known outcome is repeated.
 pub(crate) const REPETITIONS_MAX: u32 = 5;
@@ -39,7 +38,7 @@ pub struct Sent {
 #[derive(Debug)]
 pub struct Commands {
     /// The first one is used.
-    addresses: VecDeque<Address>,
+    addresses: VecDeque<NamedAddress>,
     options: ClientOptions,
     /// The connection, and the database that it has selected.
     connection: Option<(CommandClient, Space)>,

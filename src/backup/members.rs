@@ -3,12 +3,10 @@
 //! Invariant: the connection leads to the node that was asked for, also if its address leads elsewhere from here, as
 //! behind a tunnel. Only a node that cannot confirm this, such as one of release 0.6.4, is taken on trust.
 
-use std::net::ToSocketAddrs;
 use std::thread;
 use std::time::Duration;
 
-use annulus_client::{ClientOptions, ClusterClient, CommandClient, CommandReply};
-use annulus_protocol::message::address::Address;
+use annulus_client::{ClientOptions, ClusterClient, CommandClient, CommandReply, NamedAddress};
 use annulus_protocol::message::description::{Cluster, ClusterNode};
 
 /// An address that does not answer in this time counts as out of reach.
@@ -17,7 +15,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The ways to the nodes of a ring.
 pub struct Members {
     cluster: String,
-    relay: Option<Address>,
+    relay: Option<NamedAddress>,
     options: ClientOptions,
 }
 
@@ -25,7 +23,7 @@ impl Members {
     /// For a client that has just been answered.
     pub fn of(ring: &Cluster, client: &ClusterClient) -> Self {
         let (addresses, options) = client.addresses_and_options();
-        Self { cluster: ring.id.clone(), relay: addresses.first().copied(), options }
+        Self { cluster: ring.id.clone(), relay: addresses.into_iter().next(), options }
     }
 
     /// A connection on which this node answers CAPTURE and INFO.
@@ -37,18 +35,20 @@ impl Members {
             Some((client, reply))
         };
         let direct = || {
-            let address = node.address_for(self.options.uses_tls()).to_socket_addrs().ok()?.next()?;
+            let address = NamedAddress::of_node(node, self.options.uses_tls()).into_iter().next()?;
             let options = ClientOptions { connect_timeout: CONNECT_TIMEOUT, ..self.options.clone() };
-            ask(Address::Tcp(address), &options)
-                .filter(|(_, reply)| !reply.bytes().starts_with(b"UNAVAILABLE"))
+            ask(address, &options).filter(|(_, reply)| !reply.bytes().starts_with(b"UNAVAILABLE"))
         };
         let is_confirmed =
             |(_, reply): &(CommandClient, CommandReply)| matches!(reply, CommandReply::Status(_));
         let reached = match direct() {
             Some(reached) if is_confirmed(&reached) => Some(reached),
-            unconfirmed => {
-                self.relay.and_then(|relay| ask(relay, &self.options)).filter(is_confirmed).or(unconfirmed)
-            }
+            unconfirmed => self
+                .relay
+                .clone()
+                .and_then(|relay| ask(relay, &self.options))
+                .filter(is_confirmed)
+                .or(unconfirmed),
         };
         reached.map(|(client, _)| client)
     }

@@ -13,10 +13,9 @@ use super::reader::KeyReader;
 use super::ring::RingCopy;
 use super::saved_key::SavedKey;
 use super::spool::Spool;
-use annulus_client::{Client, ClusterClient, Operations};
+use annulus_client::{Client, ClusterClient, NamedAddress, Operations};
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::WallTime;
-use annulus_protocol::message::address::Address;
 use annulus_protocol::message::description::Cluster;
 
 /// The keys of a backup, which can be read once.
@@ -50,9 +49,14 @@ fn ring_of(client: &mut ClusterClient) -> Result<Option<Cluster>, BackupError> {
 }
 
 /// A capture on the node at this address, if it is a follower of a mirror that can give one.
-fn on_follower(client: &ClusterClient, named: Address) -> Option<CaptureReader> {
+fn on_follower(client: &ClusterClient, named: NamedAddress) -> Option<CaptureReader> {
     let options = client.addresses_and_options().1;
-    let own = Client::connect_to(&[named], options.clone()).ok()?.cluster().ok()??.mirror?.own;
+    let own = Client::connect_to_named(std::slice::from_ref(&named), options.clone())
+        .ok()?
+        .cluster()
+        .ok()??
+        .mirror?
+        .own;
     (own.is_ready && !own.is_primary).then_some(())?;
     CaptureReader::begin_on_follower(Commands::beside(client), named, &options)
 }
@@ -62,7 +66,7 @@ impl AllKeys {
     /// now, into a temporary file in `scratch`, without the values that the `earlier` backup has.
     pub fn of_one_moment(
         client: &mut ClusterClient,
-        named: Option<Address>,
+        named: Option<NamedAddress>,
         scratch: &Path,
         earlier: &Unmet,
         done: KeysDone<'_>,

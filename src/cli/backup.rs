@@ -30,11 +30,10 @@ use annulus_backup::{
     AllKeys, BackupDescription, BackupError, Copied, Earlier, FileDraft, MergedKeys, Torn, Unmet, back_up,
     back_up_changes, directory_of, is_incremental, read_libraries, read_scripts, remove_abandoned,
 };
-use annulus_client::{ClusterClient, Error, Operations};
+use annulus_client::{ClusterClient, Error, NamedAddress, Operations};
 use annulus_core::types::Level;
 use annulus_durability::DiskFile;
 use annulus_protocol::message::Refusal;
-use annulus_protocol::message::address::Address;
 pub(crate) use destination::Destination;
 pub(crate) use progress::Progress;
 pub(crate) use source::{KeySource, Selection, TypeCounts, each_cell, is_data_dir};
@@ -79,7 +78,7 @@ const REPETITIONS_MAX: u32 = 2;
 struct Job {
     client: ClusterClient,
     /// The first node that the operator has named.
-    named: Option<Address>,
+    named: Option<NamedAddress>,
     description: BackupDescription,
     /// What the surviving nodes hold, with `--accept-loss`.
     rescued: Option<MergedKeys>,
@@ -105,7 +104,7 @@ impl Job {
             (None, Some(Torn::Allowed)) => AllKeys::Scanned,
             (None, _) => {
                 let done = &mut |keys| progress.note("read", keys, None);
-                AllKeys::of_one_moment(client, *named, scratch, earlier, done)?
+                AllKeys::of_one_moment(client, named.clone(), scratch, earlier, done)?
             }
         };
         description.moment = keys.moment().ok().map(in_utc);
@@ -241,7 +240,7 @@ impl Backup {
             lacks_scripts = scripts.is_none();
             description.scripts = scripts.unwrap_or_default();
         }
-        let named = self.target.addresses()?.first().copied();
+        let named = self.target.addresses()?.into_iter().next();
         let torn = self.allow_torn.then_some(Torn::Allowed);
         Ok(Job { client, named, description, rescued, torn, lacks_libraries: false, lacks_scripts, progress })
     }

@@ -30,7 +30,7 @@ pub enum CertCommand {
         /// The node's --id.
         name: Name,
 
-        /// Other host names and IP addresses of the node.
+        /// Other host names and IP addresses of the node. Clients accept only those, and the --id.
         #[arg(long, value_name = "HOST,…", value_delimiter = ',')]
         host: Vec<String>,
 

@@ -7,9 +7,10 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use super::options::files::invisible;
-use annulus_client::{Client, ClientOptions, Error, open_socket};
+use annulus_client::{Client, ClientOptions, Error, NamedAddress, open_socket};
 use annulus_protocol::message::Refusal;
 use annulus_protocol::message::address::Address;
+use annulus_protocol::tls::remedy_for_name;
 
 /// How long to wait for a program's first reply.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
@@ -18,11 +19,11 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 const TLS_ALERT: [u8; 2] = [21, 3];
 
 /// Why a client with these options could not connect to these addresses and failed with `error`.
-pub(crate) fn explain(addresses: &[Address], options: &ClientOptions, error: &Error) -> String {
+pub(crate) fn explain(addresses: &[NamedAddress], options: &ClientOptions, error: &Error) -> String {
     let named = || addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     match error {
         Error::Refused { reason: Refusal::AuthenticationRequired, .. } => {
-            let other = if options.tls.is_some() && !addresses.iter().all(Address::is_unix) {
+            let other = if options.tls.is_some() && !addresses.iter().all(|it| it.address.is_unix()) {
                 ", or the certificate of a user with --tls-cert if the node has --tls-auth-clients user"
             } else {
                 ""
@@ -44,14 +45,15 @@ pub(crate) fn explain(addresses: &[Address], options: &ClientOptions, error: &Er
         Error::Refused { reason: Refusal::Loading, message } => format!("{}: {message}", named()),
         Error::Refused { .. } | Error::VersionUnsupported { .. } => format!("{}: {error}", named()),
         _ => {
-            let causes = addresses.iter().map(|&address| cause(address, options, error));
+            let causes = addresses.iter().map(|server| cause(server, options, error));
             causes.collect::<Vec<_>>().join("; ")
         }
     }
 }
 
 /// The problem at one address.
-fn cause(address: Address, options: &ClientOptions, error: &Error) -> String {
+fn cause(server: &NamedAddress, options: &ClientOptions, error: &Error) -> String {
+    let address = server.address;
     let timeout = options.connect_timeout;
     let stream = match open_socket(address, timeout) {
         Ok(stream) => stream,
@@ -64,7 +66,10 @@ fn cause(address: Address, options: &ClientOptions, error: &Error) -> String {
     }
     let greeted = |tls| {
         let read_timeout = Some(timeout.min(ANSWERS_WITHIN * 2));
-        Client::connect_to(&[address], ClientOptions { password: None, tls, read_timeout, ..options.clone() })
+        Client::connect_to_named(
+            std::slice::from_ref(server),
+            ClientOptions { password: None, tls, read_timeout, ..options.clone() },
+        )
     };
     if text.starts_with(['+', '-', '*', '$']) {
         // A node that requires a password does not say its name, but greets in the native protocol.
@@ -119,12 +124,14 @@ fn unreachable(address: Address, timeout: Duration, error: &io::Error) -> String
 
 /// Which side has refused a handshake of TLS, and why; `None` if the other side does not speak TLS.
 fn refusal_of_tls(error: &io::Error) -> Option<String> {
+    let remedy = remedy_for_name(error, "--tls-name");
     let error: &rustls::Error = error.get_ref()?.downcast_ref()?;
     let reason = annulus_protocol::tls::reason(error);
     match error {
         rustls::Error::InvalidMessage(_) => None,
         rustls::Error::InvalidCertificate(_) => {
-            Some(format!("the certificate of the node is refused: {reason}; check --tls-ca and --tls-name"))
+            let remedy = remedy.as_deref().unwrap_or("check --tls-ca");
+            Some(format!("the certificate of the node is refused: {reason}; {remedy}"))
         }
         rustls::Error::AlertReceived(_) => {
             Some(format!("the node refused the TLS handshake: {reason}; check --tls-cert and --tls-key"))

@@ -13,11 +13,10 @@ pub(crate) use annulus_client::arguments::address::GivenAddress;
 pub use annulus_client::arguments::address::TargetAddress;
 pub use annulus_client::arguments::credentials::TlsTarget;
 use annulus_client::arguments::values::Seconds;
-use annulus_client::{Client, ClientOptions, ClusterClient, CommandClient, Error};
+use annulus_client::{Client, ClientOptions, ClusterClient, CommandClient, Error, NamedAddress};
 use annulus_command::users::DEFAULT_USER;
 use annulus_core::config::{LISTEN_DEFAULT, Password, VALUE_BYTES_MAX_BOUND};
 use annulus_protocol::codec::FrameLimits;
-use annulus_protocol::message::address::Address;
 use annulus_protocol::message::description::Cluster;
 use annulus_protocol::message::settings::{CLUSTER_ROWS, ClusterRow, ModeSetting};
 
@@ -138,11 +137,11 @@ impl Target {
         let options = self.options()?;
         let addresses = self.addresses()?;
         let mut failed = Error::NotConnected;
-        for &address in &addresses {
+        for address in addresses.chunks(1) {
             // Only a node that serves greets in the native protocol. Another server must not get the command, and a
             // refused certificate must not leave its outcome in doubt.
-            let node = Client::connect_to(&[address], ClientOptions { password: None, ..options.clone() });
-            match node.and_then(|_| CommandClient::connect_with(&[address], &options)) {
+            let node = Client::connect_to_named(address, ClientOptions { password: None, ..options.clone() });
+            match node.and_then(|_| CommandClient::connect_with(address, &options)) {
                 Ok(client) => return Ok(client),
                 Err(error) => failed = error,
             }
@@ -151,7 +150,7 @@ impl Target {
     }
 
     /// Why no node at these addresses could be used, if the last one failed with `error`.
-    pub(crate) fn explain(&self, addresses: &[Address], error: &Error) -> CliError {
+    pub(crate) fn explain(&self, addresses: &[NamedAddress], error: &Error) -> CliError {
         match self.options() {
             Ok(options) => CliError::NotDone(diagnosis::explain(addresses, &options, error)),
             Err(error) => error,
@@ -175,7 +174,7 @@ impl Target {
     }
 
     /// All addresses of all names. A name that cannot be resolved is an error only if no other can.
-    pub(crate) fn addresses(&self) -> Result<Vec<Address>, CliError> {
+    pub(crate) fn addresses(&self) -> Result<Vec<NamedAddress>, CliError> {
         let mut addresses = Vec::new();
         let mut unresolved = Vec::new();
         for target in self.targets()? {

@@ -15,7 +15,10 @@ use std::path::Path;
 use std::thread;
 use std::time::Instant;
 
-use super::{Answers, Client, ClientOptions, Error, Operations, refusal_or_reply, resolve, unix_address};
+use super::{
+    Answers, Client, ClientOptions, Error, HostAndPort, NamedAddress, Operations, lookup, refusal_or_reply,
+    resolve, unix_address,
+};
 use crate::config::client::{KNOWLEDGE_LASTS, PAUSE_MAX, PAUSE_MIN, UNUSED_MAX};
 use annulus_core::types::{Level, NodeNumber};
 use annulus_protocol::message::address::Address;
@@ -30,13 +33,13 @@ struct Map {
     placement: Option<Placement>,
     /// The primary of a mirror, if it has one.
     primary: Option<Address>,
-    addresses: BTreeMap<NodeNumber, Address>,
+    addresses: BTreeMap<NodeNumber, NamedAddress>,
 }
 
 /// A client with one connection per node, opened when needed. It sends one request at a time.
 #[derive(Debug)]
 pub struct ClusterClient {
-    seeds: Vec<Address>,
+    seeds: Vec<NamedAddress>,
     options: ClientOptions,
     level: Option<Level>,
     clients: BTreeMap<Address, (Client, Instant)>,
@@ -59,15 +62,16 @@ impl ClusterClient {
     ///
     /// If none of them responds, or they refuse.
     pub fn connect(seeds: impl ToSocketAddrs) -> Result<Self, Error> {
-        Self::connect_with(seeds, ClientOptions::default())
+        Self::connect_with(&lookup(seeds)?[..], ClientOptions::default())
     }
 
-    /// The same with the given options.
+    /// The same with the given options. With TLS, the certificate of a seed must have the host of `seeds`, and that of
+    /// another node the host or the id by which the cluster names it.
     ///
     /// # Errors
     ///
     /// If none of them responds, or they refuse.
-    pub fn connect_with(seeds: impl ToSocketAddrs, options: ClientOptions) -> Result<Self, Error> {
+    pub fn connect_with(seeds: impl HostAndPort, options: ClientOptions) -> Result<Self, Error> {
         Self::connect_to(resolve(seeds)?, options)
     }
 
@@ -87,11 +91,11 @@ impl ClusterClient {
     ///
     /// If the node does not respond, or refuses.
     pub fn connect_unix_with(path: impl AsRef<Path>, options: ClientOptions) -> Result<Self, Error> {
-        Self::connect_to(vec![unix_address(path.as_ref())?], options)
+        Self::connect_to(vec![unix_address(path.as_ref())?.into()], options)
     }
 
     #[doc(hidden)]
-    pub fn connect_to(seeds: Vec<Address>, options: ClientOptions) -> Result<Self, Error> {
+    pub fn connect_to(seeds: Vec<NamedAddress>, options: ClientOptions) -> Result<Self, Error> {
         let clients = BTreeMap::new();
         let silent = BTreeMap::new();
         let asked = Instant::now();
@@ -169,8 +173,8 @@ impl ClusterClient {
     /// All known addresses except these: connected ones first, and those that did not answer lately last.
     fn others(&self, but: &[Address]) -> Vec<Address> {
         let mut others: Vec<Address> = Vec::new();
-        let reported = self.map.iter().flat_map(|map| map.addresses.values());
-        for address in self.clients.keys().chain(reported).chain(&self.seeds) {
+        let known = self.reported().chain(&self.seeds).map(|server| &server.address);
+        for address in self.clients.keys().chain(known) {
             if !others.contains(address) && !but.contains(address) {
                 others.push(*address);
             }
@@ -179,11 +183,22 @@ impl ClusterClient {
         others
     }
 
+    fn reported(&self) -> impl Iterator<Item = &NamedAddress> {
+        self.map.iter().flat_map(|map| map.addresses.values())
+    }
+
+    /// An address with the hosts by which the user or the cluster has named it.
+    fn named(&self, address: Address) -> NamedAddress {
+        let mut known = self.seeds.iter().chain(self.reported()).filter(|server| server.address == address);
+        let first = known.next().cloned().unwrap_or_else(|| address.into());
+        known.fold(first, |named, other| named.or_hosts(&other.hosts))
+    }
+
     /// All known addresses, the most promising first, and the options of connections to them.
     #[doc(hidden)]
     #[cfg(feature = "cli")]
-    pub fn addresses_and_options(&self) -> (Vec<Address>, ClientOptions) {
-        (self.others(&[]), self.options.clone())
+    pub fn addresses_and_options(&self) -> (Vec<NamedAddress>, ClientOptions) {
+        (self.others(&[]).into_iter().map(|address| self.named(address)).collect(), self.options.clone())
     }
 
     /// Addresses with a lower rank are tried first. A Unix socket was named because it is to be used.
@@ -201,7 +216,8 @@ impl ClusterClient {
         let mut candidates = Vec::new();
         if let (Some(Map { placement: Some(placement), addresses, .. }), Some(key)) = (&self.map, key) {
             let list = placement.ring.preference_list(placement.token(key));
-            candidates.extend(list.iter().filter_map(|node| addresses.get(node)).copied());
+            candidates
+                .extend(list.iter().filter_map(|node| addresses.get(node)).map(|server| server.address));
         }
         candidates.extend(self.others(&candidates));
         candidates.sort_by_key(|address| self.rank(address));
@@ -219,7 +235,7 @@ impl ClusterClient {
             self.clients.remove(&address);
         }
         if !self.clients.contains_key(&address) {
-            let mut client = Client::connect_to(&[address], self.options.clone())?;
+            let mut client = Client::connect_to_named(&[self.named(address)], self.options.clone())?;
             client.set_level(self.level);
             self.clients.insert(address, (client, now));
         }
@@ -341,11 +357,11 @@ impl Map {
     fn of(cluster: &Cluster, uses_tls: bool) -> Option<Self> {
         let alive = cluster.nodes.iter().filter(|node| node.is_alive());
         // A node whose name cannot be resolved is left out: others accept its requests.
-        let address =
-            |node: &ClusterNode| node.address_for(uses_tls).to_socket_addrs().ok()?.next().map(Address::Tcp);
+        let address = |node: &ClusterNode| NamedAddress::of_node(node, uses_tls).into_iter().next();
         let addresses: BTreeMap<_, _> =
             alive.filter_map(|node| Some((NodeNumber(node.number), address(node)?))).collect();
-        let primary = cluster.primary().and_then(|node| addresses.get(&NodeNumber(node.number))).copied();
+        let primary = cluster.primary().and_then(|node| addresses.get(&NodeNumber(node.number)));
+        let primary = primary.map(|server| server.address);
         let placement = if cluster.mirror.is_some() { None } else { Some(Placement::of(cluster)?) };
         Some(Self { placement, primary, addresses })
     }

@@ -10,10 +10,9 @@ use std::time::Duration;
 
 use super::connection::open_stream;
 use super::stream::Stream;
-use super::{ClientOptions, Error};
+use super::{ClientOptions, Error, NamedAddress};
 use annulus_protocol::codec::resp::reply::{END, array_head, bulk_head};
 use annulus_protocol::message::Refusal;
-use annulus_protocol::message::address::Address;
 
 /// Maximum length of a reply without a declared length.
 const LINE_BYTES_MAX: u64 = 64 << 10;
@@ -53,7 +52,7 @@ pub struct CommandClient {
 
 impl CommandClient {
     /// Connects to the first of `addresses` that accepts, and logs in if the options contain a password.
-    pub fn connect_with(addresses: &[Address], options: &ClientOptions) -> Result<Self, Error> {
+    pub fn connect_with(addresses: &[NamedAddress], options: &ClientOptions) -> Result<Self, Error> {
         let (stream, address) = open_stream(addresses, options)?;
         let mut client = Self { stream: Some(BufReader::new(stream)) };
         let Some(password) = &options.password else { return Ok(client) };

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::thread;
 
 use super::stream::{Stream, open_socket};
-use super::{ClientOptions, Error};
+use super::{ClientOptions, Error, NamedAddress};
 use crate::config::client::{CHUNK_BYTES, SENT_AT_ONCE_BYTES_MAX};
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::client::decode_response;
@@ -57,7 +57,7 @@ impl Places {
 }
 
 impl Connection {
-    pub(crate) fn open(addresses: &[Address], options: &ClientOptions) -> Result<Self, Error> {
+    pub(crate) fn open(addresses: &[NamedAddress], options: &ClientOptions) -> Result<Self, Error> {
         let (stream, address) = open_stream(addresses, options)?;
         let greeting = greet(&stream, options).map_err(|source| Error::unreached(Some(address), source))?;
         if greeting == *LOADING {
@@ -169,14 +169,15 @@ fn fill(mut stream: &Stream, chunk: &mut [u8], received: &mut Vec<u8>) -> io::Re
 
 /// Connects to the first of `addresses` that accepts, with TLS if the options ask for it; returns that address too.
 pub(crate) fn open_stream(
-    addresses: &[Address],
+    addresses: &[NamedAddress],
     options: &ClientOptions,
 ) -> Result<(Stream, Address), Error> {
-    let (socket, address) = connect(addresses, options)?;
+    let (socket, server) = connect(addresses, options)?;
+    let address = server.address;
     #[cfg(feature = "tls")]
     if let Some(tls) = options.tls.as_ref().filter(|_| !address.is_unix()) {
-        let stream =
-            Stream::encrypted(socket, tls).map_err(|source| Error::unreached(Some(address), source))?;
+        let stream = Stream::encrypted(socket, tls, &server.hosts)
+            .map_err(|source| Error::unreached(Some(address), source))?;
         return Ok((stream, address));
     }
     Ok((Stream::plain(socket), address))
@@ -191,13 +192,16 @@ fn not_serving_yet(stream: &Stream) -> Error {
 }
 
 /// Connects to the first of `addresses` that accepts, and returns that address.
-fn connect(addresses: &[Address], options: &ClientOptions) -> Result<(TcpStream, Address), Error> {
+fn connect<'a>(
+    addresses: &'a [NamedAddress],
+    options: &ClientOptions,
+) -> Result<(TcpStream, &'a NamedAddress), Error> {
     let no_address = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
     let mut last = Error::unreached(None, no_address);
-    for &address in addresses {
-        match open(address, options) {
-            Ok(stream) => return Ok((stream, address)),
-            Err(error) => last = Error::unreached(Some(address), error),
+    for server in addresses {
+        match open(server.address, options) {
+            Ok(stream) => return Ok((stream, server)),
+            Err(error) => last = Error::unreached(Some(server.address), error),
         }
     }
     Err(last)

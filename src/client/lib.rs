@@ -41,6 +41,7 @@ mod error;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod local;
+mod named_address;
 mod operations;
 mod pipeline;
 mod scan;
@@ -50,7 +51,7 @@ mod tests;
 
 use std::fmt;
 use std::io;
-use std::net::ToSocketAddrs;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
 use std::time::Duration;
 
@@ -58,6 +59,9 @@ pub use cluster::ClusterClient;
 #[cfg(feature = "cli")]
 pub use commands::{CommandClient, CommandReply};
 pub use error::Error;
+pub use named_address::HostAndPort;
+#[doc(hidden)]
+pub use named_address::NamedAddress;
 pub use operations::Operations;
 pub use operations::is_absent;
 pub use pipeline::{Answers, Batch, Pipeline};
@@ -184,7 +188,7 @@ pub enum ConditionalWrite {
 
 /// A connection to a node. It sends one request at a time, or several with a [`Pipeline`] or a [`Batch`].
 pub struct Client {
-    addresses: Vec<Address>,
+    addresses: Vec<NamedAddress>,
     options: ClientOptions,
     connection: Option<Connection>,
     level: Option<Level>,
@@ -212,16 +216,17 @@ impl Client {
     ///
     /// If no node responds, or the node refuses.
     pub fn connect(address: impl ToSocketAddrs) -> Result<Self, Error> {
-        Self::connect_with(address, ClientOptions::default())
+        Self::connect_with(&lookup(address)?[..], ClientOptions::default())
     }
 
-    /// Connects, and authenticates if the options contain a password.
+    /// Connects, and authenticates if the options contain a password. With TLS, the certificate of the node must have
+    /// the host of `address`.
     ///
     /// # Errors
     ///
     /// If no node responds, or the node refuses.
-    pub fn connect_with(address: impl ToSocketAddrs, options: ClientOptions) -> Result<Self, Error> {
-        Self::connect_to(&resolve(address)?, options)
+    pub fn connect_with(address: impl HostAndPort, options: ClientOptions) -> Result<Self, Error> {
+        Self::connect_to_named(&resolve(address)?, options)
     }
 
     /// Connects to the Unix socket of a node on this machine, with the default [`ClientOptions`].
@@ -242,9 +247,18 @@ impl Client {
         Self::connect_to(&[unix_address(path.as_ref())?], options)
     }
 
-    /// Connects to the first of these addresses that accepts.
+    /// Connects to the first of these addresses that accepts. With TLS, the certificate must have its IP address.
     #[doc(hidden)]
     pub fn connect_to(addresses: &[Address], options: ClientOptions) -> Result<Self, Error> {
+        Self::connect_to_named(
+            &addresses.iter().copied().map(NamedAddress::from).collect::<Vec<_>>(),
+            options,
+        )
+    }
+
+    /// Connects to the first of these servers that accepts.
+    #[doc(hidden)]
+    pub fn connect_to_named(addresses: &[NamedAddress], options: ClientOptions) -> Result<Self, Error> {
         let mut client = Self {
             addresses: addresses.to_vec(),
             options,
@@ -399,8 +413,12 @@ impl Operations for Client {
     }
 }
 
-fn resolve(names: impl ToSocketAddrs) -> Result<Vec<Address>, Error> {
-    Ok(names.to_socket_addrs().map_err(|source| Error::unreached(None, source))?.map(Address::Tcp).collect())
+fn lookup(names: impl ToSocketAddrs) -> Result<Vec<SocketAddr>, Error> {
+    Ok(names.to_socket_addrs().map_err(|source| Error::unreached(None, source))?.collect())
+}
+
+fn resolve(names: impl HostAndPort) -> Result<Vec<NamedAddress>, Error> {
+    NamedAddress::resolve(names).map_err(|source| Error::unreached(None, source))
 }
 
 fn unix_address(path: &Path) -> Result<Address, Error> {

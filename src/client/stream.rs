@@ -72,10 +72,14 @@ impl Stream {
         }
     }
 
-    /// Encrypts the connection; blocks until both sides are authenticated.
+    /// Encrypts the connection; blocks until both sides are authenticated, the server as one of `hosts`.
     #[cfg(feature = "tls")]
-    pub(crate) fn encrypted(mut socket: TcpStream, options: &TlsOptions) -> io::Result<Self> {
-        let mut connection = options.connect().map_err(io::Error::other)?;
+    pub(crate) fn encrypted(
+        mut socket: TcpStream,
+        options: &TlsOptions,
+        hosts: &[String],
+    ) -> io::Result<Self> {
+        let mut connection = options.connect_to(hosts).map_err(io::Error::other)?;
         while connection.is_handshaking() {
             connection.complete_io(&mut socket)?;
         }

@@ -4,6 +4,7 @@ mod backups;
 mod configuration;
 mod earlier_program;
 mod host;
+mod names;
 mod processes;
 pub(crate) mod targets;
 mod unix;

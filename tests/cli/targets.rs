@@ -112,7 +112,7 @@ fn debug_prints_no_password() {
 fn what_is_wrong_with_tls_is_named() {
     let (scratch, tls) = (Scratch::new(), closed().to_string());
     for authority in ["good", "other"] {
-        for words in [&["init"][..], &["node", "server"], &["client", "default"]] {
+        for words in [&["init"][..], &["node", "server", "--host", "127.0.0.1"], &["client", "default"]] {
             assert_says(
                 &annulus(&[&["cert"], words, &["--directory", &scratch.path(authority)]].concat()),
                 0,

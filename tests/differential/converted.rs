@@ -73,7 +73,7 @@ impl Site {
         let read = |file: &str| std::fs::read(self.0.path(file)).unwrap();
         let own = name.map(|name| (read(&format!("{name}.pem")), read(&format!("{name}.key"))));
         let own = own.as_ref().map(|(certificate, key)| (&certificate[..], &key[..]));
-        TlsOptions::new(&read("ca.pem"), None, own).unwrap().connect().unwrap()
+        TlsOptions::new(&read("ca.pem"), Some("n"), own).unwrap().connect().unwrap()
     }
 
     /// What clients may do at a server with these ports.

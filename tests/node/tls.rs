@@ -374,11 +374,12 @@ fn the_rust_client_speaks_tls_and_knows_whom_it_trusts() {
     for (refused, why) in [
         (connect(&others.ca, None, certificate), "InvalidCertificate"),
         (connect(&certificates.ca, Some("elsewhere"), certificate), "NotValidForName"),
+        (connect(&certificates.ca, None, certificate), "NotValidForName"),
     ] {
         let error = format!("{:?}", refused.unwrap_err());
         assert!(error.contains(why), "{error}");
     }
-    let mut anonymous = connect(&certificates.ca, None, None).unwrap();
+    let mut anonymous = connect(&certificates.ca, Some("localhost"), None).unwrap();
     assert!(anonymous.get(b"k").is_err(), "it has neither certificate nor password");
 }
 

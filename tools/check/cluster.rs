@@ -21,12 +21,8 @@ pub(crate) fn check(options: &ClusterOptions) -> Result<Judgement, Box<dyn Error
     }
     let (targets, login) = resolve(&options.target, &options.login)?;
     let run = format!("{:08x}:", fastrand::u32(..));
-    let load = Load {
-        targets: targets.iter().map(|target| target.address).collect(),
-        login,
-        prefix: format!("{}{run}", options.prefix),
-        options: options.load.clone(),
-    };
+    let load =
+        Load { targets, login, prefix: format!("{}{run}", options.prefix), options: options.load.clone() };
     if options.transactions {
         return check_transactions(&load, &stop, options.json);
     }

@@ -20,7 +20,7 @@ use annulus_protocol::message::address::Address;
 use annulus_protocol::message::{Condition, ExpiryChange, Reply, Request};
 use annulus_tools::frame_limits;
 use annulus_tools::servers::Servers;
-use annulus_tools::targets::Login;
+use annulus_tools::targets::{Login, Target};
 
 /// How long the same keys are contended for.
 const KEYS_LAST: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// Who is asked, and for what.
 #[derive(Clone)]
 pub(crate) struct Load {
-    pub(crate) targets: Vec<Address>,
+    pub(crate) targets: Vec<Target>,
     pub(crate) login: Login,
     pub(crate) prefix: String,
     pub(crate) options: LoadOptions,
@@ -82,7 +82,8 @@ impl Told {
 impl Load {
     /// A load on all of `nodes`, which need no login.
     pub(crate) fn on(nodes: &Servers, prefix: &str, options: LoadOptions) -> Self {
-        let targets = (0..nodes.count()).map(|node| nodes.address(node).into()).collect();
+        let targets =
+            (0..nodes.count()).map(|node| Target::learnt(Address::Tcp(nodes.address(node)).into())).collect();
         Self { targets, login: Login::default(), prefix: prefix.to_owned(), options }
     }
 
@@ -239,7 +240,7 @@ impl<'l> Worker<'l> {
     /// The connection, made anew to the next node if the last one broke.
     fn connection(&mut self) -> Option<&mut Client> {
         if self.connection.is_none() {
-            let address = self.load.targets[self.tried % self.load.targets.len()];
+            let address = self.load.targets[self.tried % self.load.targets.len()].named_address();
             self.tried += 1;
             let Login { user, password, tls } = self.load.login.clone();
             let tls = tls.map(|tls| tls.options);
@@ -254,7 +255,7 @@ impl<'l> Worker<'l> {
                 durable: self.load.options.durable,
                 ..usual
             };
-            self.connection = Client::connect_to(&[address], options).ok();
+            self.connection = Client::connect_to_named(&[address], options).ok();
             if self.connection.is_none() {
                 thread::sleep(PAUSE); // A node that is down is not asked all the time.
             }

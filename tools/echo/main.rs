@@ -50,7 +50,7 @@ const LISTENER: Token = Token(usize::MAX);
 
 fn parse_address(text: &str) -> Result<Address, String> {
     let found = text.parse::<TargetAddress>()?.resolve()?;
-    found.first().copied().ok_or_else(|| "the name has no address".to_owned())
+    found.first().map(|first| first.address).ok_or_else(|| "the name has no address".to_owned())
 }
 
 fn main() -> ExitCode {

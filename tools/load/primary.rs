@@ -3,12 +3,10 @@
 //! Invariant: nothing here is measured. A node's answer may be outdated; a follower then proxies the connection.
 
 use std::io;
-use std::net::ToSocketAddrs;
 
 use crate::resp::{Connection, Reply};
 use crate::targets::{Login, Target};
-use annulus_client::{Client, ClientOptions, Operations};
-use annulus_protocol::message::address::Address;
+use annulus_client::{Client, ClientOptions, NamedAddress, Operations};
 
 /// The nodes of a mirror or the Sentinels, and how to log in to them.
 pub(crate) struct PrimaryFinder {
@@ -53,7 +51,8 @@ impl PrimaryFinder {
                 }
                 continue;
             }
-            let described = Client::connect_to(&[*node], options.clone()).and_then(|mut it| it.cluster());
+            let described = Client::connect_to_named(&[asked.named_address()], options.clone())
+                .and_then(|mut it| it.cluster());
             let cluster = match described {
                 Ok(Some(cluster)) if cluster.mirror.is_some() => cluster,
                 Ok(_) => return Err(format!("{node} is no node of a mirror")),
@@ -63,8 +62,11 @@ impl PrimaryFinder {
                 }
             };
             let target = |node: &annulus_protocol::message::description::ClusterNode| {
-                let address = Address::Tcp(node.clients.to_socket_addrs().ok()?.next()?);
-                Some(Target { name: node.clients.to_string(), host: String::new(), address })
+                let server = NamedAddress::of_node(node, options.uses_tls()).into_iter().next()?;
+                Some(Target {
+                    name: node.address_for(options.uses_tls()).to_string(),
+                    ..Target::learnt(server)
+                })
             };
             if let Some(primary) = cluster.primary().and_then(target) {
                 return Ok((primary, cluster.nodes.iter().filter_map(target).collect()));
@@ -86,18 +88,12 @@ impl PrimaryFinder {
             Reply::Error(_) if self.login.password.is_some() => ask(&self.login)?,
             reply => reply,
         };
-        let found = match &reply {
+        match &reply {
             Reply::Array(pair) if let [host, port] = &pair[..] => {
-                (host.text(), port.text().parse().unwrap_or(0))
-                    .to_socket_addrs()?
-                    .next()
-                    .zip(Some(host.text()))
+                sentinel.beside(host.text(), port.text().parse().unwrap_or(0))
             }
-            Reply::Error(error) => return Err(io::Error::other(error.escape_debug().to_string())),
-            _ => None,
-        };
-        let (address, host) =
-            found.ok_or_else(|| io::Error::other(format!("it knows no primary {name:?}")))?;
-        Ok(Target { name: address.to_string(), host: host.to_owned(), address: Address::Tcp(address) })
+            Reply::Error(error) => Err(io::Error::other(error.escape_debug().to_string())),
+            _ => Err(io::Error::other(format!("it knows no primary {name:?}"))),
+        }
     }
 }

@@ -2,7 +2,6 @@
 //!
 //! Invariant: the shards are those of the run's start. Slots may move between them.
 
-use std::net::ToSocketAddrs;
 use std::sync::Arc;
 
 use crate::load::routes::Route;
@@ -66,12 +65,11 @@ fn place(node: &Reply) -> Option<(&str, u16)> {
 
 fn target(node: &Reply, asked: &Target) -> Option<Target> {
     let (host, port) = place(node)?;
-    let address = match asked.address {
+    match asked.address {
         // A node that does not know its own host leaves it empty.
-        Address::Tcp(address) if host.is_empty() => (address.ip(), port).into(),
-        _ => (host, port).to_socket_addrs().ok()?.next()?,
-    };
-    Some(Target { name: address.to_string(), host: host.to_owned(), address: Address::Tcp(address) })
+        Address::Tcp(address) if host.is_empty() => asked.beside(&address.ip().to_string(), port).ok(),
+        _ => asked.beside(host, port).ok(),
+    }
 }
 
 impl Shards {

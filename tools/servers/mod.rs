@@ -164,7 +164,7 @@ impl Setup {
             place.advertised = delay.address();
             delays.push(delay);
         }
-        let targets =
+        let targets: Vec<SocketAddr> =
             addresses.as_chunks::<3>().0.iter().map(|three| three[if self.tls { 2 } else { 0 }]).collect();
         let program = self.program.clone();
         let workers = self.workers;
@@ -178,7 +178,7 @@ impl Setup {
             directory,
         };
         let nodes = Nodes::new(plan)?;
-        let names = (0..self.count).map(|node| nodes.name(node));
+        let names = targets.iter().enumerate().map(|(node, target)| (nodes.name(node), target.ip()));
         let tls = self.tls.then(|| TlsFiles::create(nodes.directory(), names)).transpose()?;
         Ok(Servers { nodes, setup: self, places, targets, tls, scratch, delays })
     }

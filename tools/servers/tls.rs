@@ -4,6 +4,7 @@
 
 use std::fs;
 use std::io;
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -18,8 +19,11 @@ pub(super) struct TlsFiles {
 }
 
 impl TlsFiles {
-    /// Creates an authority in `directory`, and certificates for the servers with these names.
-    pub(super) fn create(directory: &Path, names: impl Iterator<Item = String>) -> io::Result<Self> {
+    /// Creates an authority in `directory`, and certificates for the servers with these names and addresses.
+    pub(super) fn create(
+        directory: &Path,
+        servers: impl Iterator<Item = (String, IpAddr)>,
+    ) -> io::Result<Self> {
         let validity = Validity { from: Duration::ZERO, until: Duration::from_secs(1 << 33) };
         let (ca, key) = Authority::generate(validity);
         let authority = Authority::from_pem(&ca, &key).expect("they belong together");
@@ -27,16 +31,19 @@ impl TlsFiles {
             let path = directory.join(format!("{name}.pem"));
             fs::write(&path, text).map(|()| path.display().to_string())
         };
-        let issue = |name: String, holder: Holder| {
-            let issued = authority.issue(std::slice::from_ref(&name), holder, validity);
+        let issue = |names: &[String], holder: Holder| {
+            let name = &names[0];
+            let issued = authority.issue(names, holder, validity);
             let (certificate, key) = issued.expect("it is a host name");
-            Ok::<_, io::Error>([file(&name, &certificate)?, file(&format!("{name}-key"), &key)?])
+            Ok::<_, io::Error>([file(name, &certificate)?, file(&format!("{name}-key"), &key)?])
         };
         Ok(Self {
             ca: file("ca", &ca)?,
-            servers: names.map(|name| issue(name, Holder::Node)).collect::<Result<_, _>>()?,
+            servers: servers
+                .map(|(name, ip)| issue(&[name, ip.to_string()], Holder::Node))
+                .collect::<Result<_, _>>()?,
             // A client's certificate names its user.
-            client: issue("default".to_owned(), Holder::Client)?,
+            client: issue(&["default".to_owned()], Holder::Client)?,
         })
     }
 }

@@ -4,7 +4,6 @@
 //! are in memory afterwards.
 
 use std::collections::BTreeMap;
-use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 
 use super::progress::Progress;
@@ -16,13 +15,12 @@ use crate::output::{CliError, note};
 use crate::target::Target;
 use crate::times::TypedTime;
 use annulus_backup::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergeStanding, MergedKeys};
-use annulus_client::{Client, ClientOptions, CommandClient, CommandReply, Operations};
+use annulus_client::{Client, ClientOptions, CommandClient, CommandReply, NamedAddress, Operations};
 use annulus_cluster::config::control::CLOCK_BOUND_AHEAD;
 use annulus_core::encoding::record::Record;
 use annulus_core::types::{NodeNumber, Version, WallTime};
 use annulus_disk::inspect::{has_stopped, read_manifest, read_removals, read_selected};
 use annulus_disk::shortfall::Shortfall;
-use annulus_protocol::message::address::Address;
 use annulus_protocol::message::description::Cluster;
 use annulus_protocol::message::peer::{Cell, Content};
 use annulus_protocol::message::topology::Topology;
@@ -77,7 +75,7 @@ fn begin(origins: &[CellOrigin], names: &[String]) -> Result<Merge, CliError> {
 
 /// A node that answers.
 struct Survivor {
-    address: Address,
+    address: NamedAddress,
     client: CommandClient,
     number: NodeNumber,
     has_values: bool,
@@ -85,9 +83,9 @@ struct Survivor {
 }
 
 impl Survivor {
-    fn connect(address: Address, options: &ClientOptions) -> Result<Self, String> {
-        let mut client =
-            CommandClient::connect_with(&[address], options).map_err(|error| error.to_string())?;
+    fn connect(address: NamedAddress, options: &ClientOptions) -> Result<Self, String> {
+        let mut client = CommandClient::connect_with(std::slice::from_ref(&address), options)
+            .map_err(|error| error.to_string())?;
         let state = match client.call(&[b"CLUSTER", b"CELLS"]).map_err(|error| error.to_string())? {
             CommandReply::Bulk(state) => postcard::from_bytes::<(_, _, Topology)>(&state).ok(),
             CommandReply::Error(error) => return Err(error),
@@ -140,7 +138,9 @@ impl Survivor {
 /// node would bring removed keys back.
 fn keep_latest(nodes: &mut BTreeMap<NodeNumber, Survivor>, options: &ClientOptions) -> Result<(), CliError> {
     let position = |node: &Survivor| {
-        let own = Client::connect_to(&[node.address], options.clone()).ok()?.cluster().ok()??.mirror?.own;
+        let mut client =
+            Client::connect_to_named(std::slice::from_ref(&node.address), options.clone()).ok()?;
+        let own = client.cluster().ok()??.mirror?.own;
         // A witness is in the middle of a copy.
         (own.standing != "witness" && own.position_term > 0).then_some((
             own.position_term,
@@ -164,15 +164,16 @@ pub(super) fn read_nodes(
     let options = target.options()?;
     let mut addresses = target.addresses()?;
     // Also those that gossip calls dead: the node that was asked may be the one that is cut off.
-    let others = cluster.nodes.iter().map(|node| node.address_for(options.uses_tls()));
-    addresses.extend(others.filter_map(|other| other.to_socket_addrs().ok()?.next()).map(Address::Tcp));
+    let others = cluster.nodes.iter().map(|node| NamedAddress::of_node(node, options.uses_tls()));
+    addresses.extend(others.filter_map(|other| other.into_iter().next()));
     let mut nodes = BTreeMap::new();
     let mut failures = BTreeMap::new();
-    for address in addresses {
+    for server in addresses {
+        let address = server.address;
         if failures.contains_key(&address) {
             continue;
         }
-        match Survivor::connect(address, &options) {
+        match Survivor::connect(server, &options) {
             Ok(node) if format!("{:016x}", node.topology.cluster.0) != cluster.id => {
                 _ = failures.insert(address, "it belongs to another cluster".into());
             }

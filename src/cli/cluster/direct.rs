@@ -3,24 +3,21 @@
 //! Invariant: an answer counts only if it comes from the node of that name and cluster. A user without INFO learns the
 //! state of a node, but not its figures.
 
-use std::net::ToSocketAddrs;
-
 use crate::info::Info;
-use annulus_client::{Client, ClientOptions, CommandClient, Operations};
+use annulus_client::{Client, ClientOptions, CommandClient, NamedAddress, Operations};
 use annulus_core::config::Eviction;
 use annulus_core::types::Durability;
-use annulus_protocol::message::address::Address;
 use annulus_protocol::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
 use annulus_protocol::message::description::{Cluster, ClusterNode};
 
 /// Asks all nodes at once. The one that has described the cluster is at the address `asked`.
-pub(super) fn survey(cluster: Cluster, asked: Option<Address>, options: &ClientOptions) -> Survey {
+pub(super) fn survey(cluster: Cluster, asked: Option<&NamedAddress>, options: &ClientOptions) -> Survey {
     let ask = |node: &ClusterNode| {
-        let addresses: Vec<Address> = match asked.filter(|_| node.name == cluster.reported_by) {
-            Some(address) => vec![address],
-            None => node.address_for(options.uses_tls()).to_socket_addrs().ok()?.map(Address::Tcp).collect(),
+        let addresses = match asked.filter(|_| node.name == cluster.reported_by) {
+            Some(address) => vec![address.clone()],
+            None => NamedAddress::of_node(node, options.uses_tls()),
         };
-        let theirs = Client::connect_to(&addresses, options.clone()).ok()?.cluster().ok()??;
+        let theirs = Client::connect_to_named(&addresses, options.clone()).ok()?.cluster().ok()??;
         let is_it = theirs.id == cluster.id && theirs.reported_by == node.name;
         let member = theirs.mirror.as_ref().map(|mirror| mirror.own.clone());
         is_it.then(|| {
@@ -38,7 +35,7 @@ pub(super) fn survey(cluster: Cluster, asked: Option<Address>, options: &ClientO
 }
 
 /// The fields of INFO.
-fn info(addresses: &[Address], options: &ClientOptions) -> Option<Info> {
+fn info(addresses: &[NamedAddress], options: &ClientOptions) -> Option<Info> {
     let info = Info::of(&CommandClient::connect_with(addresses, options).ok()?.call(&[b"INFO"]).ok()?);
     // A node that does not run yet has no other fields.
     info.get("loading_status").is_none().then_some(info)

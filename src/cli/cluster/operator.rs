@@ -3,18 +3,16 @@
 //! Invariant: a change is sent once, and only to a node that has just described its cluster. It counts as made only if
 //! the reply is `OK`; after any other reply than a refusal, its outcome is unknown.
 
-use std::net::ToSocketAddrs;
+use std::slice;
 
 use serde::de::DeserializeOwned;
 
 use super::direct;
 use crate::output::CliError;
 use crate::target::Target;
-use annulus_client::{Client, ClientOptions, CommandClient, CommandReply, Error, Operations};
-use annulus_protocol::message::address::Address;
-use annulus_protocol::message::description::Cluster;
+use annulus_client::{Client, ClientOptions, CommandClient, CommandReply, Error, NamedAddress, Operations};
 use annulus_protocol::message::description::survey::Survey;
-use annulus_protocol::message::endpoint::Endpoint;
+use annulus_protocol::message::description::{Cluster, ClusterNode};
 use annulus_protocol::message::topology::ProtocolVersions;
 
 const STANDALONE: &str = "this node is standalone: it was started without --id and belongs to no cluster";
@@ -42,7 +40,7 @@ struct StatusReply {
 
 /// The connections to the node that is asked.
 struct Node {
-    address: Address,
+    address: NamedAddress,
     native: Client,
     /// Opened when it is needed.
     commands: Option<CommandClient>,
@@ -52,8 +50,8 @@ struct Node {
 pub(super) struct Operator {
     target: Target,
     options: ClientOptions,
-    /// The addresses of all nodes, for the time when those of `--target` have stopped or left.
-    others: Vec<Endpoint>,
+    /// All nodes, for the time when those of `--target` have stopped or left.
+    others: Vec<ClusterNode>,
     node: Option<Node>,
     /// Whether the last survey has told of an unfinished import; `None` if only reading its position can tell.
     pub(super) imports: Option<bool>,
@@ -78,8 +76,7 @@ impl Operator {
         };
         let standalone = || Unasked { error: CliError::NotDone(STANDALONE.into()), may_pass: false };
         let cluster = described.ok_or_else(standalone)?;
-        self.others =
-            cluster.nodes.iter().map(|node| node.address_for(self.options.uses_tls()).clone()).collect();
+        self.others.clone_from(&cluster.nodes);
         Ok(cluster)
     }
 
@@ -89,12 +86,13 @@ impl Operator {
         let given = self.target.addresses();
         let mut first_error = None;
         let others =
-            self.others.iter().filter_map(|other| other.to_socket_addrs().ok()).flatten().map(Address::Tcp);
-        let others = others.filter(|other| !given.iter().flatten().any(|given| given == other));
+            self.others.iter().flat_map(|other| NamedAddress::of_node(other, self.options.uses_tls()));
+        let others =
+            others.filter(|other| !given.iter().flatten().any(|given| given.address == other.address));
         for (address, is_given) in
-            given.iter().flatten().map(|it| (*it, true)).chain(others.map(|it| (it, false)))
+            given.iter().flatten().map(|it| (it.clone(), true)).chain(others.map(|it| (it, false)))
         {
-            let native = Client::connect_to(&[address], self.options.clone());
+            let native = Client::connect_to_named(slice::from_ref(&address), self.options.clone());
             match native.and_then(|mut native| Ok((native.cluster()?, native))) {
                 Ok((described, native)) => {
                     self.node = Some(Node { address, native, commands: None });
@@ -128,7 +126,7 @@ impl Operator {
                 Err(error) => return Err(Unasked { error, may_pass: true }),
             }
         }
-        let asked = self.node.as_ref().map(|node| node.address);
+        let asked = self.node.as_ref().map(|node| &node.address);
         Ok(direct::survey(cluster, asked, &self.options))
     }
 
@@ -160,8 +158,8 @@ impl Operator {
         let node = self.node.as_mut().ok_or(Error::NotConnected)?;
         let mut commands = match node.commands.take() {
             Some(commands) => commands,
-            None => CommandClient::connect_with(&[node.address], &self.options)
-                .map_err(|error| self.target.explain(&[node.address], &error))?,
+            None => CommandClient::connect_with(slice::from_ref(&node.address), &self.options)
+                .map_err(|error| self.target.explain(slice::from_ref(&node.address), &error))?,
         };
         let reply = commands.call(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
         let reply = reply.map_err(|error| {

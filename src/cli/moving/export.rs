@@ -54,6 +54,9 @@ pub struct Export {
     /// For a `rediss://` destination: the authority that has signed its certificate.
     #[arg(long, value_name = "FILE", requires = "follow", help_heading = FOLLOWING)]
     destination_tls_ca: Option<PathBuf>,
+    /// Name that the certificates of the destination must have [default: the host of each].
+    #[arg(long, value_name = "NAME", requires = "destination_tls_ca", help_heading = FOLLOWING)]
+    destination_tls_name: Option<String>,
     /// Certificate to present to the destination.
     #[arg(long, value_name = "FILE", requires_all = ["destination_tls_ca", "destination_tls_key"])]
     #[arg(help_heading = FOLLOWING)]
@@ -72,9 +75,14 @@ impl Export {
                 let tls_ca = self.destination_tls_ca.clone();
                 let tls_cert = self.destination_tls_cert.clone();
                 let tls_key = self.destination_tls_key.clone();
-                let tls = TlsTarget { tls_ca, tls_name: None, tls_cert, tls_key };
+                let tls_name = self.destination_tls_name.clone();
+                let tls = TlsTarget { tls_ca, tls_name, tls_cert, tls_key };
                 let password_file = self.destination_password_file.as_deref();
-                follow(&self.target, &Server::at(address, password_file, &tls, self.target.timeout())?)
+                let timeout = self.target.timeout();
+                follow(
+                    &self.target,
+                    &Server::at(address, password_file, &tls, "--destination-tls-name", timeout)?,
+                )
             }
             (None, Some(file), Some(format)) => self.write_file(file, format),
             (None, ..) => unreachable!("the parser requires both"),

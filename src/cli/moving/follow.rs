@@ -51,6 +51,9 @@ pub(crate) struct Follow {
     /// For a `rediss://` source: the authority that has signed its certificate.
     #[arg(long, value_name = "FILE", requires = "follow")]
     source_tls_ca: Option<PathBuf>,
+    /// Name that the certificates of the source must have [default: the host of each].
+    #[arg(long, value_name = "NAME", requires = "source_tls_ca")]
+    source_tls_name: Option<String>,
     /// Certificate to present to the source.
     #[arg(long, value_name = "FILE", requires_all = ["source_tls_ca", "source_tls_key"])]
     source_tls_cert: Option<PathBuf>,
@@ -89,9 +92,18 @@ impl Follow {
         let tls_ca = self.source_tls_ca.clone();
         let tls_cert = self.source_tls_cert.clone();
         let tls_key = self.source_tls_key.clone();
-        let tls = TlsTarget { tls_ca, tls_name: None, tls_cert, tls_key };
+        let tls_name = self.source_tls_name.clone();
+        let tls = TlsTarget { tls_ca, tls_name, tls_cert, tls_key };
         let password_file = self.source_password_file.as_deref();
-        let find = |address| SourceShards::find(Server::at(address, password_file, &tls, target.timeout())?);
+        let find = |address| {
+            SourceShards::find(Server::at(
+                address,
+                password_file,
+                &tls,
+                "--source-tls-name",
+                target.timeout(),
+            )?)
+        };
         let shards = self.follow.as_ref().map(find).transpose()?.map(Arc::new);
         // This explains why the target cannot be used, for example because it is another server.
         target.commands()?;

@@ -12,18 +12,23 @@ use crate::options::files;
 use crate::output::CliError;
 use crate::target::{GivenAddress, Target, TargetAddress, TlsTarget, widest_limits};
 use annulus_backup::{Members, at_once};
-use annulus_client::{ClientOptions, ClusterClient, CommandClient, CommandReply, Operations};
+use annulus_client::{
+    ClientOptions, ClusterClient, CommandClient, CommandReply, Error, NamedAddress, Operations,
+};
 use annulus_core::space::DATABASES;
 use annulus_core::types::Level;
 use annulus_protocol::codec::resp::slot::slot_of;
-use annulus_protocol::message::address::Address;
+use annulus_protocol::message::Refusal;
+use annulus_protocol::tls::remedy_for_name;
 
 /// How to reach a server.
 #[derive(Clone)]
 pub(super) struct Server {
     pub(super) name: String,
-    addresses: Vec<Address>,
+    addresses: Vec<NamedAddress>,
     options: ClientOptions,
+    /// The option that gives the name of its certificate.
+    name_option: &'static str,
     /// The slots that it has, if it is a shard.
     pub(super) slots: Vec<RangeInclusive<u16>>,
     /// Its id, if it is a node of a cluster.
@@ -31,16 +36,23 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// The server at an address. Only a `rediss://` URL uses `tls`.
+    /// The server at an address, which must be a `rediss://` URL if and only if `tls` has an authority.
     pub(super) fn at(
         address: &GivenAddress,
         password_file: Option<&Path>,
         tls: &TlsTarget,
+        name_option: &'static str,
         timeout: Duration,
     ) -> Result<Self, CliError> {
         let usage = |why: &dyn Display| CliError::Usage(why.to_string());
         let address = address.parse().map_err(|why| usage(&format_args!("invalid address: {why}")))?;
-        let tls = tls.options().map_err(|error| usage(&error))?.filter(|_| address.needs_tls);
+        let tls = tls.options().map_err(|error| usage(&error))?;
+        if tls.is_some() && !address.needs_tls {
+            return Err(usage(&format_args!(
+                "{} would be reached without TLS: name it by a rediss:// URL, or leave out the authority",
+                address.name
+            )));
+        }
         if address.needs_tls && tls.is_none() {
             return Err(usage(
                 &"rediss:// needs the file of the authority that has signed the server: see --help",
@@ -58,14 +70,29 @@ impl Server {
             ..ClientOptions::default()
         };
         let addresses = address.resolve().map_err(CliError::NotDone)?;
-        Ok(Self { name: address.name, addresses, options, slots: Vec::new(), node_id: String::new() })
+        Ok(Self {
+            name: address.name,
+            addresses,
+            options,
+            name_option,
+            slots: Vec::new(),
+            node_id: String::new(),
+        })
     }
 
     /// The nodes of `--target`.
     pub(super) fn of_target(target: &Target) -> Result<Self, CliError> {
         let addresses = target.addresses()?;
         let options = target.options()?;
-        Ok(Self { name: "the target".into(), addresses, options, slots: Vec::new(), node_id: String::new() })
+        let name_option = "--tls-name";
+        Ok(Self {
+            name: "the target".into(),
+            addresses,
+            options,
+            name_option,
+            slots: Vec::new(),
+            node_id: String::new(),
+        })
     }
 
     /// Whether a key belongs to it.
@@ -79,7 +106,14 @@ impl Server {
     }
 
     pub(super) fn connect(&self) -> Result<Session, CliError> {
-        let failed = |error| CliError::NotDone(format!("cannot connect to {}: {error}", self.name));
+        let failed = |error: Error| {
+            let remedy = match &error {
+                Error::Connect { source, .. } => remedy_for_name(source, self.name_option),
+                _ => None,
+            };
+            let remedy = remedy.map(|remedy| format!("; {remedy}")).unwrap_or_default();
+            CliError::NotDone(format!("cannot connect to {}: {error}{remedy}", self.name))
+        };
         let client = CommandClient::connect_with(&self.addresses, &self.options).map_err(failed)?;
         Ok(Session { name: self.name.clone(), client })
     }
@@ -93,8 +127,19 @@ impl Server {
 
     /// The processes that run its writes, each with a name and a connection: the primary, or all live nodes of a ring.
     pub(super) fn processes(&self) -> Result<Vec<(String, CommandClient)>, CliError> {
-        if let Some(mut client) = self.annulus()?
-            && let Some(ring) = client.cluster()?.filter(|cluster| cluster.mirror.is_none())
+        let mut session = self.connect()?;
+        // INFO is asked first, so that only the user of a ring needs CLUSTER.
+        let info = session.info("default")?;
+        let undescribed = |error| {
+            session.failure(&format_args!("{error}; to find the nodes of a ring, the user needs +cluster"))
+        };
+        if info.get("cluster_id").is_some()
+            && info.get("layout") != Some("mirror")
+            && let Some(mut client) = self.annulus()?
+            && let Some(ring) = client.cluster().map_err(|error| match error {
+                Error::Refused { reason: Refusal::NotPermitted, .. } => undescribed(error),
+                error => error.into(),
+            })?
         {
             let members = Members::of(&ring, &client);
             let reached = at_once(ring.nodes.iter().filter(|node| node.is_alive()), |node| {
@@ -106,7 +151,6 @@ impl Server {
             });
             return reached.into_iter().collect();
         }
-        let mut session = self.connect()?;
         // After a request about keys, the follower of a mirror proxies the connection to its primary.
         session.ask(&[b"SCAN", b"0", b"COUNT", b"1"])?;
         Ok(vec![(self.name.clone(), session.client)])
@@ -121,13 +165,24 @@ impl Server {
         if shards.is_empty() { Err(none()) } else { Ok(shards) }
     }
 
-    /// Another server, which is reached with the same password and certificates.
+    /// Another server, which this one has named, and which is reached with the same password and certificates. Servers
+    /// often name each other by IP addresses and share a certificate, so the hosts of this one are accepted too.
     pub(super) fn beside(&self, host: &str, port: &str) -> Result<Self, CliError> {
         let name = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         let address = name
             .parse::<TargetAddress>()
             .map_err(|why| CliError::NotDone(format!("{}: {why}", self.name)))?;
-        Ok(Self { name, addresses: address.resolve().map_err(CliError::NotDone)?, ..self.clone() })
+        let addresses = address.resolve().map_err(CliError::NotDone)?;
+        let hosts: Vec<String> = self.addresses.iter().flat_map(|own| own.hosts.clone()).collect();
+        Ok(Self { name, addresses, ..self.clone() }.or_hosts(&hosts))
+    }
+
+    /// Accepts a certificate with one of these hosts too.
+    fn or_hosts(self, hosts: &[String]) -> Self {
+        Self {
+            addresses: self.addresses.into_iter().map(|address| address.or_hosts(hosts)).collect(),
+            ..self
+        }
     }
 
     /// Itself, or all nodes of its cluster.
@@ -164,6 +219,8 @@ impl Server {
                 address.split('@').next().and_then(|it| it.rsplit_once(':')).unwrap_or_default();
             // A node may not know its own address, or the one by which it is reached from here.
             let node = if flags.contains("myself") { Ok(self.clone()) } else { self.beside(host, port) };
+            let announced = address.split(',').nth(1).filter(|host| !host.is_empty()).map(str::to_owned);
+            let node = node.map(|node| node.or_hosts(announced.as_slice()));
             if node.is_ok() || !slots.is_empty() {
                 all.push(Self { slots, node_id: (*id).into(), ..node? });
             }

@@ -61,6 +61,12 @@ pub struct Verify {
     /// How to connect to `rediss://` URLs.
     #[command(flatten)]
     tls: TlsTarget,
+    /// Name that the certificates of A must have, in place of --tls-name.
+    #[arg(long, value_name = "NAME", requires = "tls_ca")]
+    a_tls_name: Option<String>,
+    /// The same for B.
+    #[arg(long, value_name = "NAME", requires = "tls_ca")]
+    b_tls_name: Option<String>,
     /// Timeout in seconds, or with a unit, such as `2m`.
     #[arg(long, value_name = "SECONDS", default_value = "30")]
     timeout: Seconds<1, 3600>,
@@ -102,10 +108,21 @@ struct Comparison<'a> {
 
 impl Verify {
     pub(crate) fn run(&self) -> Result<ExitCode, CliError> {
-        let side = |address, password_file: &Option<PathBuf>| {
-            Side::connect(&Server::at(address, password_file.as_deref(), &self.tls, self.timeout.duration())?)
+        let needs_tls = |address: &GivenAddress| address.parse().is_ok_and(|address| address.needs_tls);
+        let side = |address, password_file: &Option<PathBuf>, name: &Option<String>, name_option| {
+            // The options of TLS may be meant for the other server only.
+            let tls = if !needs_tls(address) && (needs_tls(&self.a) || needs_tls(&self.b)) {
+                TlsTarget::default()
+            } else {
+                TlsTarget { tls_name: name.clone().or_else(|| self.tls.tls_name.clone()), ..self.tls.clone() }
+            };
+            let timeout = self.timeout.duration();
+            Side::connect(&Server::at(address, password_file.as_deref(), &tls, name_option, timeout)?)
         };
-        let sides = [side(&self.a, &self.a_password_file)?, side(&self.b, &self.b_password_file)?];
+        let sides = [
+            side(&self.a, &self.a_password_file, &self.a_tls_name, "--a-tls-name")?,
+            side(&self.b, &self.b_password_file, &self.b_tls_name, "--b-tls-name")?,
+        ];
         let mut progress = Progress::new(self.json);
         let mut show = |step| {
             let _ = match step {

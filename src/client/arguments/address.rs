@@ -4,10 +4,10 @@
 
 use std::convert::Infallible;
 use std::fmt;
-use std::net::ToSocketAddrs;
 use std::path::Path;
 use std::str::FromStr;
 
+use crate::NamedAddress;
 use annulus_protocol::message::address::{Address, SocketPath};
 
 /// The port that a URL without one means, in every client of Redis.
@@ -63,13 +63,11 @@ impl TargetAddress {
     ///
     /// # Errors
     /// A line that says that the name cannot be resolved.
-    pub fn resolve(&self) -> Result<Vec<Address>, String> {
+    pub fn resolve(&self) -> Result<Vec<NamedAddress>, String> {
         if let Some(path) = self.socket {
-            return Ok(vec![Address::Unix(path)]);
+            return Ok(vec![Address::Unix(path).into()]);
         }
-        let found =
-            self.name.to_socket_addrs().map_err(|error| format!("cannot resolve {}: {error}", self.name));
-        Ok(found?.map(Address::Tcp).collect())
+        NamedAddress::resolve(&self.name).map_err(|error| format!("cannot resolve {}: {error}", self.name))
     }
 
     fn of_socket(path: &str) -> Result<Self, &'static str> {

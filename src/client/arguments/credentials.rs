@@ -30,7 +30,7 @@ pub struct TlsTarget {
     #[arg(long, value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
 
-    /// Name that the certificates of the nodes must have [default: any name].
+    /// Name that the certificates of the nodes must have [default: the host of each].
     #[arg(long, value_name = "NAME", requires = "tls_ca")]
     pub tls_name: Option<String>,
 

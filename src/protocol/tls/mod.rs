@@ -4,7 +4,7 @@
 //! the other trusts; a certificate for clients only is not accepted for a node, and one that may be a client's is
 //! accepted only for a node that is a member already. With the operator's certificates, the name in a certificate is
 //! the name of the node. With a shared secret, all nodes derive the same authority from it, and names are not checked.
-//! This module opens no sockets.
+//! A client never accepts a certificate without checking its name. This module opens no sockets.
 
 #[cfg(feature = "node")]
 pub mod authority;
@@ -30,7 +30,7 @@ pub use identity::CurrentIdentity;
 #[cfg(feature = "node")]
 pub use identity::{Identity, Principal};
 pub use reason::KEYS;
-pub use reason::reason;
+pub use reason::{reason, remedy_for_name};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
@@ -52,7 +52,9 @@ use rustls::{
 #[derive(Clone)]
 pub struct TlsOptions {
     config: Arc<ClientConfig>,
-    server_name: ServerName<'static>,
+    verifier: Arc<CertificateVerifier>,
+    /// The name that takes the place of each server's host.
+    server_name: Option<ServerName<'static>>,
 }
 
 impl fmt::Debug for TlsOptions {
@@ -62,9 +64,9 @@ impl fmt::Debug for TlsOptions {
 }
 
 impl TlsOptions {
-    /// Accepts server certificates that one of `authorities` has signed. If `server_name` is given, a certificate must
-    /// have this name; otherwise any name is accepted, because the authority of a cluster signs its nodes only. The
-    /// client presents `certificate` with its key, if there is one. All files are in PEM format.
+    /// Accepts server certificates that one of `authorities` has signed, and that have the host to which the client
+    /// connects. If `server_name` is given, all certificates must have this name instead. The client presents
+    /// `certificate` with its key, if there is one. All files are in PEM format.
     ///
     /// # Errors
     /// [`IdentityError`].
@@ -73,52 +75,66 @@ impl TlsOptions {
         server_name: Option<&str>,
         certificate: Option<(&[u8], &[u8])>,
     ) -> Result<Self, IdentityError> {
+        Self::with_versions(authorities, server_name, certificate, &[&TLS13])
+    }
+
+    /// The same for a client that speaks these `versions` of TLS.
+    #[doc(hidden)]
+    pub fn with_versions(
+        authorities: &[u8],
+        server_name: Option<&str>,
+        certificate: Option<(&[u8], &[u8])>,
+        versions: &[&'static SupportedProtocolVersion],
+    ) -> Result<Self, IdentityError> {
         let server_name = server_name.map(|name| ServerName::try_from(name.to_owned())).transpose();
         let server_name = server_name.map_err(|_| IdentityError::ServerName)?;
-        let mut config = client_config(authorities, server_name.clone(), certificate, &[&TLS13])?;
-        config.enable_sni = server_name.is_some();
-        Ok(Self { config: Arc::new(config), server_name: server_name.unwrap_or_else(any_name) })
+        let provider = Arc::new(cryptography());
+        let trusted = trusted(certificates_in(authorities).map_err(|_| IdentityError::NoAuthority)?)?;
+        let verifier = Arc::new(CertificateVerifier {
+            accepts_tls12: versions.iter().any(|it| it.version == ProtocolVersion::TLSv1_2),
+            ..CertificateVerifier::new(trusted, server_name.clone(), &provider)
+        });
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(versions)
+            .map_err(IdentityError::Unusable)?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::clone(&verifier) as Arc<dyn ServerCertVerifier>);
+        let mut config = match certificate {
+            None => builder.with_no_client_auth(),
+            Some((chain, key)) => {
+                let (chain, key) = chain_and_key(chain, key)?;
+                builder.with_client_auth_cert(chain, key).map_err(IdentityError::of_certificate)?
+            }
+        };
+        config.resumption = Resumption::disabled();
+        Ok(Self { config: Arc::new(config), verifier, server_name })
     }
 
-    /// The client side of a session.
+    /// The client side of a session with the server of `server_name`.
     ///
     /// # Errors
-    /// The operating system has no random numbers.
+    /// The options have no `server_name`, or the operating system has no random numbers.
     pub fn connect(&self) -> Result<ClientConnection, Error> {
-        ClientConnection::new(Arc::clone(&self.config), self.server_name.clone())
+        self.connect_to(&[])
     }
-}
 
-/// The configuration of a client that speaks these `versions` of TLS, with the checks of [`TlsOptions::new`].
-///
-/// # Errors
-/// [`IdentityError`].
-pub fn client_config(
-    authorities: &[u8],
-    server_name: Option<ServerName<'static>>,
-    certificate: Option<(&[u8], &[u8])>,
-    versions: &[&'static SupportedProtocolVersion],
-) -> Result<ClientConfig, IdentityError> {
-    let provider = Arc::new(cryptography());
-    let trusted = trusted(certificates_in(authorities).map_err(|_| IdentityError::NoAuthority)?)?;
-    let verifier = CertificateVerifier {
-        accepts_tls12: versions.iter().any(|it| it.version == ProtocolVersion::TLSv1_2),
-        ..CertificateVerifier::new(trusted, server_name, &provider)
-    };
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(versions)
-        .map_err(IdentityError::Unusable)?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
-    let mut config = match certificate {
-        None => builder.with_no_client_auth(),
-        Some((chain, key)) => {
-            let (chain, key) = chain_and_key(chain, key)?;
-            builder.with_client_auth_cert(chain, key).map_err(IdentityError::of_certificate)?
+    /// The client side of a session with a server whose certificate must have one of these `hosts`, unless the options
+    /// have a `server_name`. The handshake carries the first DNS name, because proxies route by it.
+    #[doc(hidden)]
+    pub fn connect_to(&self, hosts: &[String]) -> Result<ClientConnection, Error> {
+        if let Some(name) = &self.server_name {
+            return ClientConnection::new(Arc::clone(&self.config), name.clone());
         }
-    };
-    config.resumption = Resumption::disabled();
-    Ok(config)
+        let names: Vec<_> = hosts.iter().filter_map(|host| ServerName::try_from(host.clone()).ok()).collect();
+        let sent = names.iter().find(|name| matches!(name, ServerName::DnsName(_))).or_else(|| names.first());
+        let sent = sent.cloned().ok_or_else(|| {
+            Error::General("no host is known that a certificate can have: give the name of the server".into())
+        })?;
+        let mut config = ClientConfig::clone(&self.config);
+        let verifier = CertificateVerifier { names, ..CertificateVerifier::clone(&self.verifier) };
+        config.dangerous().set_certificate_verifier(Arc::new(verifier));
+        ClientConnection::new(Arc::new(config), sent)
+    }
 }
 
 /// Why certificates, keys or secrets cannot be used.
@@ -196,6 +212,7 @@ fn cheap_cryptography() -> CryptoProvider {
 }
 
 /// TLS requires a server name. This one is not used.
+#[cfg(feature = "node")]
 fn any_name() -> ServerName<'static> {
     ServerName::try_from("node").expect("it is a name")
 }
@@ -214,11 +231,11 @@ fn trusted(authorities: Vec<CertificateDer<'static>>) -> Result<Arc<RootCertStor
 }
 
 /// Accepts server certificates of the trusted authorities, on both sides of a connection.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct CertificateVerifier {
     trusted: Arc<RootCertStore>,
-    /// The name that a certificate must have, if any.
-    name: Option<ServerName<'static>>,
+    /// A certificate must have one of these names. Only links between nodes have none, and check the name later.
+    names: Vec<ServerName<'static>>,
     supported: WebPkiSupportedAlgorithms,
     /// Only tools that connect to other servers do.
     accepts_tls12: bool,
@@ -230,7 +247,8 @@ impl CertificateVerifier {
         name: Option<ServerName<'static>>,
         provider: &CryptoProvider,
     ) -> Self {
-        Self { trusted, name, supported: provider.signature_verification_algorithms, accepts_tls12: false }
+        let supported = provider.signature_verification_algorithms;
+        Self { trusted, names: Vec::from_iter(name), supported, accepts_tls12: false }
     }
 
     fn verify(
@@ -248,7 +266,9 @@ impl CertificateVerifier {
             now,
             supported,
         )?;
-        self.name.as_ref().map_or(Ok(()), |name| verify_server_name(&certificate, name))
+        let verdicts = self.names.iter().map(|name| verify_server_name(&certificate, name));
+        // An error speaks of the first name.
+        verdicts.reduce(|first, other| first.or_else(|error| other.map_err(|_| error))).unwrap_or(Ok(()))
     }
 }
 

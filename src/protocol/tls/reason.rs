@@ -1,5 +1,7 @@
 //! Says in an operator's words why TLS has refused a certificate or a connection.
 
+use std::io;
+
 use rustls::{AlertDescription as Alert, CertificateError as Certificate, Error, PeerIncompatible};
 
 /// The keys that can be used, for messages.
@@ -22,6 +24,19 @@ pub fn reason(error: &Error) -> String {
         _ => None,
     };
     why.map_or_else(|| error.to_string(), |why| format!("{why} ({error})"))
+}
+
+/// What a user can do if a client's handshake has failed because the certificate lacks the host. `option` names another
+/// expected name.
+#[must_use]
+pub fn remedy_for_name(error: &io::Error, option: &str) -> Option<String> {
+    let Error::InvalidCertificate(fault) = error.get_ref()?.downcast_ref::<Error>()? else { return None };
+    matches!(fault, Certificate::NotValidForName | Certificate::NotValidForNameContext { .. }).then(|| {
+        format!(
+            "if this is the right server, connect to a name of its certificate, give that name with {option}, or \
+             issue a certificate with this host, as `annulus cert node NAME --host HOST` does"
+        )
+    })
 }
 
 fn of_certificate(fault: &Certificate) -> Option<String> {

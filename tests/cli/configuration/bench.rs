@@ -105,9 +105,9 @@ impl Bench {
         ));
     }
 
-    /// Makes NAME.pem and NAME.key with this DNS name.
+    /// Makes NAME.pem and NAME.key with this DNS name, for a server on loopback.
     pub(super) fn issue(&self, name: &str, issuer: &str, extensions: &str) {
-        let extensions = format!("subjectAltName=DNS:{name}\n{extensions}");
+        let extensions = format!("subjectAltName=DNS:{name},IP:127.0.0.1\n{extensions}");
         self.issue_with(name, issuer, &format!("{P256} -subj /CN={name}"), &extensions);
     }
 
@@ -132,7 +132,9 @@ impl Bench {
     ) -> std::io::Result<String> {
         let own = name.map(|name| (self.read(&format!("{name}.pem")), self.read(&format!("{name}.key"))));
         let own = own.as_ref().map(|(certificate, key)| (&certificate[..], &key[..]));
-        let session = TlsOptions::new(&self.read("ca.pem"), None, own).expect("they can be used").connect();
+        let session = TlsOptions::new(&self.read("ca.pem"), Some("127.0.0.1"), own)
+            .expect("they can be used")
+            .connect();
         let mut stream = rustls::StreamOwned::new(session.expect("there are random numbers"), connect(port)?);
         stream.write_all(format!("{request}\r\n").as_bytes())?;
         let mut line = String::new();

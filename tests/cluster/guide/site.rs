@@ -51,7 +51,8 @@ impl Site {
             Self { directory, address, nodes: BTreeMap::new(), used: BTreeSet::new(), commands: 0 };
         site.offline("cert init", 0);
         site.offline("cert client admin", 0);
-        (0..ZONES.len()).for_each(|node| _ = site.offline(&format!("cert node {}", name(node)), 0));
+        (0..ZONES.len())
+            .for_each(|node| _ = site.offline(&format!("cert node {} --host {address}", name(node)), 0));
         for user in ["default", "admin"] {
             fs::write(site.directory.join(user), format!("password-of-{user}\n")).unwrap();
             fs::set_permissions(site.directory.join(user), fs::Permissions::from_mode(0o600)).unwrap();

@@ -29,7 +29,7 @@ pub(super) fn renew_credentials(site: &mut Site) {
     let ask_by_new_name = format!("get app:1 {login} --tls-name renewed.example --target {address}");
     site.offline(&ask_by_new_name, 1);
     ["n2.pem", "n2.key"].iter().for_each(|file| fs::remove_file(site.directory.join(file)).unwrap());
-    site.offline("cert node n2 --host renewed.example", 0);
+    site.offline(&format!("cert node n2 --host renewed.example,{}", address.ip()), 0);
     wait_until("it shows the new certificate", || {
         site.command(&ask_by_new_name).output().unwrap().status.success()
     });

@@ -181,8 +181,10 @@ impl<'l> Client<'l> {
     /// After a failure of the connection, the next call goes to the next node.
     fn call(&mut self, commands: &[Command]) -> Option<Vec<Reply>> {
         let Load { targets, login, .. } = self.load;
-        let target = targets[(self.number as usize + self.away) % targets.len()];
-        let connection = self.connection.take().map_or_else(|| Connection::open(target, login), Ok);
+        let server = &targets[(self.number as usize + self.away) % targets.len()];
+        let target = server.address;
+        let connection =
+            self.connection.take().map_or_else(|| Connection::open(target, &login.to(server)), Ok);
         match connection.and_then(|mut connection| Ok((connection.call(commands)?, connection))) {
             Ok((replies, connection)) => {
                 self.connection = Some(connection);

@@ -121,7 +121,8 @@ fn both_versions_of_tls_get_the_name_of_the_host_and_check_the_certificate() {
     const VALIDITY: Validity = Validity { from: Duration::ZERO, until: Duration::from_secs(1 << 33) };
     let (ca, key) = Authority::generate(VALIDITY);
     let authority = Authority::from_pem(&ca, &key).unwrap();
-    let (certificate, key) = authority.issue(&["store".to_owned()], Holder::Node, VALIDITY).unwrap();
+    let (certificate, key) =
+        authority.issue(&["store".to_owned(), "localhost".to_owned()], Holder::Node, VALIDITY).unwrap();
     let trusted = Input::of(ca);
     let stranger = Input::of(Authority::generate(VALIDITY).0);
     for version in [&TLS12, &TLS13] {
@@ -144,7 +145,7 @@ fn both_versions_of_tls_get_the_name_of_the_host_and_check_the_certificate() {
         let address = &server.address().to_string();
         let named = &format!("localhost:{}", server.address().port());
         let cases = [
-            (address, &trusted, &[][..], "for nobody"),
+            (address, &trusted, &[][..], "give that name with --tls-name"),
             (address, &trusted, &["--tls-name", "store"], "for store"),
             (address, &trusted, &["--tls-name", "other"], "invalid peer certificate"),
             (address, &stranger, &[], "invalid peer certificate"),
