@@ -2,6 +2,7 @@
 
 mod finishing;
 mod proving;
+mod rights;
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;

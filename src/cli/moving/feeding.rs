@@ -54,14 +54,13 @@ const NO_LIBRARIES: &str = "libraries of functions are not copied: that needs +f
 
 /// Refuses a destination that is the source itself, into which old values would be written.
 fn check_is_other(source: &Target, client: &mut ClusterClient, destination: &Server) -> Result<(), CliError> {
-    let run_id =
-        |server: &Server| Some(server.connect().ok()?.info("server").ok()?.get("run_id")?.to_owned());
-    let own = client.cluster()?;
-    let other = destination.annulus()?.map(|mut it| it.cluster()).transpose()?.flatten();
-    let is_same = match own.zip(other) {
-        Some((own, other)) => own.id == other.id,
-        None => run_id(destination)
-            .is_some_and(|id| Server::of_target(source).is_ok_and(|it| run_id(&it) == Some(id))),
+    let own_run_id = || {
+        Some(Server::of_target(source).ok()?.connect().ok()?.info("server").ok()?.get("run_id")?.to_owned())
+    };
+    let other = destination.connect()?.info("default")?;
+    let is_same = match client.cluster()? {
+        Some(own) => other.get("cluster_id") == Some(own.id.as_str()),
+        None => own_run_id().is_some_and(|id| other.get("run_id") == Some(id.as_str())),
     };
     if is_same { Err(CliError::Usage("--follow names the source itself".into())) } else { Ok(()) }
 }

@@ -23,7 +23,7 @@ use super::showing::{Phase, Shown};
 use super::source_watch::SwitchWitness;
 use super::sources::{SLOTS_MOVED, SourceShards};
 use super::users::carry_users;
-use super::write_count::{Doubt, end_count, reachable_processes};
+use super::write_count::{Doubt, end_count, processes_of};
 use crate::clock::{now, pause};
 use crate::output::{CliError, note};
 use annulus_core::space::DATABASES;
@@ -180,14 +180,17 @@ impl Finishing<'_> {
         let doubt = self.doubt_of_target(position);
         if doubt == Some(Doubt::Evicted) {
             position.notes.iter_mut().for_each(|notes| notes.lacks_changes = true);
-        } else if let Some(doubt) = doubt {
+        } else if let Some(doubt) = &doubt {
             note(&format!("the target {doubt}, and without the source its keys cannot be checked"));
         }
         doubt == Some(Doubt::Evicted)
     }
 
     fn doubt_of_target(&self, position: &Position) -> Option<Doubt> {
-        let ask = |proof: &Proof| proof.target.doubt(reachable_processes(self.target).iter_mut());
+        let ask = |proof: &Proof| match processes_of(self.target) {
+            Ok(mut processes) => proof.target.doubt(processes.iter_mut()),
+            Err(error) => Some(Doubt::Unasked(error.to_string())),
+        };
         position.proof().map_or(Some(Doubt::Uncounted), ask)
     }
 
@@ -314,7 +317,9 @@ impl Finishing<'_> {
         let deadline = now() + STALLED_MAX;
         loop {
             match standings(target) {
-                Err(_) if now() < deadline => pause(BETWEEN_LOOKS * 10),
+                Err(error) if now() < deadline && !error.to_string().contains("NOPERM") => {
+                    pause(BETWEEN_LOOKS * 10)
+                }
                 found => return found,
             }
             *target = connect_in_order(self.target)?;
@@ -374,7 +379,7 @@ impl Finishing<'_> {
         for shard in (0..found.len()).rev() {
             target.ask(&[b"EXPIRE", &key_of(shard), FINISHED_S]).map_err(failed)?;
         }
-        end_count(reachable_processes(self.target).iter_mut());
+        end_count(processes_of(self.target).iter_mut().flatten());
         verdict.map(|()| count)
     }
 }

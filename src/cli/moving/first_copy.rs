@@ -19,7 +19,7 @@ use super::server::{Server, Session};
 use super::showing::{Phase, Shown};
 use super::snapshot::Snapshot;
 use super::users::announce_users;
-use super::write_count::{Baseline, reachable_processes};
+use super::write_count::{Baseline, note_uncounted, processes_of};
 use crate::backup::omissions::Omissions;
 use crate::output::{CliError, note};
 use crate::target::Target;
@@ -66,7 +66,8 @@ impl FirstCopy<'_> {
     /// Writes the snapshots, while the target counts the writes of other clients.
     fn load(&self, snapshots: &[&Snapshot], keys: u64) -> Result<(Baseline, Session), CliError> {
         let Applying { target: server, skips_other, .. } = self.applying;
-        let mut processes = reachable_processes(server);
+        let mut processes =
+            processes_of(server).inspect_err(|error| note_uncounted(error)).unwrap_or_default();
         let mut baseline = Baseline::begin(processes.iter_mut());
         // A key may have been written before the count began.
         self.check_is_empty()?;

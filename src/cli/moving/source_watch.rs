@@ -65,16 +65,21 @@ impl SwitchWitness {
     pub(super) fn begin(source: &Server, from: Option<&Position>) -> Result<Self, CliError> {
         let mut witness = Self::attach(source, from)?;
         let is_writable_replica = witness.first.is_writable_replica();
+        let mut why = String::new();
         for _ in 0..REPLICAS_MAX {
             let Some((host, port)) = witness.first.primary() else { break };
             match source.beside(host, port).and_then(|primary| Self::attach(&primary, from)) {
                 Ok(primary) if primary.first.id == witness.first.id => witness = primary,
-                _ => break,
+                Ok(_) => break,
+                Err(error) => {
+                    why = format!(" ({error})");
+                    break;
+                }
             }
         }
         if witness.first.primary().is_some() {
             note(&format!(
-                "{} is a replica whose primary cannot be asked: waiting for its next ping",
+                "{} is a replica whose primary cannot be asked{why}: waiting for its next ping",
                 witness.name
             ));
             witness.read_until(witness.first.offset + 1)?;

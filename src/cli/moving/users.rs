@@ -52,8 +52,10 @@ fn create(target: &mut Session, name: &[u8], rules: &[Vec<u8>], hidden: &[&str])
     target.ask(&words).ok().map(drop)
 }
 
-fn say_unlisted() {
-    note(&format!("users are not carried over, because the source does not answer ACL LIST: {ADVICE}"));
+fn say_unlisted(error: &CliError) {
+    note(&format!(
+        "users are not carried over, because those of the source cannot be listed ({error}): {ADVICE}"
+    ));
 }
 
 /// Says at the start what will become of the users.
@@ -63,13 +65,16 @@ pub(super) fn announce_users(source: &Server) {
             note("--finish will create the users of the source that the target lacks");
         }
         Ok(_) => {}
-        Err(_) => say_unlisted(),
+        Err(error) => say_unlisted(&error),
     }
 }
 
 /// Creates the users that the target lacks.
 pub(super) fn carry_users(source: &Server, target: &mut Session) {
-    let Ok(users) = users_of(source) else { return say_unlisted() };
+    let users = match users_of(source) {
+        Ok(users) => users,
+        Err(error) => return say_unlisted(&error),
+    };
     let mut known = None;
     let mut hidden = None;
     for words in &users {
@@ -83,16 +88,21 @@ pub(super) fn carry_users(source: &Server, target: &mut Session) {
             continue;
         }
         let why = match known.get_or_insert_with(|| target.ask(&[b"ACL", b"USERS"])) {
-            Err(_) => "the target does not answer ACL USERS",
-            Ok(known) if known.items().iter().any(|it| it.bytes() == name) => "the target keeps its own",
-            Ok(_) if is_open => "it has no password",
+            Err(error) => format!("the users of the target cannot be listed ({error})"),
+            Ok(known) if known.items().iter().any(|it| it.bytes() == name) => {
+                "the target keeps its own".into()
+            }
+            Ok(_) if is_open => "it has no password".into(),
             Ok(_) => match hidden.get_or_insert_with(|| hidden_commands(source)) {
-                Err(_) => "the source does not answer ACL CAT and COMMAND INFO",
+                Err(error) => format!("the commands of the source cannot be listed ({error})"),
                 Ok(hidden) if create(target, name, &words[1..], hidden).is_some() => {
                     note(&format!("the user \"{shown}\" was created"));
                     continue;
                 }
-                Ok(_) => "the target refuses ACL SETUSER with its rules",
+                Ok(_) => {
+                    "the target refuses ACL SETUSER: the user there lacks +acl|setuser, or a rule is unknown"
+                        .into()
+                }
             },
         };
         note(&format!("the user \"{shown}\" is not carried over, because {why}"));

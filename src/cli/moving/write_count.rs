@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::server::{Server, Session};
 use crate::info::Info;
+use crate::output::{CliError, note};
 use annulus_client::{CommandClient, CommandReply};
 
 /// The fields of INFO that must stay as they are. The epoch of a ring rises when a node joins or leaves.
@@ -27,14 +28,20 @@ pub(super) struct Baseline {
     /// The number of the move's writes that are counted, because their connections are not marked as its own. Only
     /// acknowledged ones are added, so a repeated write causes a doubt, and hides no other.
     pub(super) own_writes: u64,
+    /// Whether the move's user was not allowed to begin the count.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    was_refused: bool,
 }
 
 /// Why the copy may not be what the move has written.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Doubt {
     Evicted,
     Written,
     Uncounted,
+    Refused,
+    /// Its processes cannot be asked, for this reason.
+    Unasked(String),
 }
 
 impl Display for Doubt {
@@ -45,6 +52,8 @@ impl Display for Doubt {
             Self::Uncounted => {
                 "has not counted other clients' writes throughout, as after a restart, a failover or an upgrade"
             }
+            Self::Refused => "has not counted other clients' writes, because the user was not allowed to run CAPTURE",
+            Self::Unasked(why) => return write!(out, "cannot be asked for other clients' writes ({why})"),
         })
     }
 }
@@ -75,8 +84,17 @@ impl Baseline {
     pub(super) fn begin<'c>(processes: impl Iterator<Item = &'c mut CommandClient>) -> Self {
         let mut processes = processes.collect::<Vec<_>>();
         let mut have_begun = true;
+        let mut refusal = None;
         for client in &mut processes {
-            have_begun &= matches!(client.call(&[b"CAPTURE", b"COUNT"]), Ok(CommandReply::Status(_)));
+            match client.call(&[b"CAPTURE", b"COUNT"]) {
+                Ok(CommandReply::Status(_)) => continue,
+                Ok(CommandReply::Error(text)) if text.starts_with("NOPERM") => refusal = Some(text),
+                Ok(_) | Err(_) => {}
+            }
+            have_begun = false;
+        }
+        if let Some(refusal) = &refusal {
+            note_uncounted(refusal);
         }
         let figures = figures_of(processes.into_iter());
         // A request that has begun earlier is not counted, and a blocked pop would take what the move writes.
@@ -86,6 +104,7 @@ impl Baseline {
             counts: digest_of(&figures).filter(|_| have_begun && is_idle),
             evicted: have_reported.then(|| sum(&figures, "evicted_keys")),
             own_writes: 0,
+            was_refused: refusal.is_some(),
         }
     }
 
@@ -95,6 +114,8 @@ impl Baseline {
         let writes = sum(&figures, "move_counted_writes");
         if self.evicted.is_some_and(|before| sum(&figures, "evicted_keys") > before) {
             Some(Doubt::Evicted)
+        } else if self.was_refused {
+            Some(Doubt::Refused)
         } else if writes > self.own_writes {
             Some(Doubt::Written)
         } else if self.counts.is_none() || digest_of(&figures) != self.counts || writes != self.own_writes {
@@ -105,9 +126,14 @@ impl Baseline {
     }
 }
 
-/// Connections to the processes of an Annulus; none if one cannot be reached.
-pub(super) fn reachable_processes(server: &Server) -> Vec<CommandClient> {
-    server.processes().unwrap_or_default().into_iter().map(|(_, client)| client).collect()
+/// Connections to the processes of an Annulus.
+pub(super) fn processes_of(server: &Server) -> Result<Vec<CommandClient>, CliError> {
+    Ok(server.processes()?.into_iter().map(|(_, client)| client).collect())
+}
+
+/// Says at the beginning why nothing is counted, while the operator can still begin again at little cost.
+pub(super) fn note_uncounted(why: &dyn Display) {
+    note(&format!("other clients' writes are not counted, so the switch will compare all keys: {why}"));
 }
 
 /// Has the present count pass over the writes of this connection. If that is refused, they cause a doubt.
