@@ -105,10 +105,9 @@ pub enum CommandError {
     TooManyKeys(usize),
     #[error("ERR at most {0} names or patterns at once")]
     TooManyNames(usize),
-    /// For a command on several keys: those before the failed one were done, the following ones were not.
-    #[error("TIMEOUT {done} of {all} keys done, the others unchanged: {reason}")]
-    DoneInPart { done: usize, all: usize, reason: Box<CommandError> },
-    /// The same in a cluster, where all keys are handled concurrently.
+    #[error("ERR matching so many keys with this pattern would hold up all writes for too long: use SCAN")]
+    PatternTooSlow,
+    /// For a command on several keys in a ring, where all keys are handled concurrently.
     #[error(
         "TIMEOUT {done} of {} keys done, {refused} refused, {unknown} unknown: {reason}",
         .done + .refused + .unknown
@@ -474,13 +473,12 @@ impl CommandError {
             | Self::ValueTooLarge
             | Self::AnswerTooLarge(_)
             | Self::PatternTooLong(_)
+            | Self::PatternTooSlow
             | Self::String(StringError::TooManyFields | StringError::TooLongToCompare(..))
             | Self::TooManyKeys(_)
             | Self::TooManyNames(_) => ErrorKind::TooLarge,
             Self::OutOfMemory | Self::DiskFull => ErrorKind::OutOfMemory,
-            Self::DoneInPart { .. } | Self::DoneAtReplicas { .. } | Self::Replicas(Failure::Unknown(_)) => {
-                ErrorKind::Unknown
-            }
+            Self::DoneAtReplicas { .. } | Self::Replicas(Failure::Unknown(_)) => ErrorKind::Unknown,
             Self::Admin(AdminError::SilentMember(_)) => ErrorKind::Unknown,
             Self::NotDurable | Self::NoPrimary | Self::ScanEnded(_) => ErrorKind::Unavailable,
             Self::Replicas(Failure::Refused(cause)) => match cause.refusal() {

@@ -277,3 +277,10 @@ fn the_level_all_needs_every_member_and_wait_counts_the_followers() {
     assert_eq!(call(&mut client, "AT linearizable GET k"), Reply::bulk("1"));
     assert_eq!(call(&mut client, "WAIT 2 0"), Reply::Integer(1));
 }
+
+#[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn no_client_of_a_mirror_sees_a_part_of_a_long_write() {
+    let cluster = mirror(3, &[]);
+    crate::node::atomic_commands::assert_long_writes_are_atomic(&mut cluster.resp(0), &mut cluster.resp(1));
+}

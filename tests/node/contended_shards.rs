@@ -5,7 +5,6 @@ use std::thread;
 
 use annulus::Operations;
 use annulus::client::Client as NativeClient;
-use annulus::config::work::KEYS_AT_ONCE_MAX;
 use support::harness::{Client, Process, Reply, StopOnDrop, call, request, wait_until};
 
 /// Repeats `act` beside a large write of one key's shard, until the only worker has answered INFO while both waited.
@@ -16,8 +15,7 @@ fn assert_is_deferred(process: &Process, what: &str, act: impl FnMut() + Send) {
 }
 
 fn beside_a_large_write(process: &Process, mut act: impl FnMut() + Send, observe: impl FnOnce(&mut Client)) {
-    let (stop, large) =
-        (AtomicBool::new(false), request(&[&["DEL"][..], &["key"; KEYS_AT_ONCE_MAX]].concat()));
+    let (stop, large) = (AtomicBool::new(false), request(&[&["DEL"][..], &["key"; 128 << 10]].concat()));
     let [mut writer, mut observer] = [(); 2].map(|()| Client::connect(process.address));
     thread::scope(|scope| {
         let _stop = StopOnDrop(&stop);

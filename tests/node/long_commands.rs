@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use annulus::config::work::KEYS_AT_ONCE_MAX;
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, node, request, wait_until};
 
@@ -93,8 +92,8 @@ fn a_client_that_only_closed_its_sending_end_is_answered() {
 
 #[test]
 #[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
-fn commands_on_many_keys_do_the_same_over_several_turns_as_at_once() {
-    const KEYS: usize = KEYS_AT_ONCE_MAX + 1;
+fn commands_on_many_keys_do_the_same_as_on_few() {
+    const KEYS: usize = 140_000;
     let node = node(|_| {});
     let mut client = Client::connect(node.address());
     let names: Vec<String> = (0..KEYS).map(|number| format!("many:{number}")).collect();
@@ -219,30 +218,4 @@ fn an_mset_that_does_not_fit_sets_nothing() {
     let error = client.call(&["MSET".to_owned()].into_iter().chain(pairs).collect::<Vec<_>>()).error();
     assert!(error.starts_with("OOM "), "{error}");
     assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(0));
-}
-
-#[test]
-#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
-fn an_mset_in_steps_that_runs_out_of_memory_in_the_middle_says_how_much_it_has_set() {
-    for keys in [KEYS_AT_ONCE_MAX + 1, 2 * KEYS_AT_ONCE_MAX] {
-        let nodes = [(); 2].map(|()| node(|config| config.store.memory_bytes_max = Some(10 << 20)));
-        let mut client = Client::connect(nodes[0].address());
-        let value = "v".repeat((16 << 20) / keys);
-        let names: Vec<String> = (0..keys).map(|number| format!("key:{number}")).collect();
-        let pairs: Vec<&str> = names.iter().flat_map(|name| [name.as_str(), &value]).collect();
-        let error = client.call(&[&["MSET"], pairs.as_slice()].concat()).error();
-        let told = error.strip_prefix("TIMEOUT ").and_then(|text| text.split(' ').next()).expect("a number");
-        let expected = format!("TIMEOUT {told} of {keys} keys done, the others unchanged: OOM ");
-        assert!(error.starts_with(&expected), "{error}");
-        assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(told.parse().unwrap()));
-        // Nothing of it was done: refused. After a flush, memory would still come free while the node is filled.
-        let mut client = Client::connect(nodes[1].address());
-        for size in (6..20).rev().map(|shift| 1 << shift) {
-            let filler = "f".repeat(size);
-            let mut fillers = 0..;
-            while client.call(&["SET", &format!("{size} {:?}", fillers.next()), &filler]) == Reply::ok() {}
-        }
-        let error = client.call(&[&["MSET"], pairs.as_slice()].concat()).error();
-        assert!(error.starts_with("OOM "), "{error}");
-    }
 }

@@ -6,6 +6,7 @@
 // The functions that tests share are tests too, which the lint cannot know; they measure real time.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
+pub(crate) mod atomic_commands;
 mod balancing;
 pub(crate) mod blocking;
 mod client_filters;

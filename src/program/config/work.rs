@@ -15,11 +15,7 @@ pub const STEPS_PER_WORD: usize = 50;
 /// Cost of a byte of a library that is checked and compiled, in steps.
 pub const STEPS_PER_COMPILED_BYTE: usize = 30;
 
-/// On a standalone node, MSET, MGET, DEL, EXISTS and KEYS are atomic up to this number of keys, whose shards are then
-/// locked for some tens of milliseconds. A command with more works …
-pub const KEYS_AT_ONCE_MAX: usize = 128 << 10;
-
-/// … in steps of this many keys.
+/// Number of keys that a long walk handles between two looks at its limits.
 pub const KEYS_PER_STEP: usize = 1024;
 
 /// Cost of combining the workers' answers about the node, in steps, approximately.

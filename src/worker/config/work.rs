@@ -9,8 +9,14 @@ pub const KEYS_ON_WORKER_MAX: usize = 4 << 10;
 /// A helper also runs an MSET of more bytes than this.
 pub const STORED_ON_WORKER_BYTES_MAX: usize = 2 << 20;
 
-/// Maximum size of the keys that KEYS copies at one moment.
-pub const LISTED_AT_ONCE_BYTES_MAX: usize = 16 << 20;
+/// KEYS copies up to so many bytes of keys before it matches them, and at most half of the limit of all buffers.
+pub const LISTED_AT_ONCE_BYTES_MAX: usize = 128 << 20;
+
+/// A helper runs KEYS on a store of more bytes than this.
+pub const LISTED_ON_WORKER_BYTES_MAX: u64 = 16 << 20;
+
+/// Maximum work of matching a byte of these keys while all shards are locked, in steps.
+pub const MATCHING_STEPS_PER_BYTE_MAX: u64 = 128;
 
 /// Maximum number of connections of a worker that are compared to find those with the largest buffers.
 pub const CONNECTIONS_COMPARED_MAX: usize = 4 << 10;

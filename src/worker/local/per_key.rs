@@ -1,13 +1,11 @@
 //! Commands that do the same with each of several keys, on a node with all keys.
 //!
 //! Invariant: such a command is one step, and its changes are in one group of the commit log. It changes its keys under
-//! the locks of all their shards. It reads them without locks, and twice, unless they keep changing. Only one with more
-//! than [`work::KEYS_AT_ONCE_MAX`] keys takes many steps. If that fails half way, the error says how many keys were
-//! done. A helper runs a command with many keys or bytes.
+//! the locks of all their shards, however many they are. It reads them without locks, and twice, unless they keep
+//! changing. A helper runs a command with many keys or bytes.
 
 use std::mem;
 use std::ops::Range;
-use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -20,18 +18,14 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
 use annulus_execute::reads;
 use annulus_execute::rules::Keys;
-use annulus_execute::stop::{Obstacle, Stop};
+use annulus_execute::stop::Stop;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_machine::threads;
 use annulus_program::config::work;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_reactor::net::output::{Output, OutputOffset};
-use annulus_store::access::accessor::{Precedence, Reader};
+use annulus_store::access::accessor::Reader;
 use annulus_store::{LiveCell, Need, Store};
-
-/// How long a helper sleeps before it looks again at a key that a woken client has locked.
-const WOKEN_KEY_PAUSE: Duration = Duration::from_micros(200);
 
 /// Writes the values of MGET, or counts keys.
 struct Found<'a> {
@@ -60,15 +54,12 @@ impl Reader for Found<'_> {
     }
 }
 
-/// The operation and its progress.
+/// The operation and its result.
 struct Act {
     each: PerKey,
     dialect: Dialect,
     /// Number of existing keys, if they are counted.
     count: i64,
-    /// Whether it takes several steps. It then leaves its wake-ups to the next renewal, because a later step would
-    /// wait for the woken client, who learns of that only when the command has ended.
-    is_stepwise: bool,
 }
 
 impl Act {
@@ -99,10 +90,7 @@ impl Act {
                 bytes += values.clone().take(numbers.len()).map(<[u8]>::len).sum::<usize>();
                 let pairs = keys().zip(values);
                 let Keys { accessor, clock, shareable, .. } = worker.keys();
-                let stored = match self.is_stepwise {
-                    true => accessor.without_rules().put_all(&hashes, pairs, shareable, clock),
-                    false => accessor.put_all(&hashes, pairs, shareable, clock),
-                };
+                let stored = accessor.put_all(&hashes, pairs, shareable, clock);
                 stored.map_err(Stop::from).and_then(|stored| Ok(stored?))
             }
         };
@@ -145,11 +133,7 @@ impl Act {
         keys: impl Iterator<Item = &'k [u8]> + Clone,
     ) -> Result<(), Stop> {
         let Keys { accessor, clock, .. } = worker.keys();
-        let removed = match self.is_stepwise {
-            true => accessor.without_rules().remove_all(hashes, keys, clock),
-            false => accessor.remove_all(hashes, keys, clock),
-        };
-        self.count += removed?? as i64;
+        self.count += accessor.remove_all(hashes, keys, clock)?? as i64;
         Ok(())
     }
 
@@ -174,29 +158,18 @@ pub(super) fn run(
     let is_long = stored_bytes > STORED_ON_WORKER_BYTES_MAX
         || worker.shared.store.cache().evicts_much_for(stored_bytes);
     worker.leave_if(keys > KEYS_ON_WORKER_MAX || is_long)?;
-    let mut act = Act { each, dialect: *dialect, count: 0, is_stepwise: keys > work::KEYS_AT_ONCE_MAX };
+    let mut act = Act { each, dialect: *dialect, count: 0 };
     if each == PerKey::Get {
         reply::array_head(out.bytes(), keys);
     }
-    let at_once = if keys > work::KEYS_AT_ONCE_MAX { work::KEYS_PER_STEP } else { keys };
-    seeded_bug!(KeysHandledOneByOne => let at_once = 1);
-    let mut done = 0;
-    while done < keys {
-        let end = keys.min(done + at_once);
-        match act.step(worker, arguments, done..end, out) {
-            Ok(()) => done = end,
-            // A command that has begun cannot begin again. It runs on a helper, and a woken client needs only a turn.
-            Err(Stop::Retry(Obstacle::WouldBlock(_))) if done > 0 && worker.is_helper => {
-                if mem::replace(&mut worker.precedence, Precedence::Ahead) == Precedence::Ahead {
-                    threads::park_timeout(WOKEN_KEY_PAUSE);
-                }
-            }
-            Err(Stop::Failed(error)) if done > 0 && each.changes() => {
-                return Err(CommandError::DoneInPart { done, all: keys, reason: Box::new(error) }.into());
-            }
-            Err(stop) => return Err(stop),
+    seeded_bug!(KeysHandledOneByOne => {
+        for number in 0..keys {
+            act.step(worker, arguments, number..number + 1, out)?;
         }
-    }
+        act.answer(out);
+        return Ok(());
+    });
+    act.step(worker, arguments, 0..keys, out)?;
     act.answer(out);
     worker.yields_connection |= worker.budget.is_spent();
     Ok(())

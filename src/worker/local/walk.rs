@@ -1,7 +1,7 @@
 //! Commands that walk the whole store, on a node with all keys.
 //!
 //! Invariant: a page of keys is copied from the store and matched without a lock; this continues in another turn if the
-//! budget is spent. A page of SCAN visits about as many keys as requested. DBSIZE sees one moment, and so do KEYS and
+//! budget is spent. A page of SCAN visits about as many keys as requested. DBSIZE and KEYS see one moment, and so does
 //! RANDOMKEY unless the database is large. No walk shows a key that a woken client has yet to take.
 
 use crate::config::work;
@@ -9,21 +9,21 @@ use crate::local::context::LocalContext;
 use crate::local::continuation::Continuation;
 use annulus_command::config::work::BYTES_PER_STEP;
 use annulus_command::keyspace::scan::{Listing, Needs};
-use annulus_command::{Dialect, Reply, Scan};
+use annulus_command::{CommandError, Dialect, Reply, Scan};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{Version, WallTime};
 use annulus_execute::replies::write_keys;
 use annulus_execute::stop::Stop;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_program::config::work::{DRAWN_FROM, KEYS_AT_ONCE_MAX, STEPS_PER_KEY, STEPS_PER_PASSED_OVER};
+use annulus_program::config::work::{DRAWN_FROM, STEPS_PER_KEY, STEPS_PER_PASSED_OVER};
 use annulus_protocol::codec::resp::reply;
 use annulus_reactor::net::output::Output;
 use annulus_store::access::accessor::Accessor;
 use annulus_store::access::read_shards::ReadShards;
 use annulus_store::key_locks::WouldBlock;
 use annulus_store::{Around, LiveCell, ScannedPage, Scanner};
-use annulus_value::budget::Progress;
+use annulus_value::budget::{Budget, Progress};
 
 /// The cost of a page in steps, with the bytes of the keys that were copied.
 fn steps_of(page: &ScannedPage, key_bytes: usize) -> usize {
@@ -44,7 +44,9 @@ impl Continuation for FromStore {
         if self.begins_at_once {
             let store = &worker.shared.store;
             // The walk passes over the keys of other spaces.
-            worker.leave_if(store.len() > work::KEYS_ON_WORKER_MAX && store.counts(self.space).cells > 0)?;
+            let is_large = store.len() > work::KEYS_ON_WORKER_MAX
+                || store.memory().used_bytes() > work::LISTED_ON_WORKER_BYTES_MAX;
+            worker.leave_if(is_large && store.counts(self.space).cells > 0)?;
             copy_at_once(worker, self.space, listing)?;
             self.begins_at_once = false;
         }
@@ -85,24 +87,34 @@ impl Continuation for FromStore {
     }
 }
 
-/// Adds the keys that a database has at one moment to a listing. They are matched later.
-fn copy_at_once(worker: &mut WorkerContext, space: Space, listing: &mut Listing) -> Result<(), WouldBlock> {
+/// Adds the keys that a database has at one moment to a listing. The last ones are matched later, without locks. The
+/// others are matched here, so that only the matches take memory.
+fn copy_at_once(worker: &mut WorkerContext, space: Space, listing: &mut Listing) -> Result<(), Stop> {
     let store = &worker.shared.store;
     let shards = store.accessor(worker.lock_mode, worker.precedence).read_keyspace()?;
+    let buffered_bytes_max = worker.shared.limits.buffered_bytes_max * worker.shared.mailboxes.len();
+    let bytes_max = work::LISTED_AT_ONCE_BYTES_MAX.min(buffered_bytes_max / 2);
     let mut cursor = 0;
     let mut bytes = 0;
     loop {
         let page = shards.scanner().scan_in(space.into(), cursor, usize::MAX, shards.now(), |view| {
-            bytes += view.key().len();
+            bytes += size_of::<usize>() + view.key().len();
             listing.add(view.key(), view.value_type());
-            bytes < work::LISTED_AT_ONCE_BYTES_MAX
+            bytes < bytes_max
         });
         store.read_sets().on_scan(None);
         worker.budget.charge(steps_of(&page, 0));
         cursor = page.next;
-        if cursor == 0 || bytes >= work::LISTED_AT_ONCE_BYTES_MAX {
-            listing.end_page(cursor, page.visited);
+        listing.end_page(cursor, page.visited);
+        if cursor == 0 {
             return Ok(());
+        }
+        if bytes >= bytes_max {
+            let budget = &mut Budget::new(bytes as u64 * work::MATCHING_STEPS_PER_BYTE_MAX);
+            if matches!(listing.resume(budget)?, Needs::Turn) {
+                return Err(CommandError::PatternTooSlow.into());
+            }
+            bytes = 0;
         }
     }
 }
@@ -118,7 +130,7 @@ pub(super) fn run(local: &mut LocalContext<'_>, scan: Scan) -> Result<(), Stop> 
         Scan::Keys(space, filter) => {
             let bytes_max = local.worker.shared.settings.output_bytes_max();
             let listing = Some(Listing::of_all(Some(dialect), filter, bytes_max));
-            let begins_at_once = local.worker.shared.store.counts(space).cells <= KEYS_AT_ONCE_MAX;
+            let begins_at_once = true;
             seeded_bug!(KeysListedShardByShard => let begins_at_once = false);
             local.run_long(FromStore { listing, space, begins_at_once })
         }
