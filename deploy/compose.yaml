@@ -20,7 +20,7 @@ x-node: &node
   tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # A node takes 60% of its limit for keys and values.
+  # A node takes up to 60% of its limit for keys and values.
   mem_limit: 2g
   secrets: [cluster-secret, password]
   healthcheck:

@@ -101,7 +101,7 @@ spec:
             - {name: ANNULUS_CLUSTER_SECRET_FILE, value: /etc/annulus/cluster-secret}
             - {name: ANNULUS_SENTINEL_LISTEN, value: "[::]:26379"}
             - {name: ANNULUS_SENTINEL_PASSWORD_FILE, value: /etc/annulus/password}
-          # A node starts a worker for each core of the CPU limit, and takes 60% of the memory limit for keys and values.
+          # A node starts a worker for each core of the CPU limit, and gives keys and values up to 60% of the memory.
           resources:
             requests: {cpu: "2", memory: 4Gi}
             limits: {cpu: "2", memory: 4Gi}

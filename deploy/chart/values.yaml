@@ -52,7 +52,7 @@ image:
 # The cores of each node, which starts a worker for each. With the option `low-latency`, give a whole number, and see
 # docs/guide/low-latency.md.
 cpu: 2
-# The memory of each node, which takes 60% of it for keys and values.
+# The memory of each node, which takes up to 60% of it for keys and values.
 memory: 4Gi
 
 volume:

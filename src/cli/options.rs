@@ -96,8 +96,8 @@ pub struct Options {
     #[arg(long)]
     touch_ahead: bool,
 
-    /// Maximum memory for keys, values and tables, such as 4GiB; writes beyond it are refused [default: 60% of what the
-    /// control group allows and the machine has].
+    /// Maximum memory for keys, values and tables, such as 4GiB; writes beyond it are refused [default: up to 60% of
+    /// what the control group allows and the machine has, so that all limits fit].
     #[arg(long, value_name = "SIZE")]
     memory_max: Option<Size<MEMORY_BYTES_MAX_LEAST, { u64::MAX }>>,
 
@@ -116,8 +116,8 @@ pub struct Options {
     #[arg(long, value_name = "SIZE")]
     value_max: Option<Size<1, { VALUE_BYTES_MAX_BOUND as u64 }>>,
 
-    /// Maximum size of the input and output buffers of all connections; one that needs more is closed [default: an
-    /// eighth of what the control group allows and the machine has, 1GiB at most].
+    /// Maximum size of the input and output buffers of all connections; one that needs more is closed [default: a
+    /// sixteenth of what the control group allows and the machine has, 1GiB at most].
     #[arg(long, value_name = "SIZE")]
     buffered_max: Option<Size<0, { u64::MAX }>>,
 
@@ -441,7 +441,7 @@ impl Options {
                 Err(OptionsError::Memory { given: size(given), machine: size(machine) })
             }
             (Some(given), _) => Ok(Some(given)),
-            (None, _) => Ok(memory::default_bytes_max()),
+            (None, _) => Ok(memory::default_bytes_max(self.id.is_some())),
         }
     }
 
@@ -534,7 +534,6 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use annulus_core::config::MEMORY_PERCENT_DEFAULT;
     use annulus_core::config::PASSWORD_BYTES_MAX;
 
     fn config(arguments: &[&str]) -> Result<Config, String> {
@@ -549,9 +548,7 @@ mod tests {
     fn defaults_need_nothing() {
         let config = config(&[]).unwrap();
         assert_eq!(config.listen.to_string(), "127.0.0.1:7400");
-        let share =
-            memory::allowed_bytes().map(|allowed| (allowed / 100 * MEMORY_PERCENT_DEFAULT) >> 20 << 20);
-        assert_eq!(config.store.memory_bytes_max, share, "whole MiB of the control group or the machine");
+        assert_eq!(config.store.memory_bytes_max, memory::default_bytes_max(false));
         assert_eq!(config.limits.value_bytes_max, 16 << 20);
     }
 

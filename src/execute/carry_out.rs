@@ -6,7 +6,7 @@
 //! would block is left undone. Commands that only read begin without locks, and take
 //! copies of short values; they lock only the shards of the other keys.
 
-use std::sync::MutexGuard;
+use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
 
@@ -21,6 +21,7 @@ use crate::worker_context::WorkerContext;
 use annulus_command::CommandError;
 use annulus_command::config::program::KEPT_BYTES_MAX;
 use annulus_command::config::work::BYTES_PER_STEP;
+use annulus_command::program_error::ProgramError;
 use annulus_command::spec::{CommandId, Flags, Spec, Subject, entry};
 use annulus_core::config::retired::UNLOCKED_TRIES;
 use annulus_core::hybrid_clock::HybridClock;
@@ -33,6 +34,7 @@ use annulus_program::overlay::Writes;
 use annulus_program::source::{Found, Keyspace, Source, Visited};
 use annulus_program::{Outcome, Program};
 use annulus_shared::Shared;
+use annulus_shared::program_memory::Reservation;
 use annulus_shared::session::transaction::{Watched, Watches};
 use annulus_shared::time::Moment;
 use annulus_store::access::accessor::{Accessor, Precedence};
@@ -47,8 +49,8 @@ use annulus_value::budget::Budget;
 pub enum ExecutionMode<'e> {
     /// It is evaluated, unless it turns out to be large.
     Metered,
-    /// It is evaluated, however large it is.
-    Whole { locks_all: bool },
+    /// It is evaluated, however large it is, in the memory that its last evaluation has reserved.
+    Whole { locks_all: bool, memory: &'e Arc<Reservation> },
     /// A helper has evaluated it, and the outcome is there already.
     Evaluated(&'e Evaluated),
 }
@@ -213,12 +215,17 @@ pub fn carry_out(
     watches.iter().flat_map(|watches| watches.keys()).for_each(|key| add(key));
     let locks_all = matches!(
         mode,
-        ExecutionMode::Whole { locks_all: true } | ExecutionMode::Evaluated(Evaluated { hashes: None, .. })
+        ExecutionMode::Whole { locks_all: true, .. }
+            | ExecutionMode::Evaluated(Evaluated { hashes: None, .. })
     );
     if !locks_all {
         program.for_each_declared(key, &mut add);
     }
     if let ExecutionMode::Evaluated(evaluated) = mode {
+        // An obstacle would have a killed program run again.
+        if let Some(ProgramError::Killed(killer)) = evaluated.failure {
+            return Err(CommandError::from(ProgramError::Killed(killer)).into());
+        }
         hashes.extend(evaluated.hashes.iter().flatten());
     }
     if hashes.len() > HELD_KEYS_MAX && matches!(mode, ExecutionMode::Metered) {
@@ -379,8 +386,10 @@ impl<'a> Pass<'a> {
             (&evaluated.writes, moment)
         } else {
             let mut node = Node::with_all_keys(shared, *time);
-            node.steps_max =
-                (!matches!(self.mode, ExecutionMode::Whole { .. })).then_some(STEPS_ON_WORKER_MAX);
+            match self.mode {
+                ExecutionMode::Whole { memory, .. } => node.memory = Some(Arc::clone(memory)),
+                _ => node.steps_max = Some(STEPS_ON_WORKER_MAX),
+            }
             let mut source = Locked::new(shared, &mut shards, now, keys, hashes);
             source.copies = (self.unlocked_tries > 0).then(|| copies.cleared());
             // No script runs without locks, and a worker neither sleeps nor works long.
@@ -653,6 +662,7 @@ impl<'a, 's> Locked<'a, 's> {
     #[inline]
     fn again(self, result: Result<(), Unfinished>, outcome: &Outcome) -> Result<Option<Again>, CommandError> {
         Ok(Some(match (result, self.blocked) {
+            (Err(Unfinished::Failed(killed @ ProgramError::Killed(_))), _) => return Err(killed.into()),
             (Err(Unfinished::Large), _) => Again::Stopped(Obstacle::Large),
             (_, Some(cause)) => cause.into(),
             (Err(Unfinished::Listing(..)), None) => Again::AllShards,

@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::program::TIME_PER_COMMAND;
+use crate::config::program::{MEMORY_PAUSE, TIME_PER_COMMAND};
 use annulus_command::CommandError;
 use annulus_command::config::work::STEPS_OF_PERMISSION;
 use annulus_command::spec::entry;
@@ -19,6 +19,7 @@ use annulus_core::config::VALUE_BYTES_MAX_BOUND;
 use annulus_core::space::Space;
 use annulus_core::types::{Epoch, Stamp, Timestamp, WallTime};
 use annulus_machine::clock::{Clock, thread_time};
+use annulus_machine::threads;
 use annulus_program::Program;
 use annulus_program::config::program::WRITTEN_BYTES_BOUND;
 use annulus_program::evaluate::{Environment, Invocation, ProgramLimits, Question};
@@ -31,7 +32,8 @@ use annulus_program::time::ProgramTime;
 use annulus_program::transaction::decide::Proposing;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::Shared;
-use annulus_shared::programs::RunningScript;
+use annulus_shared::program_memory::Reservation;
+use annulus_shared::programs::{RunningFunction, RunningScript};
 use annulus_shared::statistics::slow_log::excerpt;
 use annulus_shared::users::password::Account;
 use annulus_shared::users::registry::Users;
@@ -70,6 +72,12 @@ impl Timer {
     }
 }
 
+/// The time by which a program is timed. It stands still while the program waits for memory.
+#[inline]
+fn running_time(clock: Clock, memory: Option<&Reservation>) -> Timestamp {
+    Timestamp(clock.now().0 - memory.map_or(0, Reservation::waited_ns))
+}
+
 /// The node, for the programs that one worker evaluates.
 pub struct Node<'a> {
     shared: &'a Shared,
@@ -81,6 +89,9 @@ pub struct Node<'a> {
     timer: Timer,
     /// The script of the present program, once that has become slow.
     running: Option<RunningScript>,
+    /// The memory that its programs have reserved, and whether they may wait for more.
+    pub(crate) memory: Option<Arc<Reservation>>,
+    waits_for_memory: bool,
     users: Option<Arc<Users>>,
     /// The account of the present program's user, once it was found.
     account: Option<Arc<Account>>,
@@ -111,12 +122,21 @@ impl<'a> Node<'a> {
             time_max,
             timer: Timer { allowed: time_max, ..Timer::default() },
             running: None,
+            memory: None,
+            waits_for_memory: false,
             users: None,
             account: None,
             epochs: (Epoch(0), Epoch(0)),
             steps_max: None,
             notices: Notices::default(),
         }
+    }
+
+    /// Lets its programs wait for memory, and returns their reservation. The caller is a helper that holds no shard,
+    /// because the program for which it waits may need any shard.
+    pub fn allow_waiting(&mut self) -> Arc<Reservation> {
+        self.waits_for_memory = true;
+        Arc::clone(self.memory.insert(self.shared.programs.memory.reservation()))
     }
 
     fn account(&mut self, user: &Caller) -> Option<&Account> {
@@ -168,39 +188,58 @@ impl Environment for Node<'_> {
     }
 
     fn exceeded_ms(&mut self) -> Option<u64> {
-        self.timer.exceeded_ms(self.clock.now())
+        self.timer.exceeded_ms(running_time(self.clock, self.memory.as_deref()))
     }
 
     fn time_limit(&mut self) -> TimeLimit {
         // The copy of the timer must count from the same moment.
-        self.timer.started.get_or_insert_with(|| self.clock.now());
         let clock = self.clock;
+        let memory = self.memory.clone();
+        self.timer.started.get_or_insert_with(|| running_time(clock, memory.as_deref()));
         let kept = Cell::new(self.timer);
         Box::new(move || {
             let mut timer = kept.get();
-            let exceeded_ms = timer.exceeded_ms(clock.now());
+            let exceeded_ms = timer.exceeded_ms(running_time(clock, memory.as_deref()));
             kept.set(timer);
             exceeded_ms
         })
     }
 
+    fn reserve_memory(&mut self, bytes: usize) -> bool {
+        let Shared { programs, settings, .. } = self.shared;
+        let memory = self.memory.get_or_insert_with(|| programs.memory.reservation());
+        while !memory.try_grow(bytes, settings.program_bytes_max()) {
+            if !self.waits_for_memory || self.running.as_ref().is_some_and(RunningScript::is_killed) {
+                return false;
+            }
+            let begun = self.clock.now();
+            threads::park_timeout(MEMORY_PAUSE);
+            memory.add_wait(self.clock.now().nanos_since(begun));
+        }
+        true
+    }
+
     fn is_killed(&mut self) -> bool {
         let programs = &self.shared.programs;
-        // On a worker a script soon ends or begins again on a helper, where a kill that it has missed would be lost.
+        // On a worker a script soon ends or begins again on a helper, so a kill need not find it.
         let is_killable = self.running.is_some() || self.steps_max.is_none() && self.is_slow();
         is_killable && self.running.get_or_insert_with(|| programs.begin_script()).is_killed()
     }
 
+    fn end_scripts(&mut self) -> Option<&'static str> {
+        self.running.take()?.end()
+    }
+
     fn announce_function(&mut self, command: Option<&Arguments<'_>>) {
-        let programs = &self.shared.programs;
-        let since = self.timer.started.unwrap_or_default();
-        let function = command.map(|command| programs.begin_function(excerpt(command), since));
-        self.running.get_or_insert_with(|| programs.begin_script()).function = function;
+        if let Some(running) = &self.running {
+            let since = self.timer.started.unwrap_or_default();
+            running.set_function(command.map(|command| RunningFunction { command: excerpt(command), since }));
+        }
     }
 
     fn running_function(&self) -> Option<(Vec<Vec<u8>>, Duration)> {
-        let oldest = self.shared.programs.running_functions().into_iter().min_by_key(|it| it.since)?;
-        Some((oldest.command.clone(), Duration::from_nanos(self.clock.now().nanos_since(oldest.since))))
+        let RunningFunction { command, since } = self.shared.programs.oldest_function()?;
+        Some((command, Duration::from_nanos(self.clock.now().nanos_since(since))))
     }
 
     fn elapsed(&self) -> Duration {
@@ -225,6 +264,11 @@ impl Environment for Node<'_> {
 
     fn spare_libraries(&self) -> Option<&SpareLibraries> {
         Some(&self.shared.programs.spare_libraries)
+    }
+
+    fn library_bytes_max(&self) -> usize {
+        // The spare libraries have as much as a worker.
+        self.shared.limits.auxiliary.library_bytes() / (self.shared.mailboxes.len() + 1)
     }
 
     fn loaded_scripts(&self) -> usize {

@@ -24,6 +24,7 @@ use annulus_program::overlay::Writes;
 use annulus_program::source::{Found, Keyspace, Source, Visited};
 use annulus_program::{Outcome, Program};
 use annulus_shared::Shared;
+use annulus_shared::program_memory::Reservation;
 use annulus_shared::time::Moment;
 use annulus_store::{LockMode, ReadSet};
 use annulus_value::hash::times::Outlook;
@@ -195,6 +196,8 @@ pub struct Evaluated {
     /// The limit that it has exceeded, if any.
     pub(super) failure: Option<ProgramError>,
     pub(super) writes: Writes,
+    /// Declared last, so that the next program gets this memory when it is free.
+    pub memory: Arc<Reservation>,
 }
 
 impl Evaluated {
@@ -232,6 +235,7 @@ impl Evaluated {
         let mut evaluator = Evaluator::default();
         let mut outcome = Outcome::default();
         let mut node = Node::with_all_keys(shared, clock);
+        let memory = node.allow_waiting();
         let failure = match evaluator.evaluate(program, &mut source, &mut node, &mut outcome) {
             Err(Unfinished::Listing(..) | Unfinished::Large) => unreachable!("it has all keys, and no meter"),
             Err(Unfinished::Failed(error)) => Some(error),
@@ -243,10 +247,10 @@ impl Evaluated {
         outcome.reply.shrink_to_fit();
         let Snapshot { timing, hashes, .. } = source;
         let only_reads = writes.as_slice().is_empty() && outcome.blocked.is_none() && !outcome.publishes();
-        let is_stopped = matches!(failure, Some(ProgramError::TooSlow(_) | ProgramError::Killed(_)));
+        let is_stopped = matches!(failure, Some(ProgramError::TooSlow(_)));
         let is_final = is_stopped
             || only_reads && hashes.as_ref().is_some_and(|it| it.len() <= 1) && timing.reported.is_none();
-        (Self { read_set_guard, timing, hashes, is_final, failure, writes }, outcome)
+        (Self { read_set_guard, timing, hashes, is_final, failure, writes, memory }, outcome)
     }
 
     /// The moment at which it takes effect if it is stored at the time `now`; `None` if it is outdated. The caller has

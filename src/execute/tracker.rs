@@ -19,9 +19,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::worker_context::WorkerContext;
-use annulus_command::config::tracking::{TABLE_BYTES_MAX, WORKER_ALLOCATED_BYTES_MAX, WORKER_PREFIXES_MAX};
+use annulus_command::config::tracking::{WORKER_ALLOCATED_BYTES_MAX, WORKER_PREFIXES_MAX};
 use annulus_command::tracking_error::TrackingError;
 use annulus_core::types::Version;
+use annulus_protocol::node::budget::AuxiliaryLimits;
 use annulus_reactor::connection::ConnectionId;
 use annulus_shared::clients::tracking::{Invalidations, Recipient};
 use annulus_shared::session::tracking::{Mode, Tracking};
@@ -64,13 +65,19 @@ pub struct Tracker {
     /// The slots for which invalidations were held, and an upper bound of the memory of those.
     pub due: BTreeSet<usize>,
     pub allocated_bytes: usize,
+    pub allocated_bytes_max: usize,
     /// The store's mark when its changes were last collected.
     mark: u64,
 }
 
 impl Tracker {
-    pub(crate) fn new(workers: usize) -> Self {
-        Self { table_bytes_max: TABLE_BYTES_MAX / workers, ..Self::default() }
+    /// Each of so many workers has an equal share of the limits.
+    pub(crate) fn new(limits: AuxiliaryLimits, workers: usize) -> Self {
+        Self {
+            table_bytes_max: limits.tracking_bytes() / workers,
+            allocated_bytes_max: WORKER_ALLOCATED_BYTES_MAX.min(limits.invalidation_bytes() / workers),
+            ..Self::default()
+        }
     }
 
     #[inline]
@@ -230,7 +237,7 @@ impl Tracker {
     /// Holds an invalidation of a key, or of all keys.
     fn hold(&mut self, id: TrackingPeriod, name: Option<&Bytes>) {
         let Some(client) = self.clients.get_mut(&id.slot).filter(|client| client.id == id) else { return };
-        match name.filter(|_| self.allocated_bytes < WORKER_ALLOCATED_BYTES_MAX) {
+        match name.filter(|_| self.allocated_bytes < self.allocated_bytes_max) {
             Some(name) => {
                 client.held.add(name);
                 self.allocated_bytes += NAME_BYTES + name.len();
@@ -261,7 +268,11 @@ impl WorkerContext {
         let Tracker { clients, table, broadcast, .. } = &*self.tracker;
         let [keys, readers] = table.counts();
         let counts = [clients.len(), keys, readers, broadcast.all().len()];
-        self.shared.tracking.set_counts(self.publishing.worker, counts);
+        self.shared.tracking.set_counts(
+            self.publishing.worker,
+            counts,
+            table.bytes() + self.tracker.allocated_bytes,
+        );
     }
 }
 
@@ -272,7 +283,7 @@ mod tests {
 
     #[test]
     fn a_full_table_invalidates_the_keys_that_it_forgets() {
-        let mut tracker = Tracker::new(TABLE_BYTES_MAX / 2000);
+        let mut tracker = Tracker { table_bytes_max: 2000, ..Tracker::new(AuxiliaryLimits::default(), 1) };
         let mode = Mode::Reads;
         let exception = Exception::None;
         let prefixes = Vec::new();

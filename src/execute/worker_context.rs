@@ -106,7 +106,7 @@ impl WorkerContext {
             precedence: Precedence::Normal,
             is_helper: false,
             named_level: None,
-            tracker: Box::new(Tracker::new(shared.mailboxes.len())),
+            tracker: Box::new(Tracker::new(shared.limits.auxiliary, shared.mailboxes.len())),
             shared,
             clock,
             recorder: Recorder::new(OPERATIONS),

@@ -7,9 +7,7 @@ use std::io::Read;
 use std::path::Path;
 
 use crate::control_groups;
-use annulus_core::config::{MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT};
-use annulus_protocol::message::settings::of_node::PROGRAM_BYTES_LEAST;
-use annulus_protocol::node::{BUFFERED_SHARE, Limits};
+use annulus_protocol::node::{Limits, budget};
 
 /// The files with the limits of a control group, in version 2 and in version 1. Above `memory.high`, the kernel slows a
 /// process down until it hardly runs.
@@ -17,21 +15,14 @@ const LIMITS: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"]
 
 /// The default limit of values, which is a share of what the process may use.
 #[must_use]
-pub fn default_bytes_max() -> Option<u64> {
-    // Whole MiB are easier to read.
-    let share = |allowed: u64| (allowed / 100 * MEMORY_PERCENT_DEFAULT) >> 20 << 20;
-    allowed_bytes().map(|allowed| share(allowed).max(MEMORY_BYTES_MAX_LEAST))
+pub fn default_bytes_max(is_in_cluster: bool) -> Option<u64> {
+    allowed_bytes().map(|allowed| budget::default_memory_bytes_max(allowed, is_in_cluster))
 }
 
-/// The default limits for values of up to this length. Buffers and programs get a share of what the process may use.
+/// The other default limits, for values of up to this length.
 #[must_use]
 pub fn default_limits(value_bytes_max: usize) -> Limits {
-    let mut limits = Limits::for_values_of(value_bytes_max);
-    let allowed =
-        allowed_bytes().and_then(|bytes| (bytes / BUFFERED_SHARE).try_into().ok()).unwrap_or(usize::MAX);
-    limits.program_bytes_max = limits.program_bytes_max.min(allowed.max(PROGRAM_BYTES_LEAST));
-    limits.buffered_bytes_max = limits.buffered_bytes_max.min(allowed).max(limits.request_bytes_max);
-    limits
+    budget::default_limits(allowed_bytes().unwrap_or(u64::MAX), value_bytes_max)
 }
 
 /// Total memory of the machine in bytes.

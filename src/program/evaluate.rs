@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::calls::Calls;
-use crate::config::program::COMMAND_BATCH_TIME_MAX;
+use crate::config::program::{COMMAND_BATCH_TIME_MAX, RESERVED_STEP_BYTES};
+use crate::config::script::LOADED_BYTES_MAX;
 use crate::config::work::{STEPS_PER_ANSWER, STEPS_PER_KEY, STEPS_PER_WORD};
 use crate::estimates::Estimates;
 use crate::library::Edition;
@@ -83,8 +84,19 @@ pub trait Environment {
         Box::new(|| None)
     }
 
+    /// Reserves so many bytes for the program, of the memory that all programs of the node share. A helper waits for
+    /// them. Returns `false` if the program must begin again on a helper.
+    fn reserve_memory(&mut self, _bytes: usize) -> bool {
+        true
+    }
+
     /// Whether SCRIPT KILL has ended the script that asks.
     fn is_killed(&mut self) -> bool;
+
+    /// Ends the time in which the program can be killed, and returns the command that has killed it, if one has.
+    fn end_scripts(&mut self) -> Option<&'static str> {
+        None
+    }
 
     /// Has FUNCTION STATS and FUNCTION KILL know of the slow function that this command has called, or of its end.
     fn announce_function(&mut self, _command: Option<&Arguments<'_>>) {}
@@ -114,6 +126,11 @@ pub trait Environment {
     /// The libraries of functions that the node's threads share, if it keeps any.
     fn spare_libraries(&self) -> Option<&SpareLibraries> {
         None
+    }
+
+    /// The memory of the libraries that one thread keeps, and that of the spare ones.
+    fn library_bytes_max(&self) -> usize {
+        LOADED_BYTES_MAX
     }
 
     /// Number of loaded scripts that the node stores.
@@ -239,6 +256,8 @@ impl Evaluator {
             databases,
             at: 0,
             scripts: 0,
+            script_bytes: 0,
+            reserved_bytes: RESERVED_STEP_BYTES,
             unfinished: None,
             random: fastrand::Rng::with_seed(setting.seed),
             blocked: None,
@@ -248,6 +267,13 @@ impl Evaluator {
         run.all_commands(interpreter, out, errors);
         if let count @ 1.. = run.cells.events.take_expired() {
             run.effects.push((run.at, Effect::Expired(count)));
+        }
+        // A kill that was answered with OK counts, although the script may have ended without looking for it.
+        if run.scripts > 0
+            && let Some(killer) = run.environment.end_scripts()
+        {
+            run.unfinished = Some(Unfinished::Failed(ProgramError::Killed(killer)));
+            return run.finish();
         }
         if meter.is_spent() {
             return run.finish_spent();
@@ -306,6 +332,10 @@ pub struct Run<'a> {
     at: usize,
     /// Number of scripts that have begun.
     pub scripts: u64,
+    /// The memory of the running script at its last look.
+    pub(crate) script_bytes: usize,
+    /// The memory that the program may take before it asks its node.
+    reserved_bytes: usize,
     pub unfinished: Option<Unfinished>,
     pub(crate) random: fastrand::Rng,
     /// How the last command would go on, if it is a blocking one that has found nothing.
@@ -370,7 +400,22 @@ impl Run<'_> {
     /// Ends the program if it has exceeded its memory.
     #[inline]
     pub(crate) fn check_memory(&mut self) {
-        self.cells.check_limit(self.cells.source.allocated_bytes());
+        let read_bytes = self.cells.source.allocated_bytes();
+        // In a ring, the limit of writes is that of a record, which holds nothing of a script.
+        let has_one_limit = matches!(self.cells.limit, WriteLimit::Memory(_));
+        self.cells.check_limit(read_bytes + if has_one_limit { self.script_bytes } else { 0 });
+        let bytes = read_bytes + self.script_bytes + self.cells.writes.allocated_bytes() + self.at;
+        if bytes > self.reserved_bytes {
+            self.reserve_memory(bytes);
+        }
+    }
+
+    #[cold]
+    fn reserve_memory(&mut self, bytes: usize) {
+        self.reserved_bytes = bytes.next_multiple_of(RESERVED_STEP_BYTES);
+        if !self.has_ended() && !self.environment.reserve_memory(self.reserved_bytes) {
+            self.unfinished = Some(Unfinished::Large);
+        }
     }
 
     /// Ends the program if it has exceeded its time or its memory. One that is too slow for a worker is large.
@@ -485,6 +530,8 @@ impl Run<'_> {
             evaluated += 1;
             if evaluated % 8 == 0 && !program.setting.is_pipeline {
                 self.check_limits();
+            } else if program.setting.is_block && self.cells.writes.bytes() > self.reserved_bytes {
+                self.check_memory();
             }
             if self.has_ended() {
                 break;

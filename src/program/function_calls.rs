@@ -4,7 +4,7 @@
 //! with any other write, and needs no invalidation. The cell names the source by its SHA-1, so the source itself is
 //! read only by a thread that has not compiled it.
 
-use crate::evaluate::{Run, Unfinished};
+use crate::evaluate::Run;
 use crate::script::{Compiled, Host, HostStop, Libraries, Sha};
 use crate::scripts::{ScriptHost, key_count};
 use annulus_command::CommandError;
@@ -81,11 +81,8 @@ impl Run<'_> {
         if host.unannounced.is_none() {
             self.environment.announce_function(None);
         }
-        if let Some(Unfinished::Failed(ProgramError::Killed(command))) = &mut self.unfinished {
-            *command = "FUNCTION";
-        }
         if let Some((spare, shared)) = spare.and_then(|it| Some((it, self.environment.spare_libraries()?))) {
-            shared.put(sha, spare);
+            shared.put(sha, spare, self.environment.library_bytes_max());
         }
         self.end_script(result, space);
         Ok(())
@@ -110,6 +107,7 @@ impl Run<'_> {
         sha: Sha,
         library: &[u8],
     ) -> Result<Compiled, FunctionError> {
+        libraries.forget_above(self.environment.library_bytes_max());
         self.cells.read(&source_key(library), |cell| {
             let source = cell.map(|cell| cell.value).filter(|source| Sha::of(source) == sha);
             let source = source.ok_or_else(|| FunctionError::Incomplete(quote(library)))?;
@@ -143,8 +141,8 @@ impl Host for FunctionHost<'_, '_, '_> {
         self.script.log(level, text);
     }
 
-    fn is_overdue(&mut self) -> bool {
-        let is_overdue = self.script.is_overdue();
+    fn is_overdue(&mut self, memory_bytes: usize) -> bool {
+        let is_overdue = self.script.is_overdue(memory_bytes);
         let run = &mut *self.script.run;
         // A group heeds no kill, so FUNCTION KILL must not find its function.
         if let Some(command) = self.unannounced.take_if(|_| run.environment.is_slow() && !run.is_in_group()) {

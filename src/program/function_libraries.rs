@@ -187,19 +187,21 @@ impl Run<'_> {
         let LibraryHeader { name, code } = LibraryHeader::of(source)?;
         self.cells.spend(STEPS_PER_LOOK + source.len() * STEPS_PER_COMPILED_BYTE)?;
         let sha = Sha::of(source);
+        libraries.forget_above(self.environment.library_bytes_max());
         let compiled = libraries.compile(sha, code)?;
         self.check_limits();
         let until = self.environment.elapsed() + LOADING_TIME_MAX;
+        let described = libraries.describe(compiled, &mut LoadingHost { run: self, until });
+        self.script_bytes = 0;
         // If the program has ended meanwhile, nobody gets this error.
-        let functions =
-            libraries.describe(compiled, &mut LoadingHost { run: self, until }).map_err(|stopped| {
-                let is_late = stopped == Stopped::Time;
-                FunctionError::Registering(if is_late {
-                    "ERR FUNCTION LOAD timeout".into()
-                } else {
-                    stopped.to_string()
-                })
-            })??;
+        let functions = described.map_err(|stopped| {
+            let is_late = stopped == Stopped::Time;
+            FunctionError::Registering(if is_late {
+                "ERR FUNCTION LOAD timeout".into()
+            } else {
+                stopped.to_string()
+            })
+        })??;
         Ok(Loaded { name, source, sha, library: Library::new(source.len(), functions)? })
     }
 
@@ -333,7 +335,8 @@ impl Host for LoadingHost<'_, '_> {
         self.run.environment.log(level, text);
     }
 
-    fn is_overdue(&mut self) -> bool {
+    fn is_overdue(&mut self, memory_bytes: usize) -> bool {
+        self.run.script_bytes = memory_bytes;
         if self.run.cells.meter.charge(STEPS_PER_LOOK).is_ok() {
             self.run.check_limits();
         }

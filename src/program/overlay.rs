@@ -63,6 +63,12 @@ impl Writes {
         self.bytes
     }
 
+    /// The same with the entries.
+    #[inline]
+    pub(crate) const fn allocated_bytes(&self) -> usize {
+        self.bytes + self.count * size_of::<Written>()
+    }
+
     /// Makes the whole new value of a key its base, so that storing it copies nothing. It does that only where the copy
     /// costs no more than the edits, or where the commit would have to make it.
     pub fn assemble(&mut self, source: &dyn Source) {

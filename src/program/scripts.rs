@@ -153,6 +153,7 @@ impl Run<'_> {
             Err(stopped) => self.end(ProgramError::Stopped(stopped.to_string())),
         }
         self.space = space;
+        self.script_bytes = 0;
     }
 
     /// The script with this source and its SHA-1, which is kept at hand. The error is the text of an error reply.
@@ -247,7 +248,8 @@ impl Host for ScriptHost<'_, '_> {
         self.run.environment.log(level, text);
     }
 
-    fn is_overdue(&mut self) -> bool {
+    fn is_overdue(&mut self, memory_bytes: usize) -> bool {
+        self.run.script_bytes = memory_bytes;
         if self.run.cells.meter.charge(STEPS_PER_LOOK).is_ok() {
             self.run.check_limits();
         }

@@ -18,6 +18,10 @@ const ENTRIES_MAX: usize = 64;
 #[derive(Default)]
 pub struct SpareLibraries(Mutex<VecDeque<(Sha, Box<Libraries>)>>);
 
+fn bytes_of(entries: &VecDeque<(Sha, Box<Libraries>)>) -> usize {
+    entries.iter().map(|entry| entry.1.used_bytes()).sum()
+}
+
 impl SpareLibraries {
     pub(crate) fn take(&self, sha: Sha) -> Option<Box<Libraries>> {
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -25,8 +29,9 @@ impl SpareLibraries {
         entries.remove(place).map(|entry| entry.1)
     }
 
-    /// Adds an entry, unless a stopped run has emptied it, and drops the oldest ones beyond the bounds.
-    pub(crate) fn put(&self, sha: Sha, libraries: Box<Libraries>) {
+    /// Adds an entry, unless a stopped run has emptied it, and drops the oldest ones beyond the bounds. The new
+    /// entry always stays, or each call of its library would run the top level again.
+    pub(crate) fn put(&self, sha: Sha, libraries: Box<Libraries>, bytes_max: usize) {
         if libraries.find(sha).is_none() {
             return;
         }
@@ -35,9 +40,14 @@ impl SpareLibraries {
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         entries.push_back((sha, libraries));
         while entries.len() > ENTRIES_MAX
-            || entries.iter().map(|entry| entry.1.used_bytes()).sum::<usize>() > LOADED_BYTES_MAX
+            || entries.len() > 1 && bytes_of(&entries) > bytes_max.min(LOADED_BYTES_MAX)
         {
             dropped.push(entries.pop_front());
         }
+    }
+
+    /// The memory of the entries.
+    pub fn bytes(&self) -> usize {
+        bytes_of(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -443,12 +443,15 @@ fn share(
     let hash_seed = cluster.as_ref().map(|cluster| cluster.snapshot().topology.hash_seed);
     let hash_seed = hash_seed.or_else(|| annulus_disk::saved_hash_seed(data_dir(config)?));
     let background = cluster.as_ref().map(|cluster| Arc::clone(&cluster.background));
+    let store = Store::new(&StoreConfig {
+        hash_seed: hash_seed.unwrap_or(config.store.hash_seed),
+        ..config.store.clone()
+    })
+    .with_promises_max(config.promises_max());
+    // As much again is being written while the workers record more.
+    store.journal().lower_crowded_bytes(limits.auxiliary.unsaved_bytes() / (2 * count));
     Shared {
-        store: Store::new(&StoreConfig {
-            hash_seed: hash_seed.unwrap_or(config.store.hash_seed),
-            ..config.store.clone()
-        })
-        .with_promises_max(config.promises_max()),
+        store,
         limits: Limits {
             // Here this is the share of one worker. A worker that holds no more never closes connections.
             buffered_bytes_max: limits.buffered_bytes_max / count,
@@ -479,7 +482,7 @@ fn share(
         background: background.unwrap_or_else(|| Arc::new(BackgroundBudget::new(count))),
         kills: Default::default(),
         mux_link_places: Default::default(),
-        channels: annulus_shared::channels::Channels::new(count),
+        channels: annulus_shared::channels::Channels::new(count, limits.auxiliary.subscription_bytes()),
         waiters: annulus_shared::waiters::Waiters::default(),
         time: Default::default(),
         turns: Arc::new(annulus_shared::statistics::turns::Turns::new(count)),

@@ -137,6 +137,8 @@ pub struct ChannelCounts {
 /// The channels of a node.
 pub struct Channels {
     known: RwLock<Known>,
+    /// The limit of the subscriptions of this node's clients.
+    bytes_max: usize,
     inboxes: Box<[Mutex<Inbox>]>,
     order: Mutex<Moment>,
     key_order: Mutex<KeyOrder>,
@@ -146,10 +148,11 @@ pub struct Channels {
 }
 
 impl Channels {
-    pub fn new(workers: usize) -> Self {
+    pub fn new(workers: usize, bytes_max: usize) -> Self {
         let inboxes = (0..workers).map(|_| Mutex::default()).collect();
         Self {
             known: RwLock::default(),
+            bytes_max,
             inboxes,
             order: Mutex::default(),
             key_order: Mutex::default(),
@@ -229,14 +232,20 @@ impl Channels {
         workers.iter().copied().filter(was_idle).collect()
     }
 
+    /// The memory of the subscriptions of all nodes.
+    pub(crate) fn subscription_bytes(&self) -> usize {
+        let known = self.read();
+        known.own_load.bytes + known.streams.values().map(|(_, load)| load.bytes).sum::<usize>()
+    }
+
     /// Takes room for further subscriptions of this node's clients.
     ///
     /// # Errors
     /// They would exceed a limit, and nothing was taken.
     pub fn reserve(&self, more: Load) -> Result<(), ChannelError> {
         let load = &mut self.write().own_load;
-        if load.bytes + more.bytes > NODE_BYTES_MAX {
-            return Err(ChannelError::NodeFull);
+        if load.bytes + more.bytes > self.bytes_max {
+            return Err(ChannelError::NodeFull(self.bytes_max));
         }
         if load.patterns + more.patterns > PATTERNS_MAX {
             return Err(ChannelError::TooManyPatterns);
@@ -384,7 +393,7 @@ mod tests {
 
     #[test]
     fn only_the_latest_stream_of_a_worker_counts() {
-        let channels = Channels::new(1);
+        let channels = Channels::new(1, NODE_BYTES_MAX);
         let node = NodeNumber(1);
         let budget = &mut Budget::unlimited();
         let [old, new] = [1, 2].map(|number| StreamId { process: 7, worker: 0, number });

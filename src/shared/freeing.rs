@@ -15,6 +15,8 @@ use annulus_store::defragmentation::Defragmentation;
 pub struct Freeing {
     /// Unused memory of the allocator at the last measurement, in bytes.
     pub unused_bytes: AtomicU64,
+    /// The recent peak of the memory outside the store, which decays with each measurement.
+    pub(crate) outside_peak_bytes: AtomicU64,
     pub defragmentation: Defragmentation,
     /// An embedded node leaves the memory of its process alone.
     pub owns_process: bool,

@@ -14,9 +14,11 @@ pub mod description;
 pub mod found_store;
 pub mod freeing;
 mod kept_settings;
+mod measured_memory;
 pub mod messages;
 pub mod mirror;
 pub mod offload;
+pub mod program_memory;
 pub mod programs;
 pub mod run;
 pub mod saving;
@@ -340,29 +342,5 @@ impl Shared {
     /// A description of the cluster at `now`; `None` if the node is standalone.
     pub fn described(&self, now: Timestamp) -> Option<Cluster> {
         self.cluster.as_ref().map(|cluster| description::describe(self, cluster, now))
-    }
-
-    /// Records the number of resident bytes since the start; returns how many of them are unused, and whether they are
-    /// half of the limit or more. `None` when the node stops.
-    pub fn record_memory(&self, grown_bytes: u64) -> Option<(u64, bool)> {
-        if self.run.stopping.load(Ordering::Relaxed) {
-            return None;
-        }
-        // Buffers have separate limits.
-        let links = self.cluster.as_ref().map_or(0, |cluster| cluster.link_buffers.total());
-        let of_mirror = |it: &mirror::MirrorHandle| {
-            [&it.allocated_bytes, &it.freed_bytes].map(|it| it.load(Ordering::Relaxed))
-        };
-        let [held, freed] = self.mirror.as_ref().map_or([0, 0], of_mirror);
-        let held = held + self.store.captures().background_bytes();
-        let freed = freed + self.store.captures().measure_freed_background_bytes();
-        let bytes = grown_bytes.saturating_sub((links + self.clients.buffers.total()) as u64 + held);
-        let freed = freed
-            .min(bytes.saturating_sub(self.store.memory().used_bytes() + self.store.memory().dead_bytes()));
-        let unused_bytes =
-            self.store.memory().record_resident_bytes(bytes - freed, !self.has_all_keys()) + freed;
-        self.store.captures().adapt_background_bound(bytes - freed);
-        self.freeing.unused_bytes.store(unused_bytes, Ordering::Relaxed);
-        Some((unused_bytes, self.store.memory().bytes_max().is_some_and(|max| grown_bytes >= max / 2)))
     }
 }

@@ -1,8 +1,9 @@
 //! What the workers of a node share of programs: stored and running scripts, and figures of the local replica.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use crate::program_memory::ProgramMemory;
 use annulus_core::types::Timestamp;
 use annulus_program::library::Library;
 use annulus_program::spare_libraries::SpareLibraries;
@@ -12,27 +13,61 @@ use annulus_protocol::message::topology::ProtocolVersions;
 /// Maximum number of lines that scripts log in a second.
 const LINES_PER_SECOND_MAX: u64 = 100;
 
-/// A script that SCRIPT KILL can end, until this is dropped.
+/// Set by a kill, to the command that the error names: the one for the kind of script that was running.
+type Killer = Arc<OnceLock<&'static str>>;
+
+/// A program whose script has run for more than a moment.
+struct Running {
+    killer: Killer,
+    /// Set while that script is a function.
+    function: Option<RunningFunction>,
+}
+
+fn lock(all: &Mutex<Vec<Running>>) -> MutexGuard<'_, Vec<Running>> {
+    all.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A program that SCRIPT KILL can end, until this is ended or dropped.
+///
+/// Kills and ends take the same lock. So a kill either finds the program, which then learns of it at its end at the
+/// latest, or does not report it.
 pub struct RunningScript {
-    kills: Arc<AtomicU64>,
-    kills_before: u64,
-    /// Set if it is a function.
-    pub function: Option<Arc<RunningFunction>>,
+    all: Arc<Mutex<Vec<Running>>>,
+    killer: Killer,
 }
 
 impl RunningScript {
     pub fn is_killed(&self) -> bool {
-        self.kills.load(Ordering::SeqCst) != self.kills_before
-            || self.function.as_ref().is_some_and(|function| function.is_killed.load(Ordering::SeqCst))
+        self.killer.get().is_some()
+    }
+
+    /// Tells FUNCTION STATS and FUNCTION KILL which function the program is calling.
+    pub fn set_function(&self, function: Option<RunningFunction>) {
+        if let Some(own) = lock(&self.all).iter_mut().find(|it| Arc::ptr_eq(&it.killer, &self.killer)) {
+            own.function = function;
+        }
+    }
+
+    /// Returns the command that has killed the program, if one has. No later kill finds the program.
+    pub fn end(self) -> Option<&'static str> {
+        let killer = Arc::clone(&self.killer);
+        drop(self);
+        killer.get().copied()
     }
 }
 
-/// A function that FUNCTION STATS shows and FUNCTION KILL can end, until its script drops this.
+impl Drop for RunningScript {
+    fn drop(&mut self) {
+        lock(&self.all).retain(|it| !Arc::ptr_eq(&it.killer, &self.killer));
+    }
+}
+
+/// A function that FUNCTION STATS shows and FUNCTION KILL can end.
+#[derive(Clone)]
 pub struct RunningFunction {
     /// Its command, truncated as for the slow log.
     pub command: Vec<Vec<u8>>,
     pub since: Timestamp,
-    is_killed: AtomicBool,
 }
 
 /// The version of the protocol that all nodes of the cluster speak. A standalone node has its own newest one.
@@ -62,6 +97,7 @@ pub struct Programs {
     pub library: Library,
     pub spare_libraries: SpareLibraries,
     pub change_times: ChangeTimes,
+    pub memory: Arc<ProgramMemory>,
     /// Number of locks and of records in the local replica, when they were last counted.
     pub locks: AtomicU64,
     pub records: AtomicU64,
@@ -69,9 +105,7 @@ pub struct Programs {
     pub overdue_ms: AtomicU64,
     /// The same for the locks alone, with the key of that lock.
     overdue_lock: Mutex<Option<(Vec<u8>, u64)>>,
-    /// Each script that runs for more than a moment has a reference to this count of SCRIPT KILLs.
-    kills: Arc<AtomicU64>,
-    functions: Mutex<Vec<Weak<RunningFunction>>>,
+    running: Arc<Mutex<Vec<Running>>>,
     /// The second in which scripts have last logged, and how many lines.
     logged: [AtomicU64; 2],
 }
@@ -96,41 +130,33 @@ impl Programs {
     }
 
     pub fn begin_script(&self) -> RunningScript {
-        RunningScript {
-            kills_before: self.kills.load(Ordering::SeqCst),
-            kills: Arc::clone(&self.kills),
-            function: None,
-        }
+        let killer = Killer::default();
+        lock(&self.running).push(Running { killer: Arc::clone(&killer), function: None });
+        RunningScript { all: Arc::clone(&self.running), killer }
     }
 
-    pub fn begin_function(&self, command: Vec<Vec<u8>>, since: Timestamp) -> Arc<RunningFunction> {
-        let function = Arc::new(RunningFunction { command, since, is_killed: AtomicBool::new(false) });
-        let mut all = self.functions.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|other| other.strong_count() > 0);
-        all.push(Arc::downgrade(&function));
-        function
-    }
-
-    pub fn running_functions(&self) -> Vec<Arc<RunningFunction>> {
-        self.functions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .iter()
-            .filter_map(Weak::upgrade)
-            .collect()
+    /// The function that has run longest.
+    pub fn oldest_function(&self) -> Option<RunningFunction> {
+        lock(&self.running).iter().filter_map(|it| it.function.as_ref()).min_by_key(|it| it.since).cloned()
     }
 
     /// Has all running functions end; returns whether there are any.
     pub fn kill_functions(&self) -> bool {
-        let running = self.running_functions();
-        running.iter().for_each(|function| function.is_killed.store(true, Ordering::SeqCst));
-        !running.is_empty()
+        self.kill(|running| running.function.is_some())
     }
 
     /// Has all running scripts end; returns whether there are any.
     pub fn kill_scripts(&self) -> bool {
-        let has_any = Arc::strong_count(&self.kills) > 1;
-        self.kills.fetch_add(has_any.into(), Ordering::SeqCst);
+        self.kill(|_| true)
+    }
+
+    fn kill(&self, is_meant: impl Fn(&Running) -> bool) -> bool {
+        let mut has_any = false;
+        let all = lock(&self.running);
+        for running in all.iter().filter(|it| is_meant(it)) {
+            running.killer.get_or_init(|| if running.function.is_some() { "FUNCTION" } else { "SCRIPT" });
+            has_any = true;
+        }
         has_any
     }
 

@@ -67,7 +67,7 @@ fn what_a_node_lacks_on_its_machine_is_found_before_it_starts() {
         (&["--join", "no-such-host.invalid:7500"], 2, "cannot look up no-such-host.invalid"),
         (&["--peer-advertise", "127.0.0.1:0"], 2, "no program can connect to it"),
         (&["--data-dir", below], 2, "is no directory"),
-        (&["--buffered-max", "1000TiB"], 0, "warning: --memory-max, --dead-max and --buffered-max add up"),
+        (&["--buffered-max", "1000TiB"], 0, "warning: the limits of memory add up"),
         (&["--data-dir", "/tmp", "--join", "localhost:7500"], 0, ""),
     ];
     for (arguments, expected, words) in cases {

@@ -1,7 +1,9 @@
 //! Limits that are reached and left again: connections, buffers, memory, descriptors. Freed memory goes to the system.
 
 mod all_or_none;
+mod budget;
 mod cache;
+mod outside_the_store;
 mod resident;
 
 use annulus::client::{Client as NativeClient, Error, Operations};

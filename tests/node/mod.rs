@@ -24,6 +24,7 @@ pub(crate) mod functions;
 mod garbage;
 mod http;
 pub(crate) mod info;
+mod killed_programs;
 pub(crate) mod large_commands;
 mod limits;
 mod log;

@@ -98,7 +98,7 @@ fn fate_of(line: &Line, out: &mut Conversion) -> Result<Option<Fate>, String> {
         }
         "maxmemory" if size()? == 0 => {
             out.options.remove(option);
-            Fate::Needless("a node always has a limit, by default 60% of the memory")
+            Fate::Needless("a node always has a limit, by default up to 60% of the memory")
         }
         "maxmemory" | "proto-max-bulk-len" => out.carry(option, size()?.to_string(), line),
         "client-query-buffer-limit" => out.carry("program-memory-max", size()?.to_string(), line),

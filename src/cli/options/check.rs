@@ -19,9 +19,10 @@ use rustls::pki_types::UnixTime;
 
 use super::files::invisible;
 use super::{Options, Whole};
-use annulus_core::config::{DEAD_SHARE_DEFAULT, Durability, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
+use annulus_core::config::{Durability, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
 use annulus_machine::memory;
 use annulus_protocol::message::endpoint::Endpoint;
+use annulus_protocol::node::budget::MemoryBudget;
 use annulus_protocol::tls::{Identity, reason};
 use annulus_server::{BeginError, StartError, check_directory, try_address, try_path};
 
@@ -186,20 +187,22 @@ impl Options {
     /// What the node may take must fit into what it has.
     fn check_memory(&self) -> Option<Found> {
         let allowed = memory::allowed_bytes()?;
-        let keys = self.memory_bytes_max().ok()??;
-        let dead = self
-            .id
-            .as_ref()
-            .map(|_| self.dead_bytes_max().unwrap_or(keys / DEAD_SHARE_DEFAULT.unsigned_abs()));
-        let sum =
-            keys.saturating_add(dead.unwrap_or(0)).saturating_add(self.limits().buffered_bytes_max as u64);
+        let budget = MemoryBudget {
+            memory_bytes_max: self.memory_bytes_max().ok()??,
+            dead_bytes_max: self.dead_bytes_max(),
+            limits: &self.limits(),
+            is_in_cluster: self.id.is_some(),
+        };
         let size = |bytes| ByteSize(bytes).display().iec().to_string();
-        (sum > allowed).then(|| {
+        (budget.bytes() > allowed).then(|| {
+            let parts = budget.parts().into_iter().filter(|(_, bytes)| *bytes > 0);
+            let parts: Vec<String> = parts.map(|(name, bytes)| format!("{} for {name}", size(bytes))).collect();
             let message = format!(
-                "--memory-max, --dead-max and --buffered-max add up to {}, and this process may use {}: the system may \
-                 end it before writes are refused",
-                size(sum),
-                size(allowed)
+                "the limits of memory add up to {}, and this process may use {}, so the system may end it before \
+                 anything is refused: {}",
+                size(budget.bytes()),
+                size(allowed),
+                parts.join("; ")
             );
             warning("--memory-max", message)
         })

@@ -50,6 +50,7 @@ pub(crate) fn defaults() -> Value {
             Unit::Bytes | Unit::Names(_) => json!(in_words(default, row.unit)),
         };
     }
+    defaults["program-memory-max"] = json!(size(Options::default().limits().program_bytes_max as u64));
     defaults
 }
 

@@ -3,7 +3,7 @@
 use crate::config::channels::PATTERNS_MAX;
 use crate::config::monitor::MONITORS_MAX;
 use annulus_protocol::config::channels::{
-    CONNECTION_BYTES_MAX, NAME_BYTES_MAX, NODE_BYTES_MAX, PATTERN_BYTES_MAX, SUBSCRIPTION_BYTES,
+    CONNECTION_BYTES_MAX, NAME_BYTES_MAX, PATTERN_BYTES_MAX, SUBSCRIPTION_BYTES,
 };
 
 /// Why a command about channels failed.
@@ -26,10 +26,10 @@ pub enum ChannelError {
     )]
     ConnectionFull,
     #[error(
-        "ERR the subscriptions of this node would take more than {NODE_BYTES_MAX} bytes: unsubscribe from some \
+        "ERR the subscriptions of this node would take more than {0} bytes: unsubscribe from some \
          channels, or use another node"
     )]
-    NodeFull,
+    NodeFull(usize),
     #[error(
         "ERR the subscribers of this node would have more than {PATTERNS_MAX} patterns: subscribe to channels by \
          their names"

@@ -2,9 +2,6 @@
 //!
 //! Invariant: whatever exceeds a limit of memory is replaced by an invalidation, so no change goes untold.
 
-/// Memory of the tracked keys of a node, of which each worker has an equal share.
-pub const TABLE_BYTES_MAX: usize = 128 << 20;
-
 /// Memory that is charged for a tracked key in addition to its name, and for each client that has read it.
 pub const KEY_BYTES: usize = 128;
 /// See [`KEY_BYTES`].
@@ -17,7 +14,7 @@ pub const COMMAND_KEYS_MAX: usize = 10_000;
 /// Memory of the invalidations that wait for one client …
 pub const ALLOCATED_BYTES_MAX: usize = 1 << 20;
 
-/// … and for all clients of a worker.
+/// … and for all clients of a worker, unless the node has less for them.
 pub const WORKER_ALLOCATED_BYTES_MAX: usize = 32 << 20;
 
 /// Unsent bytes of a connection above which its invalidations wait.

@@ -11,8 +11,8 @@ use crate::config::ShardCount;
 /// Minimum of `--memory-max`, in bytes.
 pub const MEMORY_BYTES_MAX_LEAST: u64 = 16 << 20;
 
-/// Default of `--memory-max` as a percentage of the memory that the process may use. The rest is for dead cells,
-/// buffers and fragmentation.
+/// The default of `--memory-max` is at most this percentage of the memory that the process may use. The rest is for the
+/// other limits and for fragmentation.
 pub const MEMORY_PERCENT_DEFAULT: u64 = 60;
 
 /// If the resident memory of values exceeds this percentage of `--memory-max`, the effective limit is lowered by the

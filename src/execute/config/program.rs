@@ -5,6 +5,9 @@ use std::time::Duration;
 /// Additional time for each command of a transaction.
 pub const TIME_PER_COMMAND: Duration = Duration::from_micros(20);
 
+/// How long a program that waits for memory sleeps before it asks again.
+pub const MEMORY_PAUSE: Duration = Duration::from_millis(2);
+
 /// The work that a program may do on its worker, in steps of about a nanosecond. A program that needs more
 /// is *large*: it is evaluated again on a helper thread.
 pub const STEPS_ON_WORKER_MAX: u32 = 1_000_000;

@@ -28,7 +28,10 @@ pub const STRING_BYTES_PER_PART_MIN: usize = 64;
 /// Maximum number and bytes of the scripts that a node keeps at hand.
 pub const CACHED_SCRIPTS_MAX: usize = 2000;
 /// See [`CACHED_SCRIPTS_MAX`].
-pub const CACHED_SCRIPT_BYTES_MAX: usize = 32 << 20;
+pub const CACHED_SCRIPT_BYTES_MAX: usize = annulus_protocol::node::budget::SCRIPT_CACHE_BYTES;
+
+/// A program reserves memory from its node in steps of this size. It has the first step without asking.
+pub const RESERVED_STEP_BYTES: usize = 256 << 10;
 
 /// The time in which an attempt must commit, in tenths of the operation timeout. Those who wait for its locks are then
 /// still answered if its node dies.

@@ -54,16 +54,20 @@ impl Libraries {
         self.state.as_ref().map_or(0, State::used_bytes)
     }
 
+    /// Drops all libraries if they keep so much memory. A thread does this before it compiles another one.
+    pub(crate) fn forget_above(&mut self, bytes_max: usize) {
+        if self.settled_bytes >= bytes_max.min(LOADED_BYTES_MAX) {
+            *self = Self::default();
+        }
+    }
+
     /// Compiles the code of the source with this SHA-1, unless it is at hand. No host can stop that.
     pub(crate) fn compile(&mut self, sha: Sha, code: &[u8]) -> Result<Compiled, FunctionError> {
         if let Some(compiled) = self.find(sha) {
             return Ok(compiled);
         }
         // The libraries that were replaced are only dropped together with all others.
-        if self.places.len() >= 2 * FUNCTIONS_MAX
-            || self.code_bytes >= 2 * LIBRARIES_BYTES_MAX
-            || self.settled_bytes >= LOADED_BYTES_MAX
-        {
+        if self.places.len() >= 2 * FUNCTIONS_MAX || self.code_bytes >= 2 * LIBRARIES_BYTES_MAX {
             *self = Self::default();
         }
         let place = self.places.len() + 1;

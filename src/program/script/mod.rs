@@ -98,8 +98,8 @@ pub trait Host {
     /// Logs a line at a level from 0 (debug) to 3 (warning).
     fn log(&mut self, level: u8, text: &[u8]);
 
-    /// Whether the time of the run is over.
-    fn is_overdue(&mut self) -> bool;
+    /// Whether the time of the run is over. The run takes so much memory, or is about to.
+    fn is_overdue(&mut self, memory_bytes: usize) -> bool;
 }
 
 /// Runs scripts, one at a time. It makes its Lua state at first use.

@@ -283,17 +283,27 @@ impl Context {
 
     #[inline]
     fn work(&self, units: usize) {
+        self.work_to_grow(units, 0);
+    }
+
+    /// Counts work, after which the run takes so many more bytes.
+    #[inline]
+    fn work_to_grow(&self, units: usize, more_bytes: usize) {
         self.work.set(self.work.get().saturating_add(units));
         if self.work.get() >= WORK_PER_CHECK {
-            self.look();
+            self.look(more_bytes);
         }
     }
 
     #[cold]
     #[inline(never)]
-    fn look(&self) {
+    fn look(&self, more_bytes: usize) {
         self.work.set(0);
-        if self.with_host(|host| host.is_overdue()) == Some(true) {
+        let before_bytes = self.allowed_bytes.get() - self.granted_bytes.get();
+        let run_bytes = self.used_bytes.get().saturating_add(more_bytes).saturating_sub(before_bytes);
+        // A run that is stopped gets no more memory, and must not wait for any.
+        let run_bytes = if self.stopped.get().is_some() { 0 } else { run_bytes };
+        if self.with_host(|host| host.is_overdue(run_bytes)) == Some(true) {
             self.stop(Stopped::Time);
         }
     }
@@ -328,7 +338,7 @@ impl Context {
             self.largest_bytes.set(new);
             self.arm();
         }
-        self.work(new - old);
+        self.work_to_grow(new - old, new - old);
     }
 }
 

@@ -44,7 +44,7 @@ impl Host for Fake {
         self.logged.push((level, text.to_vec()));
     }
 
-    fn is_overdue(&mut self) -> bool {
+    fn is_overdue(&mut self, _: usize) -> bool {
         self.looks_left = self.looks_left.saturating_sub(1);
         self.looks_left == 0
     }

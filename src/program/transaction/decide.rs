@@ -16,6 +16,7 @@ use crate::{Outcome, Program};
 use annulus_command::Reply;
 use annulus_command::codec::{ChangeReply, encode_reply};
 use annulus_command::collections::compact;
+use annulus_command::program_error::ProgramError;
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::change::{CellAction, ChangeInput, Evaluated, OffloadedEvaluation};
 use annulus_core::cells::lock::{AttemptId, LOCK_BYTES, Lock};
@@ -80,7 +81,8 @@ pub fn decide<N: Proposing>(
 ) -> CellAction {
     let offloaded = evaluated.offloaded.take().filter(|offloaded| {
         seeded_bug!(LargeResultOfAnotherCell => return true);
-        offloaded.base == input.current.map(|cell| cell.version)
+        // A program that was stopped, perhaps by a kill, must not run again.
+        offloaded.evaluated.is_stopped || offloaded.base == input.current.map(|cell| cell.version)
     });
     let mut deciding = Deciding { input, present: found(input.current, input.edits), node, evaluated };
     let Some((step, tail)) = Step::decode(input.change) else { return deciding.keep(&Answer::Impossible) };
@@ -375,7 +377,10 @@ impl<N: Proposing> Deciding<'_, N> {
         let is_blocked = outcome.blocked.is_some();
         // Other programs of this round may take as long.
         self.evaluated.ends_round = result.is_err();
-        let action = match (source.lacks, result, evaluator.writes.as_slice()) {
+        // A program that was killed must not run again with the keys that it has lacked.
+        let lacks =
+            source.lacks.filter(|_| !matches!(result, Err(Unfinished::Failed(ProgramError::Killed(_)))));
+        let action = match (lacks, result, evaluator.writes.as_slice()) {
             (Some(Space::SCRIPTS), ..) if may_ask => self.keep(&Answer::NeedsScripts),
             (Some(_), ..) | (None, Err(Unfinished::Listing(..)), _) => self.keep(&Answer::NeedsMore),
             (None, Err(Unfinished::Large), _) => CellAction::Large,

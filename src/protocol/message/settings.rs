@@ -3,6 +3,8 @@
 //! Invariant: flags, CONFIG, `annulus cluster settings`, the description of a cluster and the encoding of a topology
 //! follow from these rows, and a topology has no value outside their bounds.
 
+#[cfg(feature = "node")]
+pub(crate) mod auxiliary;
 mod described;
 #[cfg(feature = "node")]
 pub mod of_node;

@@ -3,13 +3,14 @@
 //! Invariant: a value of these types is valid. Code that builds one from text (`cli`) uses the constructors here, so
 //! nothing is validated later. Units are the last part of a name.
 
+pub mod budget;
 mod config;
 mod cores;
 mod latency;
 pub mod sentinel;
 mod values;
 
-pub use crate::message::settings::of_node::{BUFFERED_SHARE, Limits};
+pub use crate::message::settings::of_node::Limits;
 pub use config::{
     ClientTls, ClusterConfig, Config, HttpConfig, HttpTokens, UNIX_PERMISSIONS_DEFAULT, UnixConfig, settings,
 };

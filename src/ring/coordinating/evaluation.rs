@@ -91,6 +91,7 @@ impl Evaluation {
             let time_max = shared.settings.program_time_max().min(TIME_MAX_IN_CLUSTER);
             let mut node = Node::new(shared, clock, Some(request_bytes_max), time_max);
             node.epochs = epochs;
+            node.allow_waiting();
             job(&mut Evaluator::default(), &mut node, &shared.store)
         }));
     }

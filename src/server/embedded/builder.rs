@@ -51,7 +51,7 @@ fn number(name: &str, text: &str, unit: Unit, bounds: &RangeInclusive<i64>) -> i
 impl NodeBuilder {
     pub(super) fn new(listen: io::Result<SocketAddr>) -> Self {
         let mut config = listen.map(|listen| Config { listen, ..Config::default() });
-        config.iter_mut().for_each(|config| config.store.memory_bytes_max = memory::default_bytes_max());
+        config.iter_mut().for_each(|config| config.store.memory_bytes_max = memory::default_bytes_max(false));
         Self { config, value_bytes_max: VALUE_BYTES_MAX_DEFAULT, rows: Vec::new(), is_insecure: false }
     }
 
@@ -69,7 +69,8 @@ impl NodeBuilder {
         self.set(WorkerCount::new(count).ok_or_else(why), |config, workers| config.workers = workers)
     }
 
-    /// Limits the bytes of keys, values and tables; at least 16 MiB. By default it is 60% of what the process may use.
+    /// Limits the bytes of keys, values and tables; at least 16 MiB. By default it is up to 60% of what the process
+    /// may use.
     pub fn memory_limit(self, bytes: u64) -> Self {
         let most = memory::machine_bytes().unwrap_or(u64::MAX);
         let why = || {

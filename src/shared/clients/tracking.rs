@@ -101,6 +101,8 @@ pub struct SharedTracking {
     /// The recipients that have come from the last primary, by the ids of their sessions.
     pub moved: Mutex<BTreeMap<u64, Weak<Recipient>>>,
     counts: Box<[CachePadded<[AtomicUsize; COUNTED.len()]>]>,
+    /// The memory that each worker takes for its clients.
+    bytes: Box<[CachePadded<AtomicUsize>]>,
 }
 
 impl SharedTracking {
@@ -109,6 +111,7 @@ impl SharedTracking {
             inboxes: Mutex::new((0..workers).map(|_| None).collect()),
             moved: Mutex::default(),
             notices: (0..workers).map(|_| Mutex::default()).collect(),
+            bytes: (0..workers).map(|_| CachePadded::default()).collect(),
             counts: (0..workers).map(|_| CachePadded::default()).collect(),
         }
     }
@@ -138,12 +141,18 @@ impl SharedTracking {
         lock(&self.notices[worker])
     }
 
-    /// Records a worker's numbers, in the order of [`Self::named`].
-    pub fn set_counts(&self, worker: usize, counts: [usize; COUNTED.len()]) {
+    /// Records a worker's numbers, in the order of [`Self::named`], and its memory.
+    pub fn set_counts(&self, worker: usize, counts: [usize; COUNTED.len()], bytes: usize) {
+        self.bytes[worker].store(bytes, Ordering::Relaxed);
         self.counts[worker]
             .iter()
             .zip(counts)
             .for_each(|(gauge, count)| gauge.store(count, Ordering::Relaxed));
+    }
+
+    /// The memory of all workers together.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum()
     }
 
     /// The numbers of all workers together, with their names in INFO.

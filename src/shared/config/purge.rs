@@ -13,3 +13,10 @@ pub const STEPS_MAX: usize = 128;
 pub const STEP_PAUSE: Duration = Duration::from_millis(10);
 /// … at most this often.
 pub const STEP_PAUSES_MAX: u32 = 50;
+
+/// Values that are too long for slabs waste at most so many times their size: one of them can keep a page of the
+/// allocator that has room for eight.
+pub const LONG_VALUES_WASTE_FACTOR: u64 = 7;
+
+/// Memory that was freed outside the store stays resident for a moment. Each measurement forgets this fraction of it.
+pub const OUTSIDE_DECAY_SHARE: u64 = 32;

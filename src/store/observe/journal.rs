@@ -18,7 +18,7 @@
 use std::cell::{Cell as ThreadCell, RefCell};
 use std::collections::HashSet;
 use std::mem::{self, ManuallyDrop};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, TryLockError};
 
 use bytes::Bytes;
@@ -265,6 +265,8 @@ pub struct Journal {
     writers_wait: AtomicBool,
     /// Whether a domain has more than [`CROWDED_BYTES`].
     is_crowded: AtomicBool,
+    /// By how many bytes that bound is lower on a node with little memory.
+    lacking_bytes: AtomicUsize,
     domains: [CachePadded<Mutex<Domain>>; DOMAINS],
     /// The groups before this one are closed. It guards no data, and the locks of shards order the reads of it.
     open_from: CachePadded<AtomicU64>,
@@ -500,12 +502,17 @@ impl Journal {
 
     /// Records whether what was recorded before is too much. One long value is no sign of a slow disk.
     fn record_length(&self, domain: &Domain) {
-        if domain.records.bytes() > CROWDED_BYTES {
+        if domain.records.bytes() + self.lacking_bytes.load(Ordering::Relaxed) > CROWDED_BYTES {
             self.is_crowded.store(true, Ordering::Relaxed);
             if domain.records.bytes() > UNSAVED_BYTES_MAX {
                 self.is_behind.store(true, Ordering::Relaxed);
             }
         }
+    }
+
+    /// Has clients slow down when a thread has recorded so much, if that is less than usual.
+    pub fn lower_crowded_bytes(&self, bytes: usize) {
+        self.lacking_bytes.store(CROWDED_BYTES.saturating_sub(bytes), Ordering::Relaxed);
     }
 
     /// Whether so much waits for the log writer that clients should slow down.

@@ -86,10 +86,11 @@ impl Work {
         };
         let (evaluated, outcome) = Evaluated::of(program, read_set_guard.take(), &worker.shared, worker.time);
         let tried = self.commit(worker, job, ExecutionMode::Evaluated(&evaluated), outcome);
-        let Evaluated { read_set_guard: outdated, hashes, .. } = evaluated;
+        // The block frees the writes, which must not stay beside those of a further evaluation.
+        let Evaluated { read_set_guard: outdated, hashes, memory, .. } = { evaluated };
         match (tried, &mut *self) {
             (Err(Stop::Retry(_)), _) if is_last => {
-                let mode = ExecutionMode::Whole { locks_all: hashes.is_none() };
+                let mode = ExecutionMode::Whole { locks_all: hashes.is_none(), memory: &memory };
                 let turns = Arc::clone(&worker.shared.turns);
                 turns.excusing(|| self.commit(worker, job, mode, Outcome::default()))
             }

@@ -6,6 +6,7 @@
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use crate::message::settings::auxiliary::AuxiliaryLimits;
 use crate::message::settings::row::{MICROSECONDS, MILLISECONDS, Number, SECONDS, SettingRow, Unit};
 use annulus_core::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX_BOUND, VALUE_BYTES_MAX_DEFAULT};
 
@@ -64,6 +65,8 @@ macro_rules! node_settings {
             pub peer_buffered_bytes_max: usize,
             /// The names of the rows that an option has set, even if only to their default.
             pub given_rows: Vec<&'static str>,
+            /// The limits that follow the memory of the node, and have no option.
+            pub auxiliary: AuxiliaryLimits,
             $($(#[doc = $help])+ pub $field: $type,)+
         }
 
@@ -71,7 +74,7 @@ macro_rules! node_settings {
             /// The default limits for values of up to `value_bytes_max` bytes.
             #[must_use]
             pub fn for_values_of(value_bytes_max: usize) -> Self {
-                let message_bytes_max = value_bytes_max + 2 * KEY_BYTES_MAX + REQUEST_OVERHEAD_BYTES;
+                let peer_least = Self::peer_buffered_bytes_least(value_bytes_max);
                 Self {
                     key_bytes_max: KEY_BYTES_MAX,
                     value_bytes_max,
@@ -79,8 +82,9 @@ macro_rules! node_settings {
                     output_bytes_high: 1 << 20,
                     output_bytes_max: 16 * value_bytes_max + (16 << 20),
                     buffered_bytes_max: BUFFERED_BYTES_MAX_DEFAULT,
-                    peer_buffered_bytes_max: PEER_BUFFERED_BYTES_MAX_DEFAULT.max(PEER_MESSAGES_MIN * message_bytes_max),
                     given_rows: Vec::new(),
+                    peer_buffered_bytes_max: PEER_BUFFERED_BYTES_MAX_DEFAULT.max(peer_least),
+                    auxiliary: AuxiliaryLimits::default(),
                     $($field: Number::of($default, $unit),)+
                 }
             }
@@ -166,7 +170,8 @@ node_settings! {
         name: "program-time-max", unit: MILLISECONDS, bounds: 0..=U32_MAX, default: 30_000,
         flag_before: Some("buffered-max"), redis: Some(("program-time-max", Nodes::All)),
     }
-    /// Maximum memory of a script, and of the commands and the writes of a transaction or script.
+    /// Maximum memory of a script or transaction with its writes, and of the commands of a transaction. All that run
+    /// at once share a quarter more.
     program_bytes_max: usize {
         name: "program-memory-max", unit: Unit::Bytes, bounds: 1 << 20..=2 << 30, default: 1 << 30,
         flag_before: Some("buffered-max"), redis: Some(("program-memory-max", Nodes::All)),
@@ -277,13 +282,6 @@ pub fn unaliased(name: &str) -> &str {
 /// Default maximum number of bytes in the buffers of all connections.
 const BUFFERED_BYTES_MAX_DEFAULT: usize = 1 << 30;
 
-/// That default, and that of the memory of programs, is at most this fraction (1/8) of the memory that the process may
-/// use.
-pub const BUFFERED_SHARE: u64 = 8;
-
-/// The default memory of programs is at least this, however little the process may use.
-pub const PROGRAM_BYTES_LEAST: usize = 128 << 20;
-
 /// Default maximum number of bytes in the buffers of all links with other nodes.
 const PEER_BUFFERED_BYTES_MAX_DEFAULT: usize = 256 << 20;
 
@@ -294,13 +292,18 @@ pub const PEER_MESSAGES_MIN: usize = 4;
 const REQUEST_OVERHEAD_BYTES: usize = 64 << 10;
 
 impl Limits {
+    /// The least size of the buffers of all links, for values of up to this length.
+    pub(crate) const fn peer_buffered_bytes_least(value_bytes_max: usize) -> usize {
+        PEER_MESSAGES_MIN * (value_bytes_max + 2 * KEY_BYTES_MAX + REQUEST_OVERHEAD_BYTES)
+    }
+
     /// The same limits for another maximum length of values.
     #[must_use]
     pub fn with_values_of(&self, value_bytes_max: usize) -> Self {
         let others = Self::for_values_of(value_bytes_max);
         let Self { request_bytes_max, output_bytes_max, .. } = others;
         let longer = value_bytes_max > self.value_bytes_max;
-        let peer_least = if longer { others.peer_buffered_bytes_max } else { 0 };
+        let peer_least = if longer { Self::peer_buffered_bytes_least(value_bytes_max) } else { 0 };
         let peer_buffered_bytes_max = self.peer_buffered_bytes_max.max(peer_least);
         Self { value_bytes_max, request_bytes_max, output_bytes_max, peer_buffered_bytes_max, ..self.clone() }
     }

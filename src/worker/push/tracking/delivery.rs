@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::clients::connection::is_within_reply;
 use crate::push::channels::delivery::release_messages;
 use crate::state::features::Connections;
-use annulus_command::config::tracking::{UNREAD_BYTES_HIGH, WORKER_ALLOCATED_BYTES_MAX};
+use annulus_command::config::tracking::UNREAD_BYTES_HIGH;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::{RespVersion, reply};
@@ -51,7 +51,7 @@ pub(crate) fn send_invalidations(connections: &mut Connections, worker: &mut Wor
             continue;
         }
         let mut held = lock(&recipient.held);
-        if allocated_bytes >= WORKER_ALLOCATED_BYTES_MAX {
+        if allocated_bytes >= worker.tracker.allocated_bytes_max {
             held.add_everything();
         }
         allocated_bytes += held.bytes();
