@@ -79,10 +79,10 @@ fn a_long_read_sees_no_part_of_a_write() {
 fn keys_matches_under_its_locks_what_it_cannot_copy_at_once() {
     let node = node(|config| config.limits.buffered_bytes_max = 1 << 20);
     let mut client = Client::connect(node.address());
-    let long = "a".repeat(4_000);
-    client.set_all((0..400).map(|number| format!("{number}:{long}")), &["v"], 10);
-    assert_eq!(call(&mut client, "KEYS ?7:*").items().len(), 9);
-    let error = client.call(&["KEYS", &format!("*{}b*", "?a".repeat(1_000))]).error();
+    let long = "a".repeat(40_000);
+    client.set_all((0..40).map(|number| format!("{number}:{long}")), &["v"], 1);
+    assert_eq!(call(&mut client, "KEYS ?7:*").items().len(), 3);
+    let error = client.call(&["KEYS", &format!("*{}b*", "?a".repeat(14_000))]).error();
     assert!(error.ends_with("for too long: use SCAN"), "{error}");
 }
 
