@@ -524,8 +524,12 @@ impl RingWorker {
         std::mem::take(&mut self.programs.contended)
     }
 
-    /// Returns the buffers for reuse.
+    /// Returns the buffers for reuse, unless there are new replies: a part that was started meanwhile may have been
+    /// refused at once.
     pub fn give_back(&mut self, mut finished: Vec<Finished>, mut bytes: Vec<u8>) {
+        if !self.operations.outbox.replies.finished.is_empty() {
+            return;
+        }
         finished.clear();
         bytes.clear();
         bytes.shrink_to(annulus_cluster::config::link::KEPT_BYTES_MAX);

@@ -96,6 +96,13 @@ impl Coordinator {
         Replicas::of(&self.common.view, hash.token()).proposer(&self.common.view)
     }
 
+    /// Whether a majority of the replicas of keys with this hash is reachable.
+    #[must_use]
+    pub fn reaches_majority(&self, hash: KeyHash) -> bool {
+        let replicas = Replicas::of(&self.common.view, hash.token());
+        replicas.quorum(Level::Linearizable).is_met(replicas.reachable(&self.common.view))
+    }
+
     /// Proposes a change here, or forwards it to the node that proposes for the key.
     #[inline(never)]
     pub(super) fn agree<O: Effects>(&mut self, wanted: &Wanted<'_>, out: &mut O) {

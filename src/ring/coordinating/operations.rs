@@ -34,6 +34,7 @@ use annulus_program::transaction::step::Step;
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::peer::PeerMessage;
 use annulus_protocol::message::Refusal;
+use annulus_protocol::message::failure::{Cause, Failure};
 use annulus_protocol::message::peer::{
     OperationId, Proposal, ProposalOutcome, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
 };
@@ -338,13 +339,7 @@ impl Operations {
         if shared.store.listeners().announcements().are_on() {
             self.give_to_proposer(&owner, &mut part);
         }
-        pending_replies.record_begun(sequence, part.bytes());
-        let reply_to = ReplyTo {
-            recipient: Recipient::Part(part.number),
-            level: Some(part.key_operation.level(part.context.level)),
-            read: part.key_operation.read(),
-            ..ReplyTo::new(owner, sequence, part.operation, part.dialect)
-        };
+        let reply_to = record_begun(pending_replies, owner, sequence, &part);
         if let KeyOperation::Read(_) = part.key_operation {
             if let Some((client, _)) = self.shared_read(&part) {
                 return self.outbox.add_waiter(client, reply_to);
@@ -393,7 +388,16 @@ impl Operations {
                 Unstarted::Batch(parts, frames) => parts.take(frames, &shared.store),
             };
             let Some(part) = part else { break };
-            self.begin_part(shared, pending_replies, owner, sequence, part);
+            // A change waits for a majority until its deadline, and a long request would do so for each of its windows.
+            if matches!(part.key_operation, KeyOperation::Change { .. })
+                && pending_replies.has_failed(sequence)
+                && !self.coordinator.reaches_majority(part.hash)
+            {
+                let waiting = Waiting::Client(record_begun(pending_replies, owner, sequence, &part));
+                self.outbox.fail(waiting, Failure::Refused(Cause::TooFewReachable));
+            } else {
+                self.begin_part(shared, pending_replies, owner, sequence, part);
+            }
         }
         match unstarted {
             Unstarted::Keys(parts, _) => parts.left() == 0,
@@ -599,6 +603,23 @@ impl Operations {
             let result = ReplicaResult::Refused(ReplicaRefusal::NotServing);
             self.coordinator.answer(node, &ReplicaResponse { operation, result }, &mut self.outbox);
         }
+    }
+}
+
+/// Records that a part of a request is in progress, and returns where its reply goes.
+#[inline]
+fn record_begun(
+    pending_replies: &mut PendingReplies,
+    owner: Owner,
+    sequence: u64,
+    part: &Part<'_>,
+) -> ReplyTo {
+    pending_replies.record_begun(sequence, part.bytes());
+    ReplyTo {
+        recipient: Recipient::Part(part.number),
+        level: Some(part.key_operation.level(part.context.level)),
+        read: part.key_operation.read(),
+        ..ReplyTo::new(owner, sequence, part.operation, part.dialect)
     }
 }
 

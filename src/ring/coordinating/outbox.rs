@@ -185,7 +185,7 @@ impl Outbox {
     }
 
     /// Replies to clients that their operation failed or has an unknown outcome.
-    fn fail(&mut self, waiting: Waiting, failure: Failure) {
+    pub(super) fn fail(&mut self, waiting: Waiting, failure: Failure) {
         for reply_to in self.take_waiters(waiting) {
             self.replies.finish(reply_to, CommandError::Replicas(failure).into(), &self.turn);
         }

@@ -226,6 +226,12 @@ impl PendingReplies {
         self.kept.as_mut().is_some_and(|kept| kept.is_given_up(client, now))
     }
 
+    /// Whether a part of a request has failed.
+    pub(crate) fn has_failed(&self, sequence: u64) -> bool {
+        let place = sequence.checked_sub(self.first).and_then(|place| self.awaited.get(place as usize));
+        place.is_some_and(|awaited| awaited.result.is_err())
+    }
+
     /// Removes parts from the number of those that a request waits for.
     pub(crate) fn leave_out(&mut self, sequence: u64, parts: u32) {
         let place = sequence.checked_sub(self.first).and_then(|place| self.awaited.get_mut(place as usize));
