@@ -465,7 +465,10 @@ impl RingWorker {
         self.turns_at = [now, last];
         let pause_ns = now.nanos_since(last.after(TICK_INTERVAL));
         if pause_ns > 0 {
-            self.links.iter_mut().for_each(|link| link.record_pause(Duration::from_nanos(pause_ns)));
+            let pause = Duration::from_nanos(pause_ns);
+            self.links.iter_mut().for_each(|link| link.record_pause(pause));
+            let Operations { coordinator, outbox, .. } = &mut self.operations;
+            coordinator.record_pause(pause + TICK_INTERVAL, outbox);
         }
     }
 

@@ -46,6 +46,7 @@ mod mutated;
 pub(crate) mod nodes;
 mod notifications;
 pub(crate) mod operating;
+mod outages;
 mod patches;
 mod power;
 mod programs;

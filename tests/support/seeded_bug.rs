@@ -597,6 +597,12 @@ pub enum SeededBug {
     OwnPauseCountsAsSilence,
     /// A client's change ends as unknown before its deadline, because its proposer is silent.
     LateProposerAbandoned,
+    /// A forwarded change ends as unknown at its deadline, although its proposer can still answer.
+    ForwardedOutcomeAbandoned,
+    /// A proposer gives up at its deadline a change that a replica has accepted, although the others can still answer.
+    AcceptedOutcomeAbandoned,
+    /// A node that proposes in the place of another builds on an attempt which that one has not finished.
+    RivalAttemptHidden,
     /// A node whose disk hangs answers heartbeats, and so stays the proposer of its keys.
     HeartbeatPassesDisk,
     /// A reader writes a fresh cell back to a replica whose promise awaits an acceptance.

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use crate::config::link::SILENCE_MAX;
 use annulus_core::config::coordinator::PROMISE_HOLDS_OFF_MS;
 
 /// For so long a proposer relies on that. The rest of the time is for its round, and for clocks that differ.
@@ -28,6 +29,13 @@ pub const DRIFTS_MAX: u32 = 4;
 
 /// How often the deadline of an operation that another node carries out can be extended.
 pub const EXTENSIONS_MAX: u8 = 4;
+
+/// How long after its deadline a change that may have taken effect waits for its outcome. That outlasts every pause of
+/// another node which its link survives.
+pub const OUTCOME_WAIT: Duration = SILENCE_MAX;
+
+/// For so long after a node has stood still or was cut off, other nodes may go on proposing in its place.
+pub const RIVALS_EXPECTED_FOR: Duration = Duration::from_secs(3);
 
 /// Number of lost rounds that are retried without delay. The first is often lost to a version that is newer than
 /// expected.

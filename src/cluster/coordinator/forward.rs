@@ -1,9 +1,9 @@
 //! Forwards an operation to the node that proposes for its key, and waits for the outcome.
 //!
 //! Invariant: a change is sent again only if its proposer has said that it has done nothing. If the link to that node
-//! breaks, or the deadline passes, the outcome is unknown. A request that changes nothing may be sent to another node.
-//! The answer of the local replica that travels with a change is of the present epoch, and its ballot is sent only
-//! once.
+//! breaks, or no answer has come `OUTCOME_WAIT` after the deadline, the outcome is unknown. A request that changes
+//! nothing may be sent to another node. The answer of the local replica that travels with a change is of the present
+//! epoch, and its ballot is sent only once.
 
 use crate::config::coordinator::EXTENSIONS_MAX;
 use crate::coordinator::context::{NoAnswer, OperationContext, Owed, State, Step};
@@ -29,6 +29,8 @@ pub(super) struct Forward {
     asked: Option<NodeNumber>,
     /// How often that node has extended the deadline.
     extensions: u8,
+    /// Whether the deadline was put off to wait for the outcome.
+    is_prolonged: bool,
     /// The ballot that the local replica was asked to promise before the change was sent.
     offered: Option<Version>,
     /// The proposer's round and epoch, once it has left the last acceptance to the local replica. From then on the
@@ -96,6 +98,21 @@ impl Forward {
     /// The node that was asked and has not answered.
     pub(super) fn asked(&self) -> Option<NodeNumber> {
         self.asked
+    }
+
+    /// Whether the operation waits beyond its deadline, because the proposer can still tell what it has done. It does
+    /// so once.
+    pub(super) fn prolong(&mut self, context: &OperationContext, out: &impl Effects) -> bool {
+        seeded_bug!(ForwardedOutcomeAbandoned => return false);
+        self.asked.is_some()
+            && !self.done
+            && self.needs_outcome(context, out)
+            && !std::mem::replace(&mut self.is_prolonged, true)
+    }
+
+    /// Whether the request fails if its outcome is unknown.
+    fn needs_outcome(&self, context: &OperationContext, out: &impl Effects) -> bool {
+        self.proposed_kind != ProposedKind::Confirm && out.needs_outcome(context.client())
     }
 
     pub(super) fn start<O: Effects>(&mut self, context: &mut OperationContext, env: &mut Env<'_, O>) -> Step {
@@ -336,7 +353,7 @@ impl Forward {
         context: &mut OperationContext,
         env: &mut Env<'_, O>,
     ) -> Step {
-        let waits = self.proposed_kind != ProposedKind::Confirm && env.out.needs_outcome(context.client());
+        let waits = self.needs_outcome(context, env.out);
         seeded_bug!(LateProposerAbandoned => let waits = false);
         if !waits {
             return self.lost(node, context, env);

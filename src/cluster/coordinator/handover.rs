@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::config::coordinator::{HANDOVER_LASTS, HANDOVER_PAUSE};
+use crate::config::coordinator::{HANDOVER_LASTS, HANDOVER_PAUSE, RIVALS_EXPECTED_FOR};
 use crate::coordinator::replicas::Replicas;
 use crate::view::RoutingView;
 use annulus_core::seeded_bug::seeded_bug;
@@ -16,9 +16,22 @@ use annulus_core::types::{KeyHash, Timestamp};
 pub(super) struct Handover {
     /// The view of the epoch before, and when that ended.
     pub(super) before: Option<(Arc<RoutingView>, Timestamp)>,
+    /// Until when keys may have two proposers within an epoch, because a node has not answered.
+    rivals_until: Timestamp,
 }
 
 impl Handover {
+    /// Records that nodes may have disagreed until `now` on who proposes.
+    pub(super) fn expect_rivals(&mut self, now: Timestamp) {
+        self.rivals_until = now.after(RIVALS_EXPECTED_FOR);
+    }
+
+    /// Whether nodes may disagree on who proposes.
+    #[inline]
+    pub(super) fn expects_rivals(&self, view: &RoutingView, now: Timestamp) -> bool {
+        now < self.rivals_until || !view.is_connected()
+    }
+
     /// Whether the epoch has only just begun.
     #[inline]
     pub(super) fn is_recent(&self, now: Timestamp) -> bool {

@@ -448,6 +448,15 @@ impl Coordinator {
         self.common.config.timeout * UNANSWERED_TENTHS / 10
     }
 
+    /// Handles a time in which this worker has not run. Other nodes may have begun to propose in its place.
+    #[cold]
+    pub fn record_pause(&mut self, pause: Duration, out: &mut impl Effects) {
+        if pause >= self.unanswered_max() {
+            self.common.handover.expect_rivals(self.common.now);
+            self.with_proposers(out, Proposers::expect_deputies);
+        }
+    }
+
     /// Adopts a new view. If the epoch has changed, every operation in progress starts over.
     pub fn adopt<O: Effects>(&mut self, view: Arc<RoutingView>, out: &mut O) {
         self.check_next_view(&view);
@@ -461,6 +470,9 @@ impl Coordinator {
                 self.with(slot, out, |operation, env| operation.end_before_flush(&view, env));
             }
             self.with_proposers(out, |proposers, env| proposers.end_before_flush(&view, env));
+        }
+        if !self.common.view.is_connected() {
+            self.common.handover.expect_rivals(self.common.now);
         }
         self.common.view = view;
         if same_epoch {
@@ -479,7 +491,7 @@ impl Coordinator {
     pub fn handle_timeout<O: Effects>(&mut self, now: Timestamp, out: &mut O) {
         self.common.now = now;
         while let Some((_, slot, generation)) = self.timers.pop_due(now) {
-            let Some(operation) = self.operations.get(slot as usize) else {
+            let Some(operation) = self.operations.get_mut(slot as usize) else {
                 self.hedge_paired(slot as usize, generation, out);
                 continue;
             };
@@ -487,6 +499,9 @@ impl Coordinator {
                 continue;
             }
             let in_transfer = operation.is_in_transfer(slot, out);
+            if now >= operation.deadline && !in_transfer {
+                operation.prolong(now, out);
+            }
             let deadline = operation.deadline_if(in_transfer);
             let overdue = now >= deadline;
             // Its present round may have begun after the timer was set.

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use crate::config::coordinator::OUTCOME_WAIT;
 use crate::config::link::EXTENSION_MAX;
 use crate::coordinator::ask::{Action, Ask, ClientTag};
 use crate::coordinator::context::{NoAnswer, OperationContext, State, Step};
@@ -182,6 +183,16 @@ impl Operation {
     /// The deadline; it is extended, within a bound, while a long message is in transfer.
     pub(super) fn deadline_if(&self, in_transfer: bool) -> Timestamp {
         if in_transfer { self.deadline.after(EXTENSION_MAX) } else { self.deadline }
+    }
+
+    /// Puts off the deadline of a forwarded change whose outcome can still become known.
+    #[cold]
+    pub(super) fn prolong(&mut self, now: Timestamp, out: &impl Effects) {
+        if let State::Forward(forward) = &mut self.state
+            && forward.prolong(&self.context, out)
+        {
+            self.deadline = now.after(OUTCOME_WAIT);
+        }
     }
 
     /// Its buffer, for another operation.

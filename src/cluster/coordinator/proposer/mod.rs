@@ -68,6 +68,8 @@ struct Change {
     deadline: Timestamp,
     /// The deadline is never extended beyond this time.
     latest: Timestamp,
+    /// Whether the deadline was put off to wait for the outcome.
+    is_prolonged: bool,
     /// Whether it has met a lock, and whether it then asked for the next one.
     has_waited: bool,
     locks: bool,
@@ -192,6 +194,7 @@ impl Proposers {
             durable: wanted.context.durable,
             deadline: wanted.deadline,
             latest: wanted.deadline.after(EXTENSION_MAX),
+            is_prolonged: false,
             has_waited: false,
             is_overtaken: false,
             locks: false,

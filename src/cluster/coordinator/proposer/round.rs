@@ -30,6 +30,7 @@ mod offloaded;
 mod opening;
 mod parked;
 mod promises;
+mod rivals;
 mod succession;
 mod timeout;
 mod transfers;

@@ -106,7 +106,7 @@ fn lose_the_answer_to_a_try(cluster: &Rc<Cluster>) -> Verdict {
     cluster.served(2, &["RPUSH", &key, "a", "b", "c", "d", "e", "f"])?;
     let trap = Trap::set(cluster, |sent| held_if((sent.from, sent.to) == (2, 0)));
     let mut waiter = block(cluster, 0, &["BLPOP", &key, "0"])?;
-    cluster.sleep_ms(1_500);
+    cluster.sleep_ms(2_500);
     drop(trap);
     is_accounted_for(cluster, &key, 6, &waiter.reply().map_err(|error| error.to_string())?)
 }

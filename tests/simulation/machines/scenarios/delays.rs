@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use annulus::message::{Condition, ExpiryChange, Outcome, Request};
 use annulus::types::Level;
 use support::harness::Reply;
 use support::seeded_bug::SeededBug;
 
-use super::exchanges::{ERROR, connect, exchange_beside, post_all, slow_down};
+use super::exchanges::{ERROR, connect, exchange_beside, line_of, post_all, send_all, slow_down};
 use super::{Scenario, ensure, two_workers};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::connection::Connection;
@@ -79,6 +80,69 @@ fn pause_a_proposer(cluster: &Rc<Cluster>) -> Verdict {
 #[test]
 fn a_change_waits_for_a_late_proposer_until_its_deadline() {
     Scenario(Layout::default(), pause_a_proposer).holds().finds(SeededBug::LateProposerAbandoned, ERROR);
+}
+
+const LOST: &str = "an element is lost";
+
+/// Workers pop through the first and the last node, two from each queue, while some nodes stand still for longer than
+/// the timeout of an operation. Only the first node has workers if the last one stands still.
+fn pop_beside_a_pause(cluster: &Rc<Cluster>, times_ms: [u64; 3]) -> Verdict {
+    const QUEUES: usize = 12;
+    const JOBS: usize = 200;
+    const POPS: [&str; 4] =
+        ["LPOP #", "BLPOP # 1", "LMOVE # #:taken LEFT RIGHT", "EVAL return(redis.call('LPOP',KEYS[1])) 1 #"];
+    slow_down(cluster, 4, 0);
+    let jobs = " job".repeat(JOBS);
+    send_all(&mut connect(cluster, 0)?, &line_of(QUEUES, |queue| format!("RPUSH jobs:{queue}{jobs}")))?;
+    let pauses_at = cluster.system.elapsed() + Duration::from_millis(fastrand::u64(50..100));
+    let taken = cluster.at_once(2 * QUEUES + 1, move |cluster, client| {
+        if client == 2 * QUEUES {
+            cluster.sleep_ms(pauses_at.saturating_sub(cluster.system.elapsed()).as_millis() as u64);
+            pause_nodes(cluster, times_ms);
+            return 0;
+        }
+        let node = if client < QUEUES || times_ms[2] > 0 { 0 } else { 2 };
+        let mut open = connect(cluster, node).expect("it listens");
+        let pop = POPS[client % POPS.len()].replace('#', &format!("jobs:{}", client % QUEUES));
+        let mut taken = 0;
+        while cluster.system.elapsed() < pauses_at + Duration::from_millis(1_800) {
+            let reply = open.call(&pop.split(' ').collect::<Vec<_>>());
+            taken += i64::from(matches!(reply, Ok(Reply::Bulk(_) | Reply::List(_))));
+            cluster.sleep_ms(fastrand::u64(..20));
+        }
+        taken
+    });
+    let mut count = taken.iter().sum::<i64>();
+    for queue in 0..QUEUES {
+        count += cluster.served(0, &["LLEN", &format!("jobs:{queue}")])?.number();
+    }
+    ensure(count == (QUEUES * JOBS) as i64, &format!("{LOST}: {count} are taken or left"))
+}
+
+#[test]
+fn a_pop_waits_for_its_outcome_while_other_nodes_stand_still() {
+    Scenario(Layout::default(), |cluster| pop_beside_a_pause(cluster, [0, 1_500, 0]))
+        .holds()
+        .finds(SeededBug::ForwardedOutcomeAbandoned, LOST);
+    Scenario(Layout::default(), |cluster| pop_beside_a_pause(cluster, [0, 1_500, 1_500]))
+        .holds()
+        .finds(SeededBug::AcceptedOutcomeAbandoned, LOST);
+}
+
+/// Two nodes hang for good, right after a change of each key.
+fn lose_the_majority(cluster: &Rc<Cluster>) -> Verdict {
+    send_all(&mut connect(cluster, 0)?, &line_of(12, |key| format!("INCR key:{key}")))?;
+    pause_nodes(cluster, [0, 60_000, 60_000]);
+    let before = cluster.system.elapsed();
+    let replies = cluster.at_once(12, |cluster, key| cluster.call(0, &["INCR", &format!("key:{key}")]));
+    let took = cluster.system.elapsed() - before;
+    let fail = replies.iter().all(|reply| matches!(reply, Some(Reply::Error(_))));
+    ensure(fail && took < Duration::from_millis(3_100), &format!("{replies:?} after {took:?}"))
+}
+
+#[test]
+fn a_change_without_a_majority_fails_two_seconds_after_its_timeout_at_the_latest() {
+    Scenario(Layout::default(), lose_the_majority).holds();
 }
 
 /// Increments wait in the mailbox of a worker until long after their deadline.

@@ -284,3 +284,28 @@ fn a_write_that_a_promise_has_overtaken_arrives_in_its_own_version() {
     let read = || promise_before_the_copy(Action::Confirm, 1);
     differs(read, &["reads 5", same, same, same], bug, &["reads 5", anew, anew, anew]);
 }
+
+/// The proposer stands still when one replica has accepted its change, and that replica's node proposes in its place.
+#[test]
+fn a_deputy_leaves_an_unfinished_attempt_to_its_proposer() {
+    let [n0, n1, n2] = replicas();
+    let stand_still = || {
+        let (stage, (mut proposer, mut sink)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
+        increment(&mut proposer, &mut sink, KEY);
+        stage.deliver(&mut proposer, &mut sink, &[n0, n1, n1]);
+        let mut without = view(n1, &replicas());
+        without.set_silent(n0, true);
+        let (mut deputy, mut reported) = coordinator(without, 3, 20);
+        increment(&mut deputy, &mut reported, KEY);
+        stage.deliver(&mut deputy, &mut reported, &[n1, n2].repeat(4));
+        stage.deliver(&mut deputy, &mut reported, &[n0]);
+        stage.deliver(&mut proposer, &mut sink, &[n0, n1, n2].repeat(6));
+        for ms in [300, 600, 900] {
+            let now = Timestamp(ms * 1_000_000);
+            deputy.handle_timeout(now, &mut reported);
+            stage.deliver(&mut deputy, &mut reported, &[n0, n1, n2].repeat(3));
+        }
+        [sink.reported, reported.reported].concat()
+    };
+    differs(stand_still, &["told 1", "told 2"], SeededBug::RivalAttemptHidden, &["unknown", "told 2"]);
+}

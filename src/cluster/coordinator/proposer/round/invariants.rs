@@ -71,6 +71,7 @@ mod tests {
                     durable: false,
                     deadline,
                     latest,
+                    is_prolonged: false,
                     has_waited: false,
                     is_overtaken: false,
                     locks: false,

@@ -174,8 +174,8 @@ impl Proposer {
     }
 
     /// The opening for a new ballot. The other replicas are asked at once if the change would need their answers
-    /// anyway: if it is likely to keep the cell, if they are likely to refuse, or if the local replica would have to
-    /// wait for their disks before its own.
+    /// anyway: if it is likely to keep the cell, if they are likely to refuse, if the local cell may be the attempt of
+    /// a rival, or if the local replica would have to wait for their disks before its own.
     fn new_opening<O: Effects>(&mut self, env: &mut Env<'_, O>) -> Opening {
         let is_promising = self.queue.front().is_some_and(|front| match front.proposed {
             Proposed::Change(_) => {
@@ -186,7 +186,7 @@ impl Proposer {
             Proposed::Confirm => false,
         });
         let has_partner = self.has_pairs() && self.replicas.reachable(env.view).len() > 1;
-        let is_cheap = self.durable == 0 && env.now >= *env.prepares_until;
+        let is_cheap = self.durable == 0 && env.now >= *env.prepares_until && !self.expects_rival(env);
         let own = self.own_place(env.view).filter(|_| is_promising && has_partner && is_cheap);
         let Some(own) = own else { return Opening::Prepared };
         self.round.ballot = env.clock.issue_ballot_above(self.highest);

@@ -188,7 +188,7 @@ impl Proposer {
         {
             return;
         }
-        if !self.attempts.is_empty() && self.awaits_attempt(env) {
+        if !self.attempts.is_empty() && self.awaits_attempt(env) || self.yields_to_rival(env) {
             return;
         }
         if let Some(newest) = newest

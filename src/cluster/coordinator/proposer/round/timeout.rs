@@ -2,13 +2,13 @@
 //!
 //! Invariant: each change gets an outcome by its deadline. The deadline of the present change is extended, within a
 //! bound, while a long message of it is in transfer, or while a helper evaluates it. So is that of a request that
-//! arrives in the pause after a handover.
+//! arrives in the pause after a handover, and once that of a change which replicas may have accepted.
 
 use std::time::Duration;
 
 use super::acceptances::Acceptances;
 use super::{Change, Phase, Proposer};
-use crate::config::coordinator::{ACCEPT_REPEATED_AFTER, HANDOVER_PAUSE, HEDGES_IN_TIMEOUT};
+use crate::config::coordinator::{ACCEPT_REPEATED_AFTER, HANDOVER_PAUSE, HEDGES_IN_TIMEOUT, OUTCOME_WAIT};
 use crate::config::link::UNANSWERED_TENTHS;
 use crate::coordinator::effects::{Effect, Effects};
 use crate::coordinator::env::Env;
@@ -27,6 +27,7 @@ impl Proposer {
         if in_transfer || self.spares_transfer(env) {
             self.extend_for_transfer(in_transfer, env);
         }
+        self.prolong(env);
         let late = |front: &Change| now >= if in_transfer { front.latest } else { front.deadline };
         let gives_up = !self.is_idle() && self.queue.front().is_some_and(late);
         if gives_up {
@@ -88,6 +89,24 @@ impl Proposer {
             }
         }
         self.resume(env);
+    }
+
+    /// Puts off the deadline of changes that a replica may have accepted, while a majority can still tell their
+    /// outcome. The nodes that have forwarded them wait by the same rule.
+    fn prolong<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        seeded_bug!(AcceptedOutcomeAbandoned => return);
+        let is_due = |front: &Change| env.now >= front.deadline && !front.is_prolonged;
+        let is_needed = |change: &Change| change.changes() && env.out.needs_outcome(change.client);
+        if self.queue.front().is_some_and(is_due)
+            && !self.attempts.is_empty()
+            && self.quorum.is_met(self.replicas.reachable(env.view))
+            && self.queue.iter().take(self.under_way()).any(is_needed)
+            && let Some(front) = self.queue.front_mut()
+        {
+            front.is_prolonged = true;
+            front.deadline = env.now.after(OUTCOME_WAIT).min(front.latest);
+            env.remaining_ms = front.remaining_ms(env.now);
+        }
     }
 
     /// Whether it rests until the next timer, so that a competing proposer succeeds. That is the more likely the more

@@ -82,7 +82,7 @@ fn lose_the_answer_to_the_commit(cluster: &Rc<Cluster>) -> Verdict {
             held_if(is_held)
         }
     })?;
-    cluster.sleep_ms(1_100);
+    cluster.sleep_ms(3_100);
     pair.is_all_or_nothing(stopped.finish().as_ref(), 0)
 }
 
@@ -208,15 +208,17 @@ fn die_with_locks(cluster: &Rc<Cluster>) -> Verdict {
         let stopped = pair
             .stop(INCREMENT_BOTH, || move |sent: &Sent<'_>| held_if(sent.from == 0 && sent.asks == asks))?;
         let died_at = cluster.system.elapsed();
+        // A commit that has reached only one other replica is left to its proposer until the links of that one close.
+        let bound = Duration::from_secs(if asks == Asks::Release && !is_killed { 3 } else { 1 });
         if is_killed {
             cluster.kill(0);
         } else {
-            cluster.machine(0, |machine| machine.paused_until = died_at + Duration::from_millis(1_500));
+            cluster.machine(0, |machine| machine.paused_until = died_at + bound + Duration::from_millis(500));
         }
         for key in pair.keys() {
             let is_served = (0..100).any(|_| matches!(cluster.call(1, &["GET", key]), Some(Reply::Bulk(_))));
             let waited = cluster.system.elapsed() - died_at;
-            ensure(is_served && waited < Duration::from_secs(1), &format!("a key is locked for {waited:?}"))?;
+            ensure(is_served && waited < bound, &format!("a key is locked for {waited:?}"))?;
         }
         if is_killed {
             cluster.start(0);
@@ -230,6 +232,6 @@ fn die_with_locks(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-fn the_keys_that_a_dead_node_has_locked_are_served_within_a_second() {
+fn the_keys_that_a_dead_node_has_locked_are_soon_served() {
     Scenario(saving(Durability::Always), die_with_locks).holds();
 }
