@@ -9,7 +9,7 @@ use std::time::Duration;
 use annulus::message::peer::{Proposed, ReplicaTask};
 use annulus::protocol::FrameLimits;
 use annulus::protocol::frame::{Split, split_frame};
-use annulus::protocol::peer::{PeerMessage, decode_peer};
+use annulus::protocol::peer::{Heartbeat, PeerMessage, decode_peer};
 use annulus::server::simulated::Kernel;
 use annulus::space::Space;
 
@@ -31,6 +31,8 @@ pub(crate) enum Asks {
     Accept,
     /// A request for the version of a cell, as in the validation of a transaction.
     Check,
+    /// A call for a sign of life.
+    Heartbeat,
     Other,
 }
 
@@ -82,6 +84,7 @@ fn messages(mut bytes: &[u8]) -> Vec<(Asks, &[u8])> {
                 };
                 (asks, request.key)
             }
+            Ok(PeerMessage::Heartbeat(Heartbeat::Call)) => (Asks::Heartbeat, &[][..]),
             _ => (Asks::Other, &[][..]),
         });
     }

@@ -123,10 +123,12 @@ fn a_busy_list_stays_available_while_its_source_stands_still_for_the_copy() {
         fill(cluster, &key)?;
         at_most(
             1.0,
-            push_during(cluster, &key, |cluster| join_with_a_stall(cluster, |source| source, 1_100))?,
+            push_during(cluster, &key, |cluster| join_with_a_stall(cluster, |source| source, 1_600))?,
         )
     };
-    Scenario(Layout::default(), stall_the_source).holds().finds(SeededBug::ProposerSendsBusyValue, ERROR);
+    Scenario(Layout::default(), stall_the_source)
+        .holds()
+        .finds(SeededBug::ProposerSendsBusyValue, UNAVAILABLE);
 }
 
 fn join_and_leave(cluster: &Rc<Cluster>) -> Verdict {

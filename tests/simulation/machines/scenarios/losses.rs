@@ -67,10 +67,24 @@ fn a_node_that_may_have_lost_its_last_writes_counts_for_no_read() {
 
 #[test]
 fn a_replica_acknowledges_only_what_its_disk_has() {
-    let scenario = Scenario(saving(Durability::Always), lose_the_last_writes);
-    scenario
+    Scenario(saving(Durability::Always), lose_the_last_writes)
         .holds()
-        .finds(SeededBug::AnsweredBeforeSaved, LOST)
+        .finds(SeededBug::AnsweredBeforeSaved, LOST);
+}
+
+#[test]
+fn a_forwarding_node_replies_only_when_the_disk_of_the_proposer_has_the_change() {
+    // The changes reach the proposer before it counts as silent.
+    let lose_the_last_changes = |cluster: &Rc<Cluster>| {
+        return_to_the_third(cluster, || {
+            hang_log(cluster, 1);
+            let keys = write(cluster, "SETNX", 20..40);
+            lose_unsynced(cluster, 1);
+            keys
+        })
+    };
+    Scenario(saving(Durability::Always), lose_the_last_changes)
+        .holds()
         .finds(SeededBug::RepliedBeforeTheOthers, LOST);
 }
 

@@ -129,7 +129,8 @@ fn lose_the_answers_to_the_commit_of_a_home(cluster: &Rc<Cluster>) -> Verdict {
         let (mut home, mut is_sent) = (None, false);
         let trap = Trap::set(cluster, move |sent: &Sent<'_>| {
             home = home.or((sent.asks == Asks::Visit).then_some(sent.to));
-            let is_held = is_sent && Some(sent.to) == home && sent.key.is_empty();
+            let is_answer = sent.key.is_empty() && sent.asks != Asks::Heartbeat;
+            let is_held = is_sent && Some(sent.to) == home && is_answer;
             is_sent |= home.is_some() && sent.commits();
             held_if(is_held)
         });
@@ -139,7 +140,7 @@ fn lose_the_answers_to_the_commit_of_a_home(cluster: &Rc<Cluster>) -> Verdict {
             "EVAL return~{redis.call('INCR',KEYS[1]),redis.call('INCR',KEYS[2])} 2 account:0 account:1",
         )?;
         let is_sprung = trap.springs();
-        cluster.sleep_ms(if is_sprung { 1_500 } else { 0 });
+        cluster.sleep_ms(if is_sprung { 3_200 } else { 0 });
         drop(trap);
         pair.is_all_or_nothing(open.reply().ok().as_ref(), 0)?;
         if is_sprung {
