@@ -69,7 +69,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Begins to describe an engine. Without any setting, it keeps its keys in memory only, and has no limit.
+    /// Begins to describe an engine. Without any setting, it has no limit and is temporary: its keys end with it.
     #[must_use]
     pub fn builder() -> EngineBuilder {
         EngineBuilder::default()

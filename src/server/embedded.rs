@@ -15,7 +15,8 @@ use annulus_protocol::node::Config;
 
 /// A standalone node in this process, for tests and for programs with a built-in store.
 ///
-/// It accepts the native protocol and Redis clients, and stops when it is dropped.
+/// It accepts the native protocol and Redis clients, and stops when it is dropped. Without a
+/// [directory](NodeBuilder::directory) it is temporary, and its keys end with it.
 pub struct EmbeddedNode(RunningNode);
 
 impl EmbeddedNode {
@@ -24,7 +25,7 @@ impl EmbeddedNode {
         NodeBuilder::new(first_of(address))
     }
 
-    /// Starts a node on `address` that has no password and no memory limit, and keeps its data in memory.
+    /// Starts a temporary node on `address`: its keys and users end with it. It has no password and no memory limit.
     ///
     /// # Errors
     ///

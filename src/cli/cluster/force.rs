@@ -40,7 +40,7 @@ fn ask(before: &Metadata) -> io::Result<()> {
     let others: Vec<String> = others.map(|(_, node)| node.name.to_string()).collect();
     eprintln!(
         "This makes {} the only member of a new cluster.\n\
-         - Keys are lost, except those that this node has saved because it runs with --durability. Rescue those \
+         - Keys are lost, except those that this node has saved, if its durability is not none. Rescue those \
          of all survivors first: see \"When most of the voters are lost for good\" in the guide.\n\
          - Settings and users stay, but for changes that had not reached this node.\n\
          - The others ({}) cannot come back with their metadata. If one of them still runs, clients may use both \

@@ -87,7 +87,8 @@ impl NodeBuilder {
         self.set(Ok(eviction), |config, eviction| config.store.eviction = eviction)
     }
 
-    /// The directory of the node's users and values, and what acknowledged writes survive.
+    /// The directory of the node's users and values, and what acknowledged writes survive. Without it, the node is
+    /// temporary.
     pub fn directory(self, path: impl Into<PathBuf>, durability: Durability) -> Self {
         // The process may change its working directory.
         let path =
