@@ -318,7 +318,7 @@ impl Finishing<'_> {
         loop {
             match standings(target) {
                 Err(error) if now() < deadline && !error.to_string().contains("NOPERM") => {
-                    pause(BETWEEN_LOOKS * 10)
+                    pause(BETWEEN_LOOKS * 10);
                 }
                 found => return found,
             }

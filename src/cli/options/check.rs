@@ -101,7 +101,7 @@ impl Options {
                 found.push(error("--peer-advertise", reason.to_string()));
             }
             Some(Err(reason @ StartError::NeedsSecret)) => {
-                found.push(error("--password-file", reason.to_string()))
+                found.push(error("--password-file", reason.to_string()));
             }
             Some(Err(reason)) => found.push(error("--data-dir", reason.to_string())),
         }

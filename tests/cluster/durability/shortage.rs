@@ -41,7 +41,7 @@ fn write_in<S>(
 fn outlasts_shortages(mut cluster: Cluster) {
     // Each check of the files needs a new file and a thread, on followers too.
     (0..3).for_each(|node| {
-        assert_eq!(call(&mut cluster.resp(node), "CONFIG SET scrub-interval 1"), Reply::ok())
+        assert_eq!(call(&mut cluster.resp(node), "CONFIG SET scrub-interval 1"), Reply::ok());
     });
     let mut keys = Vec::new();
     let has_failed = |calls: &FailingCalls| calls.count() > 0;

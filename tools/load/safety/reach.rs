@@ -155,7 +155,7 @@ impl Reach {
         match &*verb {
             "flushdb" => _ = self.of_any_name.get_or_insert("flush it"),
             "eval" | "evalsha" | "fcall" => {
-                self.add_everything("change it, because a script can write any key")
+                self.add_everything("change it, because a script can write any key");
             }
             _ if is_harmful(texts) => {
                 self.add_everything("lose it, because it flushes, kills or reconfigures");
