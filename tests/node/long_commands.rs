@@ -51,9 +51,10 @@ fn a_slow_pattern_delays_no_neighbour_and_is_given_up_when_its_client_leaves() {
         drop(client);
         wait_until("it is given up", || neighbour.info("unfinished_commands") == 0);
     }
-    // A command that is done is logged, if it took so long.
+    // A command that is done is logged, if it took so long. So is a SET that has waited for KEYS to copy the names.
     let mut observer = Client::connect(process.address);
-    assert_eq!(observer.call(&["SLOWLOG", "LEN"]), Reply::Integer(0));
+    let logged = format!("{:?}", observer.call(&["SLOWLOG", "GET", "128"]));
+    assert!(!logged.contains("KEYS") && !logged.contains("SCAN"), "{logged}");
 }
 
 #[test]
