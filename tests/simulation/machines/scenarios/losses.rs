@@ -20,8 +20,10 @@ fn write(cluster: &Rc<Cluster>, command: &'static str, keys: Range<usize>) -> Ve
         // One after the other, so that changes do not wait for each other.
         cluster.sleep_ms(10 * place as u64);
         let key = format!("key:{}", keys.start + place);
-        matches!(cluster.call(0, &[command, &key, "v"]), Some(Reply::Simple(_) | Reply::Integer(1)))
-            .then_some(key)
+        let mut open = cluster.connect(0).ok()?;
+        // The scenarios go on after the timeout of an operation, although a change waits longer for its outcome.
+        open.set_patience_ms(1_010);
+        matches!(open.call(&[command, &key, "v"]), Ok(Reply::Simple(_) | Reply::Integer(1))).then_some(key)
     });
     written.into_iter().flatten().collect()
 }
@@ -67,24 +69,10 @@ fn a_node_that_may_have_lost_its_last_writes_counts_for_no_read() {
 
 #[test]
 fn a_replica_acknowledges_only_what_its_disk_has() {
-    Scenario(saving(Durability::Always), lose_the_last_writes)
+    let scenario = Scenario(saving(Durability::Always), lose_the_last_writes);
+    scenario
         .holds()
-        .finds(SeededBug::AnsweredBeforeSaved, LOST);
-}
-
-#[test]
-fn a_forwarding_node_replies_only_when_the_disk_of_the_proposer_has_the_change() {
-    // The changes reach the proposer before it counts as silent.
-    let lose_the_last_changes = |cluster: &Rc<Cluster>| {
-        return_to_the_third(cluster, || {
-            hang_log(cluster, 1);
-            let keys = write(cluster, "SETNX", 20..40);
-            lose_unsynced(cluster, 1);
-            keys
-        })
-    };
-    Scenario(saving(Durability::Always), lose_the_last_changes)
-        .holds()
+        .finds(SeededBug::AnsweredBeforeSaved, LOST)
         .finds(SeededBug::RepliedBeforeTheOthers, LOST);
 }
 

@@ -297,6 +297,8 @@ fn a_deputy_leaves_an_unfinished_attempt_to_its_proposer() {
         without.set_silent(n0, true);
         let (mut deputy, mut reported) = coordinator(without, 3, 20);
         increment(&mut deputy, &mut reported, KEY);
+        stage.deliver(&mut deputy, &mut reported, &[n1, n2]);
+        deputy.handle_timeout(Timestamp(20_000_000), &mut reported);
         stage.deliver(&mut deputy, &mut reported, &[n1, n2].repeat(4));
         stage.deliver(&mut deputy, &mut reported, &[n0]);
         stage.deliver(&mut proposer, &mut sink, &[n0, n1, n2].repeat(6));
