@@ -138,7 +138,7 @@ fn keys_from_the_command_line() {
 
 #[test]
 fn a_cluster_is_described() {
-    let local = Local::start();
+    let local = Local::start_with(&["--layout", "ring"]);
     let status = local.json(&["cluster", "status"]);
     assert_eq!(status["nodes"].as_array().map(Vec::len), Some(3));
     assert!(local.run(&["cluster", "status"]).1.contains("active"));
@@ -208,7 +208,7 @@ fn what_is_wrong_with_a_target_is_told_with_its_address() {
 #[test]
 #[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_cluster_that_is_watched_tells_its_state_first_and_then_what_changes() {
-    let local = Local::start();
+    let local = Local::start_with(&["--layout", "ring"]);
     let mut watch = spawn_piped(annulus_command("cluster watch --json --target").arg(&local.target));
     let lines = BufReader::new(watch.stdout.take().expect("it was piped")).lines().map_while(Result::ok);
     let mut lines = lines.map(|line| serde_json::from_str::<Value>(&line).expect("an object a line"));

@@ -165,15 +165,18 @@ fn a_local_cluster_names_its_layout_and_serves_a_console_on_each_node() {
 }
 
 #[test]
-fn a_local_cluster_names_the_layout_that_its_directory_has() {
+fn a_local_cluster_is_temporary_unless_it_has_a_directory_that_keeps_its_layout_and_keys() {
+    let greeting = Local::start_with(&["--nodes", "1"]).greeting.clone();
+    for words in ["This is a mirror", "is temporary", "With --http-port 7480"] {
+        assert!(greeting.contains(words), "{greeting}");
+    }
     let directory = Scratch::new();
-    let start = |layout| {
-        Local::start_with(&["--nodes", "1", "--layout", layout, "--directory", &directory.path("nodes")])
-    };
-    let first = start("mirror").greeting.clone();
-    assert!(first.contains("With --http-port 7480") && !first.contains("--directory"), "{first}");
-    let second = start("ring").greeting.clone();
-    assert!(second.contains("This is a mirror") && second.contains("another --directory"), "{second}");
+    let place = ["--nodes", "1", "--directory", &directory.path("nodes")];
+    let mut first = Local::start_with(&[&place[..], &["--layout", "ring"]].concat());
+    assert_eq!((first.run(&["put", "k", "v"]).0, first.interrupt()), (0, Some(0)));
+    let second = Local::start_with(&place);
+    assert!(second.greeting.contains("This is a ring") && !second.greeting.contains("is temporary"));
+    assert_eq!(second.run(&["get", "k"]), (0, "v\n".into()));
 }
 
 #[test]

@@ -27,7 +27,7 @@ pub(crate) fn at(node: &Process, arguments: &[&str]) -> Output {
 
 #[test]
 fn a_program_and_a_flag_of_the_first_release_still_work() {
-    let local = Local::start();
+    let local = Local::start_with(&["--layout", "ring"]);
     earlier_program::run(&local.target).expect("it is served");
     assert_eq!(local.run(&["put", "brief", "1", "--ttl", "600000"]).0, 0);
     assert!(local.json(&["get", "brief"])["expires_at_ms"].is_u64());

@@ -501,10 +501,10 @@ fn only_a_mirror_can_be_replicated() {
     converse(&mut ring.resp(0), &[("CONFIG SET cluster-redis-mode replicated", denial)]);
     let directory = home.0.join("n1");
     let node = ["--id", "n1", "--peer-listen", "127.0.0.1:0", "--data-dir", directory.to_str().unwrap()];
-    let of_node =
-        |layout: &[&str]| refusal(&mut Process::command(&[&node[..], layout, &REPLICATED].concat())).1;
-    let of_local = String::from_utf8(annulus(&[&["local"][..], &REPLICATED].concat()).stderr).unwrap();
-    for error in [of_node(&[]), of_node(&["--layout", "ring"]), of_local] {
+    let options = [&["--layout", "ring"][..], &REPLICATED].concat();
+    let of_node = refusal(&mut Process::command(&[&node[..], &options].concat())).1;
+    let of_local = String::from_utf8(annulus(&[&["local"][..], &options].concat()).stderr).unwrap();
+    for error in [of_node, of_local] {
         assert!(error.contains("--redis-mode replicated needs --layout mirror"), "{error}");
     }
 }

@@ -168,8 +168,6 @@ fn values_are_not_forgotten_by_mistake() {
     let error = refused(1, &["--data-dir", path, "--durability", "always"]);
     assert!(error.contains("in use by another process"), "{error}");
     end(process, Signal::TERM);
-    let error = refused(2, &["--data-dir", path]);
-    assert!(error.contains("start it with --durability"), "{error}");
     end(directory.start("always"), Signal::TERM);
     std::fs::remove_file(directory.path().join("values/log-00000001")).unwrap();
     let error = refused(2, &["--data-dir", path, "--durability", "always"]);

@@ -57,10 +57,10 @@ impl Sample {
         Self { directory, _lock: lock }
     }
 
-    /// Starts a node in the copy.
+    /// Starts a node in the copy. It has the program's own defaults, as after an upgrade.
     pub(crate) fn start(&self, options: &[&str]) -> Process {
         let log = File::options().create(true).append(true).open(self.directory.join("log")).unwrap();
-        Process::spawn(Process::command(options).current_dir(&self.directory).stderr(log))
+        Process::spawn(Process::command(options).env_clear().current_dir(&self.directory).stderr(log))
     }
 
     /// Starts a node of the cluster with the options that it had.

@@ -90,8 +90,8 @@ fn an_option_and_its_setting_take_the_same_texts() {
         ("operation-timeout-ms", "cluster-operation-timeout-ms", "3s", "3000"),
     ];
     let options = cases.map(|(option, _, text, _)| format!("--{option} {text}")).join(" ");
-    let started = bench.start(&format!("--id n1 --data-dir n1 --bootstrap-expect 1 {options}"));
-    let changed = bench.start("--id n2 --data-dir n2 --bootstrap-expect 1");
+    let started = bench.start(&format!("--id n1 --data-dir n1 --layout ring --bootstrap-expect 1 {options}"));
+    let changed = bench.start("--id n2 --data-dir n2 --layout ring --bootstrap-expect 1");
     for (_, setting, text, value) in cases {
         changed.until(&format!("CONFIG SET {setting} {text}"), &Reply::ok());
         // CONFIG SET keeps the name that Redis has for a value.

@@ -57,7 +57,7 @@ fn the_check_reads_saved_values_as_the_start_does() {
     }
     node.stop();
     assert_eq!(bench.check(durable).0, 0);
-    bench.assert_refused("--data-dir data", "--durability");
+    assert_eq!(bench.check("--data-dir data").0, 0);
     assert_eq!(bench.run("LC_ALL=C sed -i s/first/worst/ $(grep -rl first data/values)").0, 0);
     let (code, told) = bench.check(durable);
     assert!(code == 2 && told.contains("damaged"), "{told}");
