@@ -32,8 +32,8 @@ impl Directory {
         link(names_in(self.path())?, self.path(), &quarantine.join(VALUES)).map(|()| quarantine)
     }
 
-    /// Moves values that are not to be loaded again to [`OUTDATED`], with their history, and leaves this directory void. Returns
-    /// where they are.
+    /// Moves values that are not to be loaded again to [`OUTDATED`], with their history, and leaves this directory
+    /// void. Returns where they are.
     pub(super) fn set_aside(&self) -> io::Result<PathBuf> {
         let quarantine = self.reserve().spend(0, || self.quarantine(OUTDATED))?;
         let history = self.path().with_file_name(HISTORY);

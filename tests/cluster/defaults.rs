@@ -112,6 +112,60 @@ fn a_stored_cluster_keeps_its_layout_and_its_settings() {
 }
 
 #[test]
+fn a_member_that_saves_nothing_refuses_to_outdate_its_saved_values() {
+    let machine = Machine::new();
+    let alone = "--layout ring --replication-factor 1 --durability none";
+    let node = Process::spawn(machine.command(0, alone).stderr(Stdio::null()));
+    assert_eq!(machine.when_serving(0, "CONFIG SET durability interval"), Reply::ok());
+    let mut client = Client::connect(node.address);
+    wait_until("it saves", || client.info_text("durability").as_deref() == Some("interval"));
+    stop(vec![node], Signal::TERM);
+    let (code, said) = outcome(&mut machine.command(0, alone));
+    assert!(code == Some(2) && said.contains("would neither load nor save"), "{said}");
+}
+
+#[test]
+fn the_settings_of_a_ring_that_saved_nothing_leave_a_new_cluster_saving() {
+    let (former, new) = (Machine::new(), Machine::new());
+    let backup = former.state.path("backup");
+    let ring = former.start(
+        "--layout ring --durability none --default-level all --redis-mode cluster --replication-factor 2 \
+         --bootstrap-expect 3 --drift-max-ms 700",
+    );
+    let (code, said) =
+        outcome(&mut annulus_command(&format!("backup {backup} --target {}", former.clients(0))));
+    assert_eq!(code, Some(0), "{said}");
+    drop(ring);
+    let _nodes = new.start("");
+    let restore = format!("restore {backup} --settings --target {}", new.clients(0));
+    let (code, said) = outcome(&mut annulus_command(&restore));
+    assert!(code == Some(0) && said.contains("drift-max-ms is now"), "{said}");
+    assert_eq!(said.matches("was left out").count(), 4, "{said}");
+    assert_eq!(new.described(), ["mirror", "interval", "standalone", "quorum"]);
+}
+
+#[test]
+fn a_standalone_node_becomes_a_cluster_of_three_with_its_keys() {
+    let machine = Machine::new();
+    let directory = format!("--data-dir {}", machine.state.path("standalone"));
+    let node = Process::spawn(
+        annulus_command(&format!("node --listen 127.0.0.1:0 {directory}")).stderr(Stdio::null()),
+    );
+    assert_eq!(call(&mut Client::connect(node.address), "SET early 1"), Reply::ok());
+    stop(vec![node], Signal::TERM);
+    let mut nodes = machine.start(&directory);
+    wait_until("all are members", || {
+        annulus_command(&format!("cluster status --check --target {}", machine.clients(1)))
+            .output()
+            .unwrap()
+            .status
+            .success()
+    });
+    nodes[0].end(Signal::KILL);
+    assert_eq!(machine.when_serving(2, "GET early"), Reply::bulk("1"));
+}
+
+#[test]
 fn an_option_for_rings_neither_creates_nor_joins_a_mirror() {
     let machine = Machine::new();
     let is_refused = |node, options: &str| {

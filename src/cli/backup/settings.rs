@@ -38,6 +38,22 @@ pub(crate) struct RestoredSettings {
     pub(crate) remarks: String,
 }
 
+/// Why a saved setting is not given to the target, if it is not.
+fn why_left_out(name: &str, value: &str, is_mirror: bool) -> Option<&'static str> {
+    match (name, value) {
+        // Backups of releases up to 0.8.0 have this value although nobody has chosen it.
+        ("durability", "none") => Some("the restored keys would end with the nodes"),
+        ("replication-factor", _)
+        | ("default-level", "one" | "all")
+        | ("redis-mode", "cluster" | "sharded")
+            if is_mirror =>
+        {
+            Some("only a ring has it")
+        }
+        _ => None,
+    }
+}
+
 /// Gives the target those settings that it has with other values; unless `writes`, only names them.
 pub(crate) fn restore(
     saved: &SavedSettings,
@@ -54,10 +70,12 @@ pub(crate) fn restore(
         cluster => cluster?,
     };
     let present = read(target, cluster.as_ref());
+    let is_mirror = cluster.as_ref().is_some_and(|cluster| cluster.mirror.is_some());
     let mut differing =
         saved.iter().filter(|(name, value)| present.get(*name).is_some_and(|own| own != *value));
     if !writes {
-        let listed: Vec<_> = differing.map(|(name, value)| format!("{name} {value:?}")).collect();
+        let fitting = differing.filter(|(name, value)| why_left_out(name, value, is_mirror).is_none());
+        let listed: Vec<_> = fitting.map(|(name, value)| format!("{name} {value:?}")).collect();
         if !listed.is_empty() {
             restored.remarks =
                 format!("\nthe backup has other settings, which --settings restores: {}", listed.join(", "));
@@ -65,6 +83,10 @@ pub(crate) fn restore(
         return Ok(restored);
     }
     differing.try_for_each(|(name, value)| {
+        if let Some(why) = why_left_out(name, value, is_mirror) {
+            restored.remarks += &format!("\nthe setting {name} {value:?} was left out: {why}");
+            return Ok(());
+        }
         let given = match (&cluster, &name[..]) {
             (Some(_), _) => format!("cluster-{name}"),
             (None, "value-max") => "proto-max-bulk-len".into(),

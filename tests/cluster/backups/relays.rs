@@ -70,7 +70,16 @@ fn a_certificate_is_relayed_to_nodes_without_a_port_for_tls() {
     for (user, words) in [("saver", "it has the state of 20"), ("default", "20 loaded scripts")] {
         let [ca, cert, key] = tls_of(user);
         assert_says(
-            &annulus(&["backup", &scratch.path(user), "--target", &address, &ca, &cert, &key]),
+            &annulus(&[
+                "backup",
+                &scratch.path(user),
+                "--target",
+                &address,
+                "--tls-name=n1",
+                &ca,
+                &cert,
+                &key,
+            ]),
             0,
             words,
         );
