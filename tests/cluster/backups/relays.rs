@@ -75,7 +75,7 @@ fn a_certificate_is_relayed_to_nodes_without_a_port_for_tls() {
                 &scratch.path(user),
                 "--target",
                 &address,
-                "--tls-name=n1",
+                "--tls-name=n3",
                 &ca,
                 &cert,
                 &key,
