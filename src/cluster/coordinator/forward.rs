@@ -104,6 +104,8 @@ impl Forward {
     /// so once.
     pub(super) fn prolong(&mut self, context: &OperationContext, out: &impl Effects) -> bool {
         seeded_bug!(ForwardedOutcomeAbandoned => return false);
+        // This wait would hide the lack of any extension that is shorter than it.
+        seeded_bug!(ExtensionNotPassedBack => return false);
         self.asked.is_some()
             && !self.done
             && self.needs_outcome(context, out)
