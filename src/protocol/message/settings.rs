@@ -15,10 +15,12 @@ use serde::{Deserialize, Serialize};
 #[cfg(feature = "node")]
 use serde::{de::Error, de::SeqAccess, ser::SerializeTuple};
 
+#[cfg(feature = "node")]
 use crate::message::topology::ClusterLayout;
+#[cfg(feature = "node")]
+use annulus_core::config::DURABILITY_DEFAULT;
 use annulus_core::config::{
-    DRIFT_MAX_DEFAULT, DURABILITY_DEFAULT, OPERATION_TIMEOUT_MS_MAX, REPLICAS_MAX, VALUE_BYTES_MAX_BOUND,
-    VALUE_BYTES_MAX_DEFAULT,
+    DRIFT_MAX_DEFAULT, OPERATION_TIMEOUT_MS_MAX, REPLICAS_MAX, VALUE_BYTES_MAX_BOUND, VALUE_BYTES_MAX_DEFAULT,
 };
 use annulus_core::notification::EventClasses;
 use annulus_core::types::{Durability, Level};
@@ -180,6 +182,7 @@ cluster_settings! {
     }
 }
 
+#[cfg(feature = "node")]
 impl Settings {
     /// The settings of a new cluster whose founder has no options.
     pub fn of_new_cluster(layout: ClusterLayout) -> Self {
