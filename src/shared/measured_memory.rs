@@ -1,7 +1,8 @@
 //! Finds out how much of the resident memory of a process its store is responsible for.
 //!
 //! Invariant: only the store's own waste lowers its limit. What has a limit of its own is subtracted, and of the rest
-//! the store is blamed for no more than its slabs and its long values can have wasted.
+//! the store is blamed for no more than its slabs and its long values can have wasted. Only a cache in a ring is
+//! blamed for all of the rest.
 
 use std::sync::atomic::Ordering;
 
@@ -19,14 +20,19 @@ impl Shared {
             return None;
         }
         let memory = self.store.memory();
-        let (outside, freed) = self.outside_bytes();
+        // In a ring's cache, unused memory refuses no write, and only makes evictions begin earlier. Large transactions
+        // need that headroom, because only their coordinator evicts for them.
+        let keeps_headroom = !self.has_all_keys() && self.store.cache().evicted_bytes_max().is_some();
+        let (outside, freed) = self.outside_bytes(keeps_headroom);
         let bytes = grown_bytes.saturating_sub(outside);
         let charged = memory.used_bytes() + memory.dead_bytes();
         let kept = bytes - freed.min(bytes.saturating_sub(charged));
         let mut of_store = kept;
         // Measuring the slabs takes time, and matters only if the limit would fall.
         let tolerated = |max: u64| max / 100 * (RESIDENT_PERCENT_MAX.unsigned_abs() - 100);
-        if memory.bytes_max().is_some_and(|max| kept.saturating_sub(charged) > tolerated(max)) {
+        if !keeps_headroom
+            && memory.bytes_max().is_some_and(|max| kept.saturating_sub(charged) > tolerated(max))
+        {
             let SlabUsage { used_bytes, hole_bytes } = SlabUsage::measure();
             let waste_max = hole_bytes + LONG_VALUES_WASTE_FACTOR * charged.saturating_sub(used_bytes);
             of_store = kept.min(charged + memory.retired_bytes() + waste_max);
@@ -38,7 +44,7 @@ impl Shared {
     }
 
     /// The memory that has limits of its own, and how much of that was freed lately and may still be resident.
-    fn outside_bytes(&self) -> (u64, u64) {
+    fn outside_bytes(&self, keeps_headroom: bool) -> (u64, u64) {
         let programs = &self.programs;
         let held = self.cluster.as_ref().map_or(0, |cluster| cluster.link_buffers.total())
             + self.clients.buffers.total()
@@ -50,7 +56,7 @@ impl Shared {
         let held = held as u64;
         // Only the thread that measures uses the peak.
         let peak = self.freeing.outside_peak_bytes.load(Ordering::Relaxed);
-        let freed = peak.saturating_sub(held);
+        let freed = if keeps_headroom { 0 } else { peak.saturating_sub(held) };
         self.freeing
             .outside_peak_bytes
             .store(held + freed - freed.div_ceil(OUTSIDE_DECAY_SHARE), Ordering::Relaxed);
