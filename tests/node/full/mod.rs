@@ -413,7 +413,8 @@ fn a_node_above_a_lowered_limit_takes_writes_right_behind_a_flush() {
                 assert_eq!(client.call(&words), Reply::ok());
             }
         }
-        assert_eq!(client.call(&["CONFIG", "SET", "maxmemory", "4mb"]), Reply::ok());
+        // The keys take 24 MB. What the flush frees can halve the limit, and up to 2.5 MB stay charged for a moment.
+        assert_eq!(client.call(&["CONFIG", "SET", "maxmemory", "8mb"]), Reply::ok());
         let sets = (0..50).flat_map(|key| request(&["SET", &key.to_string(), "v"]));
         client.send(&request(&[flush]).into_iter().chain(sets).collect::<Vec<u8>>());
         (0..=50).for_each(|_| assert_eq!(client.reply(), Reply::ok(), "{flush} beside {other_keys} keys"));
