@@ -6,9 +6,10 @@
 
 use std::io;
 
-use crate::block::{BlockFile, BlockHead, BlockKind, Format};
+use crate::block::{BlockFile, BlockHead, BlockKind};
 use crate::config::SNAPSHOT_PIECE_BYTES;
 use crate::disk::DiskFile;
+use crate::format::Format;
 use annulus_store::{CellPage, Generation, Records};
 
 /// The number of a file that no log follows: it is complete alone, like a backup.

@@ -7,9 +7,10 @@
 
 use std::io;
 
-use crate::block::{BlockFile, BlockHead, BlockKind, Format};
+use crate::block::{BlockFile, BlockHead, BlockKind};
 use crate::config::{PREALLOCATED_BYTES_MAX, SEGMENT_BYTES, SHORT_SYNC_BYTES};
 use crate::disk::{Disk, DiskFile, LogEnd, final_sync_error, is_shortage, unless_passing};
+use crate::format::Format;
 use crate::load::Loaded;
 use crate::names::segment_name;
 use crate::spares::{self, remove_spares};

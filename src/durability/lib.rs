@@ -18,6 +18,7 @@ mod cell_file;
 mod commit_log;
 pub mod config;
 mod disk;
+mod format;
 pub mod layout;
 mod load;
 mod log_reader;

@@ -6,9 +6,10 @@
 
 use std::io;
 
-use crate::block::{BlockFile, BlockKind, Format, SECTOR_BYTES};
+use crate::block::{BlockFile, BlockKind, SECTOR_BYTES};
 use crate::cell_file::{CellFileError, NO_SEGMENT};
 use crate::disk::{Disk, DiskFile, is_shortage, is_unreadable};
+use crate::format::Format;
 use crate::manifest::{Manifest, Part, remove_replaced};
 use crate::names::{PART, number_in, segment_name, snapshot_name};
 use annulus_core::seeded_bug::seeded_bug;

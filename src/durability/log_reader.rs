@@ -4,8 +4,9 @@
 
 use std::io::{self, ErrorKind};
 
-use crate::block::{BlockFile, BlockKind, Format};
+use crate::block::{BlockFile, BlockKind};
 use crate::disk::Disk;
+use crate::format::Format;
 use crate::names::{backlog_name, segment_name};
 
 /// A place in the log.

@@ -11,9 +11,10 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use crate::block::{BlockFile, BlockHead, BlockKind, Format};
+use crate::block::{BlockFile, BlockHead, BlockKind};
 use crate::cell_file::{CellFileError, CellFileReader};
 use crate::disk::{Disk, DiskFile};
+use crate::format::Format;
 use crate::names::{PART, UNFINISHED, number_in, part_name, snapshot_name};
 use crate::spares::{keep_as_spare, remove_spares};
 use annulus_core::types::{Stamp, Token, TokenSpan};

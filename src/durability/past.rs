@@ -8,9 +8,10 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, RangeInclusive};
 
-use crate::block::{BlockFile, BlockKind, Format};
+use crate::block::{BlockFile, BlockKind};
 use crate::cell_file::CellFileError;
 use crate::disk::Disk;
+use crate::format::Format;
 use crate::load::{LoadError, check_patched, read_part};
 use crate::manifest::{Manifest, Part};
 use crate::names::{PART, number_in, segment_name, snapshot_name};
