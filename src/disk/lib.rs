@@ -1,12 +1,12 @@
 //! Saves the changes of the store: writes the commit log, begins snapshots, and loads both when the node starts.
 //!
-//! Invariant: only this crate uses the files of values, and no event loop waits for them. After an error of the disk
-//! its content is unknown: nothing further is acknowledged, and the node stops.
+//! Invariant: only this crate uses the files of values, and an event loop waits for nothing but a quick write of a
+//! short group. After an error of the disk its content is unknown: nothing further is acknowledged, and the node stops.
 //!
 //! ```text
-//! workers ─► journal ─► writer ─► commit log       snapshots ◄─ store
-//!    ▲                    │
-//!    └── Saved ◄──────────┘
+//! workers ─► journal ─┬─► a short group: the worker itself ──┬─► commit log ◄─ sync: syncs it now and then
+//!    ▲                └─► any other group: the log writer ───┘       ▲
+//!    └── Saved ◄─────────────────────────────┘                      files: segments, snapshots, checks, markers
 //! ```
 
 #![expect(missing_docs, reason = "no user sees this crate, and its fields and accessors name themselves")]
@@ -20,17 +20,20 @@ mod gathering;
 mod history;
 mod history_limits;
 pub mod inspect;
+mod keeper;
 mod loading;
 pub mod locks;
 pub mod log_catch_up;
 mod log_writer;
+mod node_log;
+mod open_log;
 mod pace;
 mod quarantine;
 mod scrubs;
 pub mod shortfall;
 mod snapshots;
 mod switch;
-mod synced_log;
+mod write_pace;
 
 use std::io;
 use std::path::{Path, PathBuf};

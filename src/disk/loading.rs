@@ -20,8 +20,7 @@ use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::WallTime;
 use annulus_durability::{
-    Disk, LoadError, Loaded, Part, Replay, bytes_on_disk, check_patched, load, load_log, newest_snapshot,
-    read_part,
+    Disk, LoadError, Loaded, Part, Replay, check_patched, load, load_log, newest_snapshot, read_part,
 };
 use annulus_machine::threads::cores;
 use annulus_protocol::message::topology::Topology;
@@ -100,12 +99,15 @@ impl<P: FnMut(usize)> LoadSender<'_, P> {
 impl<P: FnMut(usize)> Replay for LoadSender<'_, P> {
     fn replay(&mut self, group: Vec<u8>) -> Option<()> {
         Record::all(&group).try_for_each(|record| record.map(drop))?;
-        self.bytes += bytes_on_disk(group.len() as u64) as usize;
         self.groups.push(group);
         if self.bytes >= LOAD_BATCH_BYTES {
             self.hand_over();
         }
         Some(())
+    }
+
+    fn record_read(&mut self, bytes: u64) {
+        self.bytes += bytes as usize;
     }
 }
 

@@ -6,12 +6,12 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::files::Directory;
+use crate::node_log::NodeLog;
 use crate::snapshots::Snapshots;
 use annulus_core::config::durability::{FULL_SNAPSHOT_RETRY_PAUSE, LOG_BYTES_MIN};
 use annulus_core::types::Timestamp;
 use annulus_durability::config::SPACE_INTERVAL;
-use annulus_durability::{CommitLog, LoadError, scrub, segment_name, unless_passing};
+use annulus_durability::{LoadError, scrub, segment_name, unless_passing};
 use annulus_machine::threads::{self, JoinHandle};
 
 /// The check that is running, and when the last one ended.
@@ -40,7 +40,7 @@ impl Scrubs {
     pub(super) fn poll(
         &mut self,
         snapshots: &mut Snapshots,
-        log: &mut CommitLog<Directory>,
+        log: &NodeLog,
         is_saving: bool,
     ) -> io::Result<()> {
         let now = snapshots.clock.now();
@@ -62,7 +62,7 @@ impl Scrubs {
         if now >= self.look_at {
             self.look_at = now.after(SPACE_INTERVAL);
             // Writes and syncs of a file that was removed succeed, and save nothing.
-            let name = segment_name(log.state().segment);
+            let name = segment_name(log.state(&snapshots.shared)?.segment);
             if snapshots.disk.path().join(&name).try_exists().is_ok_and(|exists| !exists) {
                 record_damage(snapshots, &LoadError::Missing(name));
                 return Ok(());
@@ -78,11 +78,8 @@ impl Scrubs {
         Ok(())
     }
 
-    fn begin(
-        snapshots: &Snapshots,
-        log: &mut CommitLog<Directory>,
-    ) -> io::Result<JoinHandle<Result<(), LoadError>>> {
-        let open = log.begin_segment()?;
+    fn begin(snapshots: &Snapshots, log: &NodeLog) -> io::Result<JoinHandle<Result<(), LoadError>>> {
+        let open = log.begin_segment(&snapshots.shared)?.segment;
         let disk = snapshots.disk.clone();
         let mut pace = snapshots.pace();
         // Beyond this, a snapshot may be waiting for the end of the check.

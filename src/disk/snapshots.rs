@@ -11,11 +11,12 @@ use crate::backlog;
 use crate::config::durability::{HISTORY_INTERVAL, SNAPSHOT_LEAD, SNAPSHOT_SYNC_PAUSE};
 use crate::files::Directory;
 use crate::history::{self, Keeping};
+use crate::node_log::NodeLog;
 use crate::pace::Pace;
 use annulus_core::config::durability::{RESERVE_BYTES, RESERVE_BYTES_LEAST};
 use annulus_core::types::Timestamp;
 use annulus_durability::{
-    CommitLog, Manifest, SnapshotPolicy, SnapshotStep, is_passing, is_shortage, unless_passing,
+    LogState, Manifest, SnapshotPolicy, SnapshotStep, is_passing, is_shortage, unless_passing,
 };
 use annulus_machine::clock::{Clock, pause};
 use annulus_machine::threads::{self, JoinHandle};
@@ -77,16 +78,23 @@ impl Snapshots {
     }
 
     /// Looks up the free space now and then, and refuses new values if there is little.
-    pub(super) fn poll_space(&mut self, log: &CommitLog<Directory>) -> io::Result<()> {
+    pub(super) fn poll_space(&mut self, log: &NodeLog) -> io::Result<()> {
         let now = self.clock.now();
-        if self.policy.is_space_stale(log.state(), now) {
+        let (state, written_bytes, is_awaited) = log.with(&self.shared, |log| {
+            Ok((log.writer.log().state(), log.written_bytes, log.awaits_measurement()))
+        })?;
+        if is_awaited || self.policy.is_space_stale(state, now) {
             if self.writing.is_none() {
                 self.disk.reserve().fill(RESERVE_BYTES);
             }
             // After a passing error, the last measurement stays in force.
-            if unless_passing(self.policy.measure_space(&self.shared.store, log.state(), now))?.is_some() {
+            if unless_passing(self.policy.measure_space(&self.shared.store, state, now))?.is_some() {
                 self.record_space();
             }
+            log.with(&self.shared, |log| {
+                log.record_space(self.policy.space(), written_bytes);
+                Ok(())
+            })?;
             self.shorten_history(now);
         }
         Ok(())
@@ -132,23 +140,18 @@ impl Snapshots {
     }
 
     /// Begins a snapshot if the log has become long, and notes when it is complete.
-    pub(super) fn poll(
-        &mut self,
-        log: &mut CommitLog<Directory>,
-        is_saving: bool,
-        is_checking: bool,
-    ) -> io::Result<()> {
+    pub(super) fn poll(&mut self, log: &NodeLog, is_saving: bool, is_checking: bool) -> io::Result<()> {
         if let Some(ended) = self.writing.take_if(|writing| writing.thread.is_finished()) {
-            self.record_ended(ended, log);
+            self.record_ended(ended, log)?;
             self.poll_space(log)?;
         }
-        self.shared.saving.log_bytes.store(log.bytes(), Ordering::Relaxed);
+        let state = log.state(&self.shared)?;
+        self.shared.saving.log_bytes.store(state.bytes, Ordering::Relaxed);
         let now = self.clock.now();
         let is_asked = self.shared.saving.requests.are_pending();
         let request = self.shared.saving.requests.last();
         let is_first = !is_saving && self.policy.manifest().parts.is_empty();
-        let is_due =
-            is_asked || self.policy.may_begin(now) && (is_first || self.policy.is_due(log.state(), now));
+        let is_due = is_asked || self.policy.may_begin(now) && (is_first || self.policy.is_due(state, now));
         if is_due && self.writing.is_none() && !is_checking && !self.shared.saving.ends() {
             let fits =
                 self.policy.space().fits_snapshot().then_some(()).ok_or(io::ErrorKind::StorageFull.into());
@@ -164,8 +167,8 @@ impl Snapshots {
     fn record_ended(
         &mut self,
         Writing { thread, replaces_bytes, request }: Writing,
-        log: &mut CommitLog<Directory>,
-    ) {
+        log: &NodeLog,
+    ) -> io::Result<()> {
         let now = self.clock.now();
         self.shared.traces.record(now..now, EventKind::Snapshot, "A snapshot ended.");
         match thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread has panicked"))) {
@@ -174,7 +177,10 @@ impl Snapshots {
                 let written_bytes: u64 = new.map(|part| part.bytes).sum();
                 let cells: u64 = manifest.parts.iter().map(|part| part.cells).sum();
                 tracing::info!(cells, bytes = manifest.bytes(), written_bytes, "wrote a snapshot");
-                log.record_replaced(replaces_bytes);
+                log.with(&self.shared, |log| {
+                    log.writer.log_mut().record_replaced(replaces_bytes);
+                    Ok(())
+                })?;
                 let bytes = manifest.bytes();
                 self.policy.on_complete(&self.shared.store, manifest, now);
                 self.shared.saving.record_snapshot(bytes, self.clock.wall());
@@ -186,6 +192,7 @@ impl Snapshots {
             Ok(None) => self.record_failed(&io::ErrorKind::StorageFull.into(), request),
             Err(error) => self.record_failed(&error, request),
         }
+        Ok(())
     }
 
     fn record_failed(&mut self, error: &io::Error, request: u64) {
@@ -202,7 +209,7 @@ impl Snapshots {
         Pace::new(Arc::clone(&self.shared), self.clock, Arc::clone(&self.cancels))
     }
 
-    fn begin(&mut self, log: &mut CommitLog<Directory>, request: u64, is_saving: bool) -> io::Result<()> {
+    fn begin(&mut self, log: &NodeLog, request: u64, is_saving: bool) -> io::Result<()> {
         let space = self.policy.space();
         let reserve = self.disk.reserve();
         let left_bytes = space.left_by_snapshot();
@@ -210,8 +217,9 @@ impl Snapshots {
             reserve
                 .shrink_to(space.free.saturating_sub(space.needed() + RESERVE_BYTES_LEAST).max(left_bytes));
         }
-        let segment = reserve.spend(left_bytes, || log.begin_segment())?;
-        let replaces_bytes = log.bytes();
+        let LogState { segment, bytes: replaces_bytes, .. } =
+            reserve.spend(left_bytes, || log.begin_segment(&self.shared))?;
+        let wants_spares = log.with(&self.shared, |log| Ok(log.writer.log_mut().take_wants_spares()))?;
         // Before its first snapshot, the log of a node that has begun to save while it ran lacks the earlier values.
         if Keeping::of(&self.shared.settings).is_on()
             && is_saving
@@ -245,7 +253,7 @@ impl Snapshots {
             mirror.wake();
         }
         let keeps_spares =
-            log.take_wants_spares() && self.policy.keeps_spares(replaces_bytes) && !self.disk.has_history();
+            wants_spares && self.policy.keeps_spares(replaces_bytes) && !self.disk.has_history();
         if keeps_spares && backlog_bytes == 0 {
             snapshot.keep_spares();
         }

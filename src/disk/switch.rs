@@ -13,11 +13,14 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use crate::config::durability::IDLE;
+use crate::config::durability::TICK;
 use crate::files::Directory;
 use crate::history::Keeping;
-use crate::log_writer::LogThread;
+use crate::keeper::Keeper;
+use crate::log_writer::{run_syncs, run_writes};
+use crate::node_log::NodeLog;
 use crate::quarantine::OUTDATED;
 use crate::{Opened, Remedies, ValuesError};
 use annulus_cluster::kept_values::KeptValues;
@@ -31,9 +34,11 @@ use annulus_machine::shortage::outlast;
 use annulus_machine::threads;
 use annulus_shared::Shared;
 use annulus_shared::mirror::handover::{Handover, LeftFiles};
+use annulus_shared::saving::SavingThreads;
 use annulus_store::Records;
 
-/// Saves changes whenever the settings ask for it, until the node stops. `opened` are the files that were loaded.
+/// Runs the thread `files`, which has changes saved whenever the settings ask for it, until the node stops. `opened`
+/// are the files that were loaded.
 ///
 /// # Errors
 /// An I/O error. The content of the disk is then unknown, and the node must stop.
@@ -41,9 +46,47 @@ pub fn save_while_wanted(
     shared: &Arc<Shared>,
     clock: Clock,
     data_dir: &Path,
+    opened: Option<Opened>,
+) -> io::Result<()> {
+    let log = Arc::new(NodeLog::new(clock));
+    let spawn = |name, run: fn(&NodeLog, &Shared)| {
+        outlast(
+            "start a thread for the commit log",
+            || shared.saving.ends(),
+            || {
+                let (log, shared) = (Arc::clone(&log), Arc::clone(shared));
+                threads::spawn(name, move || run(&log, &shared))
+            },
+        )
+    };
+    let spawned = [spawn("saver", run_writes), spawn("sync", run_syncs)];
+    let saved = match &spawned {
+        [Ok(log_writer), Ok(sync)] => {
+            let (log_writer, sync) = (log_writer.thread().to_owned(), sync.thread().to_owned());
+            let (same, node) = (Arc::clone(&log), Arc::downgrade(shared));
+            let write_short =
+                Box::new(move || node.upgrade().is_some_and(|shared| same.write_short(&shared)));
+            shared.saving.begin(SavingThreads { log_writer, sync, files: threads::current(), write_short });
+            switch(shared, &log, data_dir, opened)
+        }
+        _ => Ok(()),
+    };
+    log.has_ended.store(true, Ordering::SeqCst);
+    spawned.iter().flatten().for_each(|thread| thread.thread().unpark());
+    // After an error, one of them may still wait for the disk.
+    saved?;
+    spawned
+        .into_iter()
+        .try_for_each(|thread| thread?.join().map_err(|_| io::Error::other("a thread has panicked")))
+}
+
+fn switch(
+    shared: &Arc<Shared>,
+    log: &NodeLog,
+    data_dir: &Path,
     mut opened: Option<Opened>,
 ) -> io::Result<()> {
-    shared.saving.begin(threads::current());
+    let clock = log.clock;
     if let Some(mirror) = &shared.mirror {
         mirror.handover.set_directory(&data_dir.join(VALUES));
     }
@@ -58,7 +101,7 @@ pub fn save_while_wanted(
         has_loaded = true;
         let files = opened.disk.clone();
         let saved =
-            LogThread::new(Arc::clone(shared), clock, opened).run().inspect_err(|error| doubt(&files, error));
+            Keeper::new(Arc::clone(shared), log, opened).run().inspect_err(|error| doubt(&files, error));
         let Some(disk) = saved.map_err(failed)? else { break };
         let journal = shared.store.journal();
         let handover = shared.mirror.as_ref().map(|it| &it.handover);
@@ -124,12 +167,11 @@ fn wait_until_wanted(shared: &Shared, clock: Clock, data_dir: &Path, has_loaded:
     let journal = shared.store.journal();
     let mut try_at = Timestamp::default();
     while !saving.ends() {
-        saving.set_sleeps(true);
         // Changes that were in progress when recording ended.
         if shared.mirror.is_none() {
-            if let Some(group) = journal.take(&mut std::array::from_fn(|_| Records::default())) {
-                journal.set_saved(group);
-            }
+            let recorded = journal.last();
+            let taken = journal.take(&mut std::array::from_fn(|_| Records::default()));
+            journal.set_saved(taken.unwrap_or(recorded).max(journal.saved()));
             saving.answer(&shared.mailboxes);
         }
         let left_files = shared.mirror.as_ref().map_or(LeftFiles::Replace, |it| it.handover.left_files());
@@ -162,7 +204,7 @@ fn wait_until_wanted(shared: &Shared, clock: Clock, data_dir: &Path, has_loaded:
             try_at = clock.now().after(retry_pause(&error));
         }
         if !saving.ends() {
-            threads::park_timeout(IDLE);
+            threads::park_timeout(TICK);
         }
     }
     None

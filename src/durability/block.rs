@@ -1,8 +1,9 @@
 //! Blocks: the parts that files consist of.
 //!
-//! Invariant: a block begins at a multiple of [`SECTOR_BYTES`] and ends with zeros up to the next one, so that no
-//! sector that is on disk is ever written again. Its checksum depends on the file and on the position, so a block that
-//! belongs elsewhere is invalid. The first block names the file's random id and the format.
+//! Invariant: no sector that was synced is ever written again. So a block ends with zeros up to a multiple of
+//! [`SECTOR_BYTES`], except in a file of [`Format::Log`], whose blocks are *packed*: there only the first block after a
+//! sync begins a new sector. A block's checksum depends on the file and on the position, so a block that belongs
+//! elsewhere is invalid. The first block names the file's random id and the format.
 //!
 //! ```text
 //! checksum 8 | length 8 | number 8 | saved 8 | kind 8 | content | zeros
@@ -13,6 +14,7 @@ use std::io;
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::config::READ_AHEAD_BYTES;
 use crate::disk::{DiskFile, is_full, is_unreadable};
 use crate::format::Format;
 use annulus_store::Generation;
@@ -30,7 +32,7 @@ const ZEROS: [u8; SECTOR_BYTES as usize] = [0; SECTOR_BYTES as usize];
 /// The kind of a block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum BlockKind {
-    /// The first one; its number is that of the first group of a segment.
+    /// The first one; its number is that of the first group of a segment. A prepared segment has a second one.
     Begin = 1,
     /// Records: a group of the commit log, or a page of a snapshot.
     Records = 2,
@@ -85,9 +87,11 @@ fn checksum(id: u64, offset: u64, head: &[u8], parts: &[&[u8]]) -> u64 {
     hasher.digest()
 }
 
-/// Length of a block on disk.
-#[must_use]
-pub const fn bytes_on_disk(content: u64) -> u64 {
+/// A block that was read, with its content.
+pub(crate) type Block = (BlockHead, Vec<u8>);
+
+/// Length of a block that is not packed.
+const fn bytes_on_disk(content: u64) -> u64 {
     (content + HEAD_BYTES as u64).next_multiple_of(SECTOR_BYTES)
 }
 
@@ -103,9 +107,27 @@ pub(crate) struct BlockFile<F> {
     zeros_until: u64,
     /// Up to here, the file has the old blocks of a spare, which are not cached.
     old_until: u64,
+    /// The number of the group or page that follows the last block which was read.
+    next_number: u64,
+    /// An offset and the bytes that were there, which spare short blocks their system calls. The file may have changed
+    /// since, so these prove only that a block is there.
+    ahead: (u64, Vec<u8>),
 }
 
 impl<F: DiskFile> BlockFile<F> {
+    const fn at(file: F, format: Format, id: u64, offset: u64) -> Self {
+        Self {
+            file,
+            format,
+            id,
+            offset,
+            zeros_until: 0,
+            old_until: 0,
+            next_number: 0,
+            ahead: (0, Vec::new()),
+        }
+    }
+
     /// Begins an empty file with this random id.
     pub(crate) fn begin(file: F, format: Format, id: u64, number: u64) -> io::Result<Self> {
         Self::begin_over(file, 0, format, id, number)
@@ -113,7 +135,7 @@ impl<F: DiskFile> BlockFile<F> {
 
     /// The same for a file of `length` bytes, which are to be overwritten.
     pub(crate) fn begin_over(file: F, length: u64, format: Format, id: u64, number: u64) -> io::Result<Self> {
-        let mut file = Self { file, format, id: 0, offset: 0, zeros_until: length, old_until: length };
+        let mut file = Self { zeros_until: length, old_until: length, ..Self::at(file, format, 0, 0) };
         let head = BlockHead { kind: BlockKind::Begin, number, saved: number.saturating_sub(1) };
         file.write(head, &[format.magic(), &id.to_le_bytes()])?;
         file.id = id;
@@ -134,7 +156,7 @@ impl<F: DiskFile> BlockFile<F> {
 
     /// Opens a file; returns it with the number that it began with. `None` if its first block is invalid.
     pub(crate) fn open(file: F) -> io::Result<Option<(Self, u64)>> {
-        let mut file = Self { file, format: Format::Records, id: 0, offset: 0, zeros_until: 0, old_until: 0 };
+        let mut file = Self::at(file, Format::Records, 0, 0);
         let Some((BlockHead { kind: BlockKind::Begin, number, .. }, content)) = file.read()? else {
             return Ok(None);
         };
@@ -161,25 +183,24 @@ impl<F: DiskFile> BlockFile<F> {
         Err(io::Error::new(io::ErrorKind::Unsupported, why))
     }
 
-    /// Opens a file whose first block may be invalid. Unless its id is known, the one in that block is tried.
+    /// Opens a file of any format whose first block may be invalid. Unless its id is known, the one in that block is
+    /// tried.
     pub(crate) fn open_damaged(file: F, id: Option<u64>) -> Self {
-        let format = Format::Records;
+        let format = Format::Log;
         let mut found = [0; 8];
         // With a wrong id no block is valid.
         let _ = file.read((HEAD_BYTES + format.magic().len()) as u64, &mut found);
-        Self {
-            file,
-            format,
-            id: id.unwrap_or(u64::from_le_bytes(found)),
-            offset: SECTOR_BYTES,
-            zeros_until: 0,
-            old_until: 0,
-        }
+        Self::at(file, format, id.unwrap_or(u64::from_le_bytes(found)), SECTOR_BYTES)
     }
 
-    /// Another handle of the file, to sync it.
-    pub(crate) fn share(&self) -> io::Result<F> {
-        self.file.share()
+    /// Where the next block begins if a sync comes before it.
+    const fn next_sector(&self) -> u64 {
+        self.offset.next_multiple_of(SECTOR_BYTES)
+    }
+
+    /// Has the next block begin a new sector, because the present one is about to be synced.
+    pub(crate) const fn leave_sector(&mut self) {
+        self.offset = self.next_sector();
     }
 
     /// Appends a block.
@@ -188,13 +209,14 @@ impl<F: DiskFile> BlockFile<F> {
         let mut bytes = head.encode(length);
         let checksum = checksum(self.id, self.offset, &bytes, parts);
         bytes[..8].copy_from_slice(&checksum.to_le_bytes());
-        self.clear_last_page(self.offset + bytes_on_disk(length))?;
-        let padding = bytes_on_disk(length) - length - HEAD_BYTES as u64;
+        let content_end = self.offset + HEAD_BYTES as u64 + length;
+        let is_packed = self.format == Format::Log && self.offset > 0 && head.kind != BlockKind::End;
+        let end = if is_packed { content_end } else { content_end.next_multiple_of(SECTOR_BYTES) };
+        self.clear_last_page(end)?;
         let mut all = Vec::with_capacity(parts.len() + 2);
         all.push(&bytes[..]);
         all.extend_from_slice(parts);
-        all.push(&ZEROS[..padding as usize]);
-        let end = self.offset + bytes_on_disk(length);
+        all.extend((!is_packed).then_some(&ZEROS[..(end - content_end) as usize]));
         if let Err(error) = self.file.write(self.offset, &all) {
             // A part of the block may be there, which `trim` must cut off if the block goes to another file.
             self.zeros_until = self.zeros_until.max(end);
@@ -258,6 +280,7 @@ impl<F: DiskFile> BlockFile<F> {
     /// Cuts off the zeros or the old blocks behind the last block.
     pub(crate) fn trim(&mut self) -> io::Result<()> {
         self.old_until = 0;
+        self.leave_sector();
         if std::mem::take(&mut self.zeros_until) > self.offset {
             self.file.truncate(self.offset)?;
         }
@@ -265,31 +288,98 @@ impl<F: DiskFile> BlockFile<F> {
     }
 
     /// Reads the next block, and moves behind it. `None` if there is no valid one.
-    pub(crate) fn read(&mut self) -> io::Result<Option<(BlockHead, Vec<u8>)>> {
-        let block = self.read_at(self.offset)?;
-        if let Some((_, content)) = &block {
-            self.offset += bytes_on_disk(content.len() as u64);
+    pub(crate) fn read(&mut self) -> io::Result<Option<Block>> {
+        let found = match self.find_next(|offset| Ok(self.read_ahead_at(offset)))? {
+            None => self.find_next(|offset| self.read_at(offset))?,
+            found => found,
+        };
+        let Some((offset, (head, content))) = found else { return Ok(None) };
+        self.offset = offset + (HEAD_BYTES + content.len()) as u64;
+        self.next_number = head.number.wrapping_add(u64::from(head.kind != BlockKind::Begin));
+        if self.format != Format::Log {
+            self.leave_sector();
+        } else if content.len() < READ_AHEAD_BYTES / 8
+            && self.offset > self.ahead.0 + self.ahead.1.len() as u64
+        {
+            self.read_ahead();
         }
-        Ok(block)
+        Ok(Some((head, content)))
     }
 
-    /// The same, but skips what is invalid or unreadable. `None` at the end of the file.
-    pub(crate) fn read_next_valid(&mut self) -> io::Result<Option<(BlockHead, Vec<u8>)>> {
-        while self.offset < self.file.length()? {
+    /// The next block and its offset. One that begins the next sector must continue the numbers, because it may also
+    /// follow a block that was lost.
+    fn find_next(
+        &self,
+        read_at: impl Fn(u64) -> io::Result<Option<Block>>,
+    ) -> io::Result<Option<(u64, Block)>> {
+        let block = read_at(self.offset)?;
+        if block.is_some() || self.offset == self.next_sector() {
+            return Ok(block.map(|block| (self.offset, block)));
+        }
+        let continues = |(head, _): &Block| {
+            head.number.wrapping_add(u64::from(head.kind == BlockKind::End)) == self.next_number
+        };
+        Ok(read_at(self.next_sector())?.filter(continues).map(|block| (self.next_sector(), block)))
+    }
+
+    /// Reads the bytes that follow. An error is left to the read of the block that it concerns.
+    fn read_ahead(&mut self) {
+        let left = self.file.length().unwrap_or(0).saturating_sub(self.offset);
+        self.ahead.0 = self.offset;
+        self.ahead.1.resize(left.min(READ_AHEAD_BYTES as u64) as usize, 0);
+        if self.file.read(self.offset, &mut self.ahead.1).is_err() {
+            self.ahead.1.fill(0);
+        }
+    }
+
+    fn read_ahead_at(&self, offset: u64) -> Option<Block> {
+        let skipped = usize::try_from(offset.checked_sub(self.ahead.0)?).ok()?;
+        let (head, rest) = self.ahead.1.get(skipped..)?.split_first_chunk()?;
+        let (expected, length, found) = BlockHead::decode(head)?;
+        let content = rest.get(..usize::try_from(length).ok()?)?;
+        (checksum(self.id, offset, head, &[content]) == expected).then(|| (found, content.to_vec()))
+    }
+
+    /// The same as [`read`](Self::read), but skips what is invalid or unreadable. `None` at the end of the file.
+    pub(crate) fn read_next_valid(&mut self) -> io::Result<Option<Block>> {
+        loop {
             match self.read() {
                 Ok(None) => {}
                 Err(error) if is_unreadable(&error) => {}
                 block => return block,
             }
-            self.offset += SECTOR_BYTES;
+            let is_readable = |found: &io::Result<_>| !found.as_ref().is_err_and(is_unreadable);
+            let Some(found) = self.heads_from(self.offset + 1)?.find(is_readable) else { return Ok(None) };
+            self.offset = found?.0;
         }
-        Ok(None)
     }
 
-    fn read_at(&self, offset: u64) -> io::Result<Option<(BlockHead, Vec<u8>)>> {
+    /// Whatever looks like the head of a block from an offset on, each with its offset.
+    fn heads_from(&self, from: u64) -> io::Result<impl Iterator<Item = io::Result<(u64, BlockHead)>>> {
+        let length = self.file.length()?;
+        let heads_in = move |sector: u64| {
+            let mut bytes = vec![0; (length - sector).min(SECTOR_BYTES + HEAD_BYTES as u64 - 1) as usize];
+            let read = self.file.read(sector, &mut bytes).or_else(|_| {
+                // The next sector may be the one that cannot be read.
+                bytes.truncate(SECTOR_BYTES as usize);
+                self.file.read(sector, &mut bytes)
+            });
+            if let Err(error) = read {
+                return vec![Err(error)];
+            }
+            let heads = bytes.array_windows().zip(sector..).filter_map(|(bytes, offset)| {
+                let (_, _, head) = BlockHead::decode(bytes)?;
+                (offset >= from && head.saved <= head.number).then_some(Ok((offset, head)))
+            });
+            heads.collect()
+        };
+        Ok((from - from % SECTOR_BYTES..length).step_by(SECTOR_BYTES as usize).flat_map(heads_in))
+    }
+
+    fn read_at(&self, offset: u64) -> io::Result<Option<Block>> {
         let left = self.file.length()?.saturating_sub(offset);
         let mut head = [0; HEAD_BYTES];
-        if left < SECTOR_BYTES {
+        if left < if self.format == Format::Log { HEAD_BYTES as u64 } else { SECTOR_BYTES } {
             return Ok(None);
         }
         self.file.read(offset, &mut head)?;
@@ -303,34 +393,40 @@ impl<F: DiskFile> BlockFile<F> {
         Ok(valid.then_some((found, content)))
     }
 
-    /// Whether nothing follows the last block that was read.
+    /// Whether nothing follows the sector of the last block that was read.
     pub(crate) fn is_at_end(&self) -> io::Result<bool> {
-        Ok(self.file.length()? == self.offset)
+        Ok((self.offset..=self.next_sector()).contains(&self.file.length()?))
     }
 
-    /// Whether the file ends within a sector, or within the next block, which has this number.
+    /// Whether the file ends within the next block, which has this number, or within a sector that it should fill.
     pub(crate) fn ends_within(&self, number: u64) -> io::Result<bool> {
         let length = self.file.length()?;
-        let mut head = [0; HEAD_BYTES];
-        if !length.is_multiple_of(SECTOR_BYTES) || length <= self.offset {
-            return Ok(length != self.offset);
+        if length < self.offset || self.format != Format::Log && !length.is_multiple_of(SECTOR_BYTES) {
+            return Ok(true);
         }
-        self.file.read(self.offset, &mut head)?;
-        let left = length - self.offset - HEAD_BYTES as u64;
-        Ok(BlockHead::decode(&head).is_some_and(|(_, bytes, head)| head.number == number && bytes > left))
+        for offset in [self.offset, self.next_sector()].into_iter().filter(|offset| *offset < length) {
+            let Some(left) = (length - offset).checked_sub(HEAD_BYTES as u64) else {
+                return Ok(length != self.next_sector());
+            };
+            let mut head = [0; HEAD_BYTES];
+            self.file.read(offset, &mut head)?;
+            if BlockHead::decode(&head).is_some_and(|(_, bytes, head)| head.number == number && bytes > left)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Whether a later block says that this group was on disk.
     pub(crate) fn knows_saved(&self, group: u64) -> io::Result<bool> {
-        let length = self.file.length()?;
-        let offsets = (self.offset..length - length % SECTOR_BYTES).step_by(SECTOR_BYTES as usize);
-        // A spare has up to a whole segment of old values, which may look like heads. Only a block whose number fits
-        // its place is worth reading: each group takes at least one sector.
-        for (offset, number_max) in offsets.zip(group..) {
-            let mut head = [0; HEAD_BYTES];
-            self.file.read(offset, &mut head)?;
-            let fits = |(_, _, head): (u64, u64, BlockHead)| (group..=number_max).contains(&head.saved);
-            if BlockHead::decode(&head).is_some_and(fits) && self.read_at(offset)?.is_some() {
+        for found in self.heads_from(self.offset)? {
+            let (offset, head) = found?;
+            // A spare has up to a whole segment of old values, which may look like heads. Only a block whose number
+            // fits its place is worth reading.
+            let number_max =
+                group.max(self.next_number).saturating_add((offset - self.offset) / HEAD_BYTES as u64);
+            if (group..=number_max).contains(&head.saved) && self.read_at(offset)?.is_some() {
                 return Ok(true);
             }
         }
@@ -361,6 +457,7 @@ impl<F: DiskFile> BlockFile<F> {
 
     /// Waits until all blocks are on disk.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
+        self.leave_sector();
         self.file.sync()
     }
 }

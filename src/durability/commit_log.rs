@@ -1,19 +1,18 @@
 //! Writes the commit log: groups of changes in segments.
 //!
-//! Invariant: groups have consecutive numbers. A segment is on disk completely before the next one begins, so only the
-//! end of the last one can be missing after a loss of power. Only that one may end with zeros, or with the old blocks
-//! of a spare. The first group that needs the extended format begins a segment of that format, so that an earlier
-//! release reads a log without any.
+//! Invariant: groups have consecutive numbers. To write one takes no sync, also when a segment begins: the next sync
+//! completes the segment before it. Until then both may end with zeros, or with the old blocks of a spare.
 
 use std::io;
 
 use crate::block::{BlockFile, BlockHead, BlockKind};
 use crate::config::{PREALLOCATED_BYTES_MAX, SEGMENT_BYTES, SHORT_SYNC_BYTES};
-use crate::disk::{Disk, DiskFile, LogEnd, final_sync_error, is_shortage, unless_passing};
-use crate::format::Format;
+use crate::disk::{Disk, DiskFile, LogEnd, final_sync_error, unless_passing};
 use crate::load::Loaded;
 use crate::names::segment_name;
-use crate::spares::{self, remove_spares};
+use crate::segment::{NextSegment, PreparedSegment};
+use crate::spares::remove_spares;
+use annulus_core::seeded_bug::seeded_bug;
 use annulus_store::Records;
 
 /// How far a log has come.
@@ -32,12 +31,12 @@ pub struct LogState {
 pub struct CommitLog<D: Disk> {
     disk: D,
     file: BlockFile<D::File>,
+    /// A second handle of that file, unless a background sync has it. So no sync needs a new descriptor.
+    handle: Option<D::File>,
+    /// The segment before it, until a sync begins.
+    previous: Option<BlockFile<D::File>>,
     /// The number of the present segment.
     segment: u64,
-    /// The format of the next segments.
-    format: Format,
-    /// The next segment may be there already, so nothing is added to this one.
-    must_begin: bool,
     /// The last group that was written, and the last one that is on disk.
     written: u64,
     synced: u64,
@@ -50,36 +49,75 @@ pub struct CommitLog<D: Disk> {
     random: fastrand::Rng,
 }
 
-impl<D: Disk> CommitLog<D> {
+/// A sync that any thread can run while further groups are written.
+#[must_use]
+pub struct BackgroundSync<F> {
+    previous: Option<BlockFile<F>>,
+    handle: F,
+    covers: LogEnd,
+}
+
+impl<F: DiskFile> BackgroundSync<F> {
+    /// Syncs, and returns what ends the sync in the log.
+    ///
+    /// # Errors
+    /// An I/O error. The content of the disk is then unknown, and the log must not be used any more.
+    pub fn run(mut self) -> io::Result<Self> {
+        self.previous.take().as_mut().map_or(Ok(()), complete)?;
+        self.handle.sync().map(|()| self)
+    }
+}
+
+/// Syncs a segment to which no group will be added.
+fn complete<F: DiskFile>(segment: &mut BlockFile<F>) -> io::Result<()> {
+    segment.trim().map_err(|error| io::Error::other(format!("cannot shorten the log: {error}")))?;
+    segment.sync().map_err(|error| final_sync_error(&error))
+}
+
+impl<D: Disk + Clone> CommitLog<D> {
     /// Continues a log behind what was loaded. `seed` determines the ids of files.
     ///
     /// # Errors
     /// An I/O error.
     pub fn begin(disk: D, loaded: &Loaded, seed: u64) -> io::Result<Self> {
         let mut random = fastrand::Rng::with_seed(seed);
-        let segment = loaded.segment + 1;
-        let file = disk.create(&segment_name(segment))?;
-        let format = Format::Records;
-        let mut file = BlockFile::begin(file, format, random.u64(..), loaded.group + 1)?;
-        file.sync()?;
-        let written = loaded.group;
-        let synced = loaded.group;
-        let bytes = loaded.log_bytes;
+        let next = NextSegment { disk, number: loaded.segment + 1, id: random.u64(..) };
+        let PreparedSegment { number, file, handle } =
+            next.prepare_in(next.disk.create(&segment_name(next.number))?, loaded.group + 1)?;
         Ok(Self {
-            disk,
+            disk: next.disk,
             file,
-            segment,
-            format,
-            must_begin: false,
-            written,
-            synced,
+            handle: Some(handle),
+            previous: None,
+            segment: number,
+            written: loaded.group,
+            synced: loaded.group,
             group_bytes: 0,
-            bytes,
+            bytes: loaded.log_bytes,
             wants_spares: false,
             random,
         })
     }
 
+    /// The first step towards the next segment. [`switch_to`](Self::switch_to) and a sync must follow before the next
+    /// call, unless the preparation fails.
+    pub fn next_segment(&mut self) -> NextSegment<D> {
+        assert!(self.previous.is_none(), "only one segment is incomplete beside the present one");
+        NextSegment { disk: self.disk.clone(), number: self.segment + 1, id: self.random.u64(..) }
+    }
+
+    /// Takes all these steps at once, for a log that no other thread waits for. Returns the number of the segment.
+    ///
+    /// # Errors
+    /// An I/O error. If it [is passing](super::is_passing), the call can be repeated.
+    pub fn begin_segment(&mut self) -> io::Result<u64> {
+        let prepared = self.next_segment().prepare()?;
+        self.switch_to(prepared)?;
+        self.sync().map(|()| self.segment)
+    }
+}
+
+impl<D: Disk> CommitLog<D> {
     /// Writes a group; it is on disk after the next [`sync`](Self::sync).
     ///
     /// # Errors
@@ -89,18 +127,8 @@ impl<D: Disk> CommitLog<D> {
     /// If the number does not follow that of the last group.
     pub fn write(&mut self, group: u64, records: &[Records]) -> io::Result<()> {
         assert!(group == self.written + 1, "groups have consecutive numbers");
-        self.format = records.iter().map(Records::generation).fold(self.format, Format::extended);
-        if self.must_begin || self.file.format != self.format {
-            self.begin_segment()?;
-        } else if self.file.offset >= SEGMENT_BYTES
-            && let Err(error) = self.begin_segment()
-            // The segment grows on until the next one can be opened.
-            && (self.must_begin || !is_shortage(&error))
-        {
-            return Err(error);
-        }
         let mut parts = Vec::new();
-        records.iter().for_each(|records| records.add_parts(&mut parts));
+        records.iter().filter(|it| !it.is_empty()).for_each(|records| records.add_parts(&mut parts));
         let head = BlockHead { kind: BlockKind::Records, number: group, saved: self.synced };
         let offset = self.file.offset;
         self.file.write(head, &parts)?;
@@ -109,43 +137,46 @@ impl<D: Disk> CommitLog<D> {
         Ok(())
     }
 
+    /// Writes zeros ahead of a short group whose sync somebody waits for. A sync costs half as much if the file does
+    /// not grow by it, which is worth writing such groups twice.
+    pub(crate) fn hasten_sync(&mut self) -> io::Result<()> {
+        if self.written == self.synced + 1 && self.group_bytes <= SHORT_SYNC_BYTES {
+            self.wants_spares = true;
+            self.file.leave_sector();
+            unless_passing(self.file.preallocate(self.file.offset.min(PREALLOCATED_BYTES_MAX)))?;
+        }
+        Ok(())
+    }
+
     /// Waits until all groups are on disk.
     ///
     /// # Errors
     /// An I/O error. The content of the disk is then unknown, and the log must not be used any more.
     pub fn sync(&mut self) -> io::Result<()> {
-        // A sync costs half as much if the file does not grow by it. That is worth writing short groups twice.
-        if self.written == self.synced + 1 && self.group_bytes <= SHORT_SYNC_BYTES {
-            self.wants_spares = true;
-            unless_passing(self.file.preallocate(self.file.offset.min(PREALLOCATED_BYTES_MAX)))?;
-        }
-        self.sync_file()
-    }
-
-    /// Syncs a segment to which no group will be added.
-    fn close(&mut self) -> io::Result<()> {
-        self.file.trim().map_err(|error| io::Error::other(format!("cannot shorten the log: {error}")))?;
-        self.sync_file()
-    }
-
-    fn sync_file(&mut self) -> io::Result<()> {
+        self.hasten_sync()?;
+        self.previous.take().as_mut().map_or(Ok(()), complete)?;
         self.file.sync().map_err(|error| final_sync_error(&error))?;
         self.synced = self.written;
         Ok(())
     }
 
-    /// Returns a handle of the file for another thread, and the last group. When that thread has synced the file, it is
-    /// to be [noted](Self::record_synced).
+    /// Returns a sync of all groups so far. It must [end](Self::end_sync) before any other sync begins.
     ///
-    /// # Errors
-    /// An I/O error.
-    pub fn begin_sync(&self) -> io::Result<(D::File, u64)> {
-        Ok((self.file.share()?, self.written))
+    /// # Panics
+    /// If the last one has not ended.
+    pub fn begin_sync(&mut self) -> BackgroundSync<D::File> {
+        self.file.leave_sector();
+        let handle = self.handle.take().expect("the last sync has ended");
+        seeded_bug!(PreviousSegmentNotSynced => self.previous = None);
+        BackgroundSync { previous: self.previous.take(), handle, covers: self.written() }
     }
 
-    /// Records that all groups up to this one are on disk. Earlier segments always are.
-    pub fn record_synced(&mut self, group: u64) {
-        self.synced = self.synced.max(group);
+    /// Records that a sync has run.
+    pub fn end_sync(&mut self, BackgroundSync { handle, covers, .. }: BackgroundSync<D::File>) {
+        self.synced = covers.group;
+        if covers.segment == self.segment {
+            self.handle = Some(handle);
+        }
     }
 
     /// The last group that is on disk.
@@ -160,46 +191,35 @@ impl<D: Disk> CommitLog<D> {
         LogEnd { segment: self.segment, group: self.written }
     }
 
-    /// Whether there are groups that may not be on disk.
+    /// Whether groups, or the beginning of the present segment, may not be on disk.
     #[must_use]
     pub const fn is_dirty(&self) -> bool {
-        self.synced < self.written
+        self.synced < self.written || self.previous.is_some()
     }
 
-    /// Begins the next segment; returns its number. A snapshot that is begun afterwards replaces those before it.
+    /// Whether the present segment is long enough.
+    #[must_use]
+    pub const fn wants_segment(&self) -> bool {
+        self.file.offset >= SEGMENT_BYTES
+    }
+
+    /// Has the next groups go to a prepared segment. After the next sync, a snapshot can replace those before it.
     ///
     /// # Errors
-    /// An I/O error. If it [is passing](super::is_passing), the call can be repeated.
-    pub fn begin_segment(&mut self) -> io::Result<u64> {
-        self.close()?;
-        let spare = spares::names(&self.disk)?.into_iter().next();
-        self.must_begin = true;
-        let segment = self.segment + 1;
-        let name = segment_name(segment);
-        let file = match self.begin_in_spare(spare, &name) {
-            Err(error) if spares::is_gone(&error) => self.begin_in(self.disk.create(&name)?)?,
-            begun => begun?,
-        };
+    /// An I/O error. If it [is passing](super::is_passing), the log goes on in its present segment.
+    ///
+    /// # Panics
+    /// If it is not the next segment.
+    pub fn switch_to(&mut self, mut prepared: PreparedSegment<D::File>) -> io::Result<()> {
+        assert!(prepared.number == self.segment + 1, "segments have consecutive numbers");
+        let head = BlockHead { kind: BlockKind::Begin, number: self.written + 1, saved: self.synced };
+        prepared.file.write(head, &[])?;
+        self.file.leave_sector();
         self.bytes += self.file.offset;
-        self.file = file;
-        self.segment = segment;
-        self.must_begin = false;
-        Ok(segment)
-    }
-
-    fn begin_in_spare(&mut self, spare: Option<String>, name: &str) -> io::Result<BlockFile<D::File>> {
-        let spare = spare.ok_or(io::ErrorKind::NotFound)?;
-        let file = self.begin_in(self.disk.open(&spare)?)?;
-        self.disk.rename(&spare, name).map(|()| file)
-    }
-
-    fn begin_in(&mut self, file: D::File) -> io::Result<BlockFile<D::File>> {
-        let length = file.length()?;
-        let id = self.random.u64(..);
-        let mut file = BlockFile::begin_over(file, length, self.format, id, self.written + 1)?;
-        // A snapshot that begins with this segment relies on it, and under the name of a segment the old first block of
-        // a spare would be damage.
-        file.sync().map(|()| file)
+        self.previous = Some(std::mem::replace(&mut self.file, prepared.file));
+        self.handle = Some(prepared.handle);
+        self.segment = prepared.number;
+        Ok(())
     }
 
     /// Whether spares would have saved zeros since the last call.
@@ -229,12 +249,9 @@ impl<D: Disk> CommitLog<D> {
     /// # Errors
     /// An I/O error that is not [passing](super::is_passing).
     pub fn end(mut self) -> io::Result<()> {
-        self.close()?;
+        self.previous.iter_mut().chain([&mut self.file]).try_for_each(complete)?;
         // The next process removes the spares that stay.
         unless_passing(remove_spares(&self.disk))?;
-        if self.must_begin {
-            return Ok(());
-        }
         let head = BlockHead { kind: BlockKind::End, number: self.written, saved: self.written };
         // The log is complete, even if its end is not marked.
         unless_passing(self.file.write(head, &[]).and_then(|()| self.file.sync())).map(drop)

@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use annulus_core::config::durability::{RESERVE_BYTES, SNAPSHOT_LEAVES_BYTES};
 
-/// Size of a segment of the commit log; its last group may exceed it.
+/// Size of a segment of the commit log. It grows on while the next one is prepared.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
+
+/// So many bytes of the log are read at once where its blocks are short.
+pub const READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// A snapshot is overdue when the log has more segments than its length needs, by more than this. Each start adds one.
 pub const SHORT_SEGMENTS_MAX: u64 = 32;

@@ -25,10 +25,12 @@ pub(crate) enum Format {
     ExpiringRecords,
     /// A backup, or a part of an incremental one, that may have such records.
     ExpiringBackup,
+    /// A segment of the commit log with records of any generation, whose blocks are packed between two syncs.
+    Log,
 }
 
 impl Format {
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Records,
         Self::Manifest,
         Self::Backup,
@@ -39,6 +41,7 @@ impl Format {
         Self::MirrorRecords,
         Self::ExpiringRecords,
         Self::ExpiringBackup,
+        Self::Log,
     ];
 
     /// The same kind of file, which can also hold records of this generation.
@@ -77,6 +80,7 @@ impl Format {
             Self::MirrorRecords => b"ANNULUS8",
             Self::ExpiringRecords => b"ANNULUS9",
             Self::ExpiringBackup => b"ANNULUSA",
+            Self::Log => b"ANNULUSB",
         }
     }
 }

@@ -30,6 +30,7 @@ mod policy;
 mod rewinds;
 mod salvage;
 mod scrub;
+mod segment;
 mod snapshot;
 mod space;
 mod spares;
@@ -37,9 +38,8 @@ mod system_file;
 mod tail;
 mod writer;
 
-pub use block::bytes_on_disk;
 pub use cell_file::{CellFileError, CellFileReader, CellFileWriter, NO_SEGMENT};
-pub use commit_log::{CommitLog, LogState};
+pub use commit_log::{BackgroundSync, CommitLog, LogState};
 pub use disk::{
     Disk, DiskFile, LogDirectory, LogEnd, final_sync_error, is_full, is_passing, is_shortage, sync_error,
     unless_passing,
@@ -55,8 +55,9 @@ pub use past::{KeptLog, LogCut, LoggedFlush, precedes, snapshot_in, stamp_of};
 pub use policy::{SnapshotPolicy, retry_pause};
 pub use salvage::salvage;
 pub use scrub::scrub;
+pub use segment::{NextSegment, PreparedSegment};
 pub use snapshot::{SnapshotSizes, SnapshotStep, SnapshotWriter};
 pub use space::Space;
 pub use spares::{keep_as_spare, remove_spares};
 pub use tail::{LogEnding, LogTail};
-pub use writer::{BackgroundSync, LogWriter, WrittenGroup};
+pub use writer::{Group, LogWriter};

@@ -9,9 +9,9 @@ use std::io;
 use crate::block::{BlockFile, BlockKind, SECTOR_BYTES};
 use crate::cell_file::{CellFileError, NO_SEGMENT};
 use crate::disk::{Disk, DiskFile, is_shortage, is_unreadable};
-use crate::format::Format;
 use crate::manifest::{Manifest, Part, remove_replaced};
 use crate::names::{PART, number_in, segment_name, snapshot_name};
+use crate::segment::{LastSegment, open_segment};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_store::Loader;
 
@@ -110,6 +110,9 @@ impl LoadError {
 pub trait Replay {
     /// Applies a group; `None` if it is malformed.
     fn replay(&mut self, group: Vec<u8>) -> Option<()>;
+
+    /// Learns how many bytes of its file the next group has taken.
+    fn record_read(&mut self, _bytes: u64) {}
 }
 
 impl Replay for Loader<'_> {
@@ -198,8 +201,9 @@ pub fn load_log<D: Disk>(
     loader: &mut impl Replay,
 ) -> Result<Loaded, LoadError> {
     let names = disk.names()?;
-    let last = names.iter().filter_map(|name| number_in(name, "log-")).max().unwrap_or(0);
+    let newest = names.iter().filter_map(|name| number_in(name, "log-")).max().unwrap_or(0);
     let first = snapshot.segment;
+    let LastSegment { number: last, unsynced, dropped } = LastSegment::find(disk, first, newest)?;
     let mut loaded = Loaded { segment: last, snapshot, ..Loaded::default() };
     // Without a snapshot the log begins with the first group.
     let mut expected = (first == NO_SEGMENT).then_some(1);
@@ -207,16 +211,33 @@ pub fn load_log<D: Disk>(
     // A note of an earlier segment is outdated: the next segment says where that one ends.
     let last_group_min = if noted.segment == last { noted.group } else { 0 };
     seeded_bug!(DamagedTailDropped => let last_group_min = 0);
+    let mut incomplete = Vec::new();
     // A snapshot is begun after its first segment.
     for segment in first.max(1)..=last.max(first) {
         let name = segment_name(segment);
-        let ends_from = (segment == last).then_some(last_group_min);
-        let next = load_segment(disk, &name, expected, ends_from, loader, &mut loaded);
-        expected = Some(next.map_err(|error| LoadError::of(&name, error))?);
+        let ending = match segment {
+            _ if segment == last => Ending::After(last_group_min),
+            _ if Some(segment) == unsynced => Ending::Unsynced,
+            _ => Ending::Complete,
+        };
+        let read = load_segment(disk, segment, expected, ending, loader, &mut loaded);
+        let (next, file) = read.map_err(|error| LoadError::of(&name, error))?;
+        expected = Some(next);
+        incomplete.extend(file.map(|file| (name, file)));
     }
     loaded.group = expected.map_or(0, |next| next - 1);
     if noted.segment > last && noted.group > loaded.group {
-        return Err(LoadError::Missing(segment_name(last + 1)));
+        return Err(match (dropped, incomplete.pop()) {
+            (None, _) => LoadError::Missing(segment_name(last + 1)),
+            (_, Some((name, file))) if !file.is_at_end()? => LoadError::Damaged { name, offset: file.offset },
+            (Some(dropped), _) => LoadError::Damaged { name: segment_name(dropped), offset: 0 },
+        });
+    }
+    if let Some(name) = dropped.map(segment_name) {
+        disk.remove(&name).map_err(|error| LoadError::of(&name, error))?;
+    }
+    for (name, mut file) in incomplete {
+        file.restore().map_err(|error| LoadError::of(&name, error))?;
     }
     // A process may have ended between the end of a snapshot and the removal of what it replaced.
     remove_replaced(disk, &loaded.snapshot, false)?;
@@ -236,54 +257,56 @@ pub fn has_ended<D: Disk>(disk: &D) -> io::Result<bool> {
     Ok(file.read()?.is_some_and(|(head, _)| head.kind == BlockKind::End))
 }
 
-/// Loads a segment; `expected` is the number of its first group, if that is known. Returns the number of the next one.
-///
-/// Only the last segment has `ends_from`: it may be cut off anywhere behind that group.
+/// How a segment may end.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    /// With its last group, as it was on disk before a later group counted as synced.
+    Complete,
+    /// With anything behind its last group.
+    Unsynced,
+    /// Anywhere behind this group, because it is the last segment.
+    After(u64),
+}
+
+/// Loads a segment; `expected` is the number of its first group, if that is known. Returns the number of the next one,
+/// and the file if it has yet to be [restored](BlockFile::restore).
 fn load_segment<D: Disk>(
     disk: &D,
-    name: &str,
+    segment: u64,
     expected: Option<u64>,
-    ends_from: Option<u64>,
+    ending: Ending,
     loader: &mut impl Replay,
     loaded: &mut Loaded,
-) -> Result<u64, CellFileError> {
+) -> Result<(u64, Option<BlockFile<D::File>>), CellFileError> {
     let damaged = CellFileError::Damaged;
-    let is_last = ends_from.is_some();
-    let may_lack = |group: u64| ends_from.is_some_and(|acknowledged| group > acknowledged);
-    let Some((mut file, first)) = BlockFile::open(disk.open(name)?)? else {
-        // The process ended before the segment had begun: nothing follows its first block until that is on disk.
-        let is_unused = is_last && disk.open(name)?.length()? <= SECTOR_BYTES;
-        let Some(next) = expected.filter(|next| is_unused && may_lack(*next)) else { return Err(damaged(0)) };
-        disk.remove(name)?;
-        loaded.segment -= 1;
-        return Ok(next);
-    };
-    file.require(Format::Records)?;
-    if expected.is_some_and(|expected| expected != first) {
+    let open = |segment| disk.open(&segment_name(segment)).and_then(open_segment);
+    // The last sector may hold further groups. If the next segment cannot say, its own damage is reported.
+    let lacks_groups =
+        |next| open(segment + 1).is_ok_and(|later| later.is_some_and(|(_, first)| first > next));
+    let (mut file, mut next) = open(segment)?.ok_or(damaged(0))?;
+    if expected.is_some_and(|expected| expected != next) {
         return Err(damaged(0));
     }
-    let mut next = first;
-    loop {
+    let is_incomplete = loop {
         let offset = file.offset;
-        match file.read()? {
-            Some((head, content)) if head.kind == BlockKind::Records && head.number == next => {
+        match (file.read()?, ending) {
+            (Some((head, content)), _) if head.kind == BlockKind::Records && head.number == next => {
+                loader.record_read(file.offset - offset);
                 loader.replay(content).ok_or(damaged(offset))?;
                 next += 1;
             }
-            Some((head, _)) if head.kind == BlockKind::End && head.number + 1 == next => {
-                loaded.has_ended = is_last;
-                break;
+            (Some((head, _)), _) if head.kind == BlockKind::End && head.number + 1 == next => {
+                loaded.has_ended = matches!(ending, Ending::After(_));
+                break false;
             }
-            Some(_) => return Err(damaged(offset)),
-            None if may_lack(next) && !file.knows_saved(next)? => {
-                file.restore()?;
-                break;
+            (None, Ending::After(acknowledged)) if next > acknowledged && !file.knows_saved(next)? => {
+                break true;
             }
-            // Segments before the last one were on disk when the next one began; they end with their last group.
-            None if !is_last && file.is_at_end()? => break,
-            None => return Err(damaged(offset)),
+            (None, Ending::Unsynced) => break true,
+            (None, Ending::Complete) if file.is_at_end()? && !lacks_groups(next) => break false,
+            _ => return Err(damaged(offset)),
         }
-    }
+    };
     loaded.log_bytes += file.offset;
-    Ok(next)
+    Ok((next, is_incomplete.then_some(file)))
 }

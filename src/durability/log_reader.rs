@@ -6,8 +6,8 @@ use std::io::{self, ErrorKind};
 
 use crate::block::{BlockFile, BlockKind};
 use crate::disk::Disk;
-use crate::format::Format;
 use crate::names::{backlog_name, segment_name};
+use crate::segment::open_segment;
 
 /// A place in the log.
 pub struct LogReader<'d, D: Disk> {
@@ -28,8 +28,7 @@ impl<'d, D: Disk> LogReader<'d, D> {
     /// An I/O error, also if the segment is gone or damaged.
     pub fn open(disk: &'d D, segment: u64) -> io::Result<Self> {
         let file = disk.open(&segment_name(segment)).or_else(|_| disk.open(&backlog_name(segment)))?;
-        let (file, next_block) = BlockFile::open(file)?.ok_or_else(|| damaged(segment))?;
-        file.require(Format::Records)?;
+        let (file, next_block) = open_segment(file)?.ok_or_else(|| damaged(segment))?;
         Ok(Self { disk, segment, file, next_block })
     }
 

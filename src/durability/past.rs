@@ -8,14 +8,14 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, RangeInclusive};
 
-use crate::block::{BlockFile, BlockKind};
+use crate::block::BlockKind;
 use crate::cell_file::CellFileError;
 use crate::disk::Disk;
-use crate::format::Format;
 use crate::load::{LoadError, check_patched, read_part};
 use crate::manifest::{Manifest, Part};
 use crate::names::{PART, number_in, segment_name, snapshot_name};
 use crate::rewinds::{Rewinds, steps};
+use crate::segment::{LastSegment, open_segment};
 use annulus_core::encoding::record::Record;
 use annulus_core::space::Spaces;
 use annulus_core::types::{Stamp, WallTime};
@@ -101,6 +101,8 @@ pub struct KeptLog<D> {
     /// The snapshots, the oldest first. Before the first segment of all, the store was empty.
     bases: Vec<Manifest>,
     segments: RangeInclusive<u64>,
+    /// The segment before the last one, if anything may follow its groups.
+    unsynced: Option<u64>,
     rewinds: Rewinds,
 }
 
@@ -122,7 +124,15 @@ impl<D: Disk> KeptLog<D> {
             bases.extend(snapshot.parts.iter().all(|part| names.contains(&part.name())).then_some(snapshot));
         }
         let oldest = bases.first().ok_or_else(|| LoadError::Missing(segment_name(first - 1)))?;
-        let log = Self { segments: oldest.segment.max(1)..=last, disk, bases, rewinds: Rewinds::default() };
+        let needed = bases.last().map_or(0, |newest| newest.segment).max(1);
+        let LastSegment { number: last, unsynced, .. } = LastSegment::find(&disk, needed, last)?;
+        let log = Self {
+            segments: oldest.segment.max(1)..=last,
+            unsynced,
+            disk,
+            bases,
+            rewinds: Rewinds::default(),
+        };
         Ok(Self { rewinds: log.find_rewinds()?, ..log })
     }
 
@@ -130,15 +140,12 @@ impl<D: Disk> KeptLog<D> {
         let mut rewinds = Rewinds::default();
         for segment in self.segments.clone() {
             let name = segment_name(segment);
-            let is_last = segment == *self.segments.end();
             // One process writes a segment, so its first block tells whether the others can have a rewind.
             let each = |number, block: &[u8]| match rewinds.add(number, block) {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),
             };
-            let _ = self
-                .replay_segment(&name, is_last, None, each)
-                .map_err(|error| LoadError::of(&name, error))?;
+            let _ = self.replay_segment(segment, None, each).map_err(|error| LoadError::of(&name, error))?;
         }
         Ok(rewinds.finish())
     }
@@ -169,7 +176,7 @@ impl<D: Disk> KeptLog<D> {
             let each = |group, block: &[u8]| {
                 steps(block).into_iter().try_for_each(|step| each(segment, group, step))
             };
-            match self.replay_segment(&name, segment == *self.segments.end(), expected, each) {
+            match self.replay_segment(segment, expected, each) {
                 Ok(ControlFlow::Continue(next)) => expected = Some(next),
                 Ok(ControlFlow::Break(())) => break,
                 Err(error) => return Err(LoadError::of(&name, error)),
@@ -181,21 +188,22 @@ impl<D: Disk> KeptLog<D> {
     /// Returns the number of the next group.
     fn replay_segment(
         &self,
-        name: &str,
-        is_last: bool,
+        segment: u64,
         expected: Option<u64>,
         mut each: impl FnMut(u64, &[u8]) -> ControlFlow<()>,
     ) -> Result<ControlFlow<(), u64>, CellFileError> {
-        let (mut file, mut next) = match BlockFile::open(self.disk.open(name)?)? {
+        let is_last = segment == *self.segments.end();
+        let (mut file, mut next) = match open_segment(self.disk.open(&segment_name(segment))?)? {
             Some((file, first)) if expected.is_none_or(|expected| expected == first) => (file, first),
             None if is_last => return Ok(ControlFlow::Break(())),
             _ => return Err(CellFileError::Damaged(0)),
         };
-        file.require(Format::Records)?;
         loop {
             let offset = file.offset;
             let block = match file.read()? {
-                None if !is_last && file.is_at_end()? => return Ok(ControlFlow::Continue(next)),
+                None if Some(segment) == self.unsynced || !is_last && file.is_at_end()? => {
+                    return Ok(ControlFlow::Continue(next));
+                }
                 None if is_last && !file.knows_saved(next)? => return Ok(ControlFlow::Break(())),
                 // The node may have written it meanwhile.
                 None => file.read()?,

@@ -110,6 +110,11 @@ impl<D: LogDirectory> SnapshotPolicy<D> {
         })
     }
 
+    /// When that is due at the latest.
+    pub fn space_due_at(&self) -> Option<Timestamp> {
+        self.measured_at.map(|(at, _)| at.after(SPACE_INTERVAL))
+    }
+
     /// Measures the space on the disk, and frees some if it is tight.
     ///
     /// # Errors

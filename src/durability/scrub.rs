@@ -2,11 +2,11 @@
 //!
 //! Invariant: nothing is changed. Only complete files are read, and no snapshot may replace them meanwhile.
 
-use crate::block::BlockFile;
 use crate::cell_file::CellFileError::Damaged;
 use crate::disk::Disk;
 use crate::load::{LoadError, newest_snapshot, read_part};
 use crate::names::segment_name;
+use crate::segment::{Segment, open_segment};
 
 /// Checks every block that a restart would read before the segment `open`. `rest` is called after each one; if it
 /// returns `false`, the check ends.
@@ -29,7 +29,7 @@ pub fn scrub<D: Disk>(disk: &D, open: u64, mut rest: impl FnMut() -> bool) -> Re
     for segment in snapshot.segment.max(1)..open {
         let name = segment_name(segment);
         let failed = |error| LoadError::of(&name, error);
-        let (mut file, mut next) = open_segment(disk, &name)?.ok_or_else(|| failed(Damaged(0)))?;
+        let (mut file, mut next) = open_named(disk, &name)?.ok_or_else(|| failed(Damaged(0)))?;
         while let Some((head, _)) = file.read().map_err(|error| failed(error.into()))? {
             next = head.number + 1;
             if !rest() {
@@ -37,7 +37,7 @@ pub fn scrub<D: Disk>(disk: &D, open: u64, mut rest: impl FnMut() -> bool) -> Re
             }
         }
         // A file may have been cut off between two blocks.
-        let following = open_segment(disk, &segment_name(segment + 1))?;
+        let following = open_named(disk, &segment_name(segment + 1))?;
         if following.is_some_and(|(_, first)| first != next) || !file.is_at_end()? {
             return Err(failed(Damaged(file.offset)));
         }
@@ -45,9 +45,6 @@ pub fn scrub<D: Disk>(disk: &D, open: u64, mut rest: impl FnMut() -> bool) -> Re
     Ok(())
 }
 
-/// A segment and the number of its first group; `None` if its first block is invalid.
-type Segment<F> = Option<(BlockFile<F>, u64)>;
-
-fn open_segment<D: Disk>(disk: &D, name: &str) -> Result<Segment<D::File>, LoadError> {
-    disk.open(name).and_then(BlockFile::open).map_err(|error| LoadError::of(name, error))
+fn open_named<D: Disk>(disk: &D, name: &str) -> Result<Option<Segment<D::File>>, LoadError> {
+    disk.open(name).and_then(open_segment).map_err(|error| LoadError::of(name, error))
 }

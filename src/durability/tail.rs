@@ -4,9 +4,10 @@
 
 use std::io;
 
-use crate::block::{BlockFile, BlockKind};
+use crate::block::BlockKind;
 use crate::disk::{Disk, LogEnd};
 use crate::names::{segment_in, segment_name};
+use crate::segment::open_segment;
 
 /// What follows the last group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,7 +38,7 @@ impl LogTail {
         let mut segments: Vec<u64> = disk.names()?.iter().filter_map(|name| segment_in(name)).collect();
         segments.sort_unstable();
         for (skipped, segment) in segments.into_iter().rev().enumerate() {
-            let Some((mut file, first)) = BlockFile::open(disk.open(&segment_name(segment))?)? else {
+            let Some((mut file, first)) = open_segment(disk.open(&segment_name(segment))?)? else {
                 continue;
             };
             let mut group = first.saturating_sub(1);

@@ -9,7 +9,7 @@
 
 use std::io;
 
-use crate::commit_log::CommitLog;
+use crate::commit_log::{BackgroundSync, CommitLog};
 use crate::disk::{DiskFile, LogDirectory, final_sync_error, unless_passing};
 use crate::load::Loaded;
 use crate::note::Note;
@@ -23,37 +23,20 @@ pub struct LogWriter<D: LogDirectory> {
     log: CommitLog<D>,
     note: NoteFile<D::File>,
     /// The group that was taken and not written yet, and its records.
-    unwritten: Option<u64>,
+    unwritten: Option<Group>,
     records: [Records; DOMAINS],
     /// When the next background sync is due.
     sync_at: Timestamp,
     is_syncing_in_background: bool,
 }
 
-/// A group that was written.
+/// A group that was taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct WrittenGroup {
+pub struct Group {
     /// Its number.
     pub number: u64,
     /// The length of its records.
     pub bytes: u64,
-}
-
-/// A sync that any thread can run while further groups are written.
-#[must_use]
-pub struct BackgroundSync<F> {
-    file: F,
-    group: u64,
-}
-
-impl<F: DiskFile> BackgroundSync<F> {
-    /// Syncs, and returns the result for [`LogWriter::end_background_sync`]: the last group that is now on disk.
-    ///
-    /// # Errors
-    /// An I/O error.
-    pub fn run(mut self) -> io::Result<u64> {
-        self.file.sync().map(|()| self.group)
-    }
 }
 
 struct NoteFile<F> {
@@ -100,25 +83,31 @@ impl<D: LogDirectory> LogWriter<D> {
         &mut self.log
     }
 
-    /// Writes the next group, if there is one. That is the group whose write has failed before, or otherwise the one
-    /// that `take` puts into the empty records, and whose number it returns.
+    /// The group that is written next, if there is one. That is the group which was left unwritten before, or otherwise
+    /// the one that `take` puts into the empty records, and whose number it returns.
+    pub fn take_next(&mut self, take: impl FnOnce(&mut [Records; DOMAINS]) -> Option<u64>) -> Option<Group> {
+        self.unwritten = self.unwritten.or_else(|| {
+            let number = take(&mut self.records)?;
+            Some(Group { number, bytes: self.records.iter().map(Records::bytes).sum::<usize>() as u64 })
+        });
+        self.unwritten
+    }
+
+    /// Takes that group, and writes it.
     ///
     /// # Errors
     /// An I/O error. If it [is passing](crate::is_passing), the call can be repeated.
     pub fn write_next(
         &mut self,
         take: impl FnOnce(&mut [Records; DOMAINS]) -> Option<u64>,
-    ) -> io::Result<Option<WrittenGroup>> {
-        self.unwritten = self.unwritten.or_else(|| take(&mut self.records));
-        let Some(number) = self.unwritten else { return Ok(None) };
-        self.log.write(number, &self.records)?;
-        let bytes = self.records.iter().map(Records::bytes).sum::<usize>() as u64;
+    ) -> io::Result<Option<Group>> {
+        let Some(group) = self.take_next(take) else { return Ok(None) };
+        self.log.write(group.number, &self.records)?;
         self.records.iter_mut().for_each(Records::clear);
-        self.unwritten = None;
-        Ok(Some(WrittenGroup { number, bytes }))
+        Ok(self.unwritten.take())
     }
 
-    /// Whether the write of a group has failed, so that it waits for the next [`write_next`](Self::write_next).
+    /// Whether a group was taken, and waits for the next [`write_next`](Self::write_next).
     #[must_use]
     pub const fn has_unwritten(&self) -> bool {
         self.unwritten.is_some()
@@ -146,19 +135,22 @@ impl<D: LogDirectory> LogWriter<D> {
         self.sync_at
     }
 
-    /// Returns a sync for which no write has to wait, if one is due and none is running. Without a second
-    /// descriptor of the file, this call syncs.
+    /// Returns a sync for which no write has to wait, if one is due and none is running.
+    pub fn begin_background_sync(&mut self, now: Timestamp) -> Option<BackgroundSync<D::File>> {
+        (!self.is_syncing_in_background && self.log.is_dirty() && now >= self.sync_at).then(|| {
+            self.sync_at = now.after(SYNC_INTERVAL);
+            self.is_syncing_in_background = true;
+            self.log.begin_sync()
+        })
+    }
+
+    /// Has the next background sync be due at once, because somebody waits for it.
     ///
     /// # Errors
     /// That of [`sync`](Self::sync).
-    pub fn begin_background_sync(&mut self, now: Timestamp) -> io::Result<Option<BackgroundSync<D::File>>> {
-        if self.is_syncing_in_background || !self.log.is_dirty() || now < self.sync_at {
-            return Ok(None);
-        }
-        let Ok((file, group)) = self.log.begin_sync() else { return self.sync(now).map(|_| None) };
-        self.sync_at = now.after(SYNC_INTERVAL);
-        self.is_syncing_in_background = true;
-        Ok(Some(BackgroundSync { file, group }))
+    pub fn hasten_sync(&mut self) -> io::Result<()> {
+        self.sync_at = Timestamp::default();
+        self.log.hasten_sync()
     }
 
     /// Takes the result of [`BackgroundSync::run`].
@@ -168,12 +160,18 @@ impl<D: LogDirectory> LogWriter<D> {
     ///
     /// # Panics
     /// If no background sync has begun.
-    pub fn end_background_sync(&mut self, synced: io::Result<u64>) -> io::Result<()> {
+    pub fn end_background_sync(&mut self, synced: io::Result<BackgroundSync<D::File>>) -> io::Result<()> {
         assert!(self.is_syncing_in_background, "a background sync ends once");
-        let group = synced.map_err(|error| final_sync_error(&error))?;
+        let synced = synced.map_err(|error| final_sync_error(&error))?;
         self.is_syncing_in_background = false;
-        self.log.record_synced(group);
+        self.log.end_sync(synced);
         Ok(())
+    }
+
+    /// Whether [`write_note`](Self::write_note) would write anything.
+    #[must_use]
+    pub fn has_note_to_write(&self) -> bool {
+        Note::of(&self.log, self.note.notes_unsynced) != self.note.written
     }
 
     /// Records the end of the log. Its groups may be acknowledged afterwards.

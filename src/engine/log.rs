@@ -14,10 +14,11 @@ use crate::error::EngineError;
 use crate::fork::Origin;
 use annulus_core::config::Durability;
 use annulus_core::types::Timestamp;
-use annulus_durability::{BackgroundSync, Loaded, LogState, LogWriter, is_full, is_passing};
+use annulus_durability::{BackgroundSync, Disk, Loaded, LogState, LogWriter, is_full, is_passing};
 use annulus_store::Store;
 
 type Writer = LogWriter<Directory>;
+type LogSync = BackgroundSync<<Directory as Disk>::File>;
 
 pub(crate) struct Log {
     turn: Mutex<Turn>,
@@ -38,13 +39,6 @@ struct Turn {
     shortage: Option<Arc<io::Error>>,
     /// The number of threads that wait for the writer. To wake nobody would cost a system call too.
     waiting: usize,
-}
-
-/// The segment with which a snapshot begins.
-pub(crate) struct NewSegment {
-    pub(crate) log: LogState,
-    /// Whether the log would gain by overwriting the segments before it.
-    pub(crate) wants_spares: bool,
 }
 
 impl Log {
@@ -198,20 +192,37 @@ impl Log {
     /// Returns when all changes so far are on disk.
     pub(crate) fn sync(&self, store: &Store) -> Result<(), EngineError> {
         self.check_process()?;
-        let _syncing = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
-        self.with(store, |writer| self.write(writer, store, true))?;
+        self.write_and_sync(store, true)?;
         self.check_files(store)
     }
 
-    /// Syncs while writers go on, if that is due. Returns how far the log has come, and when the next sync is due.
+    /// Syncs if that is due. Returns how far the log has come, and when the next sync is due.
     pub(crate) fn sync_in_background(&self, store: &Store) -> Result<(LogState, Timestamp), EngineError> {
+        self.write_and_sync(store, false)
+    }
+
+    fn write_and_sync(&self, store: &Store, is_awaited: bool) -> Result<(LogState, Timestamp), EngineError> {
         let _syncing = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
         let sync = self.with(store, |writer| {
-            // Under `Always` this leaves nothing for a background sync, so no caller's sync ever meets one.
             self.write(writer, store, self.durability == Durability::Always)?;
-            writer.begin_background_sync(self.now())
+            self.begin_sync(writer, is_awaited)
         })?;
-        let synced = sync.map(BackgroundSync::run);
+        self.end_sync(store, sync)
+    }
+
+    /// Returns a sync during which writers go on. Under `Always` this call syncs, so that no caller's sync meets one.
+    fn begin_sync(&self, writer: &mut Writer, is_awaited: bool) -> io::Result<Option<LogSync>> {
+        if self.durability == Durability::Always {
+            return writer.sync(self.now()).map(|_| None);
+        }
+        if is_awaited {
+            writer.hasten_sync()?;
+        }
+        Ok(writer.begin_background_sync(self.now()))
+    }
+
+    fn end_sync(&self, store: &Store, sync: Option<LogSync>) -> Result<(LogState, Timestamp), EngineError> {
+        let synced = sync.map(LogSync::run);
         self.with(store, |writer| {
             if let Some(synced) = synced {
                 writer.end_background_sync(synced)?;
@@ -221,13 +232,27 @@ impl Log {
         })
     }
 
-    /// Begins the segment with which a snapshot begins.
-    pub(crate) fn begin_segment(&self, store: &Store) -> Result<NewSegment, EngineError> {
-        self.with(store, |writer| {
-            let log = writer.log_mut();
-            log.begin_segment()?;
-            Ok(NewSegment { log: log.state(), wants_spares: log.take_wants_spares() })
-        })
+    /// Begins the next segment while writers go on, and returns how far the log had come then. Only one thread calls
+    /// this.
+    pub(crate) fn begin_segment(&self, store: &Store) -> Result<LogState, EngineError> {
+        let prepared = self.with(store, |writer| Ok(writer.log_mut().next_segment()))?.prepare();
+        let _syncing = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+        let (state, sync) = self.with(store, |writer| {
+            writer.log_mut().switch_to(prepared?)?;
+            let state = writer.log().state();
+            self.begin_sync(writer, true).map(|sync| (state, sync))
+        })?;
+        self.end_sync(store, sync).map(|_| state)
+    }
+
+    /// Whether the present segment is long enough.
+    pub(crate) fn wants_segment(&self, store: &Store) -> Result<bool, EngineError> {
+        self.with(store, |writer| Ok(writer.log().wants_segment()))
+    }
+
+    /// Whether the log would gain by overwriting the segments that a snapshot replaces.
+    pub(crate) fn take_wants_spares(&self, store: &Store) -> Result<bool, EngineError> {
+        self.with(store, |writer| Ok(writer.log_mut().take_wants_spares()))
     }
 
     /// Records that a snapshot has replaced so many bytes, and returns how far the log has come.

@@ -64,7 +64,7 @@ impl Snapshots {
         Duration::from_nanos(self.poll_at.nanos_since(log.now()))
     }
 
-    /// Syncs the log, checks the files, measures the space, and begins a snapshot, each if it is due.
+    /// Syncs the log, checks the files, measures the space, and begins a snapshot or a segment, each if it is due.
     pub(crate) fn poll(&mut self, store: &Store, log: &Log) -> Result<(), EngineError> {
         let now = log.now();
         if now < self.poll_at {
@@ -88,6 +88,10 @@ impl Snapshots {
         if self.policy.is_due(self.log, now) {
             self.begin(store, log)?;
         }
+        if log.wants_segment(store)? && !self.policy.space().is_full() {
+            // After a passing error the segment grows on. The log keeps any other one for the callers.
+            let _ = log.begin_segment(store);
+        }
         Ok(())
     }
 
@@ -95,12 +99,13 @@ impl Snapshots {
     fn begin(&mut self, store: &Store, log: &Log) -> Result<(), EngineError> {
         let now = log.now();
         if self.policy.may_begin(now) && self.policy.space().fits_snapshot() {
-            let segment = log.begin_segment(store)?;
-            let mut writer = self.policy.begin(store, segment.log.segment, fastrand::u64(..), now);
-            if segment.wants_spares && self.policy.keeps_spares(segment.log.bytes) {
+            let LogState { segment, bytes, .. } = log.begin_segment(store)?;
+            let wants_spares = log.take_wants_spares(store)?;
+            let mut writer = self.policy.begin(store, segment, fastrand::u64(..), now);
+            if wants_spares && self.policy.keeps_spares(bytes) {
                 writer.keep_spares();
             }
-            self.writing = Some((writer, segment.log.bytes));
+            self.writing = Some((writer, bytes));
         }
         Ok(())
     }

@@ -81,7 +81,11 @@ pub(super) fn run(host: &Host, mut poll: Poll, ends: &AtomicBool) -> io::Result<
         adopt_links(host, &mut links, poll.registry(), now);
         if now >= due_at {
             observer.look(&host.shared, now);
-            host.heartbeats().set_stuck(host.is_stuck());
+            let is_held = host.is_follower_held(now);
+            if is_held {
+                host.set_disk_hangs(true);
+            }
+            host.heartbeats().set_stuck(is_held || host.is_stuck());
             heartbeat = host.next_heartbeat();
             due_at = now.after(BEAT_INTERVAL);
         }

@@ -180,7 +180,7 @@ impl MemberGroups {
         }
     }
 
-    /// As a follower, gives the log writer what was applied since the last call, with the present position.
+    /// As a follower, saves what was applied since the last call, with the present position.
     pub(super) fn save_applied(&mut self, host: &Host) {
         let journal = host.journal();
         let handover = &host.mirror().handover;
@@ -198,7 +198,9 @@ impl MemberGroups {
                 is_saved.then(|| block_of(host, Records::default(), records, position))
             };
             self.last_cut = handover.cut(journal, &mut self.records, to_save).unwrap_or(self.last_cut);
-            host.shared.saving.wake();
+            if handover.is_taking() {
+                host.shared.saving.write_log();
+            }
         }
         if has_advanced {
             self.unheld.push_back((self.last_cut, position.number));
@@ -237,7 +239,7 @@ impl MemberGroups {
     pub(super) fn empty(&mut self, host: &Host, after: Option<GroupPosition>) {
         self.tear(host);
         host.mirror().handover.leave_files(host.journal());
-        host.shared.saving.wake();
+        host.shared.saving.wake_files();
         Shared::free(&Arc::clone(&host.shared), host.shared.store.clear());
         self.followed.forget_keys();
         self.begin_at(after.unwrap_or_default());
@@ -254,7 +256,7 @@ impl MemberGroups {
         let handover = &host.mirror().handover;
         if handover.left_files() == LeftFiles::Keep {
             handover.set_left_files(left_files);
-            host.shared.saving.wake();
+            host.shared.saving.wake_files();
         }
         self.set_stage(Replacement::AwaitsSnapshot);
         if host.saves() {
@@ -269,7 +271,7 @@ impl MemberGroups {
             tracing::warn!("no primary can complete the copy, so this node returns to its files");
             self.set_stage(Replacement::Loading);
             host.mirror().handover.set_left_files(LeftFiles::Load);
-            host.shared.saving.wake();
+            host.shared.saving.wake_files();
         }
     }
 

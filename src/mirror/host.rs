@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::heartbeats::ToHeartbeats;
+use annulus_cluster::config::mirror::DISK_SILENCE_MAX;
 use annulus_cluster::mirror::{Grants, Heartbeats};
 use annulus_core::config::Durability;
 use annulus_core::types::{NodeNumber, Timestamp, WallTime};
@@ -95,6 +96,20 @@ impl Host {
 
     pub(super) fn disk_hangs(&self) -> bool {
         self.mirror().disk_hangs.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_disk_hangs(&self, hangs: bool) {
+        match (self.mirror().disk_hangs.swap(hangs, Ordering::Relaxed), hangs) {
+            (false, true) => tracing::error!("the disk hangs: it has not saved the changes that wait for it"),
+            (true, false) => tracing::info!("the disk saves changes again"),
+            _ => {}
+        }
+    }
+
+    /// Whether the thread `mirror` of a follower hangs in a write, so that it cannot report that itself.
+    pub(super) fn is_follower_held(&self, now: Timestamp) -> bool {
+        self.shared.saving.loop_held_since().is_some_and(|since| now >= since.after(DISK_SILENCE_MAX))
+            && !self.mirror().has_served()
     }
 
     pub(super) fn is_stuck(&self) -> bool {

@@ -210,8 +210,8 @@ impl Leading {
         self.heed_disks(host, mirror, now);
         self.commit(host, history);
         self.publish_promises(host, beats, now);
-        if history.position().term < self.term {
-            self.send_to(host, history, Audience::All);
+        if history.position().term < self.term && self.send_to(host, history, Audience::All) {
+            host.wake_log_writer();
         }
         if history.position().term == self.term {
             self.feeds.iter_mut().for_each(|feed| feed.repair(host, history, may_replace));
@@ -223,7 +223,10 @@ impl Leading {
         if flushes {
             self.choose_prompt(mirror);
         }
-        self.send_to(host, history, if flushes { Audience::All } else { Audience::Prompt });
+        // This thread judges the primary's disk, so it never waits for a write.
+        if self.send_to(host, history, if flushes { Audience::All } else { Audience::Prompt }) {
+            host.wake_log_writer();
+        }
         let is_quiet = host.mirror().sessions.quiet.are_all(self.term);
         if self.is_open() && (beats || is_quiet || !self.lack_scripts.is_empty()) {
             self.send_server_state(host, is_quiet, now);
@@ -464,7 +467,8 @@ impl Leading {
         }
     }
 
-    fn send_to(&mut self, host: &Host, history: &mut MemberGroups, audience: Audience) {
+    /// Returns whether it has made a group, which the caller must have written to the log.
+    fn send_to(&mut self, host: &Host, history: &mut MemberGroups, audience: Audience) -> bool {
         let now = host.clock.now();
         // The thread must wake by itself, in case the commit does not come.
         let defers = self.pacing.flush_at().is_some() && self.pacing.defers(now);
@@ -483,12 +487,12 @@ impl Leading {
             if is_due { feed.send(history) } else { Ok(()) }
         });
         if has_cut {
-            host.wake_log_writer();
             self.commit(host, history);
         }
+        has_cut
     }
 
-    fn commit(&mut self, host: &Host, history: &mut MemberGroups) {
+    pub(super) fn commit(&mut self, host: &Host, history: &mut MemberGroups) {
         let held = history.held(host);
         let before = self.tally.committed();
         let Some(committed) = self.tally.commit(held, history.position().number) else {

@@ -1,12 +1,12 @@
 //! The thread `mirror`: it streams the primary's groups of changes to the followers, or applies them.
 //!
 //! Invariant: one thread at a time acts for the member. That is this one, except that a worker which ends a turn makes
-//! and sends the group itself if the member is free, and then reads the answers, so that a request need not wake this
-//! thread. No worker waits for the member. Its work may take long, so `heartbeats` has a thread of its own.
+//! and sends the group itself if the member is free, writes it, and then reads the answers, so that a request wakes no
+//! other thread. No worker waits for the member. Its work may take long, so `heartbeats` has a thread of its own.
 //!
 //! ```text
-//! workers ─► journal ─► groups ─┬─► log writer
-//!    ▲                          └─► streams ─► followers: store ─► journal ─► log writer
+//! workers ─► journal ─► groups ─┬─► log
+//!    ▲                          └─► streams ─► followers: store ─► journal ─► log
 //!    └── committed ◄── a majority holds them ◄──────┘
 //! ```
 
@@ -38,6 +38,7 @@ use std::time::Duration;
 
 use mio::Token;
 
+use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_machine::clock::Clock;
 use annulus_machine::latency::polling::Polling;
@@ -90,27 +91,48 @@ impl Mirroring {
         self.host.mirror()
     }
 
-    /// Sends what was recorded to the followers, or has the thread do so.
+    /// Sends what was recorded to the followers and writes it to the log, or has the thread do so.
     pub fn send(&self, reader: Reader<'_>, now: Timestamp) {
-        match self.member.try_lock() {
-            Ok(mut member) => member.send(&self.host, reader, now),
-            Err(_) => self.host.mirror().wake(),
+        if !self.act(|member| member.send(&self.host, reader, now)) {
+            self.host.mirror().wake();
         }
     }
 
     /// Reads the answer of a follower and commits what that allows, or has the thread do so. The worker must look at
     /// what is committed afterwards, because it is not woken for that.
     pub fn take_answer(&self, reader: Reader<'_>, node: NodeNumber) {
-        let Ok(mut member) = self.member.try_lock() else {
-            self.has_answers.store(true, Ordering::SeqCst);
-            return self.host.mirror().wake();
-        };
         let saving = &self.host.shared.saving;
-        let waits = saving.take_waiting(reader.worker);
-        member.take_answer(&self.host, node, (reader, waits));
-        if waits {
-            saving.record_waiting(reader.worker);
+        let has_read = self.act(|member| {
+            let waits = saving.take_waiting(reader.worker);
+            member.take_answer(&self.host, node, (reader, waits));
+            if waits {
+                saving.record_waiting(reader.worker);
+            }
+        });
+        if !has_read {
+            self.has_answers.store(true, Ordering::SeqCst);
+            self.host.mirror().wake();
         }
+    }
+
+    /// Has a worker act for the member, and then write the group that it has made. Returns whether the member was free.
+    fn act(&self, act: impl FnOnce(&mut Member)) -> bool {
+        let Ok(mut member) = self.member.try_lock() else { return false };
+        let cut_before = member.last_cut();
+        act(&mut member);
+        let has_cut = member.last_cut() != cut_before;
+        // A write that hangs must not keep the other threads from committing without this disk, and from handing over.
+        let write =
+            || has_cut && self.host.mirror().handover.is_taking() && self.host.shared.saving.write_log();
+        seeded_bug!(MemberHeldDuringWrite => { write(); });
+        drop(member);
+        if write() {
+            match self.member.try_lock() {
+                Ok(mut member) => member.commit(&self.host),
+                Err(_) => self.host.mirror().wake(),
+            }
+        }
+        true
     }
 
     /// Has both threads end. The workers must have ended.

@@ -124,6 +124,18 @@ impl Member {
         }
     }
 
+    /// As the primary, commits what its own log allows.
+    pub(super) fn commit(&mut self, host: &Host) {
+        if let Part::Leading(leading, _) = &mut self.part {
+            leading.commit(host, &mut self.history);
+        }
+    }
+
+    /// The last group that was taken from the journal.
+    pub(super) const fn last_cut(&self) -> u64 {
+        self.history.last_cut
+    }
+
     /// Records that a worker has got the event of an answer, and could not read it.
     pub(super) fn record_answers(&mut self) {
         if let Part::Leading(leading, _) = &mut self.part {
@@ -472,12 +484,9 @@ impl Member {
     fn publish_health(&mut self, host: &Host, now: Timestamp) {
         let (saved, writing) = host.mirror().handover.progress();
         // A full disk has rules of its own.
-        let hangs = self.disk.judge(saved, writing.filter(|_| !host.journal().is_full()), now);
-        match (host.mirror().disk_hangs.swap(hangs, Ordering::Relaxed), hangs) {
-            (false, true) => tracing::error!("the disk hangs: it has not saved the changes that wait for it"),
-            (true, false) => tracing::info!("the disk saves changes again"),
-            _ => {}
-        }
+        let holds_worker = host.shared.saving.loop_held_since().is_some();
+        let hangs = self.disk.judge(saved, writing.filter(|_| !host.journal().is_full()), holds_worker, now);
+        host.set_disk_hangs(hangs);
         let is_unfit =
             if let Part::Leading(leading, _) = &self.part { leading.health.resigns } else { hangs };
         host.heartbeats().on_turn(now, self.history.standing() == Standing::InSync, is_unfit);

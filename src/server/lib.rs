@@ -107,7 +107,7 @@ pub struct RunningNode {
     mirror: Option<Arc<Mirroring>>,
     mirror_threads: Vec<JoinHandle<io::Result<()>>>,
     /// The thread that saves changes. It ends after the others.
-    log_writer: Option<JoinHandle<io::Result<()>>>,
+    files: Option<JoinHandle<io::Result<()>>>,
 }
 
 impl RunningNode {
@@ -147,7 +147,7 @@ impl RunningNode {
             control: None,
             mirror: None,
             mirror_threads: Vec::new(),
-            log_writer: None,
+            files: None,
         };
         node.http.iter().for_each(|http| http.serve_node(Arc::clone(&node.shared), time));
         let has_replicas = membership.as_ref().is_some_and(|(_, beginning)| beginning.has_replicas());
@@ -220,8 +220,8 @@ impl RunningNode {
         }
         saving.set_durability(durability, time.wall());
         saving.is_loading.store(false, Ordering::Relaxed);
-        self.log_writer =
-            Some(self.thread("saver", move || {
+        self.files =
+            Some(self.thread("files", move || {
                 annulus_disk::save_while_wanted(&shared, time, &directory, opened)
             })?);
         Ok(())
@@ -418,7 +418,7 @@ impl RunningNode {
         }
         let streamed: Vec<_> = self.mirror_threads.drain(..).map(outcome).collect();
         self.shared.saving.end();
-        self.log_writer.take().map_or(Ok(()), outcome)?;
+        self.files.take().map_or(Ok(()), outcome)?;
         let bound = bound?;
         streamed.into_iter().chain(workers).collect::<io::Result<()>>()?;
         if let Some(bound) = bound {
@@ -508,11 +508,7 @@ fn outcome<T>(thread: JoinHandle<io::Result<T>>) -> io::Result<T> {
 
 impl Drop for RunningNode {
     fn drop(&mut self) {
-        if !self.threads.is_empty()
-            || self.log_writer.is_some()
-            || self.mirror.is_some()
-            || self.http.is_some()
-        {
+        if !self.threads.is_empty() || self.files.is_some() || self.mirror.is_some() || self.http.is_some() {
             self.stopper().stop();
             // Callers that need the result use `stop` or `wait`.
             let _ = self.join();

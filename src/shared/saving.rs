@@ -1,7 +1,7 @@
-//! Signals between the workers and the thread that saves their changes, and the state of that thread.
+//! Signals between the workers and the threads that save their changes, and the state of those threads.
 //!
-//! Invariant: a worker asks after it has recorded its changes, and the log writer looks for changes after it has
-//! announced that it sleeps. So no change waits while the log writer sleeps, and no worker for what is saved.
+//! Invariant: a worker asks after it has recorded its changes, and the log writer looks for changes and answers after
+//! each time that it was asked. So no change waits while the log writer sleeps, and no worker for what is saved.
 
 pub(crate) mod snapshot_requests;
 pub mod until_saved;
@@ -13,7 +13,7 @@ use crate::messages::ToWorker;
 use crate::saving::snapshot_requests::SnapshotRequests;
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::Durability;
-use annulus_core::types::WallTime;
+use annulus_core::types::{Timestamp, WallTime};
 use annulus_machine::reserve::FREE_BYTES_UNKNOWN;
 use annulus_machine::threads::Thread;
 use annulus_reactor::net::mailbox::Mailbox;
@@ -45,6 +45,16 @@ pub struct Doubt {
     pub is_whole: bool,
 }
 
+/// The threads that save changes, and the way of an event loop to their log.
+pub struct SavingThreads {
+    pub log_writer: Thread,
+    pub sync: Thread,
+    pub files: Thread,
+    /// Writes the groups that wait, if they are short, the disk is quick and no other thread is at the log. Returns
+    /// whether they are saved.
+    pub write_short: Box<dyn Fn() -> bool + Send + Sync>,
+}
+
 /// The signals and the state.
 #[derive(Default)]
 pub struct Saving {
@@ -61,8 +71,11 @@ pub struct Saving {
     /// The last group that was loaded, and the last one that is on disk.
     pub loaded_group: AtomicU64,
     pub synced_group: AtomicU64,
-    log_writer: OnceLock<Thread>,
-    sleeps: AtomicBool,
+    threads: OnceLock<SavingThreads>,
+    /// Since when an event loop is in a write of the log; 0 if none is.
+    loop_held_since: AtomicU64,
+    /// How often clients have changed a setting that the files must follow before the next reply.
+    changed_settings: AtomicU64,
     /// Whether each worker waits.
     waiting: Box<[AtomicBool]>,
     /// No worker changes anything any more.
@@ -149,7 +162,7 @@ impl Saving {
     /// Changes the node's setting.
     pub fn set_own(&self, durability: Durability) {
         self.own.set(durability);
-        self.wake();
+        self.record_changed_setting();
     }
 
     /// Leaves the setting to the cluster from now on, if that of the cluster is at least as strict.
@@ -161,7 +174,7 @@ impl Saving {
     /// Records the cluster's setting.
     pub fn set_of_cluster(&self, durability: Durability) {
         self.of_cluster.set(durability);
-        self.wake();
+        self.wake_files();
     }
 
     /// The state, with the names that INFO and the metrics share.
@@ -205,9 +218,33 @@ impl Saving {
         }
     }
 
-    /// Records which thread saves changes.
-    pub fn begin(&self, log_writer: Thread) {
-        let _ = self.log_writer.set(log_writer);
+    /// Records which threads save changes.
+    pub fn begin(&self, threads: SavingThreads) {
+        let _ = self.threads.set(threads);
+    }
+
+    /// Has no later group count as saved until the files follow a setting that a client has just changed.
+    pub fn record_changed_setting(&self) {
+        self.changed_settings.fetch_add(1, Ordering::SeqCst);
+        self.wake_files();
+    }
+
+    /// How often that was recorded.
+    pub fn changed_settings(&self) -> u64 {
+        self.changed_settings.load(Ordering::SeqCst)
+    }
+
+    /// Runs a write of the log that an event loop begins now. Only one loop at a time writes.
+    pub fn holding_loop<T>(&self, now: Timestamp, write: impl FnOnce() -> T) -> T {
+        self.loop_held_since.store(now.0.max(1), Ordering::Relaxed);
+        let result = write();
+        self.loop_held_since.store(0, Ordering::Relaxed);
+        result
+    }
+
+    /// Since when an event loop is in such a write, if one is.
+    pub fn loop_held_since(&self) -> Option<Timestamp> {
+        Some(Timestamp(self.loop_held_since.load(Ordering::Relaxed))).filter(|since| since.0 > 0)
     }
 
     /// Has this worker woken when what it has recorded is saved.
@@ -259,7 +296,7 @@ impl Saving {
         let is_done = marks.0 == marks.1 || self.durability() == Durability::None;
         drop(marks);
         if !is_done {
-            self.wake();
+            self.wake_files();
         }
         is_done
     }
@@ -285,18 +322,28 @@ impl Saving {
         self.marks.lock().unwrap_or_else(PoisonError::into_inner).0 = Some(mark);
     }
 
-    /// Has the log writer look for changes.
-    pub fn wake(&self) {
-        if self.sleeps.swap(false, Ordering::SeqCst)
-            && let Some(thread) = self.log_writer.get()
-        {
-            thread.unpark();
+    /// Has an event loop write what waits for the log, or else the log writer. Returns whether the loop has saved it.
+    pub fn write_log(&self) -> bool {
+        let is_saved = self.threads.get().is_some_and(|threads| (threads.write_short)());
+        if !is_saved {
+            self.wake();
         }
+        is_saved
     }
 
-    /// Records whether the log writer is about to sleep; then it must look for changes once more.
-    pub fn set_sleeps(&self, sleeps: bool) {
-        self.sleeps.store(sleeps, Ordering::SeqCst);
+    /// Has the log writer look for changes.
+    pub fn wake(&self) {
+        self.threads.get().inspect(|threads| threads.log_writer.unpark());
+    }
+
+    /// Has the thread `sync` look whether the log needs a sync.
+    pub fn wake_sync(&self) {
+        self.threads.get().inspect(|threads| threads.sync.unpark());
+    }
+
+    /// Has the thread `files` look for work.
+    pub fn wake_files(&self) {
+        self.threads.get().inspect(|threads| threads.files.unpark());
     }
 
     /// Wakes the workers that wait.
@@ -309,13 +356,13 @@ impl Saving {
         }
     }
 
-    /// Has the log writer end when everything is saved.
+    /// Has the threads end when everything is saved.
     pub fn end(&self) {
         self.ends.store(true, Ordering::SeqCst);
-        self.wake();
+        self.wake_files();
     }
 
-    /// Whether it should end.
+    /// Whether they should end.
     pub fn ends(&self) -> bool {
         self.ends.load(Ordering::SeqCst)
     }

@@ -113,13 +113,18 @@ fn the_members_of_a_mirror_are_upgraded_under_writes_through_all_of_them() {
         }
     };
     serve_under(&cluster, 0);
-    // Each release follows the other, and the former one also starts on the files of this one.
+    // Each release follows the other.
     for (node, is_former, primary) in
         [(2, false, 0), (2, true, 0), (2, false, 2), (1, false, 0), (0, false, 1)]
     {
         let address = cluster.nodes[node].address;
         cluster.program = is_former.then(|| former.clone());
         cluster.nodes[node].end(Signal::TERM);
+        if is_former {
+            // The changelog names this step, because the former release does not read the log of this one.
+            let directory = cluster.directory.join(name(node));
+            std::fs::rename(directory.join("values"), directory.join("values.new")).unwrap();
+        }
         cluster.restart_at(node, address);
         serve_under(&cluster, primary);
         if !is_former && cluster.resp(node).info("protocol") < u64::from(ProtocolVersions::V25) && node != 0 {

@@ -1,4 +1,4 @@
-//! A file has the extended format if, and only if, it has a record that release 0.4.0 would misread.
+//! A part or a backup has the extended format if, and only if, it has a record that release 0.4.0 would misread.
 
 use annulus::config::KEY_BYTES_MAX;
 use annulus::durability::{CellFileReader, CellFileWriter, CommitLog, Disk, Loaded, scrub};
@@ -28,25 +28,25 @@ fn format_of(disk: &SimulatedDisk, name: &str) -> String {
 }
 
 #[test]
-fn the_log_changes_its_format_with_the_first_group_that_needs_that() {
+fn one_segment_takes_the_records_of_all_formats() {
     let other = Space::database(15).unwrap().key(b"key");
     let cases = [
-        (stored(b"key", Some(i64::MAX as u64)), false),
-        (one(&Record::Dropped { key: b"key", until: Stamp(1), number: 1 }), false),
-        (stored(&other, None), true),
-        (stored(&Space::SCRIPTS.key(b"key"), None), true),
-        (one(&Record::Dropped { key: &other, until: Stamp(1), number: 1 }), true),
-        (stored(b"locked", Some(u64::MAX - 1)), true),
-        (stored(b"locked", Some(u64::MAX - 2)), true),
+        stored(b"key", Some(i64::MAX as u64)),
+        one(&Record::Dropped { key: b"key", until: Stamp(1), number: 1 }),
+        stored(&other, None),
+        stored(&Space::SCRIPTS.key(b"key"), None),
+        one(&Record::Dropped { key: &other, until: Stamp(1), number: 1 }),
+        stored(b"locked", Some(u64::MAX - 1)),
+        stored(b"locked", Some(u64::MAX - 2)),
     ];
-    for (case, (records, is_extended)) in cases.into_iter().enumerate() {
+    for (case, records) in cases.into_iter().enumerate() {
         let disk = SimulatedDisk::new(Flaw::None);
         let mut log = CommitLog::begin(disk.clone(), &Loaded::default(), 1).unwrap();
         log.write(1, &[stored(b"before", None)]).unwrap();
         log.write(2, &[Records::default(), records]).unwrap();
         log.write(3, &[stored(b"after", None)]).unwrap();
         let formats: Vec<String> = disk.names().unwrap().iter().map(|name| format_of(&disk, name)).collect();
-        assert_eq!(formats, ["ANNULUS1", "ANNULUS4"][..=usize::from(is_extended)], "case {case}");
+        assert_eq!(formats, ["ANNULUSB"], "case {case}");
         assert_eq!(loaded(&disk).1.group, 3);
     }
 }

@@ -12,7 +12,21 @@ use crate::durability::{Content as Values, content_of, loaded, write_snapshot};
 
 const VERSION: Version = Version { stamp: Stamp(0x0198_C868_E500_0002), writer: WriterId(0x0401) };
 
-/// The sectors of a segment with one group, without the zeros at their ends.
+/// The sectors of a prepared segment with two groups, without the zeros at their ends.
+const PACKED_SEGMENT: [&str; 4] = [
+    "57e04c434f4c40281000000000000000000000000000000000000000000000000100000000000000414e4e554c555342\
+     3dfeb5aae597dc88",
+    "045b82bb901909b000000000000000000100000000000000000000000000000001",
+    "8e2c122c297764696e000000000000000100000000000000000000000000000002000000000000000104000000010000\
+     00020000e568c8980101040000676f6e6531fd0000000000000000000000000100000000000000fe04000000020000e5\
+     68c898010100000000000000676f6e65020400000005000000020000e568c898010104000000f068c8987100006b6570\
+     7476616c7565958d150b274b60a562000000000000000200000000000000000000000000000002000000000000000c04\
+     00000006000000020000e568c89801010400006c6973746265666f7265fb020000e568c8980101040000020400000015\
+     000000030000e568c898010104000000f068c8987100006c69737409000000173d35a704000000050000006568616e64",
+    "9c58ed2dc1bdb94200000000000000000200000000000000020000000000000003",
+];
+
+/// Those of a segment with one group in the format `ANNULUS1`.
 const SEGMENT: [&str; 3] = [
     "cf56a1bb7530536f1000000000000000010000000000000000000000000000000100000000000000414e4e554c555331\
      b1bed1b6cdbd33a8",
@@ -81,9 +95,14 @@ fn bytes(sectors: &[&str]) -> Vec<u8> {
 fn the_commit_log_and_a_snapshot_have_these_bytes() {
     let disk = SimulatedDisk::new(Flaw::None);
     let mut log = CommitLog::begin(disk.clone(), &Loaded::default(), 1).unwrap();
+    log.begin_segment().unwrap();
     log.write(1, &[records()]).unwrap();
+    log.write(2, &[typed_records()]).unwrap();
     log.end().unwrap();
-    assert_eq!(sectors(&disk, "log-00000001"), SEGMENT);
+    assert_eq!(sectors(&disk, "log-00000002"), PACKED_SEGMENT);
+    assert_eq!(content_of(&loaded(&disk).0).into_values().collect::<Vec<_>>(), [&b"value"[..], b"befoehand"]);
+    let disk = SimulatedDisk::new(Flaw::None);
+    disk.put("log-00000001", &bytes(&SEGMENT));
     let (store, loaded) = loaded(&disk);
     write_snapshot(&disk, &store, loaded.snapshot, loaded.segment + 1);
     let files = (sectors(&disk, "snapshot-00000002"), sectors(&disk, "part-00000002-0001"));
@@ -116,26 +135,26 @@ const TYPED_SEGMENT: [&str; 3] = [
     "5f80e3ef488d781b00000000000000000100000000000000010000000000000003",
 ];
 
-#[test]
-fn collections_and_patches_have_these_bytes() {
+const PATCHED: Version = Version { stamp: Stamp(VERSION.stamp.0 + 1), ..VERSION };
+
+fn typed_records() -> Records {
     let (mut records, mut edits, mut patch) = (Records::default(), Edits::default(), Vec::new());
     let content = Content::Value { value: b"before", expires_at: None, value_type: ValueType::List };
     records.push(&Record::Stored { key: b"list", cell: Cell { version: VERSION, content } });
     edits.reset(6);
     Draft::new(b"before", &mut edits).write(4, b"ehand");
     let (patch, expires_at) = (edits.patch(b"before", &mut patch), Some(WallTime(0x7198_C868_F000)));
-    let version = Version { stamp: Stamp(VERSION.stamp.0 + 1), ..VERSION };
-    records.push(&Record::Patched { key: b"list", base: VERSION, version, expires_at, patch });
-    let (written, stored) = (SimulatedDisk::new(Flaw::None), SimulatedDisk::new(Flaw::None));
-    let mut log = CommitLog::begin(written.clone(), &Loaded::default(), 1).unwrap();
-    log.write(1, &[records]).unwrap();
-    log.end().unwrap();
-    assert_eq!(sectors(&written, "log-00000002"), TYPED_SEGMENT);
+    records.push(&Record::Patched { key: b"list", base: VERSION, version: PATCHED, expires_at, patch });
+    records
+}
 
+#[test]
+fn collections_and_patches_of_their_first_format_are_read() {
+    let stored = SimulatedDisk::new(Flaw::None);
     stored.put("log-00000001", &bytes(&TYPED_SEGMENT));
+    let expires_at = Some(WallTime(0x7198_C868_F000));
     let (store, content) =
         (loaded(&stored).0, Content::Value { value: b"befoehand", expires_at, value_type: ValueType::List });
-    store
-        .replica()
-        .inspect(store.hash(b"list"), b"list", |cell| assert_eq!(cell, Some(Cell { version, content })));
+    let expected = Some(Cell { version: PATCHED, content });
+    store.replica().inspect(store.hash(b"list"), b"list", |cell| assert_eq!(cell, expected));
 }

@@ -11,6 +11,7 @@ mod expiry;
 mod formats;
 mod golden;
 mod patches;
+mod segments;
 mod spares;
 mod writer;
 
@@ -21,13 +22,14 @@ use std::ops::Range;
 use annulus::command::mutation::{Mutation, NewValue, splice};
 use annulus::config::{ShardCount, StoreConfig};
 use annulus::durability::{
-    CommitLog, LoadError, Loaded, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full, load,
-    load_log, newest_snapshot, read_part,
+    BackgroundSync, CommitLog, LoadError, Loaded, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter,
+    is_full, load, load_log, newest_snapshot, read_part,
 };
 use annulus::hybrid_clock::HybridClock;
 use annulus::store::{Loader, Records, Store};
 use annulus::types::{Stamp, Token, WallTime, WriterId};
-use support::disk::{Flaw, SimulatedDisk, until_there_is_space};
+use support::disk::{Flaw, SimulatedDisk, SimulatedFile, until_there_is_space};
+use support::seeded_bug::{SeededBug, with_bug};
 
 type Content = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -74,6 +76,8 @@ struct Process {
     state: State,
     groups: BTreeMap<u64, State>,
     saved: u64,
+    /// A sync that has begun, and runs later.
+    syncing: Option<BackgroundSync<SimulatedFile>>,
     mistake: Mistake,
 }
 
@@ -81,6 +85,8 @@ struct Process {
 struct Ended {
     groups: BTreeMap<u64, State>,
     saved: u64,
+    /// The last group that was written, which only a loss of power may cost.
+    written: u64,
 }
 
 fn small_store(hash_seed: u64) -> Store {
@@ -150,7 +156,10 @@ impl Process {
         let groups = BTreeMap::from([(loaded.group, state.clone())]);
         let (records, saved) = (array::from_fn(|_| Records::default()), loaded.group);
         let manifest = loaded.snapshot.clone();
-        Ok((Self { store, clock, log, records, manifest, state, groups, saved, mistake }, loaded))
+        Ok((
+            Self { store, clock, log, records, manifest, state, groups, saved, syncing: None, mistake },
+            loaded,
+        ))
     }
 
     fn change(&mut self, random: &mut fastrand::Rng) {
@@ -195,8 +204,8 @@ impl Process {
         removed.any(|(_, stamp)| *stamp > self.store.bulk().removed_until())
     }
 
-    /// Writes what has changed as a group, and syncs it.
-    fn save(&mut self) -> std::io::Result<()> {
+    /// Writes what has changed as a group.
+    fn write(&mut self) -> std::io::Result<()> {
         let Some(group) = self.store.journal().take(&mut self.records) else { return Ok(()) };
         self.groups.insert(group, self.state.clone());
         if self.mistake == Mistake::AnswersEarly {
@@ -204,12 +213,55 @@ impl Process {
         }
         until_there_is_space(|| self.log.write(group, &self.records))?;
         self.records.iter_mut().for_each(Records::clear);
+        Ok(())
+    }
+
+    /// The same, and syncs it.
+    fn save(&mut self) -> std::io::Result<()> {
+        self.write()?;
+        self.end_sync()?;
         match self.log.sync() {
             Err(_) if self.mistake == Mistake::SyncsAgain => self.log.sync()?,
             synced => synced?,
         }
-        self.saved = group;
+        self.saved = self.log.synced();
         Ok(())
+    }
+
+    fn end_sync(&mut self) -> std::io::Result<()> {
+        if let Some(sync) = self.syncing.take() {
+            self.log.end_sync(sync.run()?);
+            self.saved = self.saved.max(self.log.synced());
+        }
+        Ok(())
+    }
+
+    /// Writes a few groups without a sync.
+    fn write_some(&mut self, random: &mut fastrand::Rng) -> std::io::Result<()> {
+        (0..random.usize(..4)).try_for_each(|_| {
+            self.change(random);
+            self.write()
+        })
+    }
+
+    /// Writes groups around the steps of a background sync, as under `interval`. A segment may begin meanwhile.
+    fn write_beside_a_sync(&mut self, random: &mut fastrand::Rng) -> std::io::Result<()> {
+        self.write_some(random)?;
+        if random.u8(..3) == 0 {
+            let switched = self.log.next_segment().prepare().and_then(|prepared| {
+                self.write_some(random)?;
+                self.log.switch_to(prepared)
+            });
+            switched.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })?;
+            self.write_some(random)?;
+            self.end_sync()?;
+            self.syncing = Some(self.log.begin_sync());
+            self.write_some(random)?;
+        }
+        self.end_sync()?;
+        self.write_some(random)?;
+        self.syncing = Some(self.log.begin_sync());
+        self.write_some(random)
     }
 
     /// Changes some keys, and saves that; returns whether the process still lives.
@@ -220,7 +272,7 @@ impl Process {
 
     /// Writes a snapshot while keys change; returns whether the process still lives.
     fn snapshot(&mut self, disk: &SimulatedDisk, random: &mut fastrand::Rng) -> bool {
-        let segment = match self.log.begin_segment() {
+        let segment = match self.end_sync().and_then(|()| self.log.begin_segment()) {
             // The process goes on without a snapshot.
             Err(error) if is_full(&error) => return true,
             Err(_) => return false,
@@ -267,10 +319,12 @@ impl Process {
     fn run(mut self, disk: &SimulatedDisk, random: &mut fastrand::Rng) -> (Ended, bool) {
         let alive = (0..random.usize(1..60)).all(|_| match random.u8(..10) {
             0 => self.snapshot(disk, random),
+            1..=4 => self.write_beside_a_sync(random).is_ok(),
             _ => self.step(random),
         });
-        let stops = alive && random.bool() && self.save().is_ok() && self.log.end().is_ok();
-        (Ended { groups: self.groups, saved: self.saved }, stops)
+        let stops = alive && random.bool() && self.save().is_ok();
+        let ended = Ended { groups: self.groups, saved: self.saved, written: self.log.written().group };
+        (ended, stops && self.log.end().is_ok())
     }
 }
 
@@ -278,7 +332,7 @@ impl Process {
 fn live(seed: u64, flaw: Flaw, mistake: Mistake) -> Result<(), String> {
     let random = &mut fastrand::Rng::with_seed(seed);
     let disk = SimulatedDisk::new(flaw);
-    let mut before = Ended { groups: BTreeMap::from([(0, State::default())]), saved: 0 };
+    let mut before = Ended { groups: BTreeMap::from([(0, State::default())]), saved: 0, written: 0 };
     for start in 0..12 {
         // Some processes end while they load.
         if random.u8(..4) == 0 {
@@ -286,8 +340,10 @@ fn live(seed: u64, flaw: Flaw, mistake: Mistake) -> Result<(), String> {
             let _ = Process::start(&disk, random, mistake);
             if random.bool() {
                 disk.lose_power(random);
+                before.written = 0;
             }
         }
+        before.saved = before.saved.max(before.written);
         disk.mend();
         let begun = Process::start(&disk, random, mistake);
         let (mut process, loaded) = begun.map_err(|error| format!("start {start}: {error}"))?;
@@ -321,6 +377,7 @@ fn live(seed: u64, flaw: Flaw, mistake: Mistake) -> Result<(), String> {
         }
         if random.bool() {
             disk.lose_power(random);
+            before.written = 0;
         }
     }
     Ok(())
@@ -411,9 +468,11 @@ fn every_flaw_and_mistake_is_noticed() {
     ];
     for (flaw, mistake) in wrong {
         // The rarest mistake is searched from the seed that is known to show it.
-        let first = if matches!(mistake, Mistake::IdsRepeated) { 1268 } else { 0 };
+        let first = if matches!(mistake, Mistake::IdsRepeated) { 1379 } else { 0 };
         let noticed = (first..first + 2000).find(|seed| live(*seed, flaw, mistake).is_err());
         println!("{flaw:?}, {mistake:?}: seed {noticed:?}");
         assert!(noticed.is_some(), "{flaw:?}, {mistake:?}");
     }
+    let is_noticed = || (0..2000).any(|seed| live(seed, Flaw::None, Mistake::None).is_err());
+    assert!(with_bug(SeededBug::PreviousSegmentNotSynced, is_noticed));
 }

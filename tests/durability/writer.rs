@@ -121,17 +121,17 @@ fn a_snapshot_is_overdue_after_many_short_segments_or_twice_the_usual_log() {
 fn a_background_sync_is_due_once_in_an_interval_and_covers_the_groups_before_it() {
     let (_, store, mut writer) = begin();
     let now = Timestamp::default();
-    assert!(writer.begin_background_sync(now).unwrap().is_none(), "nothing was written");
+    assert!(writer.begin_background_sync(now).is_none(), "nothing was written");
     put(&store, b"first");
     write(&mut writer, &store).unwrap();
-    let sync = writer.begin_background_sync(now).unwrap().unwrap();
+    let sync = writer.begin_background_sync(now).unwrap();
     put(&store, b"second");
     write(&mut writer, &store).unwrap();
-    assert!(writer.begin_background_sync(now.after(SYNC_INTERVAL)).unwrap().is_none(), "one is running");
+    assert!(writer.begin_background_sync(now.after(SYNC_INTERVAL)).is_none(), "one is running");
     writer.end_background_sync(sync.run()).unwrap();
     assert_eq!(writer.log().synced(), 1);
-    assert!(writer.begin_background_sync(now.after(SYNC_INTERVAL / 2)).unwrap().is_none());
-    assert!(writer.begin_background_sync(now.after(SYNC_INTERVAL)).unwrap().is_some());
+    assert!(writer.begin_background_sync(now.after(SYNC_INTERVAL / 2)).is_none());
+    assert!(writer.begin_background_sync(now.after(SYNC_INTERVAL)).is_some());
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn no_sync_succeeds_after_a_failed_background_sync_even_if_the_disk_was_only_ful
     let (_, store, mut writer) = begin();
     put(&store, b"key");
     write(&mut writer, &store).unwrap();
-    drop(writer.begin_background_sync(Timestamp::default()).unwrap().unwrap());
+    drop(writer.begin_background_sync(Timestamp::default()).unwrap());
     let error = writer.end_background_sync(Err(io::ErrorKind::StorageFull.into())).unwrap_err();
     assert!(!is_full(&error));
     let _ = writer.sync(Timestamp::default());

@@ -7,6 +7,7 @@ mod log_end;
 pub(crate) mod memory;
 mod shortage;
 mod spares;
+mod writers;
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -282,7 +283,7 @@ fn a_log_whose_beginning_is_damaged_or_of_another_format_is_refused_and_kept() {
     let path = directory.path().join("values/log-00000001");
     let mut damaged = std::fs::read(&path).unwrap();
     // The number of the format.
-    damaged[47] += 2;
+    damaged[47] = b'3';
     let mut newer = damaged.clone();
     newer[..8].copy_from_slice(&xxhash_rust::xxh3::xxh3_64(&damaged[8..56]).to_le_bytes());
     for (bytes, why) in [(damaged, "log-00000001 is damaged at byte 0"), (newer, "the format ANNULUS3")] {

@@ -13,5 +13,6 @@ mod files;
 mod functions;
 mod layouts;
 mod names;
+mod packed;
 mod release;
 mod sample;

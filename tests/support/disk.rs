@@ -173,7 +173,8 @@ impl SimulatedDisk {
         for content in state.files.values() {
             let mut content = content.borrow_mut();
             let dirty = std::mem::take(&mut content.dirty);
-            let (sectors, synced) = (content.cached.len().div_ceil(SECTOR), content.durable.len() / SECTOR);
+            let (sectors, synced) =
+                (content.cached.len().div_ceil(SECTOR), content.durable.len().div_ceil(SECTOR));
             let freed = random.choice(&state.freed).map_or(&[][..], |freed| freed);
             let arrives = random.u8(..4);
             for index in dirty.into_iter().filter(|index| *index < sectors) {

@@ -473,6 +473,14 @@ pub enum SeededBug {
     StuckMemberNeverFollows,
     /// A disk that saves nothing counts as healthy.
     HangingDiskIgnored,
+    /// A disk whose write holds a worker gets as much time as any other.
+    HeldWorkerIgnored,
+    /// A worker keeps the member while it writes a group to the log.
+    MemberHeldDuringWrite,
+    /// The event loops go on writing to a disk that is slow.
+    LoopsWriteToSlowDisk,
+    /// The sync after the beginning of a segment leaves out the segment before it.
+    PreviousSegmentNotSynced,
     /// A follower whose own disk hangs doubts the primary that has resigned because of that.
     UnfitFollowerDoubts,
     /// A new primary does not wait for the lease of the last one.

@@ -32,6 +32,11 @@ pub const DISK_SILENCE_MAX: Duration = Duration::from_secs(5);
 /// … plus the time that its write takes at this rate.
 pub const DISK_BYTES_PER_SECOND_MIN: u64 = 8 << 20;
 
+/// A disk whose write holds a worker hangs after this time. That worker takes no part in the hand-over, which therefore
+/// lasts as long as it may.
+pub const HOLDING_DISK_SILENCE_MAX: Duration =
+    DISK_SILENCE_MAX.saturating_sub(DRAIN_MAX).saturating_sub(GATHER_SILENCE);
+
 /// A node that has no contact with a majority or with its primary for so long closes the connections of its clients,
 /// so that they try other nodes. A long `primary-timeout-ms` extends this time.
 pub const ISOLATION_MAX: Duration = Duration::from_secs(3);

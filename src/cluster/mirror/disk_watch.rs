@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::{Contact, Signs};
-use crate::config::mirror::{DISK_BYTES_PER_SECOND_MIN, DISK_SILENCE_MAX};
+use crate::config::mirror::{DISK_BYTES_PER_SECOND_MIN, DISK_SILENCE_MAX, HOLDING_DISK_SILENCE_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 
@@ -25,8 +25,9 @@ impl DiskWatch {
         Self { contact: Contact::new(now), saved: 0, bytes: [0; 2] }
     }
 
-    /// Returns whether the disk hangs. It has `saved` that group. If later ones wait, it is `writing` so many bytes.
-    pub fn judge(&mut self, saved: u64, writing: Option<u64>, now: Timestamp) -> bool {
+    /// Returns whether the disk hangs. It has `saved` that group. If later ones wait, it is `writing` so many bytes,
+    /// and that write may hold a worker.
+    pub fn judge(&mut self, saved: u64, writing: Option<u64>, holds_worker: bool, now: Timestamp) -> bool {
         seeded_bug!(HangingDiskIgnored => return false);
         self.contact.poll(Signs::default(), now);
         let has_advanced = std::mem::replace(&mut self.saved, saved) != saved;
@@ -35,7 +36,12 @@ impl DiskWatch {
         }
         self.bytes = [writing.unwrap_or(0), self.bytes[usize::from(!has_advanced)]];
         let allowance = Duration::from_secs((self.bytes[0] + self.bytes[1]) / DISK_BYTES_PER_SECOND_MIN);
-        now >= self.contact.silent_at(DISK_SILENCE_MAX + allowance)
+        seeded_bug!(HeldWorkerIgnored => let holds_worker = false);
+        now >= self.contact.silent_at(if holds_worker {
+            HOLDING_DISK_SILENCE_MAX
+        } else {
+            DISK_SILENCE_MAX + allowance
+        })
     }
 }
 
@@ -43,7 +49,7 @@ impl DiskWatch {
 fn a_disk_hangs_if_it_saves_nothing_in_the_time_that_its_writes_may_take() {
     let hangs_at = |disk: fn(u64) -> (u64, Option<u64>)| {
         let mut watch = DiskWatch::new(super::at(0));
-        (0..60_000).step_by(50).find(|ms| watch.judge(disk(*ms).0, disk(*ms).1, super::at(*ms)))
+        (0..60_000).step_by(50).find(|ms| watch.judge(disk(*ms).0, disk(*ms).1, false, super::at(*ms)))
     };
     assert_eq!(hangs_at(|_| (0, None)), None);
     assert_eq!(hangs_at(|ms| (ms / 4_000, Some(1))), None);

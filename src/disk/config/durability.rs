@@ -32,11 +32,38 @@ pub const ASSUMED_HISTORY_BYTES_MIN: u64 = 1 << 30;
 /// How often a starting node logs how much it has loaded.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long the thread that writes the commit log sleeps if it is not woken.
+/// An event loop writes up to so many bytes to the log in a turn, which takes a small part of its millisecond.
+pub const SHORT_GROUP_BYTES: u64 = 128 << 10;
+
+/// A write is slow if it takes longer than this, …
+pub const SLOW_WRITE: Duration = Duration::from_millis(1);
+
+/// … plus the time that its bytes take at this rate.
+pub const QUICK_BYTES_PER_MICROSECOND: u64 = 200;
+
+/// The loops then leave the disk to the log writer for so many times as long, …
+pub const SLOW_WRITE_REST_FACTOR: u32 = 10;
+
+/// … up to this time.
+pub const SLOW_WRITE_REST_MAX: Duration = Duration::from_secs(60);
+
+/// Behind a sync that has taken so long, at most a segment's bytes are acknowledged.
+pub const HUNG_SYNC: Duration = Duration::from_secs(5);
+
+/// How long the log writer sleeps if it is not woken.
 pub const IDLE: Duration = Duration::from_millis(100);
 
-/// The same for the thread that syncs it, which then looks whether the log has failed.
-pub const SYNC_THREAD_IDLE: Duration = Duration::from_secs(1);
+/// The same for a thread that is woken for all its work.
+pub const LONG_IDLE: Duration = Duration::from_secs(60);
+
+/// How often the thread `files` looks for work, …
+pub const TICK: Duration = Duration::from_secs(1);
+
+/// … and for the end of a snapshot or a check.
+pub const BUSY_TICK: Duration = Duration::from_millis(20);
+
+/// How often the log writer looks whether the space on the disk was measured, if it waits for that.
+pub const MEASUREMENT_PAUSE: Duration = Duration::from_millis(1);
 
 /// How often a snapshot that is written looks whether the commit log has been synced as far.
 pub const SNAPSHOT_SYNC_PAUSE: Duration = Duration::from_millis(2);

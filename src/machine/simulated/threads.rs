@@ -57,7 +57,7 @@ impl<T> JoinHandle<T> {
 }
 
 /// A thread that can be unparked.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum Thread {
     Real(thread::Thread),
     Simulated(Handle),

@@ -492,8 +492,9 @@ impl Change {
                 {
                     shared.settings.set_row(KEEP_LOG_SIZE, 0);
                 }
+                shared.saving.record_changed_setting();
                 if shared.store.journal().is_on() {
-                    // The reply waits for the next group, before which the log writer stores the limits.
+                    // The reply waits for the next group, before which the limits are stored.
                     shared.store.journal().begin_group();
                 }
             }

@@ -24,7 +24,7 @@ use annulus_shared::session::transaction::Stage;
 fn ask(shared: &Shared) -> Result<u64, SavingError> {
     let request =
         shared.saving.is_wanted().then(|| shared.saving.requests.ask()).ok_or(SavingError::NoDurability)?;
-    shared.saving.wake();
+    shared.saving.wake_files();
     Ok(request)
 }
 

@@ -90,6 +90,19 @@ pub(crate) fn record_late(
     queue.push(unsaved, PendingTurn { client, requests });
 }
 
+/// On a standalone node, writes the group that replies wait for and sends them, or asks the log writer to.
+#[inline(never)]
+pub(crate) fn save_awaited(connections: &mut Connections, worker: &mut WorkerContext) {
+    if worker.shared.saving.write_log() {
+        // The waits end now, and not when the turn began.
+        worker.now = worker.time.now();
+        release_saved(connections, worker);
+    }
+    if connections.service.unsaved.first_group().is_some() {
+        worker.shared.saving.ask(connections.index);
+    }
+}
+
 /// Sends the replies that need not wait any more.
 #[inline]
 pub(crate) fn release_saved(connections: &mut Connections, worker: &mut WorkerContext) {

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use crate::clients::saving::release_saved;
+use crate::clients::saving::{release_saved, save_awaited};
 use crate::proxy::arriving::{serve_mux_link, serve_proxied};
 use crate::proxy::committing::ask_to_commit;
 use crate::proxy::forwarding::{end_proxying, poll_ending};
@@ -154,12 +154,12 @@ impl Layout {
         connections: &mut Connections,
         registry: &Registry,
     ) {
-        if let Self::Mirror(mirror) = self {
-            ask_to_commit(connections, worker, mirror, registry);
-        } else if connections.service.unsaved.first_group().is_some()
-            || matches!(self, Self::Ring(ring) if ring.awaits_saving())
-        {
-            worker.shared.saving.ask(connections.index);
+        let waits = connections.service.unsaved.first_group().is_some();
+        match self {
+            Self::Mirror(mirror) => ask_to_commit(connections, worker, mirror, registry),
+            Self::Standalone if waits => save_awaited(connections, worker),
+            Self::Ring(ring) if waits || ring.awaits_saving() => worker.shared.saving.ask(connections.index),
+            Self::Standalone | Self::Ring(_) => {}
         }
     }
 

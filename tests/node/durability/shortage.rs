@@ -36,26 +36,14 @@ fn after_a_kill(directory: &Directory, node: Process, command: &str) -> Reply {
 }
 
 #[test]
-fn without_descriptors_it_writes_and_syncs_and_what_needs_a_file_waits_or_fails() {
+fn without_descriptors_it_writes_and_syncs_and_what_needs_a_file_fails() {
     let directory = Directory::new();
-    let logs = Scratch::new();
-    let log = logs.join("log");
-    let options = ["--data-dir", directory.path().to_str().unwrap(), "--durability", "interval"];
-    let node = Process::start_logging(&options, fs::File::create(&log).unwrap().into());
-    let mut client = Client::connect(node.address);
-    let mut waiting = Client::connect(node.address);
-    assert_eq!(call(&mut waiting, "PING"), call(&mut client, "PING"));
+    let (node, mut client) = start(&directory, "interval");
     let shortage = FewDescriptors::none(&node);
     count_and_sync(&directory, &mut client, 3);
     call(&mut client, "SAVE").error();
-    // The first collection begins a segment of another format.
-    waiting.send(&request(&["HSET", "hash", "field", "value"]));
-    wait_until("the write waits", || {
-        fs::read_to_string(&log).unwrap().contains("cannot write the commit log")
-    });
-    assert_eq!(call(&mut client, "GET count"), Reply::bulk("3"));
+    assert_eq!(call(&mut client, "HSET hash field value"), Reply::Integer(1));
     drop(shortage);
-    assert_eq!(waiting.reply(), Reply::Integer(1));
     assert_eq!(call(&mut client, "SAVE"), Reply::ok());
     assert_eq!(call(&mut client, "INCR count"), Reply::Integer(4));
     assert_eq!(after_a_kill(&directory, node, "EXISTS hash count"), Reply::Integer(2));
@@ -170,7 +158,11 @@ fn a_write_for_which_the_system_lacks_memory_is_repeated() {
             let how = format!("error=ENOMEM:when={when}");
             let Some(shortage) = FailingCalls::begin(&node, "pwritev", &how) else { return };
             (1..=8).for_each(|count| assert_eq!(call(&mut client, "INCR count"), Reply::Integer(count)));
-            wait_until("the shortage has ended", || shortage.count() == 4);
+            // Each thread that writes has four calls fail.
+            wait_until("the shortage has ended", || {
+                call(&mut client, "INCR other").number();
+                shortage.count() >= 4
+            });
             drop(shortage);
             assert_eq!(after_a_kill(&directory, node, "GET count"), Reply::bulk("8"));
         }
@@ -183,7 +175,8 @@ fn a_failed_sync_ends_the_node_even_if_it_has_lacked_memory() {
         let directory = Directory::new();
         let (mut node, mut client) = start(&directory, durability);
         let Some(_failing) = FailingCalls::begin(&node, calls, "error=ENOMEM:when=1") else { return };
-        client.send(&request(&["HSET", "hash", "field", "value"]));
+        // The name of a snapshot's segment is synced with `fsync`.
+        client.send(&request(if calls == "fsync" { &["BGSAVE"] } else { &["SET", "key", "value"] }));
         assert_eq!(node.exit().0, Some(1), "{durability}, {calls}");
     }
 }

@@ -37,6 +37,9 @@ pub(crate) struct Disk {
     pub(crate) is_nearly_full: bool,
     /// What each sync takes beyond the usual time.
     pub(crate) sync_time: Duration,
+    /// What each write to the commit log takes, and the time before which none ends.
+    pub(crate) log_write_time: Duration,
+    pub(crate) log_writes_hang_until: Duration,
     /// No sync ends before this time; if there is a `stalled_name`, no sync of a file whose name begins with it.
     pub(crate) stalled_until: Duration,
     pub(crate) stalled_name: &'static str,
@@ -73,12 +76,14 @@ impl Disk {
 
     /// The time before which no sync of this file ends.
     pub(super) fn stall_of(&self, file: &File) -> Duration {
-        let is_named = |path: PathBuf| {
-            path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(self.stalled_name))
-        };
-        let is_stalled =
-            self.stalled_name.is_empty() || std::fs::read_link(link_to(file)).is_ok_and(is_named);
+        let is_stalled = self.stalled_name.is_empty() || is_named(file, self.stalled_name);
         if is_stalled { self.stalled_until } else { Duration::ZERO }
+    }
+
+    /// How long a write to this file takes that begins now.
+    pub(super) fn write_time(&self, file: &File, now: Duration) -> Duration {
+        let time = self.log_writes_hang_until.saturating_sub(now) + self.log_write_time;
+        if !time.is_zero() && is_named(file, "log") { time } else { Duration::ZERO }
     }
 
     /// Ends a sync that began after so many `writes`.
@@ -108,6 +113,12 @@ impl Disk {
             }
         }
     }
+}
+
+fn is_named(file: &File, prefix: &str) -> bool {
+    let has_prefix =
+        |path: PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix));
+    std::fs::read_link(link_to(file)).is_ok_and(has_prefix)
 }
 
 fn link_to(file: &File) -> String {

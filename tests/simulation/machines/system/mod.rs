@@ -323,6 +323,11 @@ impl Kernel for System {
     }
 
     fn before_write(&self, file: &File, offset: u64, length: usize) -> io::Result<()> {
+        let now = self.elapsed();
+        match self.with_disk(|disk| disk.write_time(file, now)) {
+            Duration::ZERO => self.preempt(),
+            time => self.sleep(time),
+        }
         self.with_disk(|disk| disk.before_write(file, offset, length))
     }
 

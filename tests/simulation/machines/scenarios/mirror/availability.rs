@@ -21,6 +21,7 @@ use crate::machines::system::MachineId;
 const DISTURBED: &str = "a healthy mirror has begun a term or closed a client";
 const READ_WAITS: &str = "a read of another key waits";
 const WRITE_WAITS: &str = "a write waits for a follower that it does not need";
+const WRITE_HOLDS: &str = "a worker waits for a disk that is known to be slow";
 const NOT_REPLACED: &str = "the primary is not replaced in time";
 
 /// Runs `work` while each of these nodes has a client, which must stay, as must the term.
@@ -281,6 +282,65 @@ fn a_primary_whose_disk_hangs_is_replaced() {
     Scenario(mirror(Durability::Always), |cluster| hang_the_disk_of_the_primary(cluster, "", 9_500))
         .holds()
         .finds(SeededBug::ResignationIgnored, NOT_REPLACED);
+}
+
+/// For 12 s, no write to the commit log ends.
+fn hang_writes(cluster: &Cluster, node: MachineId) {
+    let until = cluster.system.elapsed() + Duration::from_secs(12);
+    cluster.machine(node, |it| it.disk.log_writes_hang_until = until);
+}
+
+#[test]
+fn a_primary_whose_write_holds_a_worker_is_replaced_as_quickly() {
+    let hang = |cluster: &Rc<Cluster>| {
+        let [primary, followers @ ..] = roles(cluster)?;
+        // The workers of the followers have sessions, for which the next primary may wait.
+        let _clients = followers.map(|node| post(cluster, node, &["BLPOP", "list", "0"]));
+        write(cluster, primary)?;
+        hang_writes(cluster, primary);
+        let _held = post(cluster, primary, &["SET", "held", "1"])?;
+        replaced_within(cluster, &followers, 6_500)?;
+        cluster.sleep_ms(7_000);
+        stores_agree(cluster)
+    };
+    Scenario(mirror(Durability::Interval), hang)
+        .holds()
+        .finds(SeededBug::HeldWorkerIgnored, NOT_REPLACED)
+        .finds(SeededBug::MemberHeldDuringWrite, NOT_REPLACED);
+}
+
+#[test]
+fn a_follower_whose_write_hangs_delays_no_write() {
+    let hang = |cluster: &Rc<Cluster>| {
+        let nodes @ [primary, follower, _] = roles(cluster)?;
+        undisturbed(cluster, &nodes, || {
+            hang_writes(cluster, follower);
+            (0..130).try_for_each(|_| {
+                cluster.sleep_ms(100);
+                ensure(tries_write(cluster, primary, 50)?, WRITE_WAITS)
+            })
+        })?;
+        stores_agree(cluster)
+    };
+    Scenario(mirror(Durability::Interval), hang).holds();
+}
+
+#[test]
+fn only_the_first_slow_write_of_a_primary_holds_its_worker() {
+    let slow_down = |cluster: &Rc<Cluster>| {
+        let nodes @ [primary, ..] = roles(cluster)?;
+        cluster.machine(primary, |it| it.disk.log_write_time = Duration::from_millis(200));
+        undisturbed(cluster, &nodes, || {
+            write(cluster, primary)?;
+            (0..10).try_for_each(|_| {
+                cluster.sleep_ms(500);
+                ensure(tries_write(cluster, primary, 50)?, WRITE_HOLDS)
+            })
+        })
+    };
+    Scenario(mirror(Durability::Interval), slow_down)
+        .holds()
+        .finds(SeededBug::LoopsWriteToSlowDisk, WRITE_HOLDS);
 }
 
 #[test]

@@ -1,0 +1,59 @@
+//! Which thread writes the log, and that no reply waits for a sync under `interval`.
+
+use std::fs;
+
+use rustix::process::Signal;
+use support::harness::{Client, Process, Reply, call, wait_until};
+use support::shortage::FailingCalls;
+
+use super::{Directory, end};
+
+/// The write calls that the threads with this prefix of their name have made. Sends to sockets are not among them.
+fn writes_of(node: &Process, prefix: &str) -> u64 {
+    let threads = fs::read_dir(format!("/proc/{}/task", node.child.id())).unwrap().flatten();
+    let read = |thread: &fs::DirEntry, name| fs::read_to_string(thread.path().join(name)).unwrap_or_default();
+    let counts = threads.filter(|thread| read(thread, "comm").starts_with(prefix)).filter_map(|thread| {
+        read(&thread, "io").lines().find_map(|line| line.strip_prefix("syscw: ")?.parse::<u64>().ok())
+    });
+    counts.sum()
+}
+
+#[test]
+fn a_worker_writes_short_groups_without_padding_and_leaves_long_or_synced_ones_to_the_log_writer() {
+    let directory = Directory::new();
+    let node = directory.start("interval");
+    let mut client = Client::connect(node.address);
+    let mut left_of_ten = |words: &[&str]| {
+        let before = (writes_of(&node, "saver"), client.info("commit_log_bytes"));
+        (0..10).for_each(|_| assert_eq!(client.call(words), Reply::ok()));
+        (writes_of(&node, "saver") - before.0, client.info("commit_log_bytes") - before.1)
+    };
+    // On a busy machine a write may be slow, and a sync may come between any two.
+    wait_until("no write is handed over", || matches!(left_of_ten(&["SET", "key", "value"]), (0, ..1_500)));
+    assert!(left_of_ten(&["SET", "key", &"v".repeat(1 << 20)]).0 >= 10);
+    assert_eq!(call(&mut client, "CONFIG SET durability always"), Reply::ok());
+    let before = writes_of(&node, "saver");
+    assert_eq!(call(&mut client, "SET key value"), Reply::ok());
+    assert!(writes_of(&node, "saver") > before);
+}
+
+#[test]
+fn no_reply_waits_for_the_beginning_of_a_segment_a_snapshot_or_a_check() {
+    for command in ["PING", "BGSAVE", "CONFIG SET scrub-interval 1"] {
+        let directory = Directory::new();
+        let node = directory.start("interval");
+        let mut client = Client::connect(node.address);
+        let Some(hanging) = FailingCalls::begin(&node, "fsync", "delay_enter=3600000000") else { return };
+        assert!(!matches!(call(&mut client, command), Reply::Error(_)));
+        let value = "v".repeat(if command == "PING" { 1 << 20 } else { 1 });
+        wait_until("the next segment is being created", || {
+            assert_eq!(client.call(&["SET", "key", &value]), Reply::ok());
+            directory.path().join("values/log-00000002").exists()
+        });
+        (1..=100).for_each(|count| assert_eq!(call(&mut client, "INCR count"), Reply::Integer(count)));
+        drop(hanging);
+        end(node, Signal::KILL);
+        let node = directory.start("interval");
+        assert_eq!(call(&mut Client::connect(node.address), "GET count"), Reply::bulk("100"));
+    }
+}
