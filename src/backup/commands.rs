@@ -72,7 +72,7 @@ impl Commands {
         self.call_all(database, &[command]).pop().expect("each command has an outcome")
     }
 
-    /// Sends commands together. Either they or their replies must be short, because nothing is read meanwhile.
+    /// Sends commands together.
     pub fn call_all(&mut self, database: Space, commands: &[Words<'_>]) -> Vec<Sent> {
         let mut all: Vec<_> =
             commands.iter().map(|_| Sent { reply: Err(Error::NotConnected), doubts: 0 }).collect();

@@ -2,23 +2,31 @@
 //!
 //! Invariant: it connects and logs in as a [`Client`](super::Client) with the same options does, so a password never
 //! crosses a network without TLS if the options ask for TLS. Memory grows with received bytes, not with declared
-//! lengths.
+//! lengths. Replies are read while the socket is full, so a pipeline may have any length.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read};
 use std::str::FromStr;
 use std::time::Duration;
 
 use super::connection::open_stream;
-use super::stream::Stream;
+use super::stream::{Stream, Writing};
 use super::{ClientOptions, Error, NamedAddress};
-use annulus_protocol::codec::resp::reply::{END, array_head, bulk_head};
+use crate::config::client::{CHUNK_BYTES, SENT_AT_ONCE_BYTES_MAX};
+use annulus_protocol::codec::resp::reply::{END, array_head, bulk, bulk_head};
 use annulus_protocol::message::Refusal;
 
 /// Maximum length of a reply without a declared length.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
+/// Lines up to this length, such as all with a number, are parsed where they were received.
+const SHORT_LINE_BYTES: usize = 32;
+
+/// A string gets room for at most so many bytes before they arrive, and an array for so many items.
+const RESERVED_BYTES_MAX: usize = 64 << 10;
+const ITEMS_RESERVED_MAX: usize = 1024;
+
 /// Requests are written in parts of about this length, so that no long word is in memory twice.
-const WRITTEN_BYTES: usize = 1 << 20;
+const WRITTEN_BYTES: usize = 256 << 10;
 
 /// Maximum length that a string or an array declares.
 const LENGTH_MAX: i64 = 1 << 40;
@@ -50,11 +58,94 @@ pub struct CommandClient {
     stream: Option<BufReader<Stream>>,
 }
 
+/// Commands in the bytes that are sent.
+#[derive(Default, Debug)]
+pub struct EncodedCommands {
+    bytes: Vec<u8>,
+    count: usize,
+}
+
+impl EncodedCommands {
+    /// Adds a command.
+    pub fn add(&mut self, words: &[&[u8]]) {
+        array_head(&mut self.bytes, words.len());
+        words.iter().for_each(|word| bulk(&mut self.bytes, word));
+        self.count += 1;
+    }
+
+    /// Removes all commands, and keeps the memory.
+    pub fn clear(&mut self) {
+        self.bytes.clear();
+        self.count = 0;
+    }
+}
+
+/// Commands that are being sent, and their replies.
+struct Exchange<'a> {
+    stream: &'a mut BufReader<Stream>,
+    each: &'a mut dyn FnMut(CommandReply),
+    /// Number of the replies that were not read yet.
+    missing: usize,
+    /// Number of the bytes that were passed to [`Self::write`].
+    sent_bytes: usize,
+    line: Vec<u8>,
+}
+
+impl Exchange<'_> {
+    fn write(&mut self, mut unsent: &[u8]) -> Result<(), Error> {
+        self.sent_bytes += unsent.len();
+        if self.sent_bytes <= SENT_AT_ONCE_BYTES_MAX {
+            return self.stream.get_mut().send(unsent).map_err(Error::of_socket);
+        }
+        while self.stream.get_mut().write_until_input(&mut unsent).map_err(Error::of_socket)? != Writing::Done
+        {
+            // A server ends a reply that it has begun, whether or not it gets further requests.
+            self.read()?;
+            while !self.stream.buffer().is_empty() {
+                self.read()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn read(&mut self) -> Result<(), Error> {
+        let reply = read_reply(self.stream, &mut self.line, 0).map_err(Error::of_socket)?;
+        self.missing = self.missing.checked_sub(1).ok_or(Error::UnexpectedAnswer)?;
+        (self.each)(reply.ok_or(Error::UnexpectedAnswer)?);
+        Ok(())
+    }
+}
+
+/// Encodes commands, and passes them to `write` in parts.
+fn write_in_parts<W: AsRef<[u8]>, E>(
+    commands: &[impl AsRef<[W]>],
+    mut write: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut part = Vec::new();
+    for words in commands.iter().map(AsRef::as_ref) {
+        array_head(&mut part, words.len());
+        for word in words.iter().map(AsRef::as_ref) {
+            bulk_head(&mut part, word.len());
+            if part.len() + word.len() >= WRITTEN_BYTES {
+                write(&part)?;
+                part.clear();
+            }
+            if word.len() >= WRITTEN_BYTES {
+                write(word)?;
+            } else {
+                part.extend_from_slice(word);
+            }
+            part.extend_from_slice(END);
+        }
+    }
+    write(&part)
+}
+
 impl CommandClient {
     /// Connects to the first of `addresses` that accepts, and logs in if the options contain a password.
     pub fn connect_with(addresses: &[NamedAddress], options: &ClientOptions) -> Result<Self, Error> {
         let (stream, address) = open_stream(addresses, options)?;
-        let mut client = Self { stream: Some(BufReader::new(stream)) };
+        let mut client = Self { stream: Some(BufReader::with_capacity(CHUNK_BYTES, stream)) };
         let Some(password) = &options.password else { return Ok(client) };
         let user = if options.user.is_empty() { "default" } else { &options.user };
         match client.call(&[b"AUTH", user.as_bytes(), password]) {
@@ -76,17 +167,37 @@ impl CommandClient {
         self.call_all(&[words], |reply| last = reply).map(|()| last)
     }
 
-    /// Sends all commands, and then passes their replies to `each`.
+    /// Sends all commands, and passes their replies to `each`.
     pub fn call_all<W: AsRef<[u8]>>(
         &mut self,
         commands: &[impl AsRef<[W]>],
         mut each: impl FnMut(CommandReply),
     ) -> Result<(), Error> {
-        let sent = self.send(commands);
+        self.exchange(commands.len(), &mut each, &|it| write_in_parts(commands, |part| it.write(part)))
+    }
+
+    /// The same for commands that are encoded already.
+    pub fn call_encoded(
+        &mut self,
+        commands: &EncodedCommands,
+        each: &mut dyn FnMut(CommandReply),
+    ) -> Result<(), Error> {
+        self.exchange(commands.count, each, &|exchange| exchange.write(&commands.bytes))
+    }
+
+    /// Has `write` send so many commands, and reads their replies.
+    fn exchange(
+        &mut self,
+        count: usize,
+        each: &mut dyn FnMut(CommandReply),
+        write: &dyn Fn(&mut Exchange<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         let mut stream = self.stream.take().ok_or(Error::NotConnected)?;
-        sent.map_err(Error::of_socket)?;
-        for _ in commands {
-            each(CommandReply::read(&mut stream).map_err(Error::of_socket)?.ok_or(Error::UnexpectedAnswer)?);
+        let mut exchange =
+            Exchange { stream: &mut stream, each, missing: count, sent_bytes: 0, line: Vec::new() };
+        write(&mut exchange)?;
+        while exchange.missing > 0 {
+            exchange.read()?;
         }
         self.stream = Some(stream);
         Ok(())
@@ -94,23 +205,8 @@ impl CommandClient {
 
     /// Sends commands and reads no reply, as a replica of Redis does.
     pub fn send<W: AsRef<[u8]>>(&mut self, commands: &[impl AsRef<[W]>]) -> io::Result<()> {
-        let mut stream = self.stream.as_ref().ok_or(io::ErrorKind::NotConnected)?.get_ref();
-        let mut request = Vec::new();
-        for words in commands.iter().map(AsRef::as_ref) {
-            array_head(&mut request, words.len());
-            for word in words.iter().map(AsRef::as_ref) {
-                bulk_head(&mut request, word.len());
-                for part in word.chunks(WRITTEN_BYTES) {
-                    request.extend_from_slice(part);
-                    if request.len() >= WRITTEN_BYTES {
-                        stream.write_all(&request)?;
-                        request.clear();
-                    }
-                }
-                request.extend_from_slice(END);
-            }
-        }
-        stream.write_all(&request)
+        let stream = self.stream.as_mut().ok_or(io::ErrorKind::NotConnected)?.get_mut();
+        write_in_parts(commands, |part| stream.send(part))
     }
 
     /// The value of a setting, if the server has it and tells it to this user.
@@ -155,6 +251,11 @@ impl CommandReply {
         }
     }
 
+    /// Its number, if it is one.
+    pub const fn integer(&self) -> Option<i64> {
+        if let Self::Integer(number) = self { Some(*number) } else { None }
+    }
+
     /// Its items; other replies have none.
     pub fn items(&self) -> &[Self] {
         if let Self::Array(items) = self { items } else { &[] }
@@ -172,32 +273,98 @@ impl CommandReply {
     }
 }
 
+/// The first line of a reply.
+enum Head {
+    Whole(CommandReply),
+    Bulk(usize),
+    Array(usize),
+}
+
+impl Head {
+    #[inline(always)]
+    fn of(line: &[u8]) -> Option<Self> {
+        let [kind, text @ .., b'\r', b'\n'] = line else { return None };
+        let text_of = |text| String::from_utf8_lossy(text).into_owned();
+        Some(match kind {
+            b'+' => Self::Whole(CommandReply::Status(text_of(text))),
+            b'-' => Self::Whole(CommandReply::Error(text_of(text))),
+            _ => match (kind, number_in(text)?) {
+                (b':', number) => Self::Whole(CommandReply::Integer(number)),
+                (b'$' | b'*', -1) => Self::Whole(CommandReply::Null),
+                (b'$', length @ 0..=LENGTH_MAX) => Self::Bulk(length.try_into().ok()?),
+                (b'*', length @ 0..=LENGTH_MAX) => Self::Array(length.try_into().ok()?),
+                _ => return None,
+            },
+        })
+    }
+
+    /// Reads it where it is, or through `line` if it is long or not all of it has arrived.
+    #[inline]
+    fn read(input: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<Option<Self>> {
+        let buffered = buffered(input)?;
+        if let Some(end) = buffered.iter().take(SHORT_LINE_BYTES).position(|byte| *byte == b'\n') {
+            let head = Self::of(&buffered[..=end]);
+            input.consume(end + 1);
+            return Ok(head);
+        }
+        line.clear();
+        if input.take(LINE_BYTES_MAX).read_until(b'\n', line)? < LINE_BYTES_MAX as usize
+            && !line.ends_with(b"\n")
+        {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok(Self::of(line))
+    }
+}
+
+#[inline]
+fn number_in(text: &[u8]) -> Option<i64> {
+    match *text {
+        // Most lengths are so short.
+        [ones @ b'0'..=b'9'] => Some((ones - b'0').into()),
+        [tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => Some((10 * (tens - b'0') + (ones - b'0')).into()),
+        _ => str::from_utf8(text).ok()?.parse().ok(),
+    }
+}
+
+/// The next bytes, or none if a signal has interrupted the wait for them.
+#[inline]
+fn buffered(input: &mut impl BufRead) -> io::Result<&[u8]> {
+    match input.fill_buf() {
+        Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(&[]),
+        buffered => buffered,
+    }
+}
+
 fn read_reply(input: &mut impl BufRead, line: &mut Vec<u8>, depth: u32) -> io::Result<Option<CommandReply>> {
-    line.clear();
-    if input.take(LINE_BYTES_MAX).read_until(b'\n', line)? < LINE_BYTES_MAX as usize && !line.ends_with(b"\n")
+    match Head::read(input, line)? {
+        Some(Head::Whole(reply)) => Ok(Some(reply)),
+        Some(Head::Bulk(length)) => Ok(read_bulk(input, length)?.map(CommandReply::Bulk)),
+        Some(Head::Array(length)) if depth < DEPTH_MAX => {
+            let mut items = Vec::with_capacity(length.min(ITEMS_RESERVED_MAX));
+            for _ in 0..length {
+                let Some(item) = read_reply(input, line, depth + 1)? else { return Ok(None) };
+                items.push(item);
+            }
+            Ok(Some(CommandReply::Array(items)))
+        }
+        _ => Ok(None),
+    }
+}
+
+fn read_bulk(input: &mut impl BufRead, length: usize) -> io::Result<Option<Vec<u8>>> {
+    if let Some((bytes, rest)) = buffered(input)?.split_at_checked(length)
+        && rest.starts_with(END)
     {
+        let bytes = bytes.to_vec();
+        input.consume(length + END.len());
+        return Ok(Some(bytes));
+    }
+    let mut bytes = Vec::with_capacity(RESERVED_BYTES_MAX.min(length + END.len()));
+    if input.take((length + END.len()) as u64).read_to_end(&mut bytes)? < length + END.len() {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    let [kind, text @ .., b'\r', b'\n'] = &line[..] else { return Ok(None) };
-    let text = String::from_utf8_lossy(text);
-    Ok(Some(match (*kind, text.parse()) {
-        (b'+', _) => CommandReply::Status(text.into()),
-        (b'-', _) => CommandReply::Error(text.into()),
-        (b':', Ok(number)) => CommandReply::Integer(number),
-        (b'$' | b'*', Ok(-1)) => CommandReply::Null,
-        (b'$', Ok(length @ 0..=LENGTH_MAX)) => {
-            let mut bytes = Vec::with_capacity(LINE_BYTES_MAX.min(length as u64 + 2) as usize);
-            if input.take(length as u64 + 2).read_to_end(&mut bytes)? < length as usize + 2 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            let is_ended = bytes.drain(length as usize..).as_slice() == END;
-            return Ok(is_ended.then_some(CommandReply::Bulk(bytes)));
-        }
-        (b'*', Ok(length @ 0..=LENGTH_MAX)) if depth < DEPTH_MAX => {
-            let items: io::Result<Option<_>> =
-                (0..length).map(|_| read_reply(input, line, depth + 1)).collect();
-            return Ok(items?.map(CommandReply::Array));
-        }
-        _ => return Ok(None),
-    }))
+    let is_ended = bytes.ends_with(END);
+    bytes.truncate(length);
+    Ok(is_ended.then_some(bytes))
 }

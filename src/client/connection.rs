@@ -3,12 +3,11 @@
 //! Invariant: the receive buffer grows with received bytes, not with declared lengths. A response is matched by its id
 //! and decoded once before it is returned. After an error, the connection cannot be used again.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read};
 use std::net::TcpStream;
 use std::ops::Range;
-use std::thread;
 
-use super::stream::{Stream, open_socket};
+use super::stream::{Stream, Writing, open_socket};
 use super::{ClientOptions, Error, NamedAddress};
 use crate::config::client::{CHUNK_BYTES, SENT_AT_ONCE_BYTES_MAX};
 use annulus_protocol::codec::FrameLimits;
@@ -58,10 +57,11 @@ impl Places {
 
 impl Connection {
     pub(crate) fn open(addresses: &[NamedAddress], options: &ClientOptions) -> Result<Self, Error> {
-        let (stream, address) = open_stream(addresses, options)?;
-        let greeting = greet(&stream, options).map_err(|source| Error::unreached(Some(address), source))?;
+        let (mut stream, address) = open_stream(addresses, options)?;
+        let greeting =
+            greet(&mut stream, options).map_err(|source| Error::unreached(Some(address), source))?;
         if greeting == *LOADING {
-            return Err(not_serving_yet(&stream));
+            return Err(not_serving_yet(&mut stream));
         }
         match decode_greeting(greeting)? {
             Greeting::Welcome { .. } => {}
@@ -86,84 +86,91 @@ impl Connection {
         received: &mut Vec<u8>,
         answers: &mut Places,
     ) -> Result<(), Error> {
-        let written = (&self.stream).write_all(sent).map_err(Error::of_socket);
-        // A node may refuse a frame before it has read all of it.
-        let read = receive(&self.stream, &self.limits, &mut self.chunk, received, answers);
-        if read.is_ok() { Ok(()) } else { written.and(read) }
+        let written = self.stream.send(sent).map_err(Error::of_socket);
+        self.receive_rest(Reception::new(received, answers), written)
     }
 
-    /// Sends several frames while receiving their responses.
+    /// Sends several frames, and receives responses whenever the socket is full.
     pub(crate) fn exchange_many(
         &mut self,
-        sent: &[u8],
+        mut unsent: &[u8],
         received: &mut Vec<u8>,
         answers: &mut Places,
     ) -> Result<(), Error> {
-        if sent.len() <= SENT_AT_ONCE_BYTES_MAX {
-            return self.exchange(sent, received, answers);
+        if unsent.len() <= SENT_AT_ONCE_BYTES_MAX {
+            return self.exchange(unsent, received, answers);
         }
-        let stream = &self.stream;
-        let limits = &self.limits;
-        let chunk = &mut self.chunk;
-        thread::scope(|scope| {
-            let writer = thread::Builder::new()
-                .name("annulus-client-send".to_owned())
-                .spawn_scoped(scope, move || send(stream, sent))
-                .map_err(|source| Error::Thread { source })?;
-            let read = receive(stream, limits, chunk, received, answers);
-            if read.is_err() {
-                stream.close();
+        let mut reception = Reception::new(received, answers);
+        let written = loop {
+            match self.stream.write_until_input(&mut unsent).map_err(Error::of_socket) {
+                Ok(Writing::HasInput) if reception.missing > 0 => self.receive(&mut reception)?,
+                Err(Error::TimedOut) => return Err(Error::TimedOut),
+                written => break written.map(drop),
             }
-            let written = writer.join().expect("sending does not panic");
-            match (read, written) {
-                (Err(Error::Disconnected { .. }), Err(Error::TimedOut)) => Err(Error::TimedOut),
-                (read, _) => read,
+        };
+        self.receive_rest(reception, written)
+    }
+
+    /// Receives the missing responses, also after a failed write: a node may refuse a frame before it has read all of
+    /// it.
+    fn receive_rest(
+        &mut self,
+        mut reception: Reception<'_>,
+        written: Result<(), Error>,
+    ) -> Result<(), Error> {
+        while reception.missing > 0 {
+            if let Err(error) = self.receive(&mut reception) {
+                return written.and(Err(error));
             }
-        })
+        }
+        Ok(())
+    }
+
+    /// Reads once, and places the responses that are then complete.
+    fn receive(&mut self, reception: &mut Reception<'_>) -> Result<(), Error> {
+        match self.stream.read(&mut self.chunk) {
+            Ok(0) => Err(Error::of_socket(io::ErrorKind::UnexpectedEof.into())),
+            Ok(bytes) => reception.add(&self.chunk[..bytes], &self.limits),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
+            Err(error) => Err(Error::of_socket(error)),
+        }
     }
 }
 
-/// Receives all responses.
-fn receive(
-    stream: &Stream,
-    limits: &FrameLimits,
-    chunk: &mut [u8],
-    received: &mut Vec<u8>,
-    answers: &mut Places,
-) -> Result<(), Error> {
-    let mut at = 0;
-    let mut missing = answers.places.len();
-    while missing > 0 {
-        match split_frame(&received[at..], limits)? {
-            Split::Frame(frame) => {
-                let (id, _) = decode_response(frame)?;
-                answers.take(id, at..at + frame.bytes_total())?;
-                at += frame.bytes_total();
-                missing -= 1;
-            }
-            Split::Incomplete { needed_bytes_total } => {
-                let arrived = received.len() - at;
-                if arrived > LONG_FRAME_BYTES {
-                    _ = received.try_reserve(needed_bytes_total.saturating_sub(arrived));
+/// The responses of one exchange, as far as they have arrived.
+struct Reception<'a> {
+    received: &'a mut Vec<u8>,
+    answers: &'a mut Places,
+    /// Where the next response begins.
+    at: usize,
+    missing: usize,
+}
+
+impl<'a> Reception<'a> {
+    const fn new(received: &'a mut Vec<u8>, answers: &'a mut Places) -> Self {
+        Self { missing: answers.places.len(), received, answers, at: 0 }
+    }
+
+    fn add(&mut self, bytes: &[u8], limits: &FrameLimits) -> Result<(), Error> {
+        self.received.extend_from_slice(bytes);
+        while self.missing > 0 {
+            match split_frame(&self.received[self.at..], limits)? {
+                Split::Frame(frame) => {
+                    let (id, _) = decode_response(frame)?;
+                    self.answers.take(id, self.at..self.at + frame.bytes_total())?;
+                    self.at += frame.bytes_total();
+                    self.missing -= 1;
                 }
-                fill(stream, chunk, received).map_err(Error::of_socket)?;
+                Split::Incomplete { needed_bytes_total } => {
+                    let arrived = self.received.len() - self.at;
+                    if arrived > LONG_FRAME_BYTES {
+                        _ = self.received.try_reserve(needed_bytes_total.saturating_sub(arrived));
+                    }
+                    return Ok(());
+                }
             }
         }
-    }
-    if at == received.len() { Ok(()) } else { Err(Error::UnexpectedAnswer) }
-}
-
-fn fill(mut stream: &Stream, chunk: &mut [u8], received: &mut Vec<u8>) -> io::Result<()> {
-    loop {
-        match stream.read(chunk) {
-            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(bytes) => {
-                received.extend_from_slice(&chunk[..bytes]);
-                return Ok(());
-            }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
+        if self.at == self.received.len() { Ok(()) } else { Err(Error::UnexpectedAnswer) }
     }
 }
 
@@ -184,7 +191,7 @@ pub(crate) fn open_stream(
 }
 
 /// The refusal of a node that has sent [`LOADING`].
-fn not_serving_yet(stream: &Stream) -> Error {
+fn not_serving_yet(stream: &mut Stream) -> Error {
     let mut reason = Vec::new();
     // What was read before an error is the reason.
     let _ = BufReader::new(stream.take(CHUNK_BYTES as u64)).read_until(b'\n', &mut reason);
@@ -214,19 +221,11 @@ fn open(address: Address, options: &ClientOptions) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-fn greet(mut stream: &Stream, options: &ClientOptions) -> io::Result<[u8; PREAMBLE_BYTES]> {
-    stream.write_all(&encode_preamble(Preamble { level: options.level }))?;
+fn greet(stream: &mut Stream, options: &ClientOptions) -> io::Result<[u8; PREAMBLE_BYTES]> {
+    stream.send(&encode_preamble(Preamble { level: options.level }))?;
     let mut greeting = [0; PREAMBLE_BYTES];
     stream.read_exact(&mut greeting)?;
     Ok(greeting)
-}
-
-fn send(mut stream: &Stream, sent: &[u8]) -> Result<(), Error> {
-    let written = stream.write_all(sent).map_err(Error::of_socket);
-    if written.is_err() {
-        stream.close();
-    }
-    written
 }
 
 /// Finds the responses within a batch response, which is the end of `received` from `at` on.

@@ -38,7 +38,7 @@ pub enum Error {
         /// The field that is too large.
         field: Field,
     },
-    /// The thread that sends a large pipeline could not be started. Nothing was sent.
+    /// A thread could not be started. Nothing was sent. No method returns this error at present.
     #[error("cannot start a thread: {source}")]
     Thread {
         /// The error of the system.

@@ -57,7 +57,7 @@ use std::time::Duration;
 
 pub use cluster::ClusterClient;
 #[cfg(feature = "cli")]
-pub use commands::{CommandClient, CommandReply};
+pub use commands::{CommandClient, CommandReply, EncodedCommands};
 pub use error::Error;
 pub use named_address::HostAndPort;
 #[doc(hidden)]

@@ -64,10 +64,8 @@ impl<'c> Pipeline<'c> {
         let mut places = Places::awaiting(first_id, count);
         let connection = client.connection.as_mut().ok_or(Error::NotConnected)?;
         let interruption = connection.exchange_many(&sent, &mut received, &mut places).err();
-        match interruption {
-            Some(error @ Error::Thread { .. }) => return Err(error),
-            Some(_) => client.connection = None,
-            None => {}
+        if interruption.is_some() {
+            client.connection = None;
         }
         Ok(Answers { received, places, limits: client.options.limits, interruption })
     }

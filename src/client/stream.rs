@@ -1,14 +1,14 @@
 //! The byte stream of a connection: TCP, TLS over it, or a Unix socket.
 //!
-//! Invariant: one thread may read while another writes. Neither holds the lock of the TLS session while it waits for
-//! the socket.
+//! Invariant: the socket blocks, except within a method. A write can stop when the server has sent something, so one
+//! thread can send any number of requests to a server that waits until its replies are read.
 
-use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpStream};
-#[cfg(feature = "tls")]
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::io::{self, BufReader, Read, Write};
+use std::net::TcpStream;
 use std::time::Duration;
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
 #[cfg(feature = "tls")]
 use rustls::ClientConnection;
 
@@ -50,23 +50,25 @@ fn open_unix_socket(_: SocketPath, _: Duration) -> io::Result<TcpStream> {
 
 #[derive(Debug)]
 pub(crate) struct Stream {
-    socket: TcpStream,
+    /// Only TLS has a buffer here, because its session reads a few kilobytes at a time.
+    socket: BufReader<TcpStream>,
     #[cfg(feature = "tls")]
-    session: Option<Mutex<Session>>,
+    session: Option<Box<ClientConnection>>,
 }
 
-/// A TLS session, with received bytes that it has not decrypted yet.
-#[cfg(feature = "tls")]
-#[derive(Debug)]
-struct Session {
-    connection: ClientConnection,
-    received: Vec<u8>,
+/// Why [`Stream::write_until_input`] has returned.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Writing {
+    /// The socket has taken all bytes.
+    Done,
+    /// The socket is full, and a read would return at once.
+    HasInput,
 }
 
 impl Stream {
-    pub(crate) const fn plain(socket: TcpStream) -> Self {
+    pub(crate) fn plain(socket: TcpStream) -> Self {
         Self {
-            socket,
+            socket: BufReader::with_capacity(0, socket),
             #[cfg(feature = "tls")]
             session: None,
         }
@@ -79,115 +81,143 @@ impl Stream {
         options: &TlsOptions,
         hosts: &[String],
     ) -> io::Result<Self> {
-        let mut connection = options.connect_to(hosts).map_err(io::Error::other)?;
-        while connection.is_handshaking() {
-            connection.complete_io(&mut socket)?;
+        let mut session = options.connect_to(hosts).map_err(io::Error::other)?;
+        while session.is_handshaking() {
+            session.complete_io(&mut socket)?;
         }
-        Ok(Self { socket, session: Some(Mutex::new(Session { connection, received: Vec::new() })) })
+        Ok(Self { socket: BufReader::with_capacity(CHUNK_BYTES, socket), session: Some(session.into()) })
     }
 
     /// Whether the node has sent data or closed the connection.
     pub(crate) fn is_stale(&self) -> bool {
-        let peeked = self.socket.set_nonblocking(true).and_then(|()| self.socket.peek(&mut [0]));
+        let socket = self.socket.get_ref();
+        let peeked = socket.set_nonblocking(true).and_then(|()| socket.peek(&mut [0]));
         let idle = peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
-        self.socket.set_nonblocking(false).is_err() || !idle
+        socket.set_nonblocking(false).is_err() || !idle
     }
 
     #[cfg(feature = "cli")]
     pub(crate) fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
-        self.socket.set_read_timeout(Some(timeout))
+        self.socket.get_ref().set_read_timeout(Some(timeout))
     }
 
-    /// Closes the connection, which unblocks a thread that reads or writes.
-    pub(crate) fn close(&self) {
-        // An error means that it is closed already.
-        let _ = self.socket.shutdown(Shutdown::Both);
+    /// Writes all bytes, and reads nothing meanwhile.
+    pub(crate) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.write_all(bytes)?;
+        self.flush()
     }
+
+    /// Writes `unsent` and removes from it what was taken. It must be called again until it is done. It times out if
+    /// the server neither reads nor writes for the shorter of the socket's timeouts.
+    pub(crate) fn write_until_input(&mut self, unsent: &mut &[u8]) -> io::Result<Writing> {
+        self.socket.get_ref().set_nonblocking(true)?;
+        let written = self.write_or_wait(unsent);
+        self.socket.get_ref().set_nonblocking(false).and(written)
+    }
+
+    fn write_or_wait(&mut self, unsent: &mut &[u8]) -> io::Result<Writing> {
+        loop {
+            let written = match *unsent {
+                [] => self.flush().map(|()| None),
+                bytes => self.write(bytes).map(Some),
+            };
+            match written {
+                Ok(None) => return Ok(Writing::Done),
+                Ok(Some(bytes)) => *unsent = &unsent[bytes..],
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+                Err(_) if self.wait_for_room_or_input()? => return Ok(Writing::HasInput),
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Returns whether there is input.
+    fn wait_for_room_or_input(&mut self) -> io::Result<bool> {
+        #[cfg(feature = "tls")]
+        if let Some(session) = &mut self.session {
+            // Some records have no data, such as a ticket, so a socket that can be read proves nothing.
+            while session.wants_read() {
+                match decrypt_more(session, &mut self.socket) {
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                        return wait_until_ready(self.socket.get_ref()).map(|_| false);
+                    }
+                    decrypted => decrypted?,
+                }
+            }
+            return Ok(true);
+        }
+        wait_until_ready(self.socket.get_ref())
+    }
+}
+
+/// Waits until a socket can be read or written, and returns whether it can be read.
+fn wait_until_ready(socket: &TcpStream) -> io::Result<bool> {
+    let timeout = [socket.read_timeout()?, socket.write_timeout()?].into_iter().flatten().min();
+    let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
+    let mut polled = [PollFd::new(socket, PollFlags::IN | PollFlags::OUT)];
+    match poll(&mut polled, timeout.as_ref()) {
+        Ok(0) => Err(io::ErrorKind::TimedOut.into()),
+        Ok(_) | Err(Errno::INTR) => Ok(polled[0].revents().contains(PollFlags::IN)),
+        Err(error) => Err(error.into()),
+    }
+}
+
+#[cfg(feature = "tls")]
+fn decrypt_more(session: &mut ClientConnection, socket: &mut impl Read) -> io::Result<()> {
+    if session.read_tls(socket)? == 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    session.process_new_packets().map(drop).map_err(io::Error::other)
 }
 
 impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        (&*self).read(buffer)
-    }
-}
-
-impl Read for &Stream {
-    #[cfg(not(feature = "tls"))]
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        (&self.socket).read(buffer)
-    }
-
-    #[cfg(feature = "tls")]
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let Some(session) = &self.session else { return (&self.socket).read(buffer) };
-        let mut chunk = Vec::new();
-        loop {
-            {
-                let mut session = lock(session);
-                session.received.append(&mut chunk);
-                if let Some(bytes) = session.decrypt(buffer)? {
-                    return Ok(bytes);
-                }
+        #[cfg(feature = "tls")]
+        if let Some(session) = &mut self.session {
+            while session.wants_read() {
+                decrypt_more(session, &mut self.socket)?;
             }
-            chunk.resize(CHUNK_BYTES, 0);
-            let received = (&self.socket).read(&mut chunk)?;
-            if received == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            chunk.truncate(received);
+            return session.reader().read(buffer);
         }
+        self.socket.read(buffer)
     }
 }
 
-impl Write for &Stream {
-    #[cfg(not(feature = "tls"))]
+/// With TLS, the last bytes stay in the session until a flush.
+impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        (&self.socket).write(bytes)
-    }
-
-    #[cfg(feature = "tls")]
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let Some(session) = &self.session else { return (&self.socket).write(bytes) };
-        let mut encrypted = Vec::new();
-        let written = lock(session).encrypt(bytes, &mut encrypted)?;
-        (&self.socket).write_all(&encrypted)?;
-        Ok(written)
+        self.flush()?;
+        #[cfg(feature = "tls")]
+        if let Some(session) = &mut self.session {
+            return session.writer().write(bytes);
+        }
+        self.socket.get_mut().write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
+        #[cfg(feature = "tls")]
+        while let Some(session) = self.session.as_mut().filter(|session| session.wants_write()) {
+            // A vectored write of the standard library would raise SIGPIPE, if the program has not disabled it.
+            match session.write_tls(&mut Unvectored(self.socket.get_ref())) {
+                Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
+                _ => {}
+            }
+        }
         Ok(())
     }
 }
 
+/// A socket that is written one buffer at a time.
 #[cfg(feature = "tls")]
-fn lock(session: &Mutex<Session>) -> MutexGuard<'_, Session> {
-    session.lock().unwrap_or_else(PoisonError::into_inner)
-}
+struct Unvectored<'s>(&'s TcpStream);
 
 #[cfg(feature = "tls")]
-impl Session {
-    /// Decrypts received bytes into `buffer`; `None` if more must be received.
-    fn decrypt(&mut self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
-        loop {
-            match self.connection.reader().read(buffer) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                read => return read.map(Some),
-            }
-            if self.received.is_empty() {
-                return Ok(None);
-            }
-            let taken = self.connection.read_tls(&mut self.received.as_slice())?;
-            self.received.drain(..taken);
-            self.connection.process_new_packets().map_err(io::Error::other)?;
-        }
+impl Write for Unvectored<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
     }
 
-    /// Encrypts the beginning of `bytes` into `encrypted`; returns its length.
-    fn encrypt(&mut self, bytes: &[u8], encrypted: &mut Vec<u8>) -> io::Result<usize> {
-        let written = self.connection.writer().write(bytes)?;
-        while self.connection.wants_write() {
-            self.connection.write_tls(encrypted)?;
-        }
-        Ok(written)
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }

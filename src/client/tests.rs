@@ -294,7 +294,7 @@ fn a_node_that_stops_reading_times_a_large_pipeline_out() {
     });
     let mut client = Client::connect_with(address, impatient()).unwrap();
     let mut pipeline = client.pipeline();
-    // More than the sockets' buffers hold, so that the sending thread is blocked when the reading one gives up.
+    // More than the sockets' buffers hold, so that the client is still sending when it gives up.
     for _ in 0..1000 {
         pipeline.push(put(&[b'k'; 64 << 10])).unwrap();
     }

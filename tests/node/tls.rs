@@ -5,8 +5,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus::client::{Client as NativeClient, ClientOptions, Operations};
+use annulus::client::{Client as NativeClient, ClientOptions, CommandClient, Operations};
 use annulus::config::{ClientTls, Password};
+use annulus::message::address::Address;
 use annulus::message::{Condition, ExpiryChange, Outcome, Request};
 use annulus::server::RunningNode;
 use annulus::tls::authority::{Authority, Holder, Validity};
@@ -371,6 +372,13 @@ fn the_rust_client_speaks_tls_and_knows_whom_it_trusts() {
         pipeline.run().unwrap().iter().filter(|outcome| matches!(outcome, Outcome::Done(_))).count(),
         600
     );
+    let tls = Some(TlsOptions::new(certificates.ca.as_bytes(), Some("localhost"), certificate).unwrap());
+    let options = ClientOptions { tls, ..ClientOptions::default() };
+    let mut commands = CommandClient::connect_with(&[Address::Tcp(address).into()], &options).unwrap();
+    let mut echoed = 0;
+    let echoes = [[&b"ECHO"[..], &value]; 600];
+    commands.call_all(&echoes, |reply| echoed += usize::from(reply.bytes() == value)).unwrap();
+    assert_eq!(echoed, echoes.len());
     for (refused, why) in [
         (connect(&others.ca, None, certificate), "InvalidCertificate"),
         (connect(&certificates.ca, Some("elsewhere"), certificate), "NotValidForName"),

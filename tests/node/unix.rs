@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Stdio;
 
-use annulus::{Client as NativeClient, ClientOptions, Operations};
+use annulus::{Client as NativeClient, ClientOptions, Condition, ExpiryChange, Operations, Outcome, Request};
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, request, wait_until};
 
@@ -145,4 +145,24 @@ fn a_path_that_cannot_be_used_is_explained_and_left_as_it_is() {
     }
     assert_eq!(fs::read_to_string(file).unwrap(), "precious");
     assert_eq!(Client::unix(link).call(&["SET", "k", "v"]), Reply::ok());
+}
+
+#[test]
+fn a_pipeline_may_be_longer_than_the_socket_holds_in_both_directions() {
+    let (_node, path, _scratch) = start(&[]);
+    let mut client = NativeClient::connect_unix(&path).unwrap();
+    let value = vec![9; 100_000];
+    let mut pipeline = client.pipeline();
+    for _ in 0..300 {
+        let put = Request::Put {
+            key: b"k",
+            value: &value,
+            condition: Condition::Always,
+            expiry: ExpiryChange::Clear,
+        };
+        pipeline.push(put).unwrap().push(Request::Get { key: b"k" }).unwrap();
+    }
+    let answers = pipeline.run().unwrap();
+    assert_eq!(answers.iter().filter(|outcome| matches!(outcome, Outcome::Done(_))).count(), 600);
+    assert_eq!(client.get(b"k").unwrap().unwrap().value, value);
 }
