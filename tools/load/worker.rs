@@ -5,6 +5,7 @@
 //! it is sent, which hides requests delayed by a stall. In an open loop it is due at its scheduled time. A lost
 //! connection ends the stage, or is left out until it is replaced; earlier counters are kept.
 
+mod pacing;
 mod parked;
 mod recorded;
 mod replacing;
@@ -31,6 +32,7 @@ use crate::load::schedule::Schedule;
 use crate::load::served::Served;
 use crate::load::shards::{Moved, Shards};
 use crate::load::stage::{Failed, Loss, Measurement, Stage, WorkerMessage};
+use pacing::Pacing;
 use recorded::Replaying;
 use sharded::Sharded;
 
@@ -43,8 +45,6 @@ const DUE_PER_TURN_MAX: usize = 4096;
 const WAIT_MAX: Duration = Duration::from_millis(10);
 /// A worker that does not look at its sockets for so long has paused.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
-/// The loop polls without waiting if a request is due within this time.
-const TIMER: Duration = Duration::from_millis(2);
 
 /// Limits for connections.
 #[derive(Clone, Copy)]
@@ -86,6 +86,7 @@ pub(crate) struct Worker<'a, D> {
     next_connection: usize,
     /// Connections with new scheduled requests; empty between turns.
     touched: Vec<usize>,
+    pacing: Pacing,
     /// Number of outstanding requests on all connections.
     outstanding: usize,
     counters: Counters,
@@ -146,6 +147,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
             replay_goes_on: false,
             next_connection: 0,
             touched: Vec::new(),
+            pacing: Pacing::default(),
             outstanding: 0,
             counters: Counters::new(Shape { targets: 0, operations: 0, open: false }),
             measurement: Measurement::new(Instant::now(), false),
@@ -190,6 +192,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
         schedule: Option<Schedule>,
         tell: &Sender<WorkerMessage>,
     ) {
+        pacing::make_timers_exact();
         self.requests.plan = stage.plan;
         self.schedule = schedule;
         self.counters = Counters::new(stage.shape);
@@ -292,8 +295,14 @@ impl<'a, D: Dialect> Worker<'a, D> {
             self.take_replacements()?;
             self.send_due(now, now)?;
             self.look_for_silence(now)?;
-            let wait = self.absences.begin_poll(self.wait(stage.until, now));
-            let polled = self.poll.poll(&mut events, Some(wait));
+            let wait = self.wait(stage.until, now);
+            let wait = wait.min(self.absences.begin_poll(wait));
+            let polled = if wait.is_zero() || self.schedule.is_none() && self.replaying.is_none() {
+                self.poll.poll(&mut events, Some(wait))
+            } else {
+                pacing::sleep(&self.registry, wait)
+                    .and_then(|()| self.poll.poll(&mut events, Some(Duration::ZERO)))
+            };
             self.polled_at = Instant::now();
             self.watch_itself(self.polled_at, wait, stage.served);
             match polled {
@@ -368,17 +377,20 @@ impl<'a, D: Dialect> Worker<'a, D> {
             && !(self.replacements.is_some() && self.idle_since.is_some_and(waits))
     }
 
-    /// How long to wait for events. The kernel's timer has a resolution of a millisecond, so the loop polls shortly
-    /// before a request is due.
-    fn wait(&self, until: Option<Instant>, now: Instant) -> Duration {
+    /// How long to wait for events.
+    fn wait(&mut self, until: Option<Instant>, now: Instant) -> Duration {
         let wake_at = [until, self.cut_at].into_iter().flatten().min();
         let wait = wake_at.map_or(WAIT_MAX, |wake_at| WAIT_MAX.min(wake_at.saturating_duration_since(now)));
         let due = self.schedule.as_ref().map(|schedule| schedule.due().saturating_duration_since(now));
         match due.or_else(|| Some(self.replaying.as_ref()?.pause(now, self.outstanding))) {
             // Nothing can be sent before a new connection wakes the loop.
             _ if self.live == 0 => wait,
-            Some(pause) if pause < TIMER => Duration::ZERO,
-            Some(pause) => wait.min(pause - TIMER / 2),
+            Some(pause) => {
+                let lacks_reply = |number| {
+                    self.connections.get(number).and_then(Option::as_ref).is_some_and(Connection::lacks_reply)
+                };
+                wait.min(self.pacing.sleep_for(pause, now, lacks_reply))
+            }
             None => wait,
         }
     }
@@ -605,14 +617,17 @@ impl<'a, D: Dialect> Worker<'a, D> {
             }
             self.next_connection = number + 1;
         }
-        self.send_touched()
+        self.send_touched(self.schedule.is_some().then_some(now))
     }
 
-    /// Writes the new requests, all of a connection in one write.
-    fn send_touched(&mut self) -> Result<(), Failed> {
+    /// Writes the new requests, all of a connection in one write. Those of a schedule have a time.
+    fn send_touched(&mut self, sent_at: Option<Instant>) -> Result<(), Failed> {
         let mut touch = 0;
         while let Some(&number) = self.touched.get(touch) {
             touch += 1;
+            if let Some(now) = sent_at {
+                self.pacing.note_write(number, now);
+            }
             let sent = self.send(number);
             self.tend(number, sent)?;
         }

@@ -17,6 +17,8 @@ const UNWRITTEN_BYTES_MAX: usize = 4 << 20;
 const UNSENT_MAX: u64 = 1_000_000;
 /// A command that still blocks so long after the last reply is left waiting, as it was at the end of the recording.
 const GRACE: Duration = Duration::from_millis(100);
+/// The wait for the thread that reads the recording.
+const FEED_WAIT: Duration = Duration::from_millis(1);
 
 /// A worker's part of a replay.
 pub(super) struct Replaying {
@@ -45,7 +47,7 @@ impl Replaying {
             None if self.feed.is_finished() && outstanding == 0 => Duration::ZERO,
             None if self.feed.is_finished() => WAIT_MAX,
             // The reading thread is behind.
-            None => super::TIMER,
+            None => FEED_WAIT,
         }
     }
 }
@@ -87,6 +89,7 @@ impl<D: Dialect> Worker<'_, D> {
     pub(super) fn send_recorded(&mut self, until: Instant, now: Instant) -> Result<(), Failed> {
         let Some(replaying) = &mut self.replaying else { return Ok(()) };
         replaying.is_held = false;
+        let mut is_scheduled = false;
         while self.touched.len() < DUE_PER_TURN_MAX
             && let Some(next) = replaying.feed.peek()
         {
@@ -124,12 +127,13 @@ impl<D: Dialect> Worker<'_, D> {
             if let Some(due) = scheduled.filter(|due| self.measurement.counts(*due) && kind == Kind::Plain) {
                 self.counters.sent(now - due);
             }
+            is_scheduled |= scheduled.is_some();
             self.touched.push(number);
             replaying.feed.pop();
         }
         // Writing makes room without an event.
         replaying.is_held &= self.touched.is_empty();
-        self.send_touched()
+        self.send_touched(is_scheduled.then_some(now))
     }
 
     /// Ends the replay `at` this time, and counts the requests that were due and have not been sent; or pauses it.

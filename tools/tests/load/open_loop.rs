@@ -1,11 +1,13 @@
 //! The open loop: it keeps its schedule whatever becomes of the target, and says so when it cannot.
 
-use std::process::Output;
+use std::process::{Output, Stdio};
 use std::time::Duration;
+use std::{fs, io};
 
 use rustix::process::Signal;
+use support::harness::wait_until;
 
-use crate::load::processes::{Baseline, is_done, load, report};
+use crate::load::processes::{Baseline, is_done, load, load_command, report};
 
 /// Stops a process for so long that every request meanwhile waits, while `run` loads it.
 fn with_a_stall(baseline: &Baseline, stall: Duration, run: impl FnOnce() -> Output) -> Output {
@@ -84,4 +86,31 @@ fn a_counted_open_loop_sends_so_many_and_no_more() {
     let output = load(&baseline.address, &["--rate", "20000", "--requests", "1234", "--keys", "100"]);
     assert!(is_done(&output), "{output:?}");
     assert_eq!(report(&output)["measured"]["operations"], 1234);
+}
+
+/// A loop that polls all the time gives up its core only by yielding, which the kernel does not count as a sleep.
+#[test]
+fn an_open_loop_sleeps_between_its_requests() {
+    let baseline = Baseline::start();
+    let mut command =
+        load_command(&baseline.address, "--rate 800 --threads 1 --connections 2 --keys 10 --duration 10s");
+    let mut generator = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let sleeps = |task: io::Result<fs::DirEntry>| {
+        let status = fs::read_to_string(task.ok()?.path().join("status")).ok()?;
+        status
+            .lines()
+            .find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?
+            .trim()
+            .parse::<u32>()
+            .ok()
+    };
+    let mut has_slept = false;
+    wait_until("the generator has slept often, or has ended", || {
+        let tasks = fs::read_dir(format!("/proc/{}/task", generator.id())).unwrap();
+        has_slept = tasks.filter_map(sleeps).any(|count| count >= 200);
+        has_slept || generator.try_wait().unwrap().is_some()
+    });
+    generator.kill().unwrap();
+    generator.wait().unwrap();
+    assert!(has_slept);
 }
