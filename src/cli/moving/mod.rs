@@ -11,7 +11,7 @@
 //! |---|---|---|
 //! | `import --follow` | `follow`, and then `first_copy` and `applying` | `finish`, with `source_watch` |
 //! | `export --follow` | `feeding` | `quiet` for the source, and `witness` for the destination |
-//! | `verify` | `verify`, which reads with `states` and `walk` | `findings` |
+//! | `verify` | `verify`, which reads with `pages`, `states` and `walk` | `findings` |
 //!
 //! An Annulus that a move fills proves with `write_count` that nobody else has changed it. If it cannot, `comparing`
 //! decides.
@@ -34,6 +34,8 @@ mod held;
 mod lineage;
 mod link;
 mod listing;
+mod name_sums;
+mod pages;
 mod position;
 mod quiet;
 mod receiver;

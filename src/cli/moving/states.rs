@@ -3,11 +3,14 @@
 //! Invariant: it uses the commands of clients, and no payload, so a fault in the reading of RDB files cannot hide. A
 //! key is present if the server serves it, whatever its expiry time. One [page](super::walk) is in memory at a time.
 
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
 use super::server::{Server, Session};
-use super::walk::{Part, PartKind, TimeRules, Walk, number_in};
-use crate::clock::wall_time;
+use super::walk::{Part, PartKind, STRING_BYTES_FIRST, TimeRules, Walk, bytes_of, number_in};
+use crate::clock::{now, wall_time};
 use crate::output::CliError;
-use annulus_client::CommandReply;
+use annulus_client::{CommandReply, EncodedCommands};
 
 /// Before version 7 a server tells only the time that a key has left, which gives its expiry time within so much.
 const INEXACT_MS: u64 = 2000;
@@ -15,11 +18,11 @@ const INEXACT_MS: u64 = 2000;
 /// What is passed over because it expires soon changes only in such steps, so both sides nearly always agree on it.
 const EXPIRING_STEP_MS: u64 = 1000;
 
-/// The sockets have room for requests with so many bytes of names, even if the server waits until its replies are read.
-const NAME_BYTES_HIGH: usize = 32 << 10;
-
 /// Bounds the replies that are expected of one pipeline, and the names that walks keep.
 const PIPELINE_BYTES_HIGH: usize = 8 << 20;
+
+/// A server may close a connection that is idle for several seconds, by the setting `timeout` of Redis.
+const IDLE_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum State {
@@ -124,6 +127,10 @@ struct Reader {
     is_replica: bool,
     has_exact_times: bool,
     rules: TimeRules,
+    /// The mean length of the replies that last began walks in this database, which is expected of the next ones.
+    first_reply_bytes: usize,
+    commands: EncodedCommands,
+    used_at: Instant,
 }
 
 /// One of the two servers.
@@ -157,6 +164,9 @@ impl Side {
                 is_replica,
                 has_exact_times: knows(1),
                 rules,
+                first_reply_bytes: STRING_BYTES_FIRST,
+                commands: EncodedCommands::default(),
+                used_at: now(),
             })
         };
         let shards = server.shards()?;
@@ -190,6 +200,35 @@ impl Side {
         if self.readers[0].is_annulus { self.sessions().next().transpose() } else { Ok(None) }
     }
 
+    /// Uses the connections that were idle for a while, with a command that their user may run.
+    pub(super) fn keep_connected(&mut self) -> Result<(), CliError> {
+        self.readers.iter_mut().filter(|reader| now() > reader.used_at + IDLE_MAX).try_for_each(|reader| {
+            reader.commands.add(&[b"SCAN", b"0", b"COUNT", b"1"]);
+            reader.call(&mut drop)
+        })
+    }
+
+    /// Those of the databases that may have keys. All others are passed over in one round trip to each shard.
+    pub(super) fn with_keys(&mut self, databases: &BTreeSet<u64>) -> Result<BTreeSet<u64>, CliError> {
+        let mut filled = BTreeSet::new();
+        for reader in &mut self.readers {
+            for database in databases {
+                reader.commands.add(&[b"SELECT", database.to_string().as_bytes()]);
+                reader.commands.add(&[b"SCAN", b"0", b"COUNT", b"100"]);
+            }
+            let mut replies = Vec::new();
+            reader.database = None;
+            reader.call(&mut |reply| replies.push(reply))?;
+            for (database, [selected, page]) in databases.iter().zip(replies.as_chunks().0) {
+                let is_empty = page.item(0).bytes() == b"0" && page.item(1).items().is_empty();
+                if is_selected(&reader.session, selected)? && !is_empty {
+                    filled.insert(*database);
+                }
+            }
+        }
+        Ok(filled)
+    }
+
     /// The states of some keys of a database.
     pub(super) fn read(&mut self, database: u64, keys: &[&[u8]]) -> Result<Vec<State>, CliError> {
         self.read_parts(database, keys, &mut |_| {})
@@ -212,7 +251,7 @@ impl Side {
             State::Present(value) => value.expires_ms.zip(soon_ms).is_some_and(|(at, soon)| at <= soon),
             State::Absent | State::Unread(_) => false,
         };
-        self.distribute(database, keys, |reader, keys| {
+        self.distribute(database, keys, &State::Absent, |reader, keys| {
             reader.rules.gone_until_ms = gone_until_ms;
             let mut states = reader.read_heads(keys)?;
             for state in states.iter_mut().filter(|state| expires_soon(state)) {
@@ -222,29 +261,39 @@ impl Side {
         })
     }
 
-    /// States that tell only whether the keys exist.
-    pub(super) fn read_heads(&mut self, database: u64, keys: &[&[u8]]) -> Result<Vec<State>, CliError> {
-        self.distribute(database, keys, Reader::read_heads)
+    /// Those of the keys that it does not have, or may not have.
+    pub(super) fn lacking<'k>(
+        &mut self,
+        database: u64,
+        keys: &[&'k [u8]],
+    ) -> Result<Vec<&'k [u8]>, CliError> {
+        let found = self.distribute(database, keys, &false, Reader::has_each)?;
+        Ok(keys.iter().zip(found).filter_map(|(key, is_found)| (!is_found).then_some(*key)).collect())
     }
 
-    /// Has each shard read its own keys.
-    fn distribute(
+    /// Has each shard read its own keys. A key of a database that the server lacks is `absent`.
+    fn distribute<T: Clone>(
         &mut self,
         database: u64,
         keys: &[&[u8]],
-        mut read: impl FnMut(&mut Reader, &[&[u8]]) -> Result<Vec<State>, CliError>,
-    ) -> Result<Vec<State>, CliError> {
-        let mut states = vec![State::Absent; keys.len()];
+        absent: &T,
+        mut read: impl FnMut(&mut Reader, &[&[u8]]) -> Result<Vec<T>, CliError>,
+    ) -> Result<Vec<T>, CliError> {
+        let mut all = Vec::new();
         for (shard, reader) in self.shards.iter().zip(&mut self.readers) {
-            let mut places: Vec<usize> = (0..keys.len()).filter(|place| shard.owns(keys[*place])).collect();
-            while !places.is_empty() && reader.select(database)? {
-                let count = fitting(places.iter().map(|place| keys[*place].len()), NAME_BYTES_HIGH);
-                let some =
-                    read(reader, &places[..count].iter().map(|place| keys[*place]).collect::<Vec<_>>())?;
-                places.drain(..count).zip(some).for_each(|(place, state)| states[place] = state);
+            let places: Vec<usize> = (0..keys.len()).filter(|place| shard.owns(keys[*place])).collect();
+            if places.is_empty() || !reader.select(database)? {
+                continue;
             }
+            if places.len() == keys.len() {
+                return read(reader, keys);
+            }
+            let some = read(reader, &places.iter().map(|place| keys[*place]).collect::<Vec<_>>())?;
+            all.resize(keys.len(), absent.clone());
+            places.into_iter().zip(some).for_each(|(place, found)| all[place] = found);
         }
-        Ok(states)
+        all.resize(keys.len(), absent.clone());
+        Ok(all)
     }
 }
 
@@ -256,7 +305,13 @@ fn fitting(sizes: impl Iterator<Item = usize>, bound: usize) -> usize {
 
 /// Selects a database, and returns whether the server has it.
 pub(super) fn select_if_present(session: &mut Session, database: u64) -> Result<bool, CliError> {
-    match &session.call_all(&[vec![b"SELECT", database.to_string().as_bytes()]])?[0] {
+    let replies = session.call_all(&[vec![b"SELECT", database.to_string().as_bytes()]])?;
+    is_selected(session, &replies[0])
+}
+
+/// Whether a reply to SELECT says that the server has the database.
+fn is_selected(session: &Session, reply: &CommandReply) -> Result<bool, CliError> {
+    match reply {
         CommandReply::Error(text) if text.contains("out of range") || text.contains("cluster mode") => {
             Ok(false)
         }
@@ -269,31 +324,55 @@ impl Reader {
     fn select(&mut self, database: u64) -> Result<bool, CliError> {
         if self.database != Some(database) {
             self.database = select_if_present(&mut self.session, database)?.then_some(database);
+            self.first_reply_bytes = STRING_BYTES_FIRST;
         }
         Ok(self.database.is_some())
     }
 
+    /// Sends the commands that were added.
+    fn call(&mut self, each: &mut dyn FnMut(CommandReply)) -> Result<(), CliError> {
+        let called = self.session.client.call_encoded(&self.commands, each);
+        self.commands.clear();
+        self.used_at = now();
+        called.map_err(|error| self.session.failure(&error))
+    }
+
+    fn has_each(&mut self, keys: &[&[u8]]) -> Result<Vec<bool>, CliError> {
+        keys.iter().for_each(|key| self.commands.add(&[b"EXISTS", key]));
+        let mut found = Vec::with_capacity(keys.len());
+        self.call(&mut |reply| found.push(reply.integer() == Some(1)))?;
+        Ok(found)
+    }
+
     fn read_heads(&mut self, keys: &[&[u8]]) -> Result<Vec<State>, CliError> {
-        let time: &[u8] = if self.has_exact_times { b"PEXPIRETIME" } else { b"PTTL" };
-        let commands: Vec<_> =
-            keys.iter().flat_map(|key| [vec![&b"TYPE"[..], key], vec![time, key]]).collect();
-        let heads = self.session.call_all(&commands)?;
-        let now = wall_time().0;
-        let (base, doubt_ms) = if self.has_exact_times { (0, 0) } else { (now, INEXACT_MS) };
-        let head = |[value_type, time]: &[CommandReply; 2]| match (value_type, time.parse::<i64>()) {
-            (CommandReply::Error(text), _) => State::Unread(text.clone()),
-            (_, None) => State::Unread(String::from_utf8_lossy(time.bytes()).into()),
-            (_, Some(ms)) if ms == -2 || value_type.bytes() == b"none" => State::Absent,
-            (_, Some(ms)) => State::Present(Value {
-                value_type: String::from_utf8_lossy(value_type.bytes()).into(),
-                sums: Sums::default(),
-                expires_ms: u64::try_from(ms).ok().map(|ms| self.rules.meant(base + ms)),
-                doubt_ms,
-                is_in_annulus: self.is_annulus,
-                is_in_replica: self.is_replica,
-            }),
+        let Self { has_exact_times, rules, is_annulus, is_replica, .. } = *self;
+        for key in keys {
+            self.commands.add(&[b"TYPE", key]);
+            self.commands.add(&[if has_exact_times { b"PEXPIRETIME" } else { b"PTTL" }, key]);
+        }
+        let head = |value_type: CommandReply, time: &CommandReply| match (value_type, time.integer()) {
+            (CommandReply::Status(name), Some(ms)) if ms == -2 || name == "none" => State::Absent,
+            (CommandReply::Status(value_type), Some(ms)) => {
+                let (base, doubt_ms) = if has_exact_times { (0, 0) } else { (wall_time().0, INEXACT_MS) };
+                State::Present(Value {
+                    value_type,
+                    sums: Sums::default(),
+                    expires_ms: u64::try_from(ms).ok().map(|ms| rules.meant(base + ms)),
+                    doubt_ms,
+                    is_in_annulus: is_annulus,
+                    is_in_replica: is_replica,
+                })
+            }
+            (CommandReply::Status(_), None) => State::Unread(String::from_utf8_lossy(time.bytes()).into()),
+            (other, _) => State::Unread(String::from_utf8_lossy(other.bytes()).into()),
         };
-        Ok(heads.as_chunks().0.iter().map(head).collect())
+        let mut states = Vec::with_capacity(keys.len());
+        let mut last_type = None;
+        self.call(&mut |reply| match last_type.take() {
+            Some(value_type) => states.push(head(value_type, &reply)),
+            None => last_type = Some(reply),
+        })?;
+        Ok(states)
     }
 
     /// Completes the states. Each pipeline has the next command of several walks.
@@ -313,18 +392,25 @@ impl Reader {
             walks.sort_by_key(|(_, walk)| !walk.keeps_names());
             let keep_names = walks[0].1.keeps_names();
             let alike = walks.iter().take_while(|(_, walk)| walk.keeps_names() == keep_names);
-            let count = fitting(alike.map(|(_, walk)| walk.expected_bytes), PIPELINE_BYTES_HIGH);
-            let count = fitting(walks[..count].iter().map(|(_, walk)| walk.asked_bytes()), NAME_BYTES_HIGH);
-            let words: Vec<_> = walks[..count].iter().map(|(_, walk)| walk.command()).collect();
+            let expected = alike.map(|(_, walk)| walk.expected_bytes.unwrap_or(self.first_reply_bytes));
+            let count = fitting(expected, PIPELINE_BYTES_HIGH);
+            walks[..count].iter().for_each(|(_, walk)| walk.ask(&mut self.commands));
             let mut waiting = walks.iter_mut();
             let mut kept_bytes = 0;
-            let called = self.session.client.call_all(&words, |reply| {
+            let mut first_replies = 0;
+            let mut first_bytes = 0;
+            let rules = self.rules;
+            self.call(&mut |reply| {
                 let (place, walk) = waiting.next().expect("each reply has its command");
                 let State::Present(value) = &mut states[*place] else { unreachable!("an error ends a walk") };
+                if walk.expected_bytes.is_none() {
+                    first_replies += 1;
+                    first_bytes += bytes_of(&reply);
+                }
                 if kept_bytes > PIPELINE_BYTES_HIGH {
                     return walk.postpone(&reply);
                 }
-                let handled = walk.handle(&reply, self.rules, &mut |part| {
+                let handled = walk.handle(&reply, rules, &mut |part| {
                     value.sums.add(&part);
                     each(part);
                 });
@@ -337,8 +423,9 @@ impl Reader {
                     }
                     Ok(()) => {}
                 }
-            });
-            called.map_err(|error| self.session.failure(&error))?;
+            })?;
+            // The earlier estimate counts as one reply, so that a few short ones do not remove it.
+            self.first_reply_bytes = (self.first_reply_bytes + first_bytes) / (1 + first_replies);
             walks.retain(|(_, walk)| !walk.has_ended());
         }
         Ok(())

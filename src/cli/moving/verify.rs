@@ -2,17 +2,21 @@
 //!
 //! Invariant: a key counts as equal once both servers have shown the same state of it, and as different only after both
 //! have kept different states for `--lag`. A key that does neither is reported as undecided. Memory is bounded by the
-//! suspects that are settled together, and does not grow with the size of a value.
+//! suspects that are settled together, and does not grow with the size of a value. Both servers are read at the same
+//! time, while the next keys are listed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 
 use super::details::details;
 use super::findings::{Findings, KeyDetails};
+use super::name_sums::NameSums;
+use super::pages::Page;
 use super::position::KEY_PREFIX;
 use super::server::Server;
 use super::states::{Side, State, select_if_present};
@@ -119,10 +123,11 @@ impl Verify {
             let timeout = self.timeout.duration();
             Side::connect(&Server::at(address, password_file.as_deref(), &tls, name_option, timeout)?)
         };
-        let sides = [
-            side(&self.a, &self.a_password_file, &self.a_tls_name, "--a-tls-name")?,
-            side(&self.b, &self.b_password_file, &self.b_tls_name, "--b-tls-name")?,
-        ];
+        let (a, b) = both(
+            || side(&self.a, &self.a_password_file, &self.a_tls_name, "--a-tls-name"),
+            || side(&self.b, &self.b_password_file, &self.b_tls_name, "--b-tls-name"),
+        );
+        let sides = [a?, b?];
         let mut progress = Progress::new(self.json);
         let mut show = |step| {
             let _ = match step {
@@ -158,13 +163,22 @@ pub(super) fn compare_with_quiet(
         0 => 0,
         source_us => (source_us / 1000).cast_signed() - wall_time().0.cast_signed(),
     };
-    let mut sides = [Side::connect(source)?, Side::connect(copy)?];
+    let (a, b) = both(|| Side::connect(source), || Side::connect(copy));
+    let mut sides = [a?, b?];
     for side in &mut sides {
         side.pass_over_expiring(ahead_ms);
     }
     let mut comparison = Comparison::new(sides, LAG_OF_QUIET, on_step);
     comparison.compare_databases()?;
     Ok(comparison.findings)
+}
+
+/// Does two things at the same time, because each waits for a server.
+fn both<A, B: Send>(here: impl FnOnce() -> A, beside: impl FnOnce() -> B + Send) -> (A, B) {
+    thread::scope(|scope| {
+        let beside = scope.spawn(beside);
+        (here(), beside.join().expect("it does not panic"))
+    })
 }
 
 impl<'a> Comparison<'a> {
@@ -181,12 +195,35 @@ impl<'a> Comparison<'a> {
     }
 
     fn compare_databases(&mut self) -> Result<(), CliError> {
-        for database in self.databases()? {
-            self.scan(0, database)?;
-            self.scan(1, database)?;
-            self.settle(database)?;
+        let databases = self.databases()?;
+        let [a, b] = self.sides.each_mut();
+        let (in_a, in_b) = both(|| a.with_keys(&databases), || b.with_keys(&databases));
+        let (in_a, in_b) = (in_a?, in_b?);
+        for &database in in_a.union(&in_b) {
+            self.compare_database(database)?;
         }
         Ok(())
+    }
+
+    /// Compares the keys that A lists, and then those that only B has.
+    fn compare_database(&mut self, database: u64) -> Result<(), CliError> {
+        let mut names = NameSums::new();
+        for side in 0..2 {
+            self.scan(side, database, |comparison, keys| {
+                keys.iter().for_each(|key| names.add(side, key));
+                comparison.count(side, keys.len() as u64)?;
+                if side == 0 { comparison.compare(database, &keys) } else { Ok(()) }
+            })?;
+        }
+        if !names.are_equal() {
+            self.scan(1, database, |comparison, mut keys| {
+                comparison.count(1, 0)?;
+                keys.retain(|key| names.may_differ_in(key));
+                let only_in_b = comparison.sides[0].lacking(database, &keys)?;
+                comparison.compare(database, &only_in_b)
+            })?;
+        }
+        self.settle(database)
     }
 
     fn read_imports(&mut self) -> Result<(), CliError> {
@@ -211,39 +248,55 @@ impl<'a> Comparison<'a> {
         Ok(all)
     }
 
-    /// Compares the keys that one side has. Those of B were compared already if A has them.
-    fn scan(&mut self, side: usize, database: u64) -> Result<(), CliError> {
+    /// Passes the keys of one side to `each`, page by page.
+    fn scan(
+        &mut self,
+        side: usize,
+        database: u64,
+        mut each: impl FnMut(&mut Self, Vec<&[u8]>) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let is_compared = |key: &&[u8]| database != 0 || !key.starts_with(KEY_PREFIX.as_bytes());
         for shard in self.sides[side].shards.clone() {
             let mut session = shard.connect()?;
             if !select_if_present(&mut session, database)? {
                 continue;
             }
-            session.scan(&[b"SCAN"], &[], |_, mut keys| {
-                keys.retain(|key| database != 0 || !key.starts_with(KEY_PREFIX.as_bytes()));
-                let count = if side == 0 { &mut self.findings.keys_a } else { &mut self.findings.keys_b };
-                *count += keys.len() as u64;
-                (self.on_step)(Step::Scanned { side, more: keys.len() as u64, all: *count })?;
-                if side == 1 {
-                    let mut in_a = self.sides[0].read_heads(database, &keys)?.into_iter();
-                    keys.retain(|_| !matches!(in_a.next(), Some(State::Present(_))));
-                }
-                let [in_a, in_b] = self.sides.each_mut().map(|side| side.read(database, &keys));
-                for ((key, a), b) in keys.iter().zip(in_a?).zip(in_b?) {
-                    if a.difference(&b).is_some() {
-                        // The nodes of the map may be half empty, and the keys are copied once.
-                        self.suspects_bytes += 2 * (size_of::<(Vec<u8>, Suspect)>() + key.len());
-                        self.suspects.insert(
-                            key.to_vec(),
-                            Suspect { states: [a, b], since: now(), was_behind: false },
-                        );
-                    } else if let Some(why) = a.unreplicated(&b) {
-                        self.findings.not_replicated.add(why, key, Some(database));
-                    }
-                }
-                if self.suspects_bytes >= SUSPECTS_BYTES_HIGH { self.settle(database) } else { Ok(()) }
-            })?;
+            let mut next = Some(Page::first(&mut session)?);
+            while let Some(page) = next {
+                let keys = page.keys().filter(is_compared).collect();
+                let (handled, listed) = both(|| each(self, keys), || page.next(&mut session));
+                next = handled.and(listed)?;
+            }
         }
         Ok(())
+    }
+
+    /// Counts further keys that a side has listed, reports the progress, and keeps the connections that read keys.
+    fn count(&mut self, side: usize, more: u64) -> Result<(), CliError> {
+        let count = if side == 0 { &mut self.findings.keys_a } else { &mut self.findings.keys_b };
+        *count += more;
+        (self.on_step)(Step::Scanned { side, more, all: *count })?;
+        self.sides.iter_mut().try_for_each(Side::keep_connected)
+    }
+
+    /// Reads keys from both sides, and makes suspects of those that differ.
+    fn compare(&mut self, database: u64, keys: &[&[u8]]) -> Result<(), CliError> {
+        let [a, b] = &mut self.sides;
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let (in_a, in_b) = both(|| a.read(database, keys), || b.read(database, keys));
+        for ((key, a), b) in keys.iter().zip(in_a?).zip(in_b?) {
+            if a.difference(&b).is_some() {
+                // The nodes of the map may be half empty, and the keys are copied once.
+                self.suspects_bytes += 2 * (size_of::<(Vec<u8>, Suspect)>() + key.len());
+                self.suspects
+                    .insert(key.to_vec(), Suspect { states: [a, b], since: now(), was_behind: false });
+            } else if let Some(why) = a.unreplicated(&b) {
+                self.findings.not_replicated.add(why, key, Some(database));
+            }
+        }
+        if self.suspects_bytes >= SUSPECTS_BYTES_HIGH { self.settle(database) } else { Ok(()) }
     }
 
     /// Reads the suspects again and again, until each is decided or the time is over.

@@ -3,16 +3,17 @@
 //! Invariant: it decides on the commands and understands their replies, but sends nothing. Between two pages it keeps
 //! only names. Left out are the times of consumers and deliveries, and the encoding and the estimate of a HyperLogLog.
 
+use core::fmt::NumBuffer;
 use std::borrow::Cow;
 use std::mem;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::held::released;
-use annulus_client::CommandReply;
+use annulus_client::{CommandReply, EncodedCommands};
 
 /// The first page of a string has room for any HyperLogLog.
-const STRING_BYTES_FIRST: usize = 64 << 10;
+pub(super) const STRING_BYTES_FIRST: usize = 64 << 10;
 const STRING_BYTES_LATER: usize = 4 << 20;
 
 /// The first page of a collection has so many elements. Later ones grow by this factor, up to the next two bounds.
@@ -24,6 +25,9 @@ const PAGE_BYTES_HIGH: usize = 1 << 20;
 const CONSUMERS_MAX: u64 = 50_000;
 
 const SKETCH_REGISTERS: usize = 1 << 14;
+
+/// Where a scan begins and ends, and where a range of ids begins.
+const FIRST_CURSOR: Cow<'static, [u8]> = Cow::Borrowed(b"0");
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum PartKind {
@@ -115,14 +119,14 @@ pub(super) struct Walk<'k> {
     stage: Stage,
     /// Where the next page begins: an offset or a rank, or else a cursor or an id.
     place: usize,
-    cursor: Vec<u8>,
+    cursor: Cow<'static, [u8]>,
     count: usize,
     /// The fields whose times are read next, with the digests of their values.
     fields: Vec<(Vec<u8>, u64)>,
     /// The groups that are left, with their numbers of consumers. The last one is being read.
     groups: Vec<(Vec<u8>, u64)>,
-    /// An estimate of the length of the next reply.
-    pub(super) expected_bytes: usize,
+    /// An estimate of the length of the next reply, once there was one.
+    pub(super) expected_bytes: Option<usize>,
 }
 
 type Sink<'s> = &'s mut dyn FnMut(Part<'_>);
@@ -142,7 +146,7 @@ impl<'k> Walk<'k> {
         let count = if stage == Stage::String { STRING_BYTES_FIRST } else { COUNT_FIRST };
         let fields = Vec::new();
         let groups = Vec::new();
-        Some(Self { key, stage, place: 0, cursor: b"0".into(), count, fields, groups, expected_bytes: 0 })
+        Some(Self { key, stage, place: 0, cursor: FIRST_CURSOR, count, fields, groups, expected_bytes: None })
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -153,46 +157,44 @@ impl<'k> Walk<'k> {
         !self.fields.is_empty() || !self.groups.is_empty()
     }
 
-    /// The length of the names in its next command, without the key.
-    pub(super) fn asked_bytes(&self) -> usize {
-        self.fields.iter().chain(self.groups.last()).map(|(name, _)| name.len()).sum()
-    }
-
     /// The memory that its names take.
     pub(super) fn kept_bytes(&self) -> usize {
         self.fields.iter().chain(&self.groups).map(|named| size_of_val(named) + named.0.len()).sum()
     }
 
-    pub(super) fn command(&self) -> Vec<Cow<'k, [u8]>> {
-        let form = match self.stage {
-            Stage::String => "GETRANGE key first last",
-            Stage::List => "LRANGE key first last",
-            Stage::SortedSet => "ZRANGE key first last WITHSCORES",
-            Stage::Set => "SSCAN key cursor COUNT count",
-            Stage::Hash => "HSCAN key cursor COUNT count",
-            Stage::FieldTimes => "HPEXPIRETIME key FIELDS fields",
-            Stage::Stream => "XINFO STREAM key",
-            Stage::Entries { .. } => "XRANGE key cursor + COUNT count",
-            Stage::Groups => "XINFO GROUPS key",
-            Stage::Pending => "XPENDING key group cursor + count",
-            Stage::Consumers => "XINFO CONSUMERS key group",
+    /// Adds its next command.
+    pub(super) fn ask(&self, commands: &mut EncodedCommands) {
+        let [one, other] = &mut [NumBuffer::new(), NumBuffer::new()];
+        let (key, cursor, group) = (self.key, &*self.cursor, self.group().0);
+        match self.stage {
+            Stage::String | Stage::List | Stage::SortedSet => {
+                let first = self.place.format_into(one).as_bytes();
+                let last = (self.place + self.count - 1).format_into(other).as_bytes();
+                match self.stage {
+                    Stage::String => commands.add(&[b"GETRANGE", key, first, last]),
+                    Stage::List => commands.add(&[b"LRANGE", key, first, last]),
+                    _ => commands.add(&[b"ZRANGE", key, first, last, b"WITHSCORES"]),
+                }
+            }
+            Stage::Set | Stage::Hash | Stage::Entries { .. } | Stage::Pending => {
+                let count = self.count.format_into(one).as_bytes();
+                match self.stage {
+                    Stage::Set => commands.add(&[b"SSCAN", key, cursor, b"COUNT", count]),
+                    Stage::Hash => commands.add(&[b"HSCAN", key, cursor, b"COUNT", count]),
+                    Stage::Pending => commands.add(&[b"XPENDING", key, group, cursor, b"+", count]),
+                    _ => commands.add(&[b"XRANGE", key, cursor, b"+", b"COUNT", count]),
+                }
+            }
+            Stage::FieldTimes => {
+                let head = [b"HPEXPIRETIME", key, b"FIELDS", self.fields.len().format_into(one).as_bytes()];
+                let names = self.fields.iter().map(|(name, _)| &name[..]);
+                commands.add(&head.into_iter().chain(names).collect::<Vec<_>>());
+            }
+            Stage::Stream => commands.add(&[b"XINFO", b"STREAM", key]),
+            Stage::Groups => commands.add(&[b"XINFO", b"GROUPS", key]),
+            Stage::Consumers => commands.add(&[b"XINFO", b"CONSUMERS", key, group]),
             Stage::Ended => unreachable!("a walk that has ended is dropped"),
-        };
-        let digits = |number: usize| Cow::Owned(number.to_string().into_bytes());
-        let word = |word: &'static str| match word {
-            "key" => Cow::Borrowed(self.key),
-            "cursor" => Cow::Owned(self.cursor.clone()),
-            "group" => Cow::Owned(self.group().0.to_vec()),
-            "first" => digits(self.place),
-            "last" => digits(self.place + self.count - 1),
-            "count" => digits(self.count),
-            "fields" => digits(self.fields.len()),
-            _ => Cow::Borrowed(word.as_bytes()),
-        };
-        form.split(' ')
-            .map(word)
-            .chain(self.fields.iter().map(|(name, _)| Cow::Owned(name.clone())))
-            .collect()
+        }
     }
 
     fn group(&self) -> (&[u8], u64) {
@@ -201,7 +203,7 @@ impl<'k> Walk<'k> {
 
     /// Drops a reply for which there is no room now. Its command stays the next one.
     pub(super) fn postpone(&mut self, reply: &CommandReply) {
-        self.expected_bytes = bytes_of(reply);
+        self.expected_bytes = Some(bytes_of(reply));
     }
 
     /// Passes on the parts in the reply to its command. An error of the server ends the walk.
@@ -229,11 +231,13 @@ impl<'k> Walk<'k> {
         };
         if stage == Stage::String {
             self.count = STRING_BYTES_LATER;
-            self.expected_bytes = STRING_BYTES_LATER;
+            self.expected_bytes = Some(STRING_BYTES_LATER);
         } else if stage == self.stage || self.stage == Stage::FieldTimes {
             let element_bytes = bytes_of(reply).div_ceil(self.count);
             self.count = (PAGE_BYTES_HIGH / element_bytes).clamp(1, COUNT_MAX.min(self.count * COUNT_FIRST));
-            self.expected_bytes = self.count * element_bytes;
+            // Most hashes end with the times of their first page.
+            let is_last = self.stage == Stage::FieldTimes && self.cursor == FIRST_CURSOR;
+            self.expected_bytes = Some(if is_last { self.kept_bytes() } else { self.count * element_bytes });
         }
         Ok(())
     }
@@ -270,10 +274,13 @@ impl<'k> Walk<'k> {
     /// A scan repeats elements only if its table is resized meanwhile, which looks like any other change of the key.
     fn handle_scan(&mut self, page: &CommandReply, rules: TimeRules, sink: Sink<'_>) -> Stage {
         let items = page.item(1).items();
-        self.cursor = page.item(0).bytes().into();
+        self.cursor = match page.item(0).bytes() {
+            b"0" => FIRST_CURSOR,
+            cursor => cursor.to_vec().into(),
+        };
         if self.stage == Stage::Set {
             items.iter().for_each(|member| sink(Part::new(PartKind::Member, member.bytes(), &[])));
-            return if self.cursor == b"0" { Stage::Ended } else { Stage::Set };
+            return if self.cursor == FIRST_CURSOR { Stage::Ended } else { Stage::Set };
         }
         let pairs = items.as_chunks().0.iter();
         self.fields = pairs.map(|[name, value]| (name.bytes().into(), xxh3_64(value.bytes()))).collect();
@@ -287,7 +294,7 @@ impl<'k> Walk<'k> {
     fn handle_times(&mut self, times: &CommandReply, rules: TimeRules, sink: Sink<'_>) -> Stage {
         for (place, (name, digest)) in mem::take(&mut self.fields).iter().enumerate() {
             let time = times.item(place);
-            match time.parse().map(|ms| rules.meant(ms)) {
+            match time.integer().and_then(|ms| ms.try_into().ok()).map(|ms| rules.meant(ms)) {
                 Some(ms) if ms <= rules.gone_until_ms => continue,
                 Some(ms) => sink(Part::new(PartKind::FieldTime, name, &ms.to_le_bytes())),
                 // The field has gone since the scan.
@@ -296,7 +303,7 @@ impl<'k> Walk<'k> {
             }
             sink(Part::new(PartKind::Field, name, &digest.to_le_bytes()));
         }
-        if self.cursor == b"0" { Stage::Ended } else { Stage::Hash }
+        if self.cursor == FIRST_CURSOR { Stage::Ended } else { Stage::Hash }
     }
 
     fn handle_stream(&mut self, reply: &CommandReply, sink: Sink<'_>) -> Stage {
@@ -359,12 +366,14 @@ impl<'k> Walk<'k> {
             let (ms, sequence) = str::from_utf8(last.item(0).bytes()).ok()?.split_once('-')?;
             (ms.parse::<u128>().ok()? << 64 | sequence.parse::<u128>().ok()?).checked_add(1)
         });
-        self.cursor = next.map_or_else(|| "0".into(), |id| format!("{}-{}", id >> 64, id as u64).into());
+        self.cursor =
+            next.map_or(FIRST_CURSOR, |id| format!("{}-{}", id >> 64, id as u64).into_bytes().into());
         next.is_some()
     }
 }
 
-fn bytes_of(reply: &CommandReply) -> usize {
+/// The memory that a reply takes.
+pub(super) fn bytes_of(reply: &CommandReply) -> usize {
     size_of::<CommandReply>() + reply.bytes().len() + reply.items().iter().map(bytes_of).sum::<usize>()
 }
 
