@@ -2,7 +2,8 @@
 //!
 //! Invariant: the first bytes decide which of them it is. Every part is checked before its keys are returned.
 
-use std::io::{BufReader, Read};
+use std::fs::File;
+use std::io::Read;
 
 use thiserror::Error;
 
@@ -144,6 +145,12 @@ fn is_rdb(beginning: &[u8]) -> bool {
     beginning.starts_with(b"REDIS") || beginning.starts_with(b"VALKEY")
 }
 
+/// Whether a file begins as an RDB file does.
+pub fn is_rdb_file(file: &File) -> bool {
+    let mut beginning = [0; b"VALKEY".len()];
+    DiskFile::read(file, 0, &mut beginning).is_ok() && is_rdb(&beginning)
+}
+
 /// Checks that a file with these first bytes may be a backup or an RDB file.
 ///
 /// # Errors
@@ -178,7 +185,7 @@ pub enum KeyFile<F> {
         keys: std::vec::IntoIter<SavedKey>,
     },
     /// An RDB file.
-    Rdb(RdbReader<BufReader<F>>),
+    Rdb(RdbReader<F>),
     /// Its end, or an error, was found.
     Ended,
 }
@@ -195,7 +202,7 @@ impl<F: DiskFile + Read> KeyFile<F> {
         DiskFile::read(&file, 0, &mut beginning).map_err(CellFileError::Io)?;
         check_beginning(&beginning)?;
         if is_rdb(&beginning) {
-            return Ok(Self::Rdb(RdbReader::open(BufReader::new(file), database)?));
+            return Ok(Self::Rdb(RdbReader::open(file, database)?));
         }
         let mut file = CellFileReader::open(file)?;
         if file.segment() != NO_SEGMENT || file.is_manifest() {

@@ -19,6 +19,7 @@ mod change;
 mod checksummed;
 mod commands;
 mod copy;
+mod decoded;
 mod description;
 mod draft;
 mod fetch;
@@ -44,10 +45,12 @@ pub use change::{BackupError, KeysDone, Torn};
 pub use commands::{Commands, is_of_collection};
 pub use copy::Copied;
 pub use copy::back_up;
+pub use decoded::{DecodedKeys, DecodedKeysWriter};
 pub use description::{BackupDescription, SavedUsers};
 pub use draft::{BACKUP_PREFIX, FileDraft, directory_of, remove_abandoned, remove_backup};
 pub use file::{
     BEGINNING_BYTES, FileEntry, Found, KeyFile, KeyFileError, LeftOut, PassedOver, check_beginning,
+    is_rdb_file,
 };
 pub use incremental::back_up_changes;
 pub use incremental::{Earlier, is_incremental, open_incremental};

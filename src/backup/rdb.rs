@@ -13,9 +13,7 @@ use super::checksummed::Checksummed;
 use super::file::{FileEntry, Found, LeftOut, PassedOver};
 use super::libraries::SavedLibrary;
 use super::saved_key::SavedKey;
-use annulus_command::rdb::{
-    DOUBLED_BYTES_MAX, Decoder, Length, ValueError, decompress, reserve_if_long, signed,
-};
+use annulus_command::rdb::{Decoder, Length, ValueError, decompress, reserve_if_long, signed};
 use annulus_core::config::VALUE_BYTES_MAX_BOUND;
 use annulus_core::space::Space;
 use annulus_core::types::{ValueType, WallTime};
@@ -58,6 +56,9 @@ pub enum RdbError {
 
 /// No server stores a longer string. A few compressed bytes could stand for one.
 const STRING_BYTES_MAX: u64 = 512 << 20;
+
+/// A string gets room for at most so many bytes before they are read.
+const RESERVED_BYTES_MAX: u64 = 64 << 10;
 
 /// Length of the random mark that ends a snapshot which is sent to a replica. `redis-cli --rdb -` prints it too.
 const END_MARK_BYTES: usize = 40;
@@ -202,7 +203,7 @@ impl<R: Read> RdbReader<R> {
             _ if self.decoder.type_of(kind).is_some() => None,
             7 => Some("value of a module"),
             28 if !self.decoder.is_valkey => Some("array"),
-            number => return Err(RdbError::Unknown { number, offset: self.input.offset }),
+            number => return Err(RdbError::Unknown { number, offset: self.input.offset() }),
         };
         let key = self.string()?;
         let Some(space) = space.filter(|_| other_type.is_none()) else {
@@ -218,17 +219,17 @@ impl<R: Read> RdbReader<R> {
             }
             Err(ValueError::TooLarge) => FileEntry::LeftOut { why: LeftOut::TooLarge, database, name: key },
             Err(ValueError::Damaged | ValueError::OtherType) => {
-                return Err(RdbError::Damaged(self.input.offset));
+                return Err(RdbError::Damaged(self.input.offset()));
             }
         }))
     }
 
     /// Reads to the end of a collection, also if it cannot be returned.
     fn collection(&mut self, kind: u8) -> Result<Result<(ValueType, Vec<u8>), ValueError>, RdbError> {
-        self.input.copy = Some((Vec::new(), 2 * VALUE_BYTES_MAX_BOUND));
+        self.input.begin_copy(2 * VALUE_BYTES_MAX_BOUND);
         self.skip(kind)?;
-        let copy = self.input.copy.take().ok_or(ValueError::TooLarge);
-        Ok(copy.and_then(|(bytes, _)| self.decoder.decode(kind, &bytes, VALUE_BYTES_MAX_BOUND)))
+        let copy = self.input.end_copy().ok_or(ValueError::TooLarge);
+        Ok(copy.and_then(|bytes| self.decoder.decode(kind, &bytes, VALUE_BYTES_MAX_BOUND)))
     }
 
     /// Reads a property of the file.
@@ -253,7 +254,7 @@ impl<R: Read> RdbReader<R> {
     }
 
     fn end(&mut self) -> Result<Option<FileEntry>, RdbError> {
-        let computed = self.input.checksum;
+        let computed = self.input.checksum();
         if self.version >= 5 {
             let checksum = u64::from_le_bytes(self.bytes()?);
             // Servers write 0 if they are told not to compute it.
@@ -261,9 +262,12 @@ impl<R: Read> RdbReader<R> {
                 return Err(RdbError::Checksum);
             }
         }
-        let end = self.input.offset;
+        let end = self.input.offset();
         let mut rest = Vec::new();
-        (&mut self.input).take(END_MARK_BYTES as u64 + 1).read_to_end(&mut rest).map_err(RdbError::Io)?;
+        match self.read_parts(END_MARK_BYTES as u64 + 1, |part| rest.extend_from_slice(part)) {
+            Ok(()) | Err(RdbError::Incomplete(_)) => {}
+            Err(error) => return Err(error),
+        }
         match rest.first() {
             None => Ok(None),
             Some(b'*' | b'#') => Err(RdbError::AppendOnly),
@@ -312,7 +316,7 @@ impl<R: Read> RdbReader<R> {
             // The values of the fields that a template names.
             32 => {
                 let id = self.number()?;
-                let fields = self.decoder.templates.get(&id).ok_or(RdbError::Damaged(self.input.offset))?;
+                let fields = self.decoder.templates.get(&id).ok_or(RdbError::Damaged(self.input.offset()))?;
                 self.skip_strings(fields.len() as u64)?;
             }
             _ => self.skip_strings(1)?,
@@ -332,7 +336,7 @@ impl<R: Read> RdbReader<R> {
             match self.number()? {
                 0 | 3 => self.skip_strings(1)?,
                 1 | 2 => self.skip_bytes(8)?,
-                _ => return Err(RdbError::Damaged(self.input.offset)),
+                _ => return Err(RdbError::Damaged(self.input.offset())),
             }
         }
         Ok(())
@@ -352,7 +356,7 @@ impl<R: Read> RdbReader<R> {
                 3 => self.skip_bytes(4)?,
                 4 => self.skip_bytes(8)?,
                 5 => self.skip_strings(1)?,
-                _ => return Err(RdbError::Damaged(self.input.offset)),
+                _ => return Err(RdbError::Damaged(self.input.offset())),
             }
         }
     }
@@ -419,39 +423,50 @@ impl<R: Read> RdbReader<R> {
         Ok(())
     }
 
-    fn skip_bytes(&mut self, length: u64) -> Result<(), RdbError> {
-        let skipped = io::copy(&mut (&mut self.input).take(length), &mut io::sink()).map_err(RdbError::Io)?;
-        if skipped == length { Ok(()) } else { Err(RdbError::Incomplete(self.input.offset)) }
+    /// Passes the next bytes to `each`, in parts.
+    #[inline]
+    fn read_parts(&mut self, mut length: u64, mut each: impl FnMut(&[u8])) -> Result<(), RdbError> {
+        while length > 0 {
+            let part = self.input.some(length).map_err(RdbError::Io)?;
+            if part.is_empty() {
+                return Err(RdbError::Incomplete(self.input.offset()));
+            }
+            length -= part.len() as u64;
+            each(part);
+        }
+        Ok(())
     }
 
+    fn skip_bytes(&mut self, length: u64) -> Result<(), RdbError> {
+        self.read_parts(length, |_| {})
+    }
+
+    #[inline]
     fn bytes<const N: usize>(&mut self) -> Result<[u8; N], RdbError> {
         let mut bytes = [0; N];
-        match self.input.read_exact(&mut bytes) {
-            Ok(()) => Ok(bytes),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                Err(RdbError::Incomplete(self.input.offset))
-            }
-            Err(error) => Err(RdbError::Io(error)),
+        for byte in &mut bytes {
+            self.read_parts(1, |part| *byte = part[0])?;
         }
+        Ok(bytes)
     }
 
     fn many(&mut self, length: u64) -> Result<Vec<u8>, RdbError> {
-        let mut bytes = Vec::new();
-        let mut input = (&mut self.input).take(length);
-        (&mut input).take(DOUBLED_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(RdbError::Io)?;
-        reserve_if_long(&mut bytes, length.min(STRING_BYTES_MAX) as usize);
-        input.read_to_end(&mut bytes).map_err(RdbError::Io)?;
-        if bytes.len() as u64 == length { Ok(bytes) } else { Err(RdbError::Incomplete(self.input.offset)) }
+        let mut bytes = Vec::with_capacity(length.min(RESERVED_BYTES_MAX) as usize);
+        self.read_parts(length, |part| {
+            reserve_if_long(&mut bytes, length.min(STRING_BYTES_MAX) as usize);
+            bytes.extend_from_slice(part);
+        })?;
+        Ok(bytes)
     }
 
     fn length(&mut self) -> Result<Length, RdbError> {
-        Length::read(|| self.bytes().map(|[byte]| byte))?.ok_or(RdbError::Damaged(self.input.offset))
+        Length::read(|| self.bytes().map(|[byte]| byte))?.ok_or(RdbError::Damaged(self.input.offset()))
     }
 
     fn number(&mut self) -> Result<u64, RdbError> {
         match self.length()? {
             Length::Plain(number) => Ok(number),
-            _ => Err(RdbError::Damaged(self.input.offset)),
+            _ => Err(RdbError::Damaged(self.input.offset())),
         }
     }
 
@@ -463,10 +478,10 @@ impl<R: Read> RdbReader<R> {
                 let compressed = self.number()?;
                 let length = self.number()?;
                 if length > STRING_BYTES_MAX {
-                    return Err(RdbError::Damaged(self.input.offset));
+                    return Err(RdbError::Damaged(self.input.offset()));
                 }
                 let bytes = self.many(compressed)?;
-                decompress(&bytes, length).ok_or(RdbError::Damaged(self.input.offset))
+                decompress(&bytes, length).ok_or(RdbError::Damaged(self.input.offset()))
             }
         }
     }
@@ -500,6 +515,34 @@ mod tests {
     /// A file without a checksum, with these bytes between its beginning and its end.
     fn file(parts: &[&[u8]]) -> Vec<u8> {
         [b"REDIS0011", &parts.concat()[..], b"\xFF\0\0\0\0\0\0\0\0"].concat()
+    }
+
+    /// A file that is read in parts of at most so many bytes.
+    struct InParts<'a>(&'a [u8], u64);
+
+    impl Read for InParts<'_> {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            (&mut self.0).take(self.1).read(buffer)
+        }
+    }
+
+    #[test]
+    fn keys_and_the_checksum_do_not_depend_on_where_a_buffer_ends() {
+        let mut bytes =
+            b"REDIS0011\x02\x03set\x02\x03one\x03two\0\x01a\x03abc\x01\x04list\x01\x01x\xFF".to_vec();
+        bytes.extend(annulus_command::rdb::crc64(0, &bytes).to_le_bytes());
+        let expected = read(&bytes).expect("it is whole");
+        assert_eq!(expected.len(), 3);
+        let mut damaged = bytes.clone();
+        damaged[18] ^= 1;
+        for part_bytes in 1..bytes.len() as u64 {
+            let read = |bytes: &[u8]| {
+                let mut file = RdbReader::open(InParts(bytes, part_bytes), 0)?;
+                std::iter::from_fn(|| file.read_next().transpose()).collect::<Result<Vec<_>, _>>()
+            };
+            assert_eq!(read(&bytes).expect("it is whole"), expected);
+            assert!(matches!(read(&damaged), Err(RdbError::Checksum)));
+        }
     }
 
     #[test]

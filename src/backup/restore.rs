@@ -15,7 +15,7 @@ use annulus_protocol::message::{Condition, ExpiryChange, Refusal, Request};
 use annulus_value::hash::times::Outlook;
 
 /// Number of keys that are sent together.
-pub const KEYS_AT_ONCE: usize = 1024;
+pub const KEYS_AT_ONCE: usize = 8192;
 
 /// Bytes that are sent together.
 const BYTES_AT_ONCE: usize = 4 << 20;
@@ -177,6 +177,8 @@ impl<'c> Restorer<'c> {
         let mut collections: Vec<_> =
             self.waiting.extract_if(.., |it| it.value_type.is_collection()).collect();
         self.write_strings()?;
+        // A backup has the keys of all databases among each other, and each change of the database takes round trips.
+        collections.sort_by_key(|it| Space::of(&it.key).0.number());
         for keys in collections.chunk_by_mut(|one, other| Space::of(&one.key).0 == Space::of(&other.key).0) {
             let outcomes = self.commands.store_all(keys, self.existing);
             let mut failed = None;

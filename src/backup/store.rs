@@ -50,12 +50,16 @@ impl Commands {
         keys.iter_mut().for_each(|saved| seal(saved.value_type, &mut saved.value));
         let database = Space::of(&keys[0].key).0;
         let expiries = keys.iter().map(expiry).collect::<Vec<_>>();
-        let short = keys.iter().zip(&expiries).filter(|(sealed, _)| sealed.value.len() <= SHORT_BYTES);
-        let requests: Vec<_> = short.map(|(sealed, expiry)| request(sealed, expiry, existing)).collect();
-        let mut short = self.call_all(database, &requests).into_iter();
+        let is_short = keys.iter().all(|sealed| sealed.value.len() <= SHORT_BYTES);
+        let bytes_max = if is_short { SHORT_BYTES } else { self.value_bytes_max(database) };
+        let is_whole = |sealed: &SavedKey| sealed.value.len() <= bytes_max.max(SHORT_BYTES);
+        let whole = keys.iter().zip(&expiries).filter(|(sealed, _)| is_whole(sealed));
+        let requests: Vec<_> = whole.map(|(sealed, expiry)| request(sealed, expiry, existing)).collect();
+        let mut whole = self.call_all(database, &requests).into_iter();
         let outcome = |sealed: &SavedKey| {
-            let sent = if sealed.value.len() <= SHORT_BYTES { short.next() } else { None };
-            let Sent { reply, doubts } = sent.unwrap_or_else(|| self.store_long(sealed, existing));
+            let sent = if is_whole(sealed) { whole.next() } else { None };
+            let Sent { reply, doubts } =
+                sent.unwrap_or_else(|| self.store_in_parts(sealed, existing, bytes_max));
             match reply {
                 // An attempt without a known outcome has written it.
                 Err(Error::Refused { reason: Refusal::ConditionFailed { .. }, .. })
@@ -91,13 +95,9 @@ impl Commands {
             .unwrap_or(VALUE_BYTES_MAX_DEFAULT)
     }
 
-    fn store_long(&mut self, sealed: &SavedKey, existing: Existing) -> Sent {
+    fn store_in_parts(&mut self, sealed: &SavedKey, existing: Existing, value_bytes_max: usize) -> Sent {
         let (database, name) = Space::of(&sealed.key);
         let expiry = expiry(sealed);
-        let value_bytes_max = self.value_bytes_max(database);
-        if sealed.value.len() <= value_bytes_max {
-            return self.call(database, request(sealed, &expiry, existing));
-        }
         // A restoration that is repeated would otherwise send all parts in vain.
         if existing == Existing::Keep && self.describe(&sealed.key).is_ok_and(|head| head.is_some()) {
             let reason = Refusal::ConditionFailed { current: None };

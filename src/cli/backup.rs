@@ -7,6 +7,7 @@
 mod destination;
 pub(crate) mod omissions;
 pub(crate) mod progress;
+pub(crate) mod reading;
 mod rotation;
 pub(crate) mod settings;
 pub(crate) mod source;

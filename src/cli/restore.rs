@@ -15,8 +15,9 @@ use serde_json::json;
 
 use crate::backup::omissions::Omissions;
 use crate::backup::progress::Progress;
+use crate::backup::reading::{Keys, read_ahead};
 use crate::backup::settings::{self, SavedSettings};
-use crate::backup::source::{Chosen, Entries, FileContents, KeySource, Selection};
+use crate::backup::source::{Chosen, FileContents, KeySource, Selection};
 use crate::backup::users::{UserRestoration, are_initial};
 use crate::clock::wall_time;
 use crate::database::{check_offered, parse_database};
@@ -26,7 +27,7 @@ use crate::output::{CliError, EXIT_PART, show};
 use crate::target::Target;
 use crate::times::TypedTime;
 use annulus_backup::{
-    Existing, FileEntry, KEYS_AT_ONCE, Restored, RestoredLibraries, Restorer, SavedLibrary, find_absent,
+    Existing, KEYS_AT_ONCE, Restored, RestoredLibraries, Restorer, SavedLibrary, find_absent,
     restore_libraries, restore_scripts,
 };
 use annulus_client::{ClusterClient, CommandReply};
@@ -103,7 +104,7 @@ impl Restore {
         if self.drop_field_expiry {
             source.drop_field_expiry();
         }
-        let contents = source.check(&selection, self.target.json)?;
+        let contents = source.check_for_copy(&selection, self.target.json)?;
         if contents.keys == 0 && contents.left_out.is_empty() && !self.patterns.is_empty() {
             return Err(CliError::NotDone("no key of the source matches: nothing was written".into()));
         }
@@ -136,7 +137,7 @@ impl Restore {
         let mut missing = Omissions::default();
         let saved = contents.description.as_ref().map_or(&none, |description| &description.settings);
         let settings = settings::restore(saved, &self.target, self.settings)?;
-        let (restored, evicted) = self.write_keys(&source, contents.keys, &mut missing)?;
+        let (restored, evicted) = self.write_keys(&source, &contents, &mut missing)?;
         let libraries = self.write_libraries(&contents.libraries, &mut remarks)?;
         let scripts = self.write_scripts(&contents.scripts, &mut remarks);
         remarks = missing.lines("missing") + &remarks + &settings.remarks;
@@ -221,12 +222,12 @@ impl Restore {
         }
     }
 
-    /// Writes the `total` keys of a source. Also returns how many of them a cache has evicted again. Those, and
+    /// Writes the keys of a source. Also returns how many of them a cache has evicted again. Those, and
     /// the keys that are too large, are added to `missing`.
     fn write_keys(
         &self,
         source: &KeySource,
-        total: u64,
+        contents: &FileContents,
         missing: &mut Omissions,
     ) -> Result<(Restored, u64), CliError> {
         let mut client = self.target.connect()?.with_level(Level::Quorum);
@@ -234,12 +235,18 @@ impl Restore {
         let may_evict = memory.is_none_or(|it| Info::of(&it).get("maxmemory_policy") != Some("noeviction"));
         let mut progress = Progress::until_signal(self.target.json)?;
         let selection = self.selection();
+        let keys = || source.checked_keys(&selection, contents);
+        let total = contents.keys;
         let mut restorer = Restorer::new(&mut client, self.existing(), wall_time());
+        let mut noted = None;
         let mut write_all = || -> Result<(), Box<dyn Error>> {
-            source.read_ahead(&selection, |key| -> Result<(), Box<dyn Error>> {
+            read_ahead(keys, |key| -> Result<(), Box<dyn Error>> {
                 restorer.add(key)?;
                 let Restored { written, kept, expired, too_large, .. } = restorer.restored();
-                if progress.note("restored", written + kept + expired + too_large, Some(total)).is_break() {
+                let done = written + kept + expired + too_large;
+                if noted.replace(done) != Some(done)
+                    && progress.note("restored", done, Some(total)).is_break()
+                {
                     return Err("it was interrupted".into());
                 }
                 Ok(())
@@ -253,7 +260,7 @@ impl Restore {
         let too_large: HashSet<_> = too_large.into_iter().map(|(_, key)| key).collect();
         let absent = written.and_then(|()| {
             if may_evict {
-                evicted_keys(source.keys(&selection)?, &too_large, &mut client, &mut progress, missing)
+                evicted_keys(keys()?, &too_large, &mut client, &mut progress, missing)
             } else {
                 Ok(0)
             }
@@ -306,7 +313,7 @@ fn check_collections(target: &Target) -> Result<(), CliError> {
 /// Counts the written keys that the cluster lacks, and adds them to `missing`. A cache accepts every write, and evicts
 /// earlier ones for it.
 fn evicted_keys(
-    entries: Entries<'_>,
+    entries: Keys<'_>,
     unwritten: &HashSet<Vec<u8>>,
     client: &mut ClusterClient,
     progress: &mut Progress,
@@ -319,10 +326,8 @@ fn evicted_keys(
         let mut keys = Vec::new();
         let mut expiring = Vec::new();
         for found in entries.by_ref().take(KEYS_AT_ONCE) {
-            if let FileEntry::Key(saved) = found?
-                && !unwritten.contains(&saved.key)
-                && saved.expires_at.is_none_or(|at| at > wall_time())
-            {
+            let saved = found?;
+            if !unwritten.contains(&saved.key) && saved.expires_at.is_none_or(|at| at > wall_time()) {
                 keys.push(saved.key);
                 expiring.push(saved.expires_at);
             }

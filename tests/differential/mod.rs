@@ -25,6 +25,7 @@ mod programs;
 mod propagated;
 mod readers;
 mod redis8;
+mod round_trips;
 mod scripts;
 mod servers;
 mod tree;

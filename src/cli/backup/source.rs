@@ -1,43 +1,36 @@
 //! What `restore` and `inspect` read: a backup, an RDB file, a pipe with either, or the directories of nodes.
 //!
 //! Invariant: a source can be read several times, so that all of it is checked before any key is written. A pipe is
-//! copied to a temporary file for that.
+//! copied to a temporary file for that. The check of an RDB file keeps the decoded keys, if there is room.
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
-use std::{fmt, mem, thread};
+use std::{fmt, mem};
 
 use serde_json::{Value, json};
 
 use super::omissions::Omissions;
 use super::progress::Progress;
+use super::reading::{Keys, decoded_keys};
 use super::rotation::backups_in;
 use super::survivors::{self, share};
 use crate::clock::wall_time;
 use crate::output::CliError;
 use crate::times::{TypedTime, in_utc};
 use annulus_backup::{
-    BEGINNING_BYTES, BackupDescription, FileDraft, FileEntry, KeyFile, KeyFileError, LeftOut, PassedOver,
-    RdbError, SavedKey, SavedLibrary, SavedUsers, check_beginning, directory_of, is_incremental,
-    open_incremental,
+    BEGINNING_BYTES, BackupDescription, DecodedKeys, DecodedKeysWriter, FileDraft, FileEntry, KeyFile,
+    KeyFileError, LeftOut, PassedOver, RdbError, SavedKey, SavedLibrary, SavedUsers, check_beginning,
+    directory_of, is_incremental, is_rdb_file, open_incremental,
 };
 use annulus_command::keyspace::held::hides_times;
 use annulus_core::space::Space;
 use annulus_core::types::{Token, ValueType, WallTime};
-use annulus_machine::purge;
 use annulus_protocol::message::peer::Cell;
 use annulus_store::{Store, Wanted};
 use annulus_value::glob::Pattern;
-
-/// About so many bytes of keys are read while earlier ones are written.
-const AHEAD_BYTES: usize = 256 << 10;
-
-/// Nothing is read while so many bytes are written, so that only one long value is in memory.
-const ALONE_BYTES: usize = 8 << 20;
 
 /// Something with keys.
 pub(crate) enum KeySource {
@@ -182,20 +175,6 @@ fn copy_of(path: &Path, mut pipe: File) -> Result<FileDraft, CliError> {
     let advice =
         |error| format!("copying it to {} failed: {error}; TMPDIR names another place", directory.display());
     copy().map_err(|error| unreadable(path, &advice(error)))
-}
-
-/// Passes keys of so many bytes to the thread that writes them; `None` if that has failed.
-fn hand_over(give: &mpsc::SyncSender<Vec<SavedKey>>, batch: Vec<SavedKey>, bytes: usize) -> Option<()> {
-    if bytes < ALONE_BYTES {
-        return give.send(batch).ok();
-    }
-    // The allocator would keep the buffers of the reading, and then the values that the other thread has freed.
-    purge::collect(true);
-    give.send(batch).ok()?;
-    // An empty batch is received only when the one before has been written.
-    give.send(Vec::new()).ok()?;
-    purge::collect(true);
-    Some(())
 }
 
 impl KeySource {
@@ -351,40 +330,45 @@ impl KeySource {
         ))
     }
 
-    /// Passes its keys to `take`, until an error. A thread reads the next ones while `take` waits for a server.
-    pub(crate) fn read_ahead<E: From<CliError>>(
-        &self,
-        selection: &Selection,
-        mut take: impl FnMut(SavedKey) -> Result<(), E>,
-    ) -> Result<(), E> {
-        purge::collect(true);
-        let (give, batches) = mpsc::sync_channel(0);
-        let read = move || {
-            let mut batch = Vec::new();
-            let mut bytes = 0;
-            for found in self.keys(selection)? {
-                let FileEntry::Key(key) = found? else { continue };
-                bytes += key.key.len() + key.value.len();
-                batch.push(key);
-                // Nobody receives after an error.
-                if bytes >= AHEAD_BYTES
-                    && hand_over(&give, mem::take(&mut batch), mem::take(&mut bytes)).is_none()
-                {
-                    break;
-                }
-            }
-            let _ = give.send(batch);
-            Ok(())
-        };
-        thread::scope(|scope| {
-            let reader = scope.spawn(read);
-            batches.into_iter().flatten().try_for_each(&mut take)?;
-            reader.join().expect("it does not panic").map_err(|error: CliError| error.into())
-        })
+    /// The keys that its check has found, which must have had the same selection.
+    pub(crate) fn checked_keys<'s>(
+        &'s self,
+        selection: &'s Selection,
+        contents: &FileContents,
+    ) -> Result<Keys<'s>, CliError> {
+        if let Some(decoded) = &contents.decoded {
+            return decoded_keys(decoded);
+        }
+        Ok(Box::new(self.keys(selection)?.filter_map(|entry| match entry {
+            Ok(FileEntry::Key(saved)) => Some(Ok(saved)),
+            Ok(_) => None,
+            Err(error) => Some(Err(error)),
+        })))
     }
 
     /// Reads all of it, and so checks it.
     pub(crate) fn check(&self, selection: &Selection, json: bool) -> Result<FileContents, CliError> {
+        self.check_each(selection, json, &mut |_| {})
+    }
+
+    /// The same, if its keys will be read afterwards.
+    pub(crate) fn check_for_copy(&self, selection: &Selection, json: bool) -> Result<FileContents, CliError> {
+        let mut writer = match self {
+            Self::File { file, .. } if is_rdb_file(file) => {
+                DecodedKeysWriter::beside(file, &std::env::temp_dir())
+            }
+            _ => return self.check(selection, json),
+        };
+        let contents = self.check_each(selection, json, &mut |key| writer.add(key))?;
+        Ok(FileContents { decoded: writer.finish(), ..contents })
+    }
+
+    fn check_each(
+        &self,
+        selection: &Selection,
+        json: bool,
+        each: &mut dyn FnMut(&SavedKey),
+    ) -> Result<FileContents, CliError> {
         let chosen = selection.chosen;
         let mut progress = Progress::new(json);
         let mut contents = FileContents { description: self.open(chosen)?.1, ..FileContents::default() };
@@ -398,6 +382,7 @@ impl KeySource {
         for found in self.keys(selection)? {
             match found? {
                 FileEntry::Key(key) => {
+                    each(&key);
                     contents.hides_times |= hides_times(&key.key, &key.value, key.expires_at);
                     contents.keys += 1;
                     contents.types.count(key.value_type);
@@ -466,6 +451,7 @@ pub(crate) struct FileContents {
     /// What it has besides keys, libraries and scripts.
     pub(crate) passed_over: Omissions,
     pub(crate) description: Option<BackupDescription>,
+    decoded: Option<DecodedKeys>,
 }
 
 impl FileContents {

@@ -17,7 +17,7 @@ use crate::backup::{Destination, KeySource, Progress, Selection, temporary_backu
 use crate::clock::wall_time;
 use crate::output::{CliError, EXIT_PART, note, print};
 use crate::target::{GivenAddress, Target, TlsTarget};
-use annulus_backup::{FileDraft, FileEntry, SavedKey, directory_of};
+use annulus_backup::{FileDraft, SavedKey, directory_of};
 use annulus_command::rdb::{RdbFile, RdbFormat};
 use annulus_core::space::Space;
 use annulus_durability::DiskFile;
@@ -130,7 +130,7 @@ impl Export {
         let all = Selection::default();
         let mut bytes = 0;
         let mut write = |part: Vec<u8>| file.write(bytes, &[&part]).map(|()| bytes += part.len() as u64);
-        let contents = source.check(&all, self.target.json)?;
+        let contents = source.check_for_copy(&all, self.target.json)?;
         let now = wall_time();
         let mut keys = 0;
         match source {
@@ -145,10 +145,8 @@ impl Export {
             rdb.add_library(&library.0);
         }
         let mut progress = Progress::until_signal(self.target.json)?;
-        for entry in source.keys(&all)? {
-            let FileEntry::Key(SavedKey { key, value_type, value, expires_at, .. }) = entry? else {
-                continue;
-            };
+        for entry in source.checked_keys(&all, &contents)? {
+            let SavedKey { key, value_type, value, expires_at, .. } = entry?;
             if expires_at.is_none_or(|at| at > now) {
                 let name = || String::from_utf8_lossy(Space::of(&key).1);
                 let refused = |why| CliError::NotDone(format!("the key {:?} {why}", name()));

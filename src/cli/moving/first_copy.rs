@@ -115,7 +115,7 @@ impl FirstCopy<'_> {
                 link.receive_snapshot(file.try_clone()?, &self.shown.done).map(|()| file)
             };
             match receive() {
-                Ok(file) => return Ok((Snapshot(file), link)),
+                Ok(file) => return Ok((Snapshot::new(file), link)),
                 Err(error)
                     if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
                         && tries < TRIES_MAX =>
