@@ -317,7 +317,7 @@ impl Head {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn number_in(text: &[u8]) -> Option<i64> {
     match *text {
         // Most lengths are so short.
@@ -328,7 +328,7 @@ fn number_in(text: &[u8]) -> Option<i64> {
 }
 
 /// The next bytes, or none if a signal has interrupted the wait for them.
-#[inline]
+#[inline(always)]
 fn buffered(input: &mut impl BufRead) -> io::Result<&[u8]> {
     match input.fill_buf() {
         Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(&[]),

@@ -49,15 +49,36 @@ fn a_verification_reads_each_key_once_and_finds_a_single_one_of_either_side() {
         server.client().set_all((0..KEYS).map(|number| format!("key:{number}")), &["value"], 1000);
     }
     verify(a, b, 0);
-    for server in [a, b] {
-        assert_eq!(calls(server, "type"), KEYS);
-    }
+    assert_eq!([a, b].map(|server| calls(server, "type")), [0, KEYS]);
     assert_eq!(calls(a, "exists"), 0);
     run(a, "DEL key:7; SET key:8 other; SELECT 9; SET alone 1");
     run(b, "DEL key:9; SELECT 15; SET lonely 1");
     let said = verify(a, b, 3);
     assert!(calls(a, "exists") < KEYS / 100);
     for words in ["5 differ", "key:7", "key:8", "key:9", "alone", "lonely"] {
+        assert!(said.contains(words), "{words} is not in {said}");
+    }
+}
+
+#[test]
+fn a_verification_tells_each_type_from_each_other_one_and_from_no_key() {
+    let writes =
+        ["SET {} ", "RPUSH {} 1", "SADD {} 1", "ZADD {} 1 1", "HSET {} 1 1", "XADD {} 1-1 1 1", "DEL {}"];
+    let [a, b] = &[Server::annulus(), Server::annulus()];
+    let write = |server: &Server, line: &str, key: &str| {
+        let reply = server.client().call(&line.replace("{}", key).split(' ').collect::<Vec<_>>());
+        assert!(!matches!(reply, Reply::Error(_)), "{line}");
+    };
+    for (one, in_a) in writes.iter().enumerate() {
+        for (other, in_b) in writes.iter().enumerate() {
+            let key = format!("{one}{other}");
+            write(a, in_a, &key);
+            write(b, in_b, &key);
+        }
+    }
+    let said = verify(a, b, 3);
+    for words in ["42 differ", "string in A, list in B", "stream in A, string in B", "only in A", "only in B"]
+    {
         assert!(said.contains(words), "{words} is not in {said}");
     }
 }

@@ -4,6 +4,7 @@
 //! key is present if the server serves it, whatever its expiry time. One [page](super::walk) is in memory at a time.
 
 use std::collections::BTreeSet;
+use std::mem;
 use std::time::{Duration, Instant};
 
 use super::server::{Server, Session};
@@ -24,8 +25,9 @@ const PIPELINE_BYTES_HIGH: usize = 8 << 20;
 /// A server may close a connection that is idle for several seconds, by the setting `timeout` of Redis.
 const IDLE_MAX: Duration = Duration::from_secs(2);
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) enum State {
+    #[default]
     Absent,
     Present(Value),
     /// It has changed while it was read, or this error was the reply.
@@ -117,15 +119,62 @@ impl State {
     }
 }
 
+/// What decides how the answers of a shard are understood.
+#[derive(Clone, Copy)]
+struct Traits {
+    is_annulus: bool,
+    /// Whether it is a Redis or Valkey that is or has been a replica.
+    is_replica: bool,
+    has_exact_times: bool,
+}
+
+impl Traits {
+    const fn time_command(self) -> &'static [u8] {
+        if self.has_exact_times { b"PEXPIRETIME" } else { b"PTTL" }
+    }
+
+    /// The state of a key with this type and this reply about its time, without the sums of its value.
+    fn head(self, value_type: String, time: &CommandReply, rules: TimeRules) -> State {
+        let Some(ms) = time.integer() else {
+            return State::Unread(String::from_utf8_lossy(time.bytes()).into());
+        };
+        if ms == -2 || value_type == "none" {
+            return State::Absent;
+        }
+        let (base, doubt_ms) = if self.has_exact_times { (0, 0) } else { (wall_time().0, INEXACT_MS) };
+        State::Present(Value {
+            value_type,
+            sums: Sums::default(),
+            expires_ms: u64::try_from(ms).ok().map(|ms| rules.meant(base + ms)),
+            doubt_ms,
+            is_in_annulus: self.is_annulus,
+            is_in_replica: self.is_replica,
+        })
+    }
+}
+
+/// Where the heads of states are from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Heads {
+    Read,
+    /// They are those of the other server, so only their types are of use.
+    Guessed,
+}
+
+/// The reading of a key's value.
+struct Reading<'k> {
+    place: usize,
+    walk: Walk<'k>,
+    /// Whether the key's expiry time is asked before the next command of the walk.
+    lacks_time: bool,
+}
+
 /// A connection to one shard.
 struct Reader {
     session: Session,
     /// The selected database, unless the server lacks the one that was asked for.
     database: Option<u64>,
-    is_annulus: bool,
-    /// Whether it is a Redis or Valkey that is or has been a replica.
-    is_replica: bool,
-    has_exact_times: bool,
+    traits: Traits,
     rules: TimeRules,
     /// The mean length of the replies that last began walks in this database, which is expected of the next ones.
     first_reply_bytes: usize,
@@ -160,9 +209,7 @@ impl Side {
             Ok(Reader {
                 session,
                 database: Some(0),
-                is_annulus,
-                is_replica,
-                has_exact_times: knows(1),
+                traits: Traits { is_annulus, is_replica, has_exact_times: knows(1) },
                 rules,
                 first_reply_bytes: STRING_BYTES_FIRST,
                 commands: EncodedCommands::default(),
@@ -195,9 +242,13 @@ impl Side {
         self.readers.iter_mut().map(|reader| reader.select(0).map(|_| &mut reader.session))
     }
 
+    pub(super) fn is_annulus(&self) -> bool {
+        self.readers[0].traits.is_annulus
+    }
+
     /// One of them, if it is Annulus.
     pub(super) fn annulus(&mut self) -> Result<Option<&mut Session>, CliError> {
-        if self.readers[0].is_annulus { self.sessions().next().transpose() } else { Ok(None) }
+        if self.is_annulus() { self.sessions().next().transpose() } else { Ok(None) }
     }
 
     /// Uses the connections that were idle for a while, with a command that their user may run.
@@ -241,24 +292,64 @@ impl Side {
         keys: &[&[u8]],
         each: &mut dyn FnMut(Part<'_>),
     ) -> Result<Vec<State>, CliError> {
-        // To read an expired key makes a source remove it, but an expired field can stay there, unseen, for long.
-        let soon_ms = self.source_ahead_ms.map(|ahead_ms| {
-            wall_time().0.saturating_add_signed(ahead_ms).next_multiple_of(EXPIRING_STEP_MS)
-                + EXPIRING_STEP_MS
-        });
-        let gone_until_ms = soon_ms.unwrap_or_else(|| if self.is_followed { wall_time().0 } else { 0 });
-        let expires_soon = |state: &State| match state {
-            State::Present(value) => value.expires_ms.zip(soon_ms).is_some_and(|(at, soon)| at <= soon),
-            State::Absent | State::Unread(_) => false,
-        };
-        self.distribute(database, keys, &State::Absent, |reader, keys| {
-            reader.rules.gone_until_ms = gone_until_ms;
-            let mut states = reader.read_heads(keys)?;
-            for state in states.iter_mut().filter(|state| expires_soon(state)) {
+        let mut states = self.read_heads(database, keys)?;
+        self.read_values(database, keys, &mut states, each).map(|()| states)
+    }
+
+    /// States that lack the sums of their values.
+    pub(super) fn read_heads(&mut self, database: u64, keys: &[&[u8]]) -> Result<Vec<State>, CliError> {
+        let mut states = vec![State::Absent; keys.len()];
+        self.distribute(database, keys, &mut states, Reader::read_heads)?;
+        self.remove_expiring(&mut states);
+        Ok(states)
+    }
+
+    /// Completes such states.
+    pub(super) fn read_values(
+        &mut self,
+        database: u64,
+        keys: &[&[u8]],
+        states: &mut [State],
+        each: &mut dyn FnMut(Part<'_>),
+    ) -> Result<(), CliError> {
+        self.distribute(database, keys, states, |reader, keys, states| {
+            reader.read_values(keys, states, Heads::Read, each)
+        })
+    }
+
+    /// The states of keys that probably have the types of these `guessed` heads. That saves a command for each key,
+    /// because a server refuses the commands of another type. A key for which the guess fails is read as usual.
+    pub(super) fn read_like(
+        &mut self,
+        database: u64,
+        keys: &[&[u8]],
+        guessed: Vec<State>,
+    ) -> Result<Vec<State>, CliError> {
+        let mut states = guessed;
+        self.distribute(database, keys, &mut states, |reader, keys, states| {
+            reader.read_values(keys, states, Heads::Guessed, &mut |_| {})
+        })?;
+        let failed: Vec<usize> =
+            (0..keys.len()).filter(|it| !matches!(states[*it], State::Present(_))).collect();
+        self.remove_expiring(&mut states);
+        let again = self.read(database, &failed.iter().map(|place| keys[*place]).collect::<Vec<_>>())?;
+        failed.into_iter().zip(again).for_each(|(place, state)| states[place] = state);
+        Ok(states)
+    }
+
+    /// The time until which keys and fields are passed over, if any are.
+    fn soon_ms(&self) -> Option<u64> {
+        let source_ms = wall_time().0.saturating_add_signed(self.source_ahead_ms?);
+        Some(source_ms.next_multiple_of(EXPIRING_STEP_MS) + EXPIRING_STEP_MS)
+    }
+
+    fn remove_expiring(&self, states: &mut [State]) {
+        let Some(soon_ms) = self.soon_ms() else { return };
+        for state in states {
+            if matches!(state, State::Present(value) if value.expires_ms.is_some_and(|at| at <= soon_ms)) {
                 *state = State::Absent;
             }
-            reader.read_values(keys, &mut states, each).map(|()| states)
-        })
+        }
     }
 
     /// Those of the keys that it does not have, or may not have.
@@ -267,33 +358,40 @@ impl Side {
         database: u64,
         keys: &[&'k [u8]],
     ) -> Result<Vec<&'k [u8]>, CliError> {
-        let found = self.distribute(database, keys, &false, Reader::has_each)?;
+        let mut found = vec![false; keys.len()];
+        self.distribute(database, keys, &mut found, Reader::find)?;
         Ok(keys.iter().zip(found).filter_map(|(key, is_found)| (!is_found).then_some(*key)).collect())
     }
 
-    /// Has each shard read its own keys. A key of a database that the server lacks is `absent`.
-    fn distribute<T: Clone>(
+    /// Has each shard read its own keys into their results. A key that no shard has, or whose database the shard
+    /// lacks, gets the default result.
+    fn distribute<T: Default>(
         &mut self,
         database: u64,
         keys: &[&[u8]],
-        absent: &T,
-        mut read: impl FnMut(&mut Reader, &[&[u8]]) -> Result<Vec<T>, CliError>,
-    ) -> Result<Vec<T>, CliError> {
-        let mut all = Vec::new();
+        results: &mut [T],
+        mut read: impl FnMut(&mut Reader, &[&[u8]], &mut [T]) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        // To read an expired key makes a source remove it, but an expired field can stay there, unseen, for long.
+        let gone_until_ms =
+            self.soon_ms().unwrap_or_else(|| if self.is_followed { wall_time().0 } else { 0 });
+        let mut found = Vec::new();
         for (shard, reader) in self.shards.iter().zip(&mut self.readers) {
             let places: Vec<usize> = (0..keys.len()).filter(|place| shard.owns(keys[*place])).collect();
             if places.is_empty() || !reader.select(database)? {
                 continue;
             }
+            reader.rules.gone_until_ms = gone_until_ms;
             if places.len() == keys.len() {
-                return read(reader, keys);
+                return read(reader, keys, results);
             }
-            let some = read(reader, &places.iter().map(|place| keys[*place]).collect::<Vec<_>>())?;
-            all.resize(keys.len(), absent.clone());
-            places.into_iter().zip(some).for_each(|(place, found)| all[place] = found);
+            let mut some: Vec<T> = places.iter().map(|place| mem::take(&mut results[*place])).collect();
+            read(reader, &places.iter().map(|place| keys[*place]).collect::<Vec<_>>(), &mut some)?;
+            found.extend(places.into_iter().zip(some));
         }
-        all.resize(keys.len(), absent.clone());
-        Ok(all)
+        results.fill_with(T::default);
+        found.into_iter().for_each(|(place, result)| results[place] = result);
+        Ok(())
     }
 }
 
@@ -337,42 +435,32 @@ impl Reader {
         called.map_err(|error| self.session.failure(&error))
     }
 
-    fn has_each(&mut self, keys: &[&[u8]]) -> Result<Vec<bool>, CliError> {
+    fn find(&mut self, keys: &[&[u8]], found: &mut [bool]) -> Result<(), CliError> {
         keys.iter().for_each(|key| self.commands.add(&[b"EXISTS", key]));
-        let mut found = Vec::with_capacity(keys.len());
-        self.call(&mut |reply| found.push(reply.integer() == Some(1)))?;
-        Ok(found)
+        let mut found = found.iter_mut();
+        self.call(&mut |reply| {
+            *found.next().expect("each reply has its command") = reply.integer() == Some(1)
+        })
     }
 
-    fn read_heads(&mut self, keys: &[&[u8]]) -> Result<Vec<State>, CliError> {
-        let Self { has_exact_times, rules, is_annulus, is_replica, .. } = *self;
+    fn read_heads(&mut self, keys: &[&[u8]], states: &mut [State]) -> Result<(), CliError> {
+        let Self { traits, rules, .. } = *self;
         for key in keys {
             self.commands.add(&[b"TYPE", key]);
-            self.commands.add(&[if has_exact_times { b"PEXPIRETIME" } else { b"PTTL" }, key]);
+            self.commands.add(&[traits.time_command(), key]);
         }
-        let head = |value_type: CommandReply, time: &CommandReply| match (value_type, time.integer()) {
-            (CommandReply::Status(name), Some(ms)) if ms == -2 || name == "none" => State::Absent,
-            (CommandReply::Status(value_type), Some(ms)) => {
-                let (base, doubt_ms) = if has_exact_times { (0, 0) } else { (wall_time().0, INEXACT_MS) };
-                State::Present(Value {
-                    value_type,
-                    sums: Sums::default(),
-                    expires_ms: u64::try_from(ms).ok().map(|ms| rules.meant(base + ms)),
-                    doubt_ms,
-                    is_in_annulus: is_annulus,
-                    is_in_replica: is_replica,
-                })
-            }
-            (CommandReply::Status(_), None) => State::Unread(String::from_utf8_lossy(time.bytes()).into()),
-            (other, _) => State::Unread(String::from_utf8_lossy(other.bytes()).into()),
-        };
-        let mut states = Vec::with_capacity(keys.len());
+        let mut states = states.iter_mut();
         let mut last_type = None;
-        self.call(&mut |reply| match last_type.take() {
-            Some(value_type) => states.push(head(value_type, &reply)),
-            None => last_type = Some(reply),
-        })?;
-        Ok(states)
+        self.call(&mut |reply| {
+            let Some(value_type) = last_type.take() else {
+                last_type = Some(reply);
+                return;
+            };
+            *states.next().expect("each reply has its command") = match value_type {
+                CommandReply::Status(name) => traits.head(name, &reply, rules),
+                other => State::Unread(String::from_utf8_lossy(other.bytes()).into()),
+            };
+        })
     }
 
     /// Completes the states. Each pipeline has the next command of several walks.
@@ -380,54 +468,83 @@ impl Reader {
         &mut self,
         keys: &[&[u8]],
         states: &mut [State],
+        heads: Heads,
         each: &mut dyn FnMut(Part<'_>),
     ) -> Result<(), CliError> {
-        let walk = |place: usize| match &states[place] {
-            State::Present(value) => Some((place, Walk::new(keys[place], &value.value_type)?)),
-            _ => None,
-        };
-        let mut walks: Vec<(usize, Walk<'_>)> = (0..keys.len()).filter_map(walk).collect();
-        while !walks.is_empty() {
-            // Walks that keep names go on first, so that no others add to them.
-            walks.sort_by_key(|(_, walk)| !walk.keeps_names());
-            let keep_names = walks[0].1.keeps_names();
-            let alike = walks.iter().take_while(|(_, walk)| walk.keeps_names() == keep_names);
-            let expected = alike.map(|(_, walk)| walk.expected_bytes.unwrap_or(self.first_reply_bytes));
-            let count = fitting(expected, PIPELINE_BYTES_HIGH);
-            walks[..count].iter().for_each(|(_, walk)| walk.ask(&mut self.commands));
-            let mut waiting = walks.iter_mut();
-            let mut kept_bytes = 0;
-            let mut first_replies = 0;
-            let mut first_bytes = 0;
-            let rules = self.rules;
-            self.call(&mut |reply| {
-                let (place, walk) = waiting.next().expect("each reply has its command");
-                let State::Present(value) = &mut states[*place] else { unreachable!("an error ends a walk") };
-                if walk.expected_bytes.is_none() {
-                    first_replies += 1;
-                    first_bytes += bytes_of(&reply);
-                }
-                if kept_bytes > PIPELINE_BYTES_HIGH {
-                    return walk.postpone(&reply);
-                }
-                let handled = walk.handle(&reply, rules, &mut |part| {
-                    value.sums.add(&part);
-                    each(part);
-                });
-                kept_bytes += if keep_names { 0 } else { walk.kept_bytes() };
-                match handled {
-                    Err(why) => states[*place] = State::Unread(why),
-                    // It has no part: it has gone meanwhile, or all its fields have expired.
-                    Ok(()) if walk.has_ended() && value.sums == Sums::default() => {
-                        states[*place] = State::Absent;
-                    }
-                    Ok(()) => {}
-                }
-            })?;
-            // The earlier estimate counts as one reply, so that a few short ones do not remove it.
-            self.first_reply_bytes = (self.first_reply_bytes + first_bytes) / (1 + first_replies);
-            walks.retain(|(_, walk)| !walk.has_ended());
+        let mut readings = Vec::with_capacity(keys.len());
+        for (place, (key, state)) in keys.iter().zip(&mut *states).enumerate() {
+            let State::Present(value) = state else { continue };
+            match Walk::new(key, &value.value_type) {
+                Some(walk) => readings.push(Reading { place, walk, lacks_time: heads == Heads::Guessed }),
+                // No command would confirm the type of a module.
+                None if heads == Heads::Guessed => *state = State::Absent,
+                None => {}
+            }
         }
+        while !readings.is_empty() {
+            // Walks that keep names go on first, so that no others add to them.
+            readings.sort_by_key(|it| !it.walk.keeps_names());
+            let keep_names = readings[0].walk.keeps_names();
+            let alike = readings.iter().take_while(|it| it.walk.keeps_names() == keep_names);
+            let expected = alike.map(|it| it.walk.expected_bytes.unwrap_or(self.first_reply_bytes));
+            let count = fitting(expected, PIPELINE_BYTES_HIGH);
+            for Reading { place, walk, lacks_time } in &readings[..count] {
+                if *lacks_time {
+                    self.commands.add(&[self.traits.time_command(), keys[*place]]);
+                }
+                walk.ask(&mut self.commands);
+            }
+            self.handle_pages(&mut readings, states, each)?;
+            readings.retain(|it| !it.walk.has_ended() && matches!(states[it.place], State::Present(_)));
+        }
+        Ok(())
+    }
+
+    /// Sends the commands of the first readings, and adds their replies to the states.
+    fn handle_pages(
+        &mut self,
+        readings: &mut [Reading<'_>],
+        states: &mut [State],
+        each: &mut dyn FnMut(Part<'_>),
+    ) -> Result<(), CliError> {
+        let Self { traits, rules, .. } = *self;
+        let keep_names = readings[0].walk.keeps_names();
+        let mut answered = 0;
+        let mut kept_bytes = 0;
+        let mut first_replies = 0;
+        let mut first_bytes = 0;
+        self.call(&mut |reply| {
+            let Reading { place, walk, lacks_time } = &mut readings[answered];
+            let state = &mut states[*place];
+            let is_time = mem::take(lacks_time);
+            answered += usize::from(!is_time);
+            // The reply about its time may have shown that the key is absent.
+            let State::Present(value) = state else { return };
+            if is_time {
+                *state = traits.head(mem::take(&mut value.value_type), &reply, rules);
+                return;
+            }
+            if walk.expected_bytes.is_none() {
+                first_replies += 1;
+                first_bytes += bytes_of(&reply);
+            }
+            if kept_bytes > PIPELINE_BYTES_HIGH {
+                return walk.postpone(&reply);
+            }
+            let handled = walk.handle(&reply, rules, &mut |part| {
+                value.sums.add(&part);
+                each(part);
+            });
+            kept_bytes += if keep_names { 0 } else { walk.kept_bytes() };
+            match handled {
+                Err(why) => *state = State::Unread(why),
+                // It has no part: it has gone meanwhile, or all its fields have expired.
+                Ok(()) if walk.has_ended() && value.sums == Sums::default() => *state = State::Absent,
+                Ok(()) => {}
+            }
+        })?;
+        // The earlier estimate counts as one reply, so that a few short ones do not remove it.
+        self.first_reply_bytes = (self.first_reply_bytes + first_bytes) / (1 + first_replies);
         Ok(())
     }
 }

@@ -281,12 +281,22 @@ impl<'a> Comparison<'a> {
 
     /// Reads keys from both sides, and makes suspects of those that differ.
     fn compare(&mut self, database: u64, keys: &[&[u8]]) -> Result<(), CliError> {
-        let [a, b] = &mut self.sides;
         if keys.is_empty() {
             return Ok(());
         }
-        let (in_a, in_b) = both(|| a.read(database, keys), || b.read(database, keys));
-        for ((key, a), b) in keys.iter().zip(in_a?).zip(in_b?) {
+        // One side tells the types for both. Annulus does, if it can, because the command costs it less.
+        let [a, b] = &mut self.sides;
+        let is_a_first = a.is_annulus() && !b.is_annulus();
+        let (first, second) = if is_a_first { (a, b) } else { (b, a) };
+        let mut in_first = first.read_heads(database, keys)?;
+        let guessed = in_first.clone();
+        let (completed, in_second) = both(
+            || first.read_values(database, keys, &mut in_first, &mut |_| {}),
+            || second.read_like(database, keys, guessed),
+        );
+        let in_second = completed.and(in_second)?;
+        let (in_a, in_b) = if is_a_first { (in_first, in_second) } else { (in_second, in_first) };
+        for ((key, a), b) in keys.iter().zip(in_a).zip(in_b) {
             if a.difference(&b).is_some() {
                 // The nodes of the map may be half empty, and the keys are copied once.
                 self.suspects_bytes += 2 * (size_of::<(Vec<u8>, Suspect)>() + key.len());
