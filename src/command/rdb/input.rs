@@ -1,11 +1,12 @@
 //! The numbers and strings of which values in the RDB format consist.
 //!
-//! Invariant: memory is taken only for bytes that are there, or that they really decompress to.
+//! Invariant: memory is taken only for bytes that are there, or that they can decompress to. Above a few
+//! megabytes, it is taken only for what they really decompress to.
 
 use std::borrow::Cow;
 
 use super::ValueError;
-use super::buffer::reserve_if_long;
+use super::buffer::{DOUBLED_BYTES_MAX, reserve_if_long};
 
 /// The length of a string, or how it is encoded.
 pub enum Length {
@@ -99,28 +100,42 @@ impl<'a> Input<'a> {
 /// Three compressed bytes stand for 264 at most.
 const EXPANSION_MAX: u64 = 88;
 
+/// Most literals and references are at most so long. A copy of a constant length needs no call, and is cut afterwards.
+const SHORT_BYTES: usize = 32;
+
 /// Decompresses `LZF`: literal bytes, and references to what was written before. `None` if the result does not have
 /// this length.
 pub fn decompress(mut input: &[u8], length: u64) -> Option<Vec<u8>> {
-    let mut output: Vec<u8> = Vec::new();
-    let mut take = |count: usize| {
-        let (taken, rest) = input.split_at_checked(count)?;
-        input = rest;
-        Some(taken)
-    };
-    while let Some(&[control]) = take(1) {
-        reserve_if_long(&mut output, length as usize);
+    let room = length.min(input.len() as u64 * EXPANSION_MAX) as usize + SHORT_BYTES;
+    let mut output = Vec::with_capacity(room.min(DOUBLED_BYTES_MAX));
+    while let Some(&control) = input.split_off_first() {
+        reserve_if_long(&mut output, room);
         let control = usize::from(control);
-        if control < 32 {
-            output.extend_from_slice(take(control + 1)?);
+        let start = output.len();
+        let end = if control < 32 {
+            match input.first_chunk::<SHORT_BYTES>() {
+                Some(chunk) => output.extend_from_slice(chunk),
+                None => output.extend_from_slice(input),
+            }
+            input = input.get(control + 1..)?;
+            start + control + 1
         } else {
-            let more = if control >> 5 == 7 { usize::from(take(1)?[0]) } else { 0 };
-            let distance = (control & 31) << 8 | usize::from(take(1)?[0]);
-            let from = output.len().checked_sub(distance + 1)?;
-            // The reference may reach into what it writes.
-            (from..from + (control >> 5) + more + 2).for_each(|index| output.push(output[index]));
-        }
-        if output.len() as u64 > length {
+            let more = if control >> 5 == 7 { usize::from(*input.split_off_first()?) } else { 0 };
+            let distance = (control & 31) << 8 | usize::from(*input.split_off_first()?);
+            let from = start.checked_sub(distance + 1)?;
+            let end = start + (control >> 5) + more + 2;
+            if let Some(&chunk) = output[from..].first_chunk::<SHORT_BYTES>() {
+                output.extend_from_slice(&chunk);
+            }
+            // The reference may reach into what it writes, which then repeats with the period of its distance.
+            while output.len() < end {
+                let next = from + (output.len() - start) % (distance + 1);
+                output.extend_from_within(next..output.len().min(next + end - output.len()));
+            }
+            end
+        };
+        output.truncate(end);
+        if end as u64 > length {
             return None;
         }
     }
@@ -130,6 +145,25 @@ pub fn decompress(mut input: &[u8], length: u64) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reference_of_any_length_at_any_distance_is_a_copy_byte_by_byte() {
+        let literals: Vec<u8> = (0..96).collect();
+        for (distance, length) in
+            (1..=96).flat_map(|distance| (3..=264).map(move |length| (distance, length)))
+        {
+            let mut input: Vec<u8> = literals.chunks(32).flat_map(|chunk| [&[31], chunk].concat()).collect();
+            match length - 2 {
+                short @ ..7 => input.push((short << 5) as u8),
+                long => input.extend([7 << 5, (long - 7) as u8]),
+            }
+            input.extend([distance as u8 - 1, 0, b'!']);
+            let mut expected = literals.clone();
+            (0..length).for_each(|_| expected.push(expected[expected.len() - distance]));
+            expected.push(b'!');
+            assert_eq!(decompress(&input, expected.len() as u64), Some(expected));
+        }
+    }
 
     #[test]
     fn references_repeat_what_was_written_and_must_fit() {
