@@ -107,7 +107,7 @@ fn an_open_loop_sleeps_between_its_requests() {
     let mut has_slept = false;
     wait_until("the generator has slept often, or has ended", || {
         let tasks = fs::read_dir(format!("/proc/{}/task", generator.id())).unwrap();
-        has_slept = tasks.filter_map(sleeps).any(|count| count >= 200);
+        has_slept = tasks.filter_map(sleeps).any(|count| count >= 500);
         has_slept || generator.try_wait().unwrap().is_some()
     });
     generator.kill().unwrap();
