@@ -2,7 +2,7 @@
 //!
 //! Invariant: a capture lasts as long as its connection, so no request is repeated once it has begun. What a follower
 //! gives has every write that was acknowledged before, and only committed ones, as what the primary gives.
-#![expect(clippy::disallowed_methods, reason = "a follower gets a limited real time to catch up")]
+#![expect(clippy::disallowed_methods, reason = "a follower gets a limited real time, and pages are timed")]
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -21,6 +21,12 @@ const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// More than the millisecond in which times are counted.
 const TICK: Duration = Duration::from_millis(2);
+
+/// A link is slow if each of the first pages takes so long. Then several pages are asked for at once. The node refuses
+/// the requests that follow the last page, so over a quick link that is not worth the errors in its statistics.
+const TIMED_PAGES: usize = 4;
+const SLOW_PAGE: Duration = Duration::from_millis(3);
+const PAGES_AT_ONCE: usize = 32;
 
 /// The room for a long record. Only the pages that it fills cost memory.
 const LONG_RECORD_BYTES: usize = 1 << 30;
@@ -120,22 +126,61 @@ impl CaptureReader {
 
     /// Reads a pass: the first one, or the changes since the last one.
     pub fn pass(&mut self, sink: Sink<'_>) -> Result<(), BackupError> {
-        loop {
-            let reply = self.ask(b"NEXT")?;
-            self.moment = time_in(reply.item(0))?;
-            if self.unread.len() > DOUBLED_BYTES_MAX {
-                _ = self.unread.try_reserve_exact(LONG_RECORD_BYTES.saturating_sub(self.unread.len()));
+        while !self.read_pages(1, sink)? {}
+        Ok(())
+    }
+
+    /// Reads the first pass, if no other is wanted. Over a slow link it asks for several pages at once, which
+    /// [`Self::pass`] must not, because a request after the last page would begin the next pass.
+    pub(crate) fn only_pass(mut self, sink: Sink<'_>) -> Result<(), BackupError> {
+        let mut quickest = Duration::MAX;
+        for _ in 0..TIMED_PAGES {
+            let began = Instant::now();
+            if self.read_pages(1, sink)? {
+                return Ok(());
             }
-            self.unread.extend_from_slice(reply.item(2).bytes());
-            let mut rest = &self.unread[..];
-            while let Some((record, others)) = Record::decode(rest) {
-                sink(Change::of(record).ok_or(Error::UnexpectedAnswer)?)?;
-                rest = others;
+            quickest = quickest.min(began.elapsed());
+        }
+        let count = if quickest < SLOW_PAGE { 1 } else { PAGES_AT_ONCE };
+        while !self.read_pages(count, sink)? {}
+        Ok(())
+    }
+
+    /// Asks for so many pages, and returns whether the pass has ended. Replies after its end are dropped.
+    fn read_pages(&mut self, count: usize, sink: Sink<'_>) -> Result<bool, BackupError> {
+        let Self { client, moment, unread } = self;
+        let mut read = Ok(false);
+        let called = client.call_all(&vec![["CAPTURE", "NEXT"]; count], |reply| {
+            if matches!(read, Ok(false)) {
+                read = read_page(reply, moment, unread, sink);
             }
-            self.unread.drain(..self.unread.len() - rest.len());
-            if *reply.item(1) == CommandReply::Integer(1) {
-                return if self.unread.is_empty() { Ok(()) } else { Err(Error::UnexpectedAnswer.into()) };
-            }
+        });
+        match (read, called) {
+            (Ok(false), Err(error)) => Err(BackupError::Broken(error.to_string())),
+            (read, _) => read,
         }
     }
+}
+
+/// Passes on the records that a page completes, and returns whether it is the last one of its pass.
+fn read_page(
+    reply: CommandReply,
+    moment: &mut WallTime,
+    unread: &mut Vec<u8>,
+    sink: Sink<'_>,
+) -> Result<bool, BackupError> {
+    let reply = checked(reply)?;
+    *moment = time_in(reply.item(0))?;
+    if unread.len() > DOUBLED_BYTES_MAX {
+        _ = unread.try_reserve_exact(LONG_RECORD_BYTES.saturating_sub(unread.len()));
+    }
+    unread.extend_from_slice(reply.item(2).bytes());
+    let mut rest = &unread[..];
+    while let Some((record, others)) = Record::decode(rest) {
+        sink(Change::of(record).ok_or(Error::UnexpectedAnswer)?)?;
+        rest = others;
+    }
+    unread.drain(..unread.len() - rest.len());
+    let is_last = *reply.item(1) == CommandReply::Integer(1);
+    if is_last && !unread.is_empty() { Err(Error::UnexpectedAnswer.into()) } else { Ok(is_last) }
 }

@@ -112,7 +112,7 @@ impl AllKeys {
         sink: Sink<'_>,
     ) -> Result<(), BackupError> {
         match self {
-            Self::Captured(mut capture) => capture.pass(sink),
+            Self::Captured(capture) => capture.only_pass(sink),
             Self::Spooled(spool, _) => spool.replay(sink),
             Self::Scanned => KeyReader::new(client, earlier).scan(Spaces::DATABASES, sink, &mut || Ok(())),
             Self::Merged(keys) => {

@@ -1,6 +1,12 @@
 //! The tools that copy and compare keys need few commands and round trips, and lose no key by that.
 
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+use std::time::Duration;
 
 use support::harness::Reply;
 use support::scratch::Scratch;
@@ -91,6 +97,46 @@ fn a_verification_lists_long_names_in_shorter_pages_and_misses_none() {
         server.client().set_all((0..600).map(|number| format!("{number}{name}")), &[&name], 10);
     }
     assert!(verify(a, b, 0).contains("600 keys in A, 600 in B"));
+}
+
+/// The address of a slow link to a server, and the number of times that requests have crossed it.
+fn slow_link(server: &Server) -> (String, Arc<AtomicUsize>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let link = (listener.local_addr().unwrap().to_string(), Arc::<AtomicUsize>::default());
+    let (server, crossings) = (server.address(), Arc::clone(&link.1));
+    thread::spawn(move || {
+        for mut near in listener.incoming().flatten() {
+            let mut far = TcpStream::connect(server).unwrap();
+            let [mut replies, mut back] = [&far, &near].map(|stream| stream.try_clone().unwrap());
+            thread::spawn(move || io::copy(&mut replies, &mut back));
+            let crossings = Arc::clone(&crossings);
+            thread::spawn(move || {
+                let mut buffer = [0; 4096];
+                while let Ok(length @ 1..) = near.read(&mut buffer) {
+                    crossings.fetch_add(1, Ordering::Relaxed);
+                    // The delay of the link.
+                    thread::sleep(Duration::from_millis(5));
+                    far.write_all(&buffer[..length])?;
+                }
+                far.shutdown(Shutdown::Both)
+            });
+        }
+    });
+    link
+}
+
+#[test]
+fn a_backup_over_a_slow_link_asks_for_many_pages_at_once() {
+    let scratch = Scratch::new();
+    let backup = scratch.path("backup");
+    let [source, target] = &[Server::annulus(), Server::annulus()];
+    source.client().set_all((0..2000).map(|number| format!("key:{number}")), &[&"v".repeat(10_000)], 100);
+    let (link, crossings) = slow_link(source);
+    annulus(&["backup", &backup, "--target", &link], 0);
+    let crossings = crossings.load(Ordering::Relaxed);
+    assert!(crossings < 50, "{crossings} round trips for over 100 pages");
+    annulus(&["restore", &backup, "--target", &address(target)], 0);
+    assert!(verify(source, target, 0).contains("2000 keys in A, 2000 in B"));
 }
 
 #[test]
