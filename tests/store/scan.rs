@@ -263,34 +263,29 @@ fn a_scan_around_the_ring_takes_what_comes_next_and_each_key_once() {
 }
 
 #[test]
-fn each_key_is_drawn_about_as_often_and_a_sparse_store_leaves_that_to_a_scan() {
-    let store = store(64);
-    let mut writer = Writer::new(&store, 0);
-    writer.put(b"only", b"");
-    assert!(!store.draw(Space::DEFAULT, NOW, |_| true));
-    let keys = if cfg!(miri) { 40 } else { 500 };
-    let other = Space::database(1).unwrap();
-    for number in 1..keys {
-        writer.put(&key("key", number), b"");
-        writer.put(&other.key(&key("other", number)), b"");
+fn each_key_is_drawn_about_as_often_in_a_dense_a_tiny_and_a_sparse_database() {
+    let spaces = [Space::DEFAULT, Space::database(1).unwrap()];
+    let sizes = [(64, [500, 500]), (4096, [1, 0]), (4096, [7, 50]), (1024, [5, 5000]), (2, [5000, 5])];
+    for (shards, counts) in if cfg!(miri) { &[(64, [40, 3])][..] } else { &sizes } {
+        let store = store(*shards);
+        let mut writer = Writer::new(&store, 0);
+        for (space, count) in spaces.into_iter().zip(counts) {
+            (0..*count).for_each(|number| writer.put(&space.key(&key("key", number)), b""));
+        }
+        fastrand::seed(1);
+        for (space, &count) in spaces.into_iter().zip(counts).filter(|(_, count)| **count <= 500) {
+            let mut drawn = BTreeMap::new();
+            for _ in 0..100 * count {
+                let passed_over = store.draw(space, NOW, |cell| {
+                    assert_eq!(Space::of(cell.key()).0, space);
+                    *drawn.entry(cell.key().to_vec()).or_insert(0) += 1;
+                    true
+                });
+                assert!(passed_over.is_some(), "no scan is needed");
+            }
+            assert_eq!(drawn.len(), count as usize);
+            assert!(drawn.values().all(|count| (50..150).contains(count)), "{drawn:?}");
+            assert_eq!(store.draw(space, NOW, |_| false), None);
+        }
     }
-    let mut drawn = BTreeMap::new();
-    fastrand::seed(1);
-    for _ in 0..100 * keys {
-        store.draw(Space::DEFAULT, NOW, |cell| {
-            *drawn.entry(cell.key().to_vec()).or_insert(0) += 1;
-            true
-        });
-    }
-    assert_eq!(drawn.len(), keys as usize);
-    assert!(drawn.values().all(|count| (50..150).contains(count)), "{drawn:?}");
-}
-
-#[test]
-fn keys_are_drawn_although_most_shards_have_none() {
-    let store = store(1024);
-    let mut writer = Writer::new(&store, 0);
-    (0..50).for_each(|number| writer.put(&key("key", number), b""));
-    fastrand::seed(1);
-    assert!((0..20).filter(|_| store.draw(Space::DEFAULT, NOW, |_| true)).count() > 15);
 }

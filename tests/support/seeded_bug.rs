@@ -819,6 +819,18 @@ pub enum SeededBug {
     RepeatedUserChangeRefused,
     /// The requests of a series run one by one as soon as it has found a shard taken.
     LockedShardEndsBatch,
+    /// A request tries a taken shard in the same number of turns, however long they are.
+    TriesOutlastLongTurns,
+    /// KEYS locks one shard at a time, although keys come and go meanwhile.
+    ChangedKeysUnnoticed,
+    /// A woken client tries only after the commit of the push was asked for.
+    PopFollowsCommit,
+    /// A woken client tries although its socket was not looked at since the push was read.
+    HangUpUnnoticed,
+    /// A worker has its group committed at once, whatever follows from its writes.
+    GroupClosedAtOnce,
+    /// No commit is asked for a reply that a task gives at the end of a turn.
+    LateReplyAwaitsNextTurn,
     /// MGET and EXISTS do not check that the keys which they have read without locks were so at one moment.
     KeysReadOnce,
     /// Nor does a program that only reads.

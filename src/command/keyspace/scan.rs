@@ -329,6 +329,11 @@ impl Listing {
         Self { filter, page: KeyPage::default(), found, next: Some(cursor), missing, bytes_max }
     }
 
+    /// Begins a list of all keys again.
+    pub fn restart(&mut self) {
+        *self = Self::of_all(self.found.dialect, self.filter.unused(), self.bytes_max);
+    }
+
     pub const fn needs_only_held(&self) -> bool {
         self.filter.needs_only_held
     }

@@ -464,6 +464,14 @@ impl<'s> Accessor<'s> {
         if is_sure { Ok(count) } else { Err(WouldBlock::AnyWoken) }
     }
 
+    /// The number of keys of a space, and of their additions and removals so far, if that can be read without a lock.
+    /// The same result later shows that the space has had the same keys all the time.
+    pub fn census(self, space: Space) -> Option<(usize, u64)> {
+        self.check_keyspace().ok()?;
+        self.store.read_sets().on_scan(None);
+        self.store.table.notes.spaces.steady_values(space)
+    }
+
     /// The count of uses of a live key in a cache, which this does not raise.
     pub fn uses(self, key: (KeyHash, &[u8]), now: WallTime) -> Result<Option<u8>, WouldBlock> {
         self.store.table.try_read(key, self.lock_mode, |cell| {

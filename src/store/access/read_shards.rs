@@ -46,7 +46,7 @@ impl Store {
     pub fn count_at_once(&self, space: Space, lock_mode: LockMode) -> Result<usize, ShardWouldBlock> {
         // Without a lock, a large program could otherwise commit before it has learnt of this read.
         self.read_sets().on_scan(None);
-        let Some(count) = self.table.notes.spaces.steady_values(space) else {
+        let Some((count, _)) = self.table.notes.spaces.steady_values(space) else {
             return self.read_all_shards(lock_mode).map(|_locked| self.counts_for_client(space).cells);
         };
         self.journal().record_all_seen();

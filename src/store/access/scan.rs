@@ -6,7 +6,7 @@
 
 use crate::cell::Cell;
 use crate::cell::peer_cell::describe;
-use crate::config::store::SHARDS_PER_PAGE;
+use crate::config::store::{COUNTED_STRIPES, SHARDS_PER_PAGE};
 use crate::config::work::PASSED_OVER_MAX;
 use crate::table::{Access, LockMode, ShardGuards};
 use crate::{LiveCell, Store, is_live};
@@ -170,8 +170,9 @@ impl<'s> Scanner<'s> {
             enough |= !visit(cell);
             !enough
         };
+        let used_stripes = self.store.table.notes.spaces.used_stripes(spaces, self.held.is_some());
         for _ in 0..SHARDS_PER_PAGE {
-            page.next = self.skip_vacant(spaces, page.next);
+            page.next = self.skip_vacant(spaces, &used_stripes, page.next);
             if page.next == CURSOR_END || page.visited >= count.max(1) || page.passed_over >= PASSED_OVER_MAX
             {
                 break;
@@ -220,12 +221,12 @@ impl<'s> Scanner<'s> {
     }
 
     /// Skips shards without cells of these spaces: returns `cursor`, or the start of the next shard that may have some.
-    fn skip_vacant(&self, spaces: Spaces, cursor: u64) -> u64 {
-        let mut cursor = cursor;
-        while cursor < CURSOR_END && self.store.table.lacks(self.shard_at(cursor), self.held, spaces) {
-            cursor = self.shard_end(self.shard_at(cursor));
-        }
-        cursor
+    fn skip_vacant(&self, spaces: Spaces, used_stripes: &[bool; COUNTED_STRIPES], cursor: u64) -> u64 {
+        let table = &self.store.table;
+        let first = if cursor < CURSOR_END { self.shard_at(cursor) } else { table.shards() };
+        (first..table.shards())
+            .find(|shard| used_stripes[shard % COUNTED_STRIPES] && !table.lacks(*shard, self.held, spaces))
+            .map_or(CURSOR_END, |shard| cursor.max(table.first_token(shard).0 >> CURSOR_SHIFT))
     }
 
     fn shard_at(&self, cursor: u64) -> usize {

@@ -13,8 +13,12 @@ pub const FREED_AT_ONCE_MAX: u32 = 1024;
 /// empty.
 pub const SHARDS_PER_PAGE: usize = 256;
 
-/// If a random key may have to be looked for in more shards, the store is scanned for one.
+/// If a random key may have to be looked for in more shards, or in more than this and the cells of a shard, …
 pub const DRAW_TRIES_MAX: usize = 512;
+/// … it is drawn by its rank. That takes about as long as so many tries, …
+pub const DRAW_TRIES_PER_RANK: usize = 32;
+/// … and is repeated so often for cells that have expired or have just gone.
+pub const DRAWN_RANKS_MAX: usize = 4;
 
 /// Number of memory domains. Threads in different domains allocate and count cells without contention; further
 /// threads share domains.

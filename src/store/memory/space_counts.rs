@@ -6,9 +6,9 @@
 //! reader that finds the same words twice, and no commit, has that number of one moment without a lock.
 
 use std::iter::Sum;
-use std::ops::Sub;
+use std::ops::{Range, Sub};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering, fence};
 
 use crossbeam::utils::CachePadded;
 
@@ -99,19 +99,30 @@ impl SpaceCounts {
         self.commits[domain].fetch_add(CHANGE - 1, Ordering::SeqCst);
     }
 
-    /// The number of values that a space has had at one moment; `None` if writers leave no such moment.
-    pub(crate) fn steady_values(&self, space: Space) -> Option<usize> {
-        let read = || {
-            let sum = |sum: u64, word: &AtomicU64| sum.wrapping_add(word.load(Ordering::SeqCst));
-            let commits = self.commits.iter().map(|word| &**word).fold(0, sum);
-            (commits, self.totals.iter().map(|stripe| &stripe[space.place()][0]).fold(0, sum))
-        };
+    /// The number of values that a space has had at one moment, and of their additions and removals so far; `None` if
+    /// writers leave no such moment.
+    pub(crate) fn steady_values(&self, space: Space) -> Option<(usize, u64)> {
+        let read = || (self.commits(), sum(self.totals.iter().map(|stripe| &stripe[space.place()][0])));
         let mut before = read();
         (0..COUNT_TRIES).find_map(|_| {
             let now @ (commits, values) = read();
             let is_steady = std::mem::replace(&mut before, now) == now && commits % CHANGE == 0;
-            is_steady.then_some((values % CHANGE) as usize)
+            is_steady.then_some(((values % CHANGE) as usize, values / CHANGE))
         })
+    }
+
+    fn commits(&self) -> u64 {
+        sum(self.commits.iter().map(|word| &**word))
+    }
+
+    /// For each stripe, whether it may have cells of these spaces. Readers still find the cells that a commit under way
+    /// has removed, which does not matter to one that `holds_all` shards.
+    pub(crate) fn used_stripes(&self, spaces: Spaces, holds_all: bool) -> [bool; COUNTED_STRIPES] {
+        let before = self.commits();
+        let used = std::array::from_fn(|stripe| self.in_stripes(stripe..stripe + 1, spaces).cells > 0);
+        fence(Ordering::Acquire);
+        let is_steady = holds_all || before.is_multiple_of(CHANGE) && self.commits() == before;
+        if is_steady { used } else { [true; COUNTED_STRIPES] }
     }
 
     /// The spaces other than database 0 that have ever had a cell.
@@ -156,12 +167,20 @@ impl SpaceCounts {
 
     /// The cells of these spaces in all shards.
     pub(crate) fn total(&self, spaces: Spaces) -> CellCounts {
+        self.in_stripes(0..COUNTED_STRIPES, spaces)
+    }
+
+    /// The same in the shards of these stripes.
+    #[inline]
+    pub(crate) fn in_stripes(&self, stripes: Range<usize>, spaces: Spaces) -> CellCounts {
         let read = |totals: &Totals| {
             let [values, expiring, dead] =
                 totals.each_ref().map(|it| (it.load(Ordering::Relaxed) % CHANGE) as usize);
             CellCounts { cells: values + dead, expiring, dead }
         };
-        let of = |space: Space| self.totals.iter().map(|stripe| read(&stripe[space.place()])).sum();
+        let of = |space: Space| {
+            self.totals[stripes.clone()].iter().map(|stripe| read(&stripe[space.place()])).sum()
+        };
         let default = spaces.contains(Space::DEFAULT).then_some(Space::DEFAULT);
         spaces.intersection(self.used()).iter().chain(default).map(of).sum()
     }
@@ -208,6 +227,10 @@ impl SpaceCounts {
         subtract(Space::DEFAULT, gone);
         self.counters(shard, spaces).flatten().for_each(|counter| counter.store(0, Ordering::Relaxed));
     }
+}
+
+fn sum<'w>(words: impl Iterator<Item = &'w AtomicU64>) -> u64 {
+    words.fold(0, |sum, word| sum.wrapping_add(word.load(Ordering::SeqCst)))
 }
 
 /// What a cell adds to the [`Totals`] of its space.

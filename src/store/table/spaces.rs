@@ -12,6 +12,7 @@ use super::{LockMode, Locked, ShardGuards, Table};
 use crate::cell::{Cell, CellRef};
 use crate::config::store::FREED_AT_ONCE_MAX;
 use crate::lock_free::grace::Grace;
+use crate::lock_free::processor::prefetch;
 use crate::memory::hollow_bytes;
 use crate::memory::retired::{Retired, Retiree};
 use crate::memory::space_counts::CellCounts;
@@ -63,7 +64,6 @@ impl Table {
         let seems_to_lack = match spaces.contains(Space::DEFAULT) {
             false => self.notes.spaces.of(index, spaces).cells == 0,
             true if self.is_vacant(index) => true,
-            true if self.notes.spaces.of(index, spaces.others()).cells == 0 => false,
             true => match held {
                 Some(held) => has_none(held.shard(index)),
                 None => self.try_reading(index).is_some_and(|shard| has_none(&shard)),
@@ -75,7 +75,7 @@ impl Table {
     }
 
     /// Returns the test whether a cell of a locked shard belongs to these spaces.
-    fn selector(&self, index: usize, spaces: Spaces) -> impl Fn(&Cell) -> bool + use<> {
+    pub(crate) fn selector(&self, index: usize, spaces: Spaces) -> impl Fn(&Cell) -> bool + use<> {
         let has = |spaces| self.notes.spaces.of(index, spaces).cells > 0;
         let has_inside = has(spaces);
         let has_outside = has(spaces.others());
@@ -96,8 +96,9 @@ impl Table {
     ) -> usize {
         self.with_shard(index, held, |shard| {
             let is_wanted = self.selector(index, spaces);
-            let cells = shard.cells().filter(|cell| is_wanted(cell));
-            visit(&mut cells.map(|cell| (KeyHash::of(cell.key(), self.seed).token(), cell)));
+            let cells = || shard.cells().filter(|cell| is_wanted(cell));
+            cells().for_each(|cell| prefetch(cell.address()));
+            visit(&mut cells().map(|cell| (KeyHash::of(cell.key(), self.seed).token(), cell)));
             shard.len()
         })
     }

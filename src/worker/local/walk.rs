@@ -19,6 +19,7 @@ use annulus_execute::worker_context::WorkerContext;
 use annulus_program::config::work::{DRAWN_FROM, STEPS_PER_KEY, STEPS_PER_PASSED_OVER};
 use annulus_protocol::codec::resp::reply;
 use annulus_reactor::net::output::Output;
+use annulus_shared::Shared;
 use annulus_store::access::accessor::Accessor;
 use annulus_store::access::read_shards::ReadShards;
 use annulus_store::key_locks::WouldBlock;
@@ -87,34 +88,79 @@ impl Continuation for FromStore {
     }
 }
 
-/// Adds the keys that a database has at one moment to a listing. The last ones are matched later, without locks. The
-/// others are matched here, so that only the matches take memory.
+/// Adds the keys that a database has at one moment to a listing. It locks one shard at a time, and begins again with
+/// all of them if a key comes or goes meanwhile.
 fn copy_at_once(worker: &mut WorkerContext, space: Space, listing: &mut Listing) -> Result<(), Stop> {
-    let store = &worker.shared.store;
-    let shards = store.accessor(worker.lock_mode, worker.precedence).read_keyspace()?;
-    let buffered_bytes_max = worker.shared.limits.buffered_bytes_max * worker.shared.mailboxes.len();
-    let bytes_max = work::LISTED_AT_ONCE_BYTES_MAX.min(buffered_bytes_max / 2);
-    let mut cursor = 0;
-    let mut bytes = 0;
-    loop {
-        let page = shards.scanner().scan_in(space.into(), cursor, usize::MAX, shards.now(), |view| {
-            bytes += size_of::<usize>() + view.key().len();
-            listing.add(view.key(), view.value_type());
-            bytes < bytes_max
-        });
-        store.read_sets().on_scan(None);
-        worker.budget.charge(steps_of(&page, 0));
-        cursor = page.next;
-        listing.end_page(cursor, page.visited);
-        if cursor == 0 {
+    let WorkerContext { shared, budget, .. } = worker;
+    let store = &shared.store;
+    let keys = store.accessor(worker.lock_mode, worker.precedence);
+    let mut copy = KeyCopy { shared, budget, space, listing };
+    if let Some(census @ (count, _)) = keys.census(space) {
+        let now = store.time();
+        // A key that expires, or is written again after that, changes no count.
+        let expires = store.counts(space).expiring > 0;
+        let is_unchanged = || {
+            seeded_bug!(ChangedKeysUnnoticed => return true);
+            keys.census(space) == Some(census) && (!expires || store.time() == now)
+        };
+        let copied = copy.run(store.scanner().with_lock_mode(worker.lock_mode), now, is_unchanged)?;
+        seeded_bug!(ChangedKeysUnnoticed => let count = copied.unwrap_or(count));
+        if copied == Some(count) {
             return Ok(());
         }
-        if bytes >= bytes_max {
-            let budget = &mut Budget::new(bytes as u64 * work::MATCHING_STEPS_PER_BYTE_MAX);
-            if matches!(listing.resume(budget)?, Needs::Turn) {
-                return Err(CommandError::PatternTooSlow.into());
+        copy.listing.restart();
+    }
+    let shards = keys.read_keyspace()?;
+    copy.run(shards.scanner(), shards.now(), || true).map(drop)
+}
+
+/// Copies the keys of a database into a listing.
+struct KeyCopy<'a> {
+    shared: &'a Shared,
+    budget: &'a mut Budget,
+    space: Space,
+    listing: &'a mut Listing,
+}
+
+impl KeyCopy<'_> {
+    /// Returns the number of keys, or `None` if a shard is taken or a page was not `is_valid`. The last keys are
+    /// matched later, without locks. The others are matched here, so that only the matches take memory.
+    fn run(
+        &mut self,
+        scanner: Scanner<'_>,
+        now: WallTime,
+        is_valid: impl Fn() -> bool,
+    ) -> Result<Option<usize>, Stop> {
+        let Self { shared, budget, space, listing } = self;
+        let buffered_bytes_max = shared.limits.buffered_bytes_max * shared.mailboxes.len();
+        let bytes_max = work::LISTED_AT_ONCE_BYTES_MAX.min(buffered_bytes_max / 2);
+        let mut cursor = 0;
+        let mut bytes = 0;
+        let mut count = 0;
+        loop {
+            let page = scanner.scan_in((*space).into(), cursor, usize::MAX, now, |view| {
+                bytes += size_of::<usize>() + view.key().len();
+                listing.add(view.key(), view.value_type());
+                bytes < bytes_max
+            });
+            shared.store.read_sets().on_scan(None);
+            budget.charge(steps_of(&page, 0));
+            if page.is_hindered || !is_valid() {
+                return Ok(None);
             }
-            bytes = 0;
+            cursor = page.next;
+            count += page.visited;
+            listing.end_page(cursor, page.visited);
+            if cursor == 0 {
+                return Ok(Some(count));
+            }
+            if bytes >= bytes_max {
+                let budget = &mut Budget::new(bytes as u64 * work::MATCHING_STEPS_PER_BYTE_MAX);
+                if matches!(listing.resume(budget)?, Needs::Turn) {
+                    return Err(CommandError::PatternTooSlow.into());
+                }
+                bytes = 0;
+            }
         }
     }
 }
@@ -146,18 +192,23 @@ fn random(local: &mut LocalContext<'_>, space: Space) -> Result<(), Stop> {
     let now = worker.catch_up();
     let keys = worker.keys_without_rules();
     let store = &worker.shared.store;
-    let is_drawn = keys.check_keyspace().is_ok()
-        && store.draw(space, now, |cell| {
+    if store.counts(space).cells == 0 && keys.count(space) == Ok(0) {
+        annulus_command::write(*dialect, &Reply::Nil, Version::default(), out.bytes());
+        return Ok(());
+    }
+    let drawn = keys.check_keyspace().ok().and_then(|()| {
+        store.draw(space, now, |cell| {
             let is_shown = !keys.is_owed(cell);
             if is_shown {
                 let name = Reply::Value(Space::of(cell.key()).1);
                 annulus_command::write(*dialect, &name, Version::default(), out.bytes());
             }
             is_shown
-        });
-    if is_drawn {
+        })
+    });
+    if let Some(passed_over) = drawn {
         store.read_sets().on_scan(None);
-        worker.budget.charge(STEPS_PER_KEY);
+        worker.budget.charge(STEPS_PER_KEY + passed_over * STEPS_PER_PASSED_OVER);
         return Ok(());
     }
     let dialect = *dialect;
@@ -165,9 +216,9 @@ fn random(local: &mut LocalContext<'_>, space: Space) -> Result<(), Stop> {
     local.run_long(Drawing { dialect, space, around, seen: 0, drawn: Vec::new() })
 }
 
-/// RANDOMKEY in a database that fills few slots: draws one of several keys after a random position on the ring, with
-/// equal probability. A single key would be drawn with a probability proportional to the gap before it. Over several
-/// keys the gaps nearly even out; a smaller store draws from all keys.
+/// RANDOMKEY after a few draws have met only expired keys or taken shards: draws one of several keys after a random
+/// position on the ring, with equal probability. A single key would be drawn with a probability proportional to the gap
+/// before it. Over several keys the gaps nearly even out; a smaller store draws from all keys.
 struct Drawing {
     dialect: Dialect,
     space: Space,
