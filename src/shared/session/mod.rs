@@ -112,8 +112,8 @@ pub struct Session {
     database: Space,
     /// How often the number of its requests in a turn is halved, because some were parsed for the wrong database.
     pub parse_backoff: u8,
-    /// In how many turns in a row its next command batch has found a shard locked.
-    pub command_batch_tries: u8,
+    /// Whether its next command batch has failed as a task, so that those requests run one by one.
+    pub skips_command_batch: bool,
     pub details: ClientDetails,
     pub login: SessionLogin,
     pub channels: SessionChannels,
@@ -161,7 +161,7 @@ impl Session {
             has_own_level: false,
             database: Space::DEFAULT,
             parse_backoff: 0,
-            command_batch_tries: 0,
+            skips_command_batch: false,
             details: ClientDetails { connected_at, descriptor: -1, ..ClientDetails::default() },
             login: SessionLogin::new(trusted),
             channels: SessionChannels::default(),

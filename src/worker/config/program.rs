@@ -1,9 +1,14 @@
 //! Limits of programs (transactions and scripts), and the timing of transactions in a cluster.
 
+use std::time::Duration;
+
 use annulus_ring::config::program::BATCHED_REQUESTS_MAX;
 
 /// In so many turns a request tries a shard that is locked. Then a helper waits for the shard, and runs the request.
 pub const TRIES_ON_WORKER_MAX: u32 = 32;
+
+/// It stops trying after this time too. A try has no place in the shard's queue, and a busy worker has long turns.
+pub const TRYING_ON_WORKER_MAX: Duration = Duration::from_millis(1);
 
 /// How often a program lets others pass before it goes ahead of them.
 pub const SETBACKS_MAX: u32 = 2;

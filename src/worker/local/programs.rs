@@ -169,8 +169,10 @@ pub(crate) fn run_as_program(
 }
 
 /// Runs admitted requests about the stored key with this hash as one program.
-/// `on_error` gets the number of each request that has failed, and the replies from its own on. After an error
-/// nothing was done, and it says why.
+/// `on_error` gets the number of each request that has failed, and the replies from its own on.
+///
+/// # Errors
+/// Nothing was done. If the only cause is a locked shard, the error has the further tries of the program.
 #[inline]
 pub(crate) fn run_command_batch<'a>(
     worker: &mut WorkerContext,
@@ -180,17 +182,26 @@ pub(crate) fn run_command_batch<'a>(
     access: Access,
     out: &mut Output,
     mut on_error: impl FnMut(&mut WorkerContext, usize, &[u8]),
-) -> Result<(), Stop> {
+) -> Result<(), Option<Box<FurtherTries>>> {
     let mut buffers = worker.workbench.take_buffers();
     let Buffers { program, outcome } = &mut *buffers;
     requests.for_each(|(id, arguments)| program.commands.push_request(id, &arguments));
     prepare_admitted(program, worker, session, false);
     program.setting.is_pipeline = true;
-    let result = carry_out_at(worker, program, hash, access, outcome);
-    if result.is_ok() {
-        outcome.errors.iter().for_each(|(number, at)| on_error(worker, *number, &outcome.reply[*at..]));
-        reply_with(outcome, out);
-    }
+    let result = match carry_out_at(worker, program, hash, access, outcome) {
+        Ok(()) => {
+            outcome.errors.iter().for_each(|(number, at)| on_error(worker, *number, &outcome.reply[*at..]));
+            reply_with(outcome, out);
+            Ok(())
+        }
+        Err(Stop::Retry(obstacle @ Obstacle::SHARD)) => Err(Some(Box::new(FurtherTries::of_program(
+            worker,
+            mem::take(program),
+            Watches::new(),
+            obstacle,
+        )))),
+        Err(_) => Err(None),
+    };
     worker.workbench.keep_buffers(buffers);
     result
 }

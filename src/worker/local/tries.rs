@@ -5,16 +5,21 @@
 //! locks its keys or goes ahead, and a helper sleeps in the queue of a shard that stays taken. A large program locks
 //! and keeps a read set of its keys while a helper evaluates it, so other commands rarely outdate its result; after a
 //! few evaluations the helper runs it under the locks of its shards. The try of a woken client waits for no key lock.
+//! A command batch waits only for its shard, and fails at any other obstacle.
 
 use std::mem;
 use std::sync::Arc;
 use std::task::Waker;
 
-use crate::config::program::{OFFLOADED_EVALUATIONS_MAX, SETBACKS_MAX, TRIES_ON_WORKER_MAX};
+use crate::config::program::{
+    OFFLOADED_EVALUATIONS_MAX, SETBACKS_MAX, TRIES_ON_WORKER_MAX, TRYING_ON_WORKER_MAX,
+};
 use crate::config::work::STEPS_PER_LOCKED_SHARD;
 use crate::local::continuation::Continuation;
 use annulus_command::CommandError;
+use annulus_command::program_error::ProgramError;
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 use annulus_execute::carry_out::{ExecutionMode, carry_out};
 use annulus_execute::config::program::HELD_KEYS_MAX;
 use annulus_execute::delegation::Delegated;
@@ -112,6 +117,10 @@ impl Work {
     fn is_woken_try(&self) -> bool {
         matches!(self, Self::Program { program, .. } if program.is_woken_try())
     }
+
+    const fn is_command_batch(&self) -> bool {
+        matches!(self, Self::Program { program, .. } if program.setting.is_pipeline)
+    }
 }
 
 /// What a helper knows of the attempt whose work it has.
@@ -155,6 +164,8 @@ pub(crate) struct FurtherTries {
     evaluations: u32,
     setbacks: u32,
     tries: u32,
+    /// When the first of these tries has failed.
+    trying_since: Timestamp,
     goes_ahead: bool,
     /// Whether it has used this turn already.
     yields: bool,
@@ -198,6 +209,7 @@ impl FurtherTries {
             evaluations: 0,
             setbacks: 0,
             tries: 0,
+            trying_since: Timestamp::default(),
             goes_ahead: false,
             yields: false,
             allocated_bytes: 0,
@@ -287,6 +299,9 @@ impl FurtherTries {
                     self.keep(worker, work, None);
                     continue;
                 }
+                Err(Stop::Retry(obstacle)) if obstacle != Obstacle::SHARD && work.is_command_batch() => {
+                    Err(ProgramError::Contended.into())
+                }
                 Err(Stop::Retry(obstacle)) => {
                     self.keep(worker, work, Some(obstacle));
                     continue;
@@ -317,7 +332,7 @@ impl FurtherTries {
             _ if self.commit.is_cancelled() => {}
             // What it has earned by waiting was for the step that it has now taken.
             (None, _) => (self.ticket, self.tries, self.setbacks, self.goes_ahead) = (None, 0, 0, false),
-            (Some(Obstacle::SHARD), _) => self.tries += 1,
+            (Some(Obstacle::SHARD), _) => self.count_locked_shard(worker.time.now()),
             (
                 Some(Obstacle::Large),
                 Work::Continuation(_) | Work::Program { read_set_guard: Some(_), .. },
@@ -334,6 +349,20 @@ impl FurtherTries {
         // An evaluation that has kept its read set is repeated as soon as it has its keys.
         let is_outdated = matches!(&*work, Work::Program { read_set_guard: Some(_), .. });
         self.state = State::OnWorker(work, if is_outdated { Some(Obstacle::Large) } else { obstacle });
+    }
+
+    /// Counts a try that has found a shard locked. If the tries have taken too long, a helper makes the next one.
+    fn count_locked_shard(&mut self, now: Timestamp) {
+        if self.tries == 0 {
+            self.trying_since = now;
+        }
+        self.tries += 1;
+        let is_overdue = now >= self.trying_since.after(TRYING_ON_WORKER_MAX);
+        seeded_bug!(TriesOutlastLongTurns => let is_overdue = false);
+        if is_overdue && self.tries <= TRIES_ON_WORKER_MAX {
+            self.tries = TRIES_ON_WORKER_MAX + 1;
+            self.yields = false;
+        }
     }
 
     /// How it waits before its next try, if it must.

@@ -1,6 +1,7 @@
 //! Eviction and the removal of expired keys and fields go on although the tries of shards fail.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use annulus::config::Eviction;
 use support::harness::Reply;
@@ -57,6 +58,65 @@ fn write_a_full_cache(cluster: &Rc<Cluster>) -> Verdict {
 #[test]
 fn a_full_cache_takes_all_writes_although_shards_are_taken() {
     Scenario(cache(), write_a_full_cache).holds().finds(SeededBug::LockedShardRefusesWrite, REFUSED);
+}
+
+const WAITED: &str = "writes have tried their shard for too long";
+
+/// The worker's turns are long, and none of its tries gets the shard.
+fn write_in_long_turns(cluster: &Rc<Cluster>) -> Verdict {
+    const ROUNDS: i64 = 20;
+    set_taken_percent(cluster, 100);
+    cluster.machine(0, |machine| machine.preemption_odds = 1);
+    let mut client = cluster.connect(0)?;
+    let mut count = 0;
+    for depth in [1, 8] {
+        let began = cluster.system.elapsed();
+        for _ in 0..ROUNDS {
+            let mut pipeline = vec![&["HINCRBY", "hash", "field", "1"][..]; depth];
+            pipeline.push(&["PING"]);
+            client.post(&pipeline).map_err(|error| error.to_string())?;
+            for _ in 0..depth {
+                count += 1;
+                ensure(client.reply().is_ok_and(|it| it == Reply::Integer(count)), "a count is wrong")?;
+            }
+            ensure(matches!(client.reply(), Ok(Reply::Simple(_))), "a write has run twice")?;
+        }
+        let mean = (cluster.system.elapsed() - began) / ROUNDS as u32;
+        ensure(mean < Duration::from_millis(5), &format!("{WAITED}: {mean:?}"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_write_gets_a_place_at_its_shard_soon_however_long_the_turns_are() {
+    Scenario(standalone(), write_in_long_turns).holds().finds(SeededBug::TriesOutlastLongTurns, WAITED);
+}
+
+const TORN: &str = "KEYS has seen several moments";
+
+/// One key moves between shards while KEYS locks them one at a time.
+fn list_beside_renames(cluster: &Rc<Cluster>) -> Verdict {
+    fill(cluster, 0, &["SET"])?;
+    cluster.served(0, &["SET", "moves:0", "v"])?;
+    let (mut mover, mut lister) = (cluster.connect(0)?, cluster.connect(0)?);
+    cluster.machine(0, |machine| machine.preemption_odds = 2);
+    for round in 0..20 {
+        lister.post(&[&["KEYS", "moves:*"]]).map_err(|error| error.to_string())?;
+        cluster.sleep_ms(1);
+        let [from, to] = [round, round + 1].map(|number| format!("moves:{number}"));
+        ensure(mover.call(&["RENAME", &from, &to]).is_ok_and(|it| it == Reply::ok()), "the key is gone")?;
+        let listed = lister.reply();
+        ensure(
+            matches!(&listed, Ok(Reply::List(names)) if names.len() == 1),
+            &format!("{TORN}: {listed:?}"),
+        )?;
+    }
+    Ok(())
+}
+
+#[test]
+fn keys_begins_again_if_a_key_moves_between_its_shards() {
+    Scenario(standalone(), list_beside_renames).holds().finds(SeededBug::ChangedKeysUnnoticed, TORN);
 }
 
 fn let_keys_expire(cluster: &Rc<Cluster>) -> Verdict {

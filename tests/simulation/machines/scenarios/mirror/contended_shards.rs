@@ -115,9 +115,8 @@ fn change_a_contended_hash(cluster: &Rc<Cluster>) -> Verdict {
             )?;
         }
         cluster.sleep_ms(60);
-        // A command batch that never gets its shard ends one by one, on helpers.
         let groups = member(cluster, primary).position - before;
-        ensure(percent == 100 || groups <= 10, &format!("{ONE_BY_ONE}: {groups} groups"))?;
+        ensure(groups <= 10, &format!("{ONE_BY_ONE}: {groups} groups"))?;
     }
     Ok(())
 }
