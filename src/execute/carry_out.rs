@@ -14,6 +14,7 @@ use crate::config::program::{HELD_KEYS_MAX, PASSES_BEFORE_ALL_SHARDS, STEPS_ON_W
 use crate::config::retired::UNLOCKED_KEYS_MAX;
 use crate::copies::Copies;
 use crate::environment::Node;
+use crate::rules::yield_to_woken;
 use crate::snapshot::Evaluated;
 use crate::stop::{Obstacle, Stop};
 use crate::workbench::Workbench;
@@ -372,7 +373,7 @@ impl<'a> Pass<'a> {
         let program = &*self.program;
         let precedence = if program.is_woken_try() { Precedence::Woken } else { worker.precedence };
         let keys = store.accessor(worker.lock_mode, precedence);
-        if let Some(Err(cause)) = keys.may_block().then(|| self.check_earlier_reads(store, keys)) {
+        if let Some(Err(cause)) = keys.may_block().then(|| self.check_before(shared, keys, hashes)) {
             return Ok(Some(cause.into()));
         }
         if self.watches.is_some_and(|watches| !are_unchanged(watches, store, &shards, now)) {
@@ -427,7 +428,9 @@ impl<'a> Pass<'a> {
             }
         }
         shared.waiters.record_program(program, outcome.blocked.is_some(), writes, store, worker.now, notices);
-        publishing.set_due(publishing.is_due() || !notices.is_empty());
+        if !notices.is_empty() {
+            yield_to_woken(publishing, yields_connection, &mut worker.yields_to_woken);
+        }
         if !outcome.effects.is_empty() {
             post_and_unlock(shared, shards, order, program, outcome.announces(), || {
                 publishing.post_effects(shared, *time, budget, &mut outcome.effects);
@@ -453,6 +456,24 @@ impl<'a> Pass<'a> {
             shards.iter_mut().for_each(|shards| _ = shards.bar_readers());
         }
         shards
+    }
+
+    /// Checks what can stop a program before it is evaluated. Each request of a command batch would have to serve the
+    /// blocked clients of its key, and one may have come while the batch has waited for its shard.
+    #[cold]
+    fn check_before(
+        &self,
+        shared: &Shared,
+        keys: Accessor<'_>,
+        hashes: &[KeyHash],
+    ) -> Result<(), WouldBlock> {
+        let is_command_batch = self.program.setting.is_pipeline;
+        seeded_bug!(BatchPassesBlockedClients => let is_command_batch = false);
+        if is_command_batch && let Some(hash) = hashes.iter().find(|hash| shared.waiters.may_wait_for(**hash))
+        {
+            return Err(WouldBlock::Woken(*hash));
+        }
+        self.check_earlier_reads(&shared.store, keys)
     }
 
     /// Checks the keys that were read before this pass: by WATCH, or by the evaluation of a helper. Only woken clients

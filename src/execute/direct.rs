@@ -7,7 +7,7 @@
 use crate::config::program::STEPS_ON_WORKER_MAX;
 use crate::copies::needs_no_lock;
 use crate::environment::{collection_bytes_max, reply_bytes_max};
-use crate::rules::WakeUps;
+use crate::rules::{WakeUps, yield_to_woken};
 use crate::stop::Obstacle;
 use crate::workbench::Workbench;
 use crate::worker_context::WorkerContext;
@@ -204,7 +204,9 @@ fn run_locked<const N: usize>(
             let changed = keys.iter().zip(writes).filter_map(|(key, write)| Some((*key, write.new_value()?)));
             let changed = changed.map(|(key, new)| (key, new.map(|new| new.value_type)));
             shared.waiters.record_writes(store, changed, || only_consumes(&command.arguments[0]), notices);
-            publishing.set_due(publishing.is_due() || !notices.is_empty());
+            if !notices.is_empty() {
+                yield_to_woken(publishing, &mut worker.yields_connection, &mut worker.yields_to_woken);
+            }
         }
         if evaluated.expired_fields > 0 {
             store.expiry().count_expired_fields(evaluated.expired_fields);

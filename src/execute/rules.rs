@@ -56,6 +56,17 @@ impl Rules for WakeUps<'_> {
     }
 }
 
+/// Has the worker serve the blocked clients that a write has woken, before it runs the next request.
+#[cold]
+pub(crate) fn yield_to_woken(
+    publishing: &Publishing,
+    yields_connection: &mut bool,
+    yields_to_woken: &mut bool,
+) {
+    publishing.set_due(true);
+    *yields_to_woken |= !std::mem::replace(yields_connection, true);
+}
+
 /// The running request's way to its keys, and the parts of its context that it needs at the same time.
 pub struct Keys<'e> {
     pub accessor: Accessor<'e, NodeRules<'e>>,

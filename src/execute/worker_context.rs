@@ -66,6 +66,8 @@ pub struct WorkerContext {
     pub batch_at: Timestamp,
     /// Whether the last request took so long that further ones of its connection wait for another turn.
     pub yields_connection: bool,
+    /// Whether they wait only until the blocked clients that it has woken are served.
+    pub yields_to_woken: bool,
     /// The rest of this turn's budget for long commands.
     pub budget: Budget,
     /// The address of the client whose request is running.
@@ -115,6 +117,7 @@ impl WorkerContext {
             client_waits: ClientWaits::default(),
             batch_at: Timestamp::default(),
             yields_connection: false,
+            yields_to_woken: false,
             budget: Budget::new(0),
             peer: None,
             long_input: None,

@@ -74,6 +74,8 @@ pub trait Kernel {
     fn connect(&self, address: SocketAddr) -> Handle;
     /// The address of the other end, or an error if the connection is not established.
     fn peer_address(&self, socket: Handle) -> io::Result<SocketAddr>;
+    /// Whether the end of the other side's bytes has arrived, or the socket has failed.
+    fn has_hung_up(&self, socket: Handle) -> bool;
     /// Lets calls on a socket wait for at most `timeout`. Those on a new socket do not wait.
     fn set_timeout(&self, socket: Handle, timeout: Duration);
     /// Reads at most `room` bytes from a socket, passes them to `take` in one piece, and returns their number.

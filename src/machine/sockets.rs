@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use mio::{Interest, Token};
-use rustix::event::epoll;
+use rustix::event::{PollFd, PollFlags, Timespec, epoll, poll};
 
 #[cfg(not(all(feature = "simulation", debug_assertions)))]
 pub use {
@@ -38,6 +38,16 @@ pub fn receive_into(socket: &mut TcpStream, buffer: &mut Vec<u8>, room: usize) -
     // SAFETY: the kernel has filled so many bytes at the beginning of the spare capacity.
     unsafe { buffer.set_len(buffer.len() + bytes) };
     Ok(bytes)
+}
+
+/// Whether the other end has closed its sending side or the socket has failed, even if no poll has reported that yet.
+pub fn has_hung_up(socket: &TcpStream) -> bool {
+    #[cfg(all(feature = "simulation", debug_assertions))]
+    if let TcpStream::Simulated(socket) = socket {
+        return socket.has_hung_up();
+    }
+    let socket = real(socket).expect("it is not simulated");
+    poll(&mut [PollFd::new(socket, PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
 }
 
 /// Makes a further poll a reader of a socket, with this token, or with `None` ends that. Arriving bytes wake only the

@@ -18,7 +18,7 @@ use crate::net::transport::Transport;
 use crate::service::{Service, SessionState};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
-use annulus_machine::sockets::Registry;
+use annulus_machine::sockets::{Registry, has_hung_up};
 use annulus_protocol::node::Limits;
 
 /// A connection.
@@ -246,6 +246,13 @@ impl<S: Service> Connection<S> {
             && !self.read_closed
             && self.stream.unsent_bytes() == 0
             && self.output.as_ref().is_none_or(|output| output.is_all_pending())
+    }
+
+    /// Learns whether its client has hung up since the last poll. A mux stream has no later news than that of its turn.
+    pub fn check_hang_up(&mut self) {
+        if let Transport::Socket(stream) = &mut self.stream {
+            self.read_closed |= has_hung_up(stream.socket());
+        }
     }
 
     /// The state of a waiting client.

@@ -180,20 +180,47 @@ impl<S: Service> Connections<S> {
 
     #[inline(never)]
     fn run_queue(&mut self, host: &mut Host<'_, S>, queue: Queue) {
+        self.with_budget_of(host, queue, |connections, host| {
+            S::before_tasks(connections, host.worker);
+            for _ in 0..connections.tasks.queued(queue) {
+                if host.worker.budget().is_spent() && !matches!(queue, Queue::New) {
+                    break;
+                }
+                let Some(id) = connections.tasks.pop(queue) else { break };
+                host.worker.budget().charge(STEPS_PER_POLL);
+                connections.poll_task(host, id);
+            }
+        });
+    }
+
+    /// Polls a task at once in place of waking it, and returns `true`. If woken tasks have spent their budget of this
+    /// turn, it only wakes the task. The caller does what [`Service::before_tasks`] would.
+    pub fn poll_woken(&mut self, host: &mut Host<'_, S>, id: TaskId) -> bool {
+        self.with_budget_of(host, Queue::Woken, |connections, host| {
+            if host.worker.budget().is_spent() {
+                connections.tasks.wake(id);
+                return false;
+            }
+            host.worker.budget().charge(STEPS_PER_POLL);
+            connections.poll_task(host, id);
+            true
+        })
+    }
+
+    /// Has `poll` use what a queue has left of this turn.
+    fn with_budget_of<R>(
+        &mut self,
+        host: &mut Host<'_, S>,
+        queue: Queue,
+        poll: impl FnOnce(&mut Self, &mut Host<'_, S>) -> R,
+    ) -> R {
         let left = self.task_budgets[queue as usize].take().unwrap_or(Budget::new(work::STEPS));
         let budget = mem::replace(host.worker.budget(), left);
-        S::before_tasks(self, host.worker);
-        for _ in 0..self.tasks.queued(queue) {
-            if host.worker.budget().is_spent() && !matches!(queue, Queue::New) {
-                break;
-            }
-            let Some(id) = self.tasks.pop(queue) else { break };
-            host.worker.budget().charge(STEPS_PER_POLL);
-            self.poll_task(host, id);
-        }
+        let result = poll(self, host);
         let left = mem::replace(host.worker.budget(), budget);
         self.task_budgets[queue as usize] = (!self.tasks.is_empty()).then_some(left);
         S::after_tasks(host.worker);
+        result
     }
 
     /// Polls a task at once, unless it has ended. The service does that where the order of a turn's steps matters.

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use annulus::config::WorkerCount;
 use annulus::config::blocking::WAITED_KEYS_MAX;
 use support::harness::{Client, Reply, node, request, wait_until};
 
@@ -180,6 +181,24 @@ fn a_waiter_gets_its_element_before_any_later_command_sees_it() {
     let mut mover = site.blocked(0, "BLMOVE k target LEFT LEFT 0");
     says(&mut site.0(0), "RPUSH k x;LLEN target;LLEN k", ":1 :1 :0");
     says(&mut mover, "", "$1 x");
+}
+
+#[test]
+fn pipelined_pushes_serve_their_waiters_without_a_turn_for_each() {
+    const WAITERS: usize = 60;
+    let node = node(|config| config.workers = WorkerCount::new(1).unwrap());
+    let site = Site(&|_| Client::connect(node.address()));
+    let mut waiters: Vec<Client> = (0..WAITERS).map(|_| site.blocked(0, "BRPOP q 0")).collect();
+    let mut pusher = site.0(0);
+    let before = pusher.info("event_loop_turns");
+    let pushes = (0..WAITERS).flat_map(|number| request(&["LPUSH", "q", &number.to_string()]));
+    pusher.send(&pushes.collect::<Vec<u8>>());
+    (0..WAITERS).for_each(|_| assert_eq!(pusher.reply(), Reply::Integer(1)));
+    let turns = pusher.info("event_loop_turns") - before;
+    assert!(turns < WAITERS as u64 / 2, "{turns} turns");
+    for (number, waiter) in waiters.iter_mut().enumerate() {
+        assert_eq!(waiter.reply(), Reply::List(vec![Reply::bulk("q"), Reply::bulk(number.to_string())]));
+    }
 }
 
 #[test]

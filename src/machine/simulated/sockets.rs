@@ -31,6 +31,10 @@ impl Open {
         issuer().read(self.0, room, &mut |bytes| buffer.extend_from_slice(bytes))
     }
 
+    pub(crate) fn has_hung_up(&self) -> bool {
+        issuer().has_hung_up(self.0)
+    }
+
     pub(crate) fn set_reads(&self, reads: bool) {
         issuer().set_reads(self.0, reads);
     }

@@ -70,6 +70,11 @@ impl Notices {
         all.flat_map(|(to, batches)| batches.into_iter().map(move |batch| (to, batch)))
     }
 
+    /// Takes the batches for one destination, if it has any.
+    pub fn take_for(&mut self, to: Destination) -> Option<Vec<Vec<u8>>> {
+        self.0.remove(&to)
+    }
+
     /// Moves all notices of `other` behind these.
     #[inline]
     pub fn append(&mut self, other: &mut Self) {

@@ -118,11 +118,13 @@ impl KeyLocks {
         self.commits.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Wakes the requests whose locks were released. The caller holds no lock.
-    pub fn wake_due(&self) {
-        if self.has_due.load(Ordering::SeqCst) {
+    /// Wakes the requests whose locks were released, and returns whether there were any. The caller holds no lock.
+    pub fn wake_due(&self) -> bool {
+        let has_due = self.has_due.load(Ordering::SeqCst);
+        if has_due {
             self.unlock_and_wake(self.state());
         }
+        has_due
     }
 
     pub(super) fn unlock_and_wake(&self, mut state: MutexGuard<'_, State>) {

@@ -3,8 +3,6 @@
 //! Invariant: a notice for another worker goes through its mailbox, and one for another node through the relay of the
 //! link. If either has no room, the notice is dropped, and the next renewal makes up for it.
 
-use std::mem;
-
 use crate::blocking::task::{BlockedCommand, blocked_command};
 use crate::config::blocking::{EXPIRY_INTERVAL, RENEWAL_INTERVAL, RENEWED_MAX};
 use crate::state::features::Connections;
@@ -15,6 +13,7 @@ use annulus_execute::worker_context::WorkerContext;
 use annulus_program::transaction::step::Blob;
 use annulus_program::wait::{Unblocking, WaitedKey};
 use annulus_program::waiter::Waiter;
+use annulus_reactor::scheduler::TaskId;
 use annulus_shared::messages::ToWorker;
 use annulus_shared::waiters::notices::Notice;
 
@@ -68,34 +67,44 @@ pub(crate) fn exchange_notices(
     layout: &mut Layout,
 ) {
     conclude_tries(connections, worker, layout);
-    for (key, waiter) in mem::take(&mut connections.service.blocked.left) {
-        leave(worker, layout, &key, waiter);
-    }
+    leave_keys(connections, worker, layout);
     let own = worker.own_destination();
     while !worker.notices.is_empty() {
         for (to @ (node, worker_index), batch) in worker.notices.take() {
             if to == own {
-                Notice::all_in(&batch)
-                    .for_each(|notice| receive_notice(connections, worker, layout, &notice));
+                for notice in Notice::all_in(&batch) {
+                    if let Some(task) = receive_notice(connections, worker, layout, &notice) {
+                        connections.tasks.wake(task);
+                    }
+                }
             } else if node == own.0 {
                 let mailbox = worker.shared.mailboxes.get(usize::from(worker_index));
                 drop(mailbox.map(|mailbox| mailbox.send(ToWorker::Notices(batch))));
+                connections.service.open_group.expects_other_worker = true;
             } else if let Some(stream) = worker.publishing.streams.get_mut(&node) {
                 stream.notify(batch);
             }
         }
     }
     if worker.keys_without_rules().may_block() {
-        worker.shared.store.key_locks().wake_due();
+        connections.service.open_group.expects_other_worker |= worker.shared.store.key_locks().wake_due();
     }
 }
 
-fn receive_notice(
+/// Takes the commands that have ended out of the queues of their keys.
+pub(super) fn leave_keys(connections: &mut Connections, worker: &mut WorkerContext, layout: &Layout) {
+    for (key, waiter) in std::mem::take(&mut connections.service.blocked.left) {
+        leave(worker, layout, &key, waiter);
+    }
+}
+
+/// Handles a notice, and returns the task that has a try to make because of it.
+pub(super) fn receive_notice(
     connections: &mut Connections,
     worker: &mut WorkerContext,
     layout: &Layout,
     notice: &Notice<'_>,
-) {
+) -> Option<TaskId> {
     let own = worker.own_destination();
     let shared = &worker.shared;
     let store = (&shared.store, worker.now, worker.clock.wall());
@@ -107,10 +116,11 @@ fn receive_notice(
         Notice::Wake { key: Blob(key), waiter, version } => {
             let command = blocked_command(connections, waiter.session);
             let Some(command) = command.filter(|it| it.wait.waiter == waiter && !it.wait.is_decided()) else {
-                return leave(worker, layout, key, waiter);
+                leave(worker, layout, key, waiter);
+                return None;
             };
             command.wait.wake(key, version);
-            wake_blocked(connections, waiter.session);
+            return connections.service.blocked.tasks.get(&waiter.session).copied();
         }
         Notice::Leave { key: Blob(key), waiter } => {
             shared.waiters.leave((shared.store.hash(key), key), waiter, store, &mut worker.notices);
@@ -119,6 +129,7 @@ fn receive_notice(
             shared.waiters.look((shared.store.hash(key), key), waiters, store, &mut worker.notices);
         }
     }
+    None
 }
 
 /// Renews the waiters of this worker when that is due. The first worker also removes those of the node's keys that

@@ -1,8 +1,8 @@
 //! The task of a blocking command: its tries, and its reply.
 //!
 //! Invariant: a command is counted once, when it ends. The rules of its user are checked before each try. A wake-up
-//! leads to a try only after the worker has polled its sockets again, so a client that has closed its connection
-//! before a push takes nothing.
+//! leads to a try only after the worker has looked at the client's socket again, so a client that has closed its
+//! connection before a push takes nothing.
 //!
 //! ```text
 //! command ─► try ─┬─► reply

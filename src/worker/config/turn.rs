@@ -30,6 +30,8 @@ pub const SHARD_CELLS_MIN: usize = 1024;
 pub const SLICE_MIN: Duration = Duration::from_micros(5);
 /// Slots that a step of its sweeps examines. A step still takes a whole shard.
 pub const SLICED_SWEEP_SLOTS: usize = 256;
+/// How long a worker leaves a group open for the work that follows from its writes.
+pub const GROUP_OPEN_MAX: Duration = Duration::from_millis(1);
 /// Number of housekeeping rounds in which the deadlines of all connections are checked once.
 pub const DEADLINE_ROUNDS: usize = 8;
 

@@ -241,6 +241,11 @@ impl FurtherTries {
         self.is_large
     }
 
+    /// Whether its last try has met the lock of a woken client.
+    pub(crate) const fn awaits_woken_client(&self) -> bool {
+        matches!(self.state, State::OnWorker(_, Some(Obstacle::WouldBlock(WouldBlock::Woken(_)))))
+    }
+
     /// Whether it takes effect in one step, as programs do.
     pub(crate) const fn is_single_step(&self) -> bool {
         self.is_single_step

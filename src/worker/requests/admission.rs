@@ -4,13 +4,14 @@
 //! Nothing of a judgement is kept, so a request that has waited is judged again.
 
 use crate::admin::unknown;
+use crate::blocking::serving::serve_between_requests;
 use crate::clients::connection::record_refusal;
 use crate::native;
 use crate::proxy::waiting::admit_at_gate;
 use crate::requests::batch::{Kind, Pipeline, Request};
 use crate::requests::client_pause::hold_back;
 use crate::requests::transactions;
-use crate::state::features::{Connection, Connections};
+use crate::state::features::{Connection, Connections, Host};
 use crate::state::layout::Layout;
 use annulus_command::channels::{ChannelError, refusal_of_subscriber};
 use annulus_command::config::work::STEPS_OF_PERMISSION;
@@ -59,6 +60,8 @@ pub(crate) enum Later {
     Gate,
     /// CLIENT PAUSE holds it back, or a log without room for its audit line.
     ClientPause,
+    /// The request before it has woken blocked clients, which come first.
+    Woken,
 }
 
 impl From<Reason> for Admission {
@@ -71,12 +74,8 @@ impl From<Reason> for Admission {
 impl Later {
     /// Has the connection wait. Returns `false` if its request can be judged again at once.
     #[inline(never)]
-    pub(super) fn begin(
-        self,
-        worker: &mut WorkerContext,
-        connections: &mut Connections,
-        slot: usize,
-    ) -> bool {
+    pub(super) fn begin(self, host: &mut Host<'_>, connections: &mut Connections, slot: usize) -> bool {
+        let worker = &mut *host.worker;
         worker.yields_connection = false;
         match self {
             Self::Replies(until) => {
@@ -84,6 +83,10 @@ impl Later {
             }
             Self::Gate => return !admit_at_gate(connections, worker, slot),
             Self::ClientPause => hold_back(connections, worker, slot),
+            Self::Woken => {
+                let are_served = !worker.has_all_keys || serve_between_requests(connections, host);
+                return !are_served || host.worker.budget.is_spent();
+            }
         }
         true
     }

@@ -15,7 +15,7 @@ use crate::requests::batch::{Batch, Failure, Kind, Pipeline, Request};
 use crate::requests::command_batch::BatchOutcome;
 use crate::requests::monitored::BeforeMonitored;
 use crate::requests::{dispatch, transactions};
-use crate::state::features::{Connection, Connections, Spawn};
+use crate::state::features::{Connection, Connections, Host, Spawn};
 use crate::state::layout::{Dispatch, Layout};
 use annulus_command::spec;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
@@ -23,6 +23,7 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{PREFIX_BYTES, Space};
 use annulus_core::types::{KeyHash, Level};
 use annulus_execute::worker_context::WorkerContext;
+use annulus_machine::sockets::Registry;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::metrics::ErrorKind;
@@ -32,8 +33,9 @@ use annulus_shared::session::transaction::Stage;
 use annulus_store::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
 use annulus_store::{LiveCell, Need, Store, is_long};
 
-/// With this backoff, which falls in each turn, a pipeline of refused SELECTs is parsed only a few times in all.
-const PARSE_BACKOFF: u8 = 7;
+/// With this backoff, which falls in each turn, a pipeline that stops at each request, as one of refused SELECTs does,
+/// is parsed only a few times in all.
+pub(super) const PARSE_BACKOFF: u8 = 7;
 
 /// What is kept from before a request of an [observed](Session::is_observed) session.
 #[derive(Clone, Copy)]
@@ -158,6 +160,7 @@ impl Pipeline<'_> {
         worker: &mut WorkerContext,
         layout: &mut Layout,
         connections: &mut Connections,
+        registry: &Registry,
         output: &mut Output,
         output_bytes_high: usize,
     ) -> (Option<usize>, Option<Box<Spawn>>) {
@@ -168,7 +171,9 @@ impl Pipeline<'_> {
             let task = match waits {
                 Ok(None) => return (at, None),
                 Ok(Some(task)) => subscribe_at_once(connections, worker, self.slot, task, output),
-                Err(later) if later.begin(worker, connections, self.slot) => return (at, None),
+                Err(later) if later.begin(&mut Host { worker, layout, registry }, connections, self.slot) => {
+                    return (at, None);
+                }
                 Err(_) => None,
             };
             let (Some(at), None) = (at, &task) else { return (at, task) };
@@ -251,7 +256,11 @@ impl Pipeline<'_> {
                 if connection.session.stage() == Stage::Replying {
                     return (Some(request.start), Ok(task));
                 }
-                return (indexes.next().map(|next| requests[next].start), Ok(task));
+                let next = indexes.next().map(|next| requests[next].start);
+                if task.is_none() && mem::take(&mut worker.yields_to_woken) {
+                    return (next, Err(Later::Woken));
+                }
+                return (next, Ok(task));
             }
         }
         (None, Ok(None))

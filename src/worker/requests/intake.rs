@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use bytes::{Buf, Bytes};
 
+use crate::blocking::task::BlockedCommand;
 use crate::clients::connection::{begin_session, follow_unsaved};
 use crate::clients::saving::{bound_held, spare_unbound};
 use crate::clients::users::adopt_users;
@@ -16,11 +17,12 @@ use crate::local::command_task::CommandTask;
 use crate::proxy::poll_proxying;
 use crate::requests::awaiting_log::{defer_replies_of_requests, hold_back_writes};
 use crate::requests::batch::{Batch, Behind, Failure, Kind, Pipeline, Source, Span};
-use crate::requests::execute::fail;
+use crate::requests::execute::{PARSE_BACKOFF, fail};
 use crate::state::features::{Connection, Connections, Spawn};
 use crate::state::layout::Layout;
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
+use annulus_machine::sockets::Registry;
 use annulus_protocol::codec::resp::request::ParseProgress;
 use annulus_protocol::message::trace::{Culprit, Work};
 use annulus_protocol::node::Limits;
@@ -155,6 +157,7 @@ impl Intake {
         worker: &mut WorkerContext,
         layout: &mut Layout,
         connections: &mut Connections,
+        registry: &Registry,
     ) {
         if self.batch.spans.is_empty() {
             return;
@@ -171,7 +174,7 @@ impl Intake {
             Some(hash)
         });
         for index in 0..self.batch.spans.len() {
-            self.execute_span(worker, layout, connections, index);
+            self.execute_span(worker, layout, connections, registry, index);
         }
         worker.worked_until = worker.time.now();
         worker.lap_at(worker.worked_until, |worker| self.culprit(worker, connections));
@@ -220,6 +223,7 @@ impl Intake {
         worker: &mut WorkerContext,
         layout: &mut Layout,
         connections: &mut Connections,
+        registry: &Registry,
         index: usize,
     ) {
         let batch = &self.batch;
@@ -251,7 +255,7 @@ impl Intake {
         if let Some(Own::Held(bytes)) = &own {
             layout.share_input(worker, Some(bytes));
         }
-        let (stopped_at, task) = pipeline.run(worker, layout, connections, &mut output, high);
+        let (stopped_at, task) = pipeline.run(worker, layout, connections, registry, &mut output, high);
         let stopped_at = stopped_at.or(waits);
         let connection = &mut connections.slab[slot];
         if let Some(Own::Held(_)) = own {
@@ -323,8 +327,16 @@ fn spawn(worker: &mut WorkerContext, connections: &mut Connections, slot: usize,
     // A command that goes on is counted when it ends, with its whole time.
     if let Some(command) = task.task_mut::<CommandTask>() {
         worker.recorder.uncount(command.operation);
+        if command.tries.awaits_woken_client() {
+            // The next requests of a pipeline of pushes will wait too.
+            connections.slab[slot].session.parse_backoff = PARSE_BACKOFF;
+            connections.service.open_group.expects_other_worker = true;
+        }
     }
-    connections.spawn_task(worker, slot, task);
+    let waiter = task.task_mut::<BlockedCommand>().map(|command| command.wait.waiter.session);
+    let id = connections.spawn_task(worker, slot, task);
+    // A push of this turn may wake it before its first poll.
+    connections.service.blocked.tasks.extend(waiter.map(|session| (session, id)));
 }
 
 /// Keeps the bytes that were not executed: `rest` of the connection's own buffer, or of the worker's `input`.

@@ -8,6 +8,7 @@ use crate::state::confirming::Confirming;
 use crate::state::gather_rounds::GatherRounds;
 use crate::state::layout::PendingReplies;
 use crate::state::monitors::WorkerMonitors;
+use crate::state::open_group::OpenGroup;
 use crate::state::proxying::{Proxy, Proxying};
 use crate::state::tracer::Tracer;
 use crate::state::tracking::WorkerTracking;
@@ -28,6 +29,7 @@ pub(crate) type TaskContext<'w> = task::TaskContext<'w, Features>;
 pub(crate) struct Features {
     /// The connections whose replies wait until changes are saved.
     pub(crate) unsaved: UnsavedReplies,
+    pub(crate) open_group: OpenGroup,
     /// The tasks that wait for the end of CLIENT PAUSE.
     pub(crate) held_back: WaitList,
     pub(crate) gather_rounds: GatherRounds,

@@ -9,6 +9,7 @@ pub(crate) mod features;
 pub(crate) mod gather_rounds;
 pub mod layout;
 mod monitors;
+pub(crate) mod open_group;
 pub(crate) mod proxying;
 mod remote;
 pub(crate) mod tracer;

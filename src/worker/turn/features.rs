@@ -7,6 +7,7 @@
 //! one connection may get all of these, and they must keep one order among its replies.
 
 use crate::blocking::delivery::exchange_notices;
+use crate::blocking::serving::serve_woken;
 use crate::clients::users::adopt_users;
 use crate::push::channels::delivery::send_messages;
 use crate::push::channels::inbox::{answer_delayed, poll_channels};
@@ -20,7 +21,11 @@ use annulus_shared::messages::ToWorker;
 #[cold]
 pub(super) fn poll_features(connections: &mut Connections, host: &mut Host<'_>) {
     // Blocking comes first, so that its wake-ups leave with the streams of this turn.
-    exchange_notices(connections, host.worker, host.layout);
+    if host.worker.has_all_keys {
+        serve_woken(connections, host);
+    } else {
+        exchange_notices(connections, host.worker, host.layout);
+    }
     // No message is delivered under rules that have been replaced.
     adopt_users(connections, host.worker);
     prepare_tracking(connections, host.worker);

@@ -87,6 +87,7 @@ impl Service for Features {
 
     fn after_tasks(worker: &mut WorkerContext) {
         worker.yields_connection = false;
+        worker.yields_to_woken = false;
     }
 
     fn after_poll(
@@ -103,6 +104,9 @@ impl Service for Features {
     }
 
     fn after_late_reply(connections: &mut Connections, worker: &mut WorkerContext, slot: usize) {
+        let connection = &connections.slab[slot];
+        connections.service.open_group.expects_own_work |= connection.has_requests() || connection.readable;
+        connections.service.open_group.has_late_reply = true;
         connections.service.confirming.confirm_late(worker, &mut connections.slab[slot].session, slot);
     }
 }

@@ -6,7 +6,8 @@
 //!
 //! ```text
 //! poll -> tasks -> read (parse, hash) -> execute (prefetch ahead, run in order) -> write -> other nodes
-//!      -> messages -> accept -> tasks -> features (in the order that `features` states)
+//!      -> messages -> woken clients -> commit -> accept -> tasks -> features (in the order that `features` states)
+//!      -> commit, if those have replied
 //! ```
 
 mod balancing;
@@ -26,6 +27,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::blocking::delivery::renew_waiters;
+use crate::blocking::serving::serve_woken;
 use crate::clients::accept;
 use crate::clients::moving::take_arrivals;
 use crate::clients::saving::release_saved;
@@ -43,6 +45,8 @@ use crate::state::layout::Layout;
 use crate::turn::balancing::Balancing;
 use crate::turn::features::poll_features;
 use crate::turn::housekeeping::Housekeeping;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::latency::polling::Polling;
 use annulus_machine::sockets::{Event, Events, Poll, Registry};
@@ -102,6 +106,7 @@ impl Worker {
             return Duration::ZERO;
         }
         let due_at = self.housekeeping.next_at.min(self.balancing.due_at());
+        let due_at = connections.service.open_group.until.map_or(due_at, |until| until.min(due_at));
         self.layout.idle_for(
             connections,
             self.context.now,
@@ -113,18 +118,28 @@ impl Worker {
     ///
     /// The instruction guard counts the instructions within this function, which it finds by its name.
     #[cfg_attr(debug_assertions, inline(never))]
-    fn serve_active(&mut self, connections: &mut Connections) {
+    fn serve_active(&mut self, connections: &mut Connections, registry: &Registry) {
         let Self { context, layout, intake, .. } = self;
         let mut active = mem::take(&mut connections.active);
         for &slot in &active {
             if intake.is_full() {
-                intake.execute(context, layout, connections);
+                intake.execute(context, layout, connections, registry);
             }
             intake.read(context, connections, slot);
         }
-        intake.execute(context, layout, connections);
+        intake.execute(context, layout, connections, registry);
         active.clear();
         connections.active = active;
+    }
+
+    /// Has the changes committed that replies wait for, unless work that follows from them can join their group.
+    #[inline]
+    fn commit(&mut self, connections: &mut Connections, registry: &Registry) {
+        let first = connections.service.unsaved.first_group();
+        let goes_on = connections.due_at() == Some(Timestamp::default());
+        if !connections.service.open_group.stays_open(&self.context, first, goes_on) {
+            self.layout.ask_to_commit(&mut self.context, connections, registry);
+        }
     }
 
     fn collector<'w>(&'w mut self, connections: &'w mut Connections) -> Collector<'w> {
@@ -169,10 +184,16 @@ impl Worker {
             }
             ToWorker::Notices(batch) => {
                 context.notices.add_batch(context.own_destination(), batch);
+                connections.service.open_group.is_expected = true;
                 context.publishing.set_due(true);
             }
             ToWorker::Offloaded => self.poll_offloaded(),
-            ToWorker::Woken => connections.tasks.receive_wakes(),
+            ToWorker::Woken => {
+                connections.tasks.receive_wakes();
+                // The group may be open for one of these tasks, which are polled at the end of this turn.
+                let open_group = &mut connections.service.open_group;
+                open_group.expects_own_work |= open_group.until.is_some();
+            }
             ToWorker::Channels => context.publishing.set_due(true),
             // These only wake the loop, which checks its scatter-gather, users, what is saved and `stopping` in every
             // turn.
@@ -278,17 +299,20 @@ impl Handler<Features> for Worker {
             balancing.advance(&mut Host { worker: context, layout, registry }, connections, intake);
         }
         if connections.service.tracer.is_some() {
-            serve_traced(connections, context, layout, intake, events);
+            serve_traced(connections, context, layout, registry, intake, events);
         }
-        self.serve_active(connections);
+        self.serve_active(connections, registry);
     }
 
     #[inline]
     fn after_requests(&mut self, connections: &mut Connections, registry: &Registry) {
         self.layout.exchange(&mut self.context, connections, registry);
         self.receive_messages(connections, registry);
+        if self.context.publishing.is_due() && self.context.has_all_keys && !self.context.notices.is_empty() {
+            serve_woken(connections, &mut self.host(registry));
+        }
         self.balancing.count_turn(&self.context, connections);
-        self.layout.ask_to_commit(&mut self.context, connections, registry);
+        self.commit(connections, registry);
     }
 
     fn on_accept(&mut self, connections: &mut Connections, registry: &Registry, accepted: Accepted) {
@@ -312,6 +336,11 @@ impl Handler<Features> for Worker {
             poll_features(connections, &mut self.host(registry));
             self.context.lap(Work::Delivery);
         }
+        seeded_bug!(LateReplyAwaitsNextTurn => connections.service.open_group.has_late_reply = false);
+        if connections.service.open_group.has_late_reply {
+            self.commit(connections, registry);
+        }
+        connections.service.open_group.end_turn();
     }
 
     #[inline]

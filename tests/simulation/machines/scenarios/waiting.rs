@@ -5,6 +5,7 @@ mod every_command;
 use std::rc::Rc;
 use std::time::Duration;
 
+use annulus::server::simulated::Kernel;
 use support::harness::Reply;
 use support::seeded_bug::SeededBug;
 
@@ -82,6 +83,53 @@ fn no_command_sees_or_changes_a_key_before_its_woken_client_has_tried() {
         .finds(SeededBug::ReadPassesKeyLock, PASSED)
         .finds(SeededBug::WritePassesKeyLock, PASSED)
         .finds(SeededBug::ScanSeesOwedKey, PASSED);
+}
+
+const LOST: &str = "a client has taken an element that was pushed after it had left";
+
+/// The worker has learnt of a request of the pusher, and is slow to read it. So it may find the later push too.
+fn leave_before_a_push(cluster: &Rc<Cluster>) -> Verdict {
+    let mut pusher = cluster.connect(0)?;
+    for _ in 0..60 {
+        let waiter = block(cluster, "BLPOP k 0")?;
+        cluster.machine(0, |machine| machine.preemption_odds = 1);
+        send(&pusher, &["PING"])?;
+        cluster.system.sleep(Duration::from_micros(400));
+        drop(waiter);
+        cluster.system.sleep(Duration::from_micros(400));
+        send(&pusher, &["RPUSH k a", "DEL k"])?;
+        expect(&mut pusher, 3, "+PONG :1 :1", LOST)?;
+        cluster.machine(0, |machine| machine.preemption_odds = 0);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_client_that_has_left_before_a_push_takes_nothing() {
+    Scenario(Layout { workers: 1, ..node() }, leave_before_a_push)
+        .holds()
+        .finds(SeededBug::HangUpUnnoticed, LOST);
+}
+
+/// A client blocks while a helper has pipelined pushes, whose shard was taken.
+fn block_before_a_waiting_batch(cluster: &Rc<Cluster>) -> Verdict {
+    cluster.machine(0, |machine| {
+        machine.taken_shards_percent = 100;
+        machine.new_threads_wait = Duration::from_millis(300);
+    });
+    let mut pusher = post(cluster, &["RPUSH k a", "RPUSH k b", "RPUSH k c", "PING"])?;
+    cluster.sleep_ms(20);
+    cluster.machine(0, |machine| machine.taken_shards_percent = 0);
+    let mut waiter = block(cluster, "BLPOP k 0")?;
+    expect(&mut pusher, 4, ":1 :1 :2 +PONG", PASSED)?;
+    expect(&mut waiter, 1, r#"["k", "a"]"#, PASSED)
+}
+
+#[test]
+fn pipelined_pushes_serve_a_client_that_has_blocked_while_they_have_waited() {
+    Scenario(node(), block_before_a_waiting_batch)
+        .holds()
+        .finds(SeededBug::BatchPassesBlockedClients, PASSED);
 }
 
 const MISORDERED: &str = "a client has not got the element that has woken it";

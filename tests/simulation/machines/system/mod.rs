@@ -298,6 +298,10 @@ impl Kernel for System {
         self.state.borrow().network.peer_address(socket)
     }
 
+    fn has_hung_up(&self, socket: Handle) -> bool {
+        self.state.borrow().network.has_hung_up(socket)
+    }
+
     fn set_timeout(&self, socket: Handle, timeout: Duration) {
         self.state.borrow_mut().network.set_timeout(socket, timeout);
     }

@@ -330,6 +330,11 @@ impl Network {
         address.filter(|_| phase != Phase::Connecting).ok_or(ErrorKind::NotConnected.into())
     }
 
+    pub(super) fn has_hung_up(&self, socket: Handle) -> bool {
+        let own = &self.sockets[socket];
+        own.has_received_end || matches!(own.phase, Phase::Failed(_))
+    }
+
     pub(super) fn read(
         &mut self,
         socket: Handle,

@@ -20,6 +20,7 @@ mod stalls;
 mod stuck_workers;
 mod switch_overs;
 mod undo;
+mod woken_clients;
 
 use annulus::config::Durability;
 use annulus::message::description::{MemberDescription, MirrorDescription};
