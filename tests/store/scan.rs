@@ -119,19 +119,19 @@ fn pages_are_in_ring_order_and_about_as_long_as_asked() {
 }
 
 #[test]
-fn an_empty_store_is_walked_in_one_page_and_an_emptied_one_in_short_ones() {
+fn an_empty_or_emptied_store_is_walked_in_one_page_and_a_full_one_in_short_ones() {
     let shards = 4096;
     let store = store(shards);
     assert_eq!(walk(&store, || 10, shards), (vec![], 1));
     let mut writer = Writer::new(&store, 0);
-    // So many keys reach every shard.
-    for number in 0..if cfg!(miri) { 0 } else { 40 * shards as u64 } {
-        writer.put(&key("key", number), b"");
-        assert!(writer.remove(&key("key", number)));
-    }
-    let (found, pages) = walk(&store, || 10, shards);
-    assert!(found.is_empty());
-    assert!(cfg!(miri) || (8..=64).contains(&pages), "{pages} pages: each locks a bounded number of shards");
+    // So many keys reach nearly every shard.
+    let keys = if cfg!(miri) { 0 } else { 8 * shards as u64 };
+    (0..keys).for_each(|number| writer.put(&key("key", number), b""));
+    let (found, pages) = walk(&store, || 1 << 20, shards);
+    assert_eq!(found.len() as u64, keys);
+    assert!(cfg!(miri) || (8..=64).contains(&pages), "{pages} pages: each reads a bounded number of shards");
+    (0..keys).for_each(|number| assert!(writer.remove(&key("key", number))));
+    assert_eq!(walk(&store, || 10, shards), (vec![], 1));
     for cursor in [CURSOR_MAX, CURSOR_MAX + 1, u64::MAX] {
         assert_eq!(store.scan(cursor, 10, NOW, |_| true).next, 0);
     }

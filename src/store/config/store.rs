@@ -9,8 +9,8 @@ pub const SPARE_SHARE: usize = 8;
 /// Values of one shard that are freed under one lock; takes about 100 microseconds.
 pub const FREED_AT_ONCE_MAX: u32 = 1024;
 
-/// Maximum number of shards that are locked to fill one page of results, so that this is quick even if the store is
-/// empty.
+/// Maximum number of shards whose cells are read to fill one page of results, so that this is quick even if none of
+/// them is wanted.
 pub const SHARDS_PER_PAGE: usize = 256;
 
 /// If a random key may have to be looked for in more shards, or in more than this and the cells of a shard, …

@@ -12,7 +12,7 @@ pub const STORED_ON_WORKER_BYTES_MAX: usize = 2 << 20;
 /// KEYS copies up to so many bytes of keys before it matches them, and at most half of the limit of all buffers.
 pub const LISTED_AT_ONCE_BYTES_MAX: usize = 128 << 20;
 
-/// A helper runs KEYS on a store of more bytes than this.
+/// A helper runs KEYS if the names may have more bytes than this.
 pub const LISTED_ON_WORKER_BYTES_MAX: u64 = 16 << 20;
 
 /// Maximum work of matching a byte of these keys while all shards are locked, in steps.

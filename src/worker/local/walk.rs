@@ -43,11 +43,7 @@ impl Continuation for FromStore {
     fn resume(&mut self, worker: &mut WorkerContext) -> Result<Progress, Stop> {
         let listing = self.listing.as_mut().expect("it has not answered");
         if self.begins_at_once {
-            let store = &worker.shared.store;
-            // The walk passes over the keys of other spaces.
-            let is_large = store.len() > work::KEYS_ON_WORKER_MAX
-                || store.memory().used_bytes() > work::LISTED_ON_WORKER_BYTES_MAX;
-            worker.leave_if(is_large && store.counts(self.space).cells > 0)?;
+            worker.leave_if(is_long_to_list(&worker.shared, self.space))?;
             copy_at_once(worker, self.space, listing)?;
             self.begins_at_once = false;
         }
@@ -86,6 +82,14 @@ impl Continuation for FromStore {
     fn allocated_bytes(&self) -> usize {
         self.listing.as_ref().map_or(0, Listing::allocated_bytes)
     }
+}
+
+/// Whether KEYS is too much work for a worker. It passes over the keys of other spaces in each shard that it visits.
+fn is_long_to_list(Shared { store, limits, .. }: &Shared, space: Space) -> bool {
+    let cells = store.counts(space).cells;
+    let met = store.len().min(cells * store.len().div_ceil(store.shard_count()));
+    let copied_bytes_max = store.memory().used_bytes().min((cells * limits.key_bytes_max) as u64);
+    met > work::KEYS_ON_WORKER_MAX || copied_bytes_max > work::LISTED_ON_WORKER_BYTES_MAX
 }
 
 /// Adds the keys that a database has at one moment to a listing. It locks one shard at a time, and begins again with
