@@ -128,7 +128,8 @@ pub struct Host<'w, S: Service> {
 pub struct TaskContext<'w, S: Service> {
     pub worker: &'w mut S::Context,
     pub layout: &'w mut S::Layout,
-    pub registry: &'w Registry,
+    /// `None` if it is [polled between two requests](Connections::poll_woken), where it opens no socket.
+    pub registry: Option<&'w Registry>,
     pub connections: &'w mut Connections<S>,
     pub id: TaskId,
     /// The request that causes the wait which this poll returns, if one does.

@@ -18,6 +18,7 @@ use crate::service::{LoopContext, Service, SessionState};
 use crate::task::{Cancellation, Host, Poll, Spawn, Task, TaskContext};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
+use annulus_machine::sockets::Registry;
 use annulus_protocol::config::work;
 use annulus_protocol::message::trace::{Culprit, WaitReason};
 use annulus_value::budget::Budget;
@@ -180,58 +181,65 @@ impl<S: Service> Connections<S> {
 
     #[inline(never)]
     fn run_queue(&mut self, host: &mut Host<'_, S>, queue: Queue) {
-        self.with_budget_of(host, queue, |connections, host| {
-            S::before_tasks(connections, host.worker);
-            for _ in 0..connections.tasks.queued(queue) {
-                if host.worker.budget().is_spent() && !matches!(queue, Queue::New) {
-                    break;
-                }
-                let Some(id) = connections.tasks.pop(queue) else { break };
-                host.worker.budget().charge(STEPS_PER_POLL);
-                connections.poll_task(host, id);
+        let budget = self.lend_budget(host.worker, queue);
+        S::before_tasks(self, host.worker);
+        for _ in 0..self.tasks.queued(queue) {
+            if host.worker.budget().is_spent() && !matches!(queue, Queue::New) {
+                break;
             }
-        });
-    }
-
-    /// Polls a task at once in place of waking it, and returns `true`. If woken tasks have spent their budget of this
-    /// turn, it only wakes the task. The caller does what [`Service::before_tasks`] would.
-    pub fn poll_woken(&mut self, host: &mut Host<'_, S>, id: TaskId) -> bool {
-        self.with_budget_of(host, Queue::Woken, |connections, host| {
-            if host.worker.budget().is_spent() {
-                connections.tasks.wake(id);
-                return false;
-            }
+            let Some(id) = self.tasks.pop(queue) else { break };
             host.worker.budget().charge(STEPS_PER_POLL);
-            connections.poll_task(host, id);
-            true
-        })
+            self.poll_task(host, id);
+        }
+        self.end_polls(host.worker, queue, budget);
     }
 
-    /// Has `poll` use what a queue has left of this turn.
-    fn with_budget_of<R>(
-        &mut self,
-        host: &mut Host<'_, S>,
-        queue: Queue,
-        poll: impl FnOnce(&mut Self, &mut Host<'_, S>) -> R,
-    ) -> R {
+    /// Polls a task that opens no socket at once in place of waking it, and returns `true`. If woken tasks have spent
+    /// their budget of this turn, it only wakes the task. The caller does what [`Service::before_tasks`] would.
+    pub fn poll_woken(&mut self, worker: &mut S::Context, layout: &mut S::Layout, id: TaskId) -> bool {
+        let budget = self.lend_budget(worker, Queue::Woken);
+        let has_budget = !worker.budget().is_spent();
+        if has_budget {
+            worker.budget().charge(STEPS_PER_POLL);
+            self.poll_with(worker, layout, None, id);
+        } else {
+            self.tasks.wake(id);
+        }
+        self.end_polls(worker, Queue::Woken, budget);
+        has_budget
+    }
+
+    /// Gives the worker what a queue has left of this turn, and returns the worker's own budget.
+    fn lend_budget(&mut self, worker: &mut S::Context, queue: Queue) -> Budget {
         let left = self.task_budgets[queue as usize].take().unwrap_or(Budget::new(work::STEPS));
-        let budget = mem::replace(host.worker.budget(), left);
-        let result = poll(self, host);
-        let left = mem::replace(host.worker.budget(), budget);
+        mem::replace(worker.budget(), left)
+    }
+
+    /// Ends the polls of a queue, and gives the worker its own budget back.
+    fn end_polls(&mut self, worker: &mut S::Context, queue: Queue, budget: Budget) {
+        let left = mem::replace(worker.budget(), budget);
         self.task_budgets[queue as usize] = (!self.tasks.is_empty()).then_some(left);
-        S::after_tasks(host.worker);
-        result
+        S::after_tasks(worker);
     }
 
     /// Polls a task at once, unless it has ended. The service does that where the order of a turn's steps matters.
     pub fn poll_task(&mut self, host: &mut Host<'_, S>, id: TaskId) {
+        self.poll_with(host.worker, host.layout, Some(host.registry), id);
+    }
+
+    fn poll_with(
+        &mut self,
+        worker: &mut S::Context,
+        layout: &mut S::Layout,
+        registry: Option<&Registry>,
+        id: TaskId,
+    ) {
         let Some(running) = self.tasks.get_mut(id) else { return };
-        let Some(mut task) = running.task.take() else { return self.end_task(host.worker, id) };
+        let Some(mut task) = running.task.take() else { return self.end_task(worker, id) };
         let message = running.message.take();
         let was_cancelled = running.is_cancelled;
         let client = running.client;
-        let begun = host.worker.clock().glance();
-        let Host { worker, layout, registry } = host;
+        let begun = worker.clock().glance();
         let mut context =
             TaskContext::<S> { worker, layout, registry, connections: self, id, culprit: None, message };
         let poll = task.poll(&mut context);

@@ -35,8 +35,8 @@ impl Task<Features> for Relay {
         let now = context.worker.now;
         let proxying = &mut context.connections.slab[client.slot].attachment.proxying;
         if let (Some(member), Some(cluster)) = (self.0.take(), &context.worker.shared.cluster) {
-            let opening =
-                Opening::begin(now, cluster, member, context.registry, Token(PROXY_SOCKETS + client.slot));
+            let registry = context.registry.expect("only blocking commands are polled between requests");
+            let opening = Opening::begin(now, cluster, member, registry, Token(PROXY_SOCKETS + client.slot));
             *proxying = opening.ok().map(|opening| Box::new(Proxying::Opening(Box::new(opening))));
         }
         if let Some(Proxying::Opening(opening)) = proxying.as_deref()

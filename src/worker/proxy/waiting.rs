@@ -49,6 +49,7 @@ impl Task<Features> for AwaitsPrimary {
             if let WorkerRole::Passes(primary) = connections.service.proxy.role
                 && !has_mux_links(worker, primary)
             {
+                let registry = registry.expect("only blocking commands are polled between requests");
                 open_proxying(connections, worker, registry, client.slot, primary);
             }
         }

@@ -11,7 +11,7 @@ use crate::proxy::waiting::admit_at_gate;
 use crate::requests::batch::{Kind, Pipeline, Request};
 use crate::requests::client_pause::hold_back;
 use crate::requests::transactions;
-use crate::state::features::{Connection, Connections, Host};
+use crate::state::features::{Connection, Connections};
 use crate::state::layout::Layout;
 use annulus_command::channels::{ChannelError, refusal_of_subscriber};
 use annulus_command::config::work::STEPS_OF_PERMISSION;
@@ -74,8 +74,13 @@ impl From<Reason> for Admission {
 impl Later {
     /// Has the connection wait. Returns `false` if its request can be judged again at once.
     #[inline(never)]
-    pub(super) fn begin(self, host: &mut Host<'_>, connections: &mut Connections, slot: usize) -> bool {
-        let worker = &mut *host.worker;
+    pub(super) fn begin(
+        self,
+        worker: &mut WorkerContext,
+        layout: &mut Layout,
+        connections: &mut Connections,
+        slot: usize,
+    ) -> bool {
         worker.yields_connection = false;
         match self {
             Self::Replies(until) => {
@@ -84,8 +89,8 @@ impl Later {
             Self::Gate => return !admit_at_gate(connections, worker, slot),
             Self::ClientPause => hold_back(connections, worker, slot),
             Self::Woken => {
-                let are_served = !worker.has_all_keys || serve_between_requests(connections, host);
-                return !are_served || host.worker.budget.is_spent();
+                let are_served = !worker.has_all_keys || serve_between_requests(connections, worker, layout);
+                return !are_served || worker.budget.is_spent();
             }
         }
         true

@@ -15,7 +15,7 @@ use crate::requests::batch::{Batch, Failure, Kind, Pipeline, Request};
 use crate::requests::command_batch::BatchOutcome;
 use crate::requests::monitored::BeforeMonitored;
 use crate::requests::{dispatch, transactions};
-use crate::state::features::{Connection, Connections, Host, Spawn};
+use crate::state::features::{Connection, Connections, Spawn};
 use crate::state::layout::{Dispatch, Layout};
 use annulus_command::spec;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
@@ -23,7 +23,6 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{PREFIX_BYTES, Space};
 use annulus_core::types::{KeyHash, Level};
 use annulus_execute::worker_context::WorkerContext;
-use annulus_machine::sockets::Registry;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::metrics::ErrorKind;
@@ -160,7 +159,6 @@ impl Pipeline<'_> {
         worker: &mut WorkerContext,
         layout: &mut Layout,
         connections: &mut Connections,
-        registry: &Registry,
         output: &mut Output,
         output_bytes_high: usize,
     ) -> (Option<usize>, Option<Box<Spawn>>) {
@@ -171,7 +169,7 @@ impl Pipeline<'_> {
             let task = match waits {
                 Ok(None) => return (at, None),
                 Ok(Some(task)) => subscribe_at_once(connections, worker, self.slot, task, output),
-                Err(later) if later.begin(&mut Host { worker, layout, registry }, connections, self.slot) => {
+                Err(later) if later.begin(worker, layout, connections, self.slot) => {
                     return (at, None);
                 }
                 Err(_) => None,

@@ -22,7 +22,6 @@ use crate::state::features::{Connection, Connections, Spawn};
 use crate::state::layout::Layout;
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_machine::sockets::Registry;
 use annulus_protocol::codec::resp::request::ParseProgress;
 use annulus_protocol::message::trace::{Culprit, Work};
 use annulus_protocol::node::Limits;
@@ -157,7 +156,6 @@ impl Intake {
         worker: &mut WorkerContext,
         layout: &mut Layout,
         connections: &mut Connections,
-        registry: &Registry,
     ) {
         if self.batch.spans.is_empty() {
             return;
@@ -174,7 +172,7 @@ impl Intake {
             Some(hash)
         });
         for index in 0..self.batch.spans.len() {
-            self.execute_span(worker, layout, connections, registry, index);
+            self.execute_span(worker, layout, connections, index);
         }
         worker.worked_until = worker.time.now();
         worker.lap_at(worker.worked_until, |worker| self.culprit(worker, connections));
@@ -223,7 +221,6 @@ impl Intake {
         worker: &mut WorkerContext,
         layout: &mut Layout,
         connections: &mut Connections,
-        registry: &Registry,
         index: usize,
     ) {
         let batch = &self.batch;
@@ -255,7 +252,7 @@ impl Intake {
         if let Some(Own::Held(bytes)) = &own {
             layout.share_input(worker, Some(bytes));
         }
-        let (stopped_at, task) = pipeline.run(worker, layout, connections, registry, &mut output, high);
+        let (stopped_at, task) = pipeline.run(worker, layout, connections, &mut output, high);
         let stopped_at = stopped_at.or(waits);
         let connection = &mut connections.slab[slot];
         if let Some(Own::Held(_)) = own {

@@ -9,7 +9,7 @@ use crate::state::layout::Layout;
 use crate::state::tracer::Tracer;
 use annulus_execute::config::trace::REQUESTS_PER_TRACED_KEY;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_machine::sockets::{Events, Registry};
+use annulus_machine::sockets::Events;
 use annulus_protocol::message::trace::{ConnectionStep, TraceRecord, UsedKey, Work};
 use annulus_reactor::config::turn;
 use annulus_shared::statistics::slow_log::cut;
@@ -43,7 +43,6 @@ pub(crate) fn serve_traced(
     connections: &mut Connections,
     worker: &mut WorkerContext,
     layout: &mut Layout,
-    registry: &Registry,
     intake: &mut Intake,
     events: &Events,
 ) {
@@ -72,7 +71,7 @@ pub(crate) fn serve_traced(
         worker.laps.pipeline =
             Some(intake.unexecuted(connection).culprit(&worker.shared, connection, consumed));
         let begun = worker.time.glance();
-        intake.execute(worker, layout, connections, registry);
+        intake.execute(worker, layout, connections);
         worker.laps.pipeline = None;
         let time = begun..worker.worked_until;
         if let Some((earlier, since)) = tracer_of(&mut connections.service).unfinished.remove(&slot) {

@@ -105,7 +105,7 @@ impl Balancing {
                     let Some(client) = connections.slab.get(slot).map(|it| it.id(slot)) else { continue };
                     let begun = worker.time.now();
                     intake.read(worker, connections, slot);
-                    intake.execute(worker, layout, connections, registry);
+                    intake.execute(worker, layout, connections);
                     times.entry(client.session).or_insert((client, 0)).1 +=
                         worker.worked_until.nanos_since(begun);
                 }

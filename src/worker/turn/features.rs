@@ -22,7 +22,7 @@ use annulus_shared::messages::ToWorker;
 pub(super) fn poll_features(connections: &mut Connections, host: &mut Host<'_>) {
     // Blocking comes first, so that its wake-ups leave with the streams of this turn.
     if host.worker.has_all_keys {
-        serve_woken(connections, host);
+        serve_woken(connections, host.worker, host.layout);
     } else {
         exchange_notices(connections, host.worker, host.layout);
     }

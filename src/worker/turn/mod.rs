@@ -118,16 +118,16 @@ impl Worker {
     ///
     /// The instruction guard counts the instructions within this function, which it finds by its name.
     #[cfg_attr(debug_assertions, inline(never))]
-    fn serve_active(&mut self, connections: &mut Connections, registry: &Registry) {
+    fn serve_active(&mut self, connections: &mut Connections) {
         let Self { context, layout, intake, .. } = self;
         let mut active = mem::take(&mut connections.active);
         for &slot in &active {
             if intake.is_full() {
-                intake.execute(context, layout, connections, registry);
+                intake.execute(context, layout, connections);
             }
             intake.read(context, connections, slot);
         }
-        intake.execute(context, layout, connections, registry);
+        intake.execute(context, layout, connections);
         active.clear();
         connections.active = active;
     }
@@ -299,9 +299,9 @@ impl Handler<Features> for Worker {
             balancing.advance(&mut Host { worker: context, layout, registry }, connections, intake);
         }
         if connections.service.tracer.is_some() {
-            serve_traced(connections, context, layout, registry, intake, events);
+            serve_traced(connections, context, layout, intake, events);
         }
-        self.serve_active(connections, registry);
+        self.serve_active(connections);
     }
 
     #[inline]
@@ -309,7 +309,7 @@ impl Handler<Features> for Worker {
         self.layout.exchange(&mut self.context, connections, registry);
         self.receive_messages(connections, registry);
         if self.context.publishing.is_due() && self.context.has_all_keys && !self.context.notices.is_empty() {
-            serve_woken(connections, &mut self.host(registry));
+            serve_woken(connections, &mut self.context, &mut self.layout);
         }
         self.balancing.count_turn(&self.context, connections);
         self.commit(connections, registry);
