@@ -79,7 +79,7 @@ pub struct Options {
     #[arg(long)]
     low_latency: bool,
 
-    /// Cores of the workers, one each, such as 2-7,10; the other threads use the rest of the allowed cores.
+    /// Cores of the workers, one each, such as 2-7,10; the other threads use the rest of the inherited affinity.
     #[arg(long, value_name = "LIST")]
     cores: Option<CoreList>,
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use annulus_machine::latency::{locking, pinning, touching};
-use annulus_protocol::node::{Config, LatencyConfig};
+use annulus_protocol::node::{Config, LatencyConfig, Pinning};
 use annulus_shared::Shared;
 
 use crate::config::latency::{UNUSED_BYTES_FREE, UNUSED_SHARE};
@@ -28,7 +28,7 @@ pub(crate) fn begin(config: &Config, shared: &Arc<Shared>) -> io::Result<()> {
         let shared = Arc::clone(shared);
         touching::begin(move || (!shared.run.stopping.load(Ordering::Relaxed)).then(|| has_room(&shared)))?;
     }
-    let [worker_cores, other_cores] = latency.cores();
+    let [worker_cores, other_cores] = Pinning::shown(latency.pinning.as_ref());
     tracing::info!(
         %worker_cores,
         %other_cores,

@@ -258,15 +258,14 @@ impl RunningNode {
         let writer =
             WriterId::new(WriterId::STANDALONE, index as u32).expect("WorkerCount bounds the workers");
         let core = latency::core_of(config, index);
-        let move_to_core = move || core.map_or(Ok(()), |core| pinning::pin([core]));
         // A page comes from the memory that is nearest to the core which first touches it.
-        move_to_core()?;
+        core.map_or(Ok(()), |core| pinning::pin([core]))?;
         let layout = self.layout(config, peers, index as u32);
         let context = WorkerContext::new(Arc::clone(&self.shared), HybridClock::new(writer), time);
         pinning::leave_worker_core();
         let polling = Polling::of_worker(config, index);
         self.spawn(&format!("worker-{index}"), move || {
-            move_to_core()?;
+            core.map_or(Ok(()), pinning::pin_worker)?;
             Worker::new(index, context, layout).run(poll, ports, polling)
         })
     }

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use annulus::config::CoreList;
+use rustix::process::Pid;
 use rustix::thread::{CapabilitySet, CpuSet, remove_capability_from_bounding_set, sched_setaffinity};
 use support::harness::{
     Client, Process, Reply, StopOnDrop, assert_serves, call, program, request, wait_until,
@@ -109,9 +110,49 @@ fn assert_error_or_warning(options: &str, words: &str, measure: &str) {
 #[test]
 fn a_forbidden_core_is_an_error_and_under_low_latency_a_warning() {
     let core = allowed_cores().iter().next().unwrap();
-    let other = core ^ 1;
-    let words = format!("may use only the cores {core}, and not {other}");
-    on_core(core, || assert_error_or_warning(&format!("--cores {core},{other}"), &words, "pinning"));
+    assert_error_or_warning(&format!("--cores {core},1023"), "and not 1023", "pinning");
+}
+
+/// The first two cores of this process.
+fn two_cores() -> Option<[usize; 2]> {
+    let cores = allowed_cores().iter().take(2).collect::<Vec<_>>().try_into().ok();
+    if cores.is_none() {
+        note_unchecked("needs two cores");
+    }
+    cores
+}
+
+#[test]
+fn a_named_core_may_lie_outside_the_inherited_affinity() {
+    let Some([inherited, named]) = two_cores() else { return };
+    for more in [&[][..], &["--low-latency"]] {
+        let core = named.to_string();
+        on_core(inherited, || {
+            let node = Process::start(&[&["--workers", "1", "--cores", &core], more].concat());
+            wait_until("the worker is pinned", || cores_of_threads(&node).get("worker-0") == Some(&core));
+            assert_eq!(Client::connect(node.address).info("other_cores"), inherited as u64);
+        });
+    }
+    let check = format!("check-host --skip-measurements --cores {named}");
+    let (code, said) = on_core(inherited, || outcome(&mut annulus_command(&check)));
+    assert!(matches!(code, Some(0 | 3)), "{said}");
+}
+
+#[test]
+fn info_names_the_cores_that_the_threads_have_after_another_program_has_moved_them() {
+    let Some([first, second]) = two_cores() else { return };
+    let node = Process::start(&["--workers", "1", "--cores", &second.to_string()]);
+    let mut client = Client::connect(node.address);
+    assert_eq!(client.info("worker_cores"), second as u64);
+    let mut cores = CpuSet::new();
+    [first, second].into_iter().for_each(|core| cores.set(core));
+    for thread in fs::read_dir(format!("/proc/{}/task", node.child.id())).unwrap() {
+        let thread = Pid::from_raw(thread.unwrap().file_name().to_str().unwrap().parse().unwrap());
+        // The thread may have ended.
+        let _ = sched_setaffinity(thread, &cores);
+    }
+    let both = CoreList::from_iter([first, second]).to_string();
+    assert_eq!(["worker_cores", "other_cores"].map(|field| client.info_text(field).unwrap()), [&*both; 2]);
 }
 
 #[test]

@@ -10,13 +10,14 @@ mod memory;
 mod processor;
 mod system_files;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::json;
 
 use crate::output::{self, CliError, EXIT_NO};
+use annulus_machine::latency::pinning;
 use annulus_protocol::node::CoreList;
 use finding::{Finding, Status};
 use system_files::SystemFiles;
@@ -78,7 +79,10 @@ impl CheckHost {
     }
 
     fn chosen_cores(&self, files: &SystemFiles) -> Result<CoreList, CliError> {
-        match (self.cores.clone(), cores::allowed(files)) {
+        // A node takes a named core outside its affinity too, and only the running kernel knows the cpuset.
+        let is_named_here = self.cores.is_some() && self.root == Path::new("/");
+        let allowed = if is_named_here { Ok(pinning::cpuset()) } else { cores::allowed(files) };
+        match (self.cores.clone(), allowed) {
             (Some(cores), Ok(allowed)) if !cores.without(&allowed).is_empty() => {
                 let message = format!(
                     "--cores {cores} has cores that this process may not use: choose among {allowed}"

@@ -6,6 +6,8 @@ use std::time::Duration;
 pub const SPIN: Duration = Duration::from_millis(10);
 /// One of so many physical cores is left to the threads that are no workers.
 pub const SPARE_SHARE: usize = 8;
+/// A core is slow if it has less than so many percent of the highest speed. Cores of one kind differ a little too.
+pub const FAST_PERCENT_MIN: u64 = 88;
 
 /// A core is busy if other programs use half of it in each of so many samples …
 pub const BUSY_SAMPLES: usize = 5;

@@ -6,13 +6,12 @@
 #[cfg(test)]
 mod tests;
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::config::latency::{SPARE_SHARE, SPIN};
+use crate::config::latency::{FAST_PERCENT_MIN, SPARE_SHARE, SPIN};
 use crate::latency::resources::Resources;
 use annulus_core::config::WorkerCount;
 use annulus_protocol::node::{CoreList, LatencyConfig, Pinning};
@@ -141,15 +140,17 @@ impl Choice {
 }
 
 fn add_what_helps(choice: &mut Choice, wanted: &Wanted, resources: &Resources) {
+    let cores = candidates(wanted, resources);
+    let quota = check_quota(&cores, resources);
     let pinning = match &wanted.cores {
         Some(cores) => pin_as_named(cores, wanted.workers, resources),
-        None => check_quota(resources).and_then(|()| pin_to_free_cores(wanted, resources)),
+        None => quota.clone().and_then(|()| pin_to_free_cores(wanted, &cores, resources)),
     };
     // The measures that take CPU time, unless their own options have decided.
     let polling = wanted.spin.is_none().then_some("polling");
     let touching = (!wanted.touches_ahead).then_some("touching");
     let costly: Vec<_> = polling.into_iter().chain(touching).collect();
-    match (pinning, check_quota(resources)) {
+    match (pinning, quota) {
         (Err(reason), _) => choice.leave_out(&[&["pinning"], &costly[..]].concat(), &reason),
         (Ok(pinning), Err(reason)) => {
             choice.pin(pinning);
@@ -173,10 +174,21 @@ fn add_what_helps(choice: &mut Choice, wanted: &Wanted, resources: &Resources) {
     }
 }
 
+/// The cores among which `--low-latency` places the threads.
+fn candidates(wanted: &Wanted, resources: &Resources) -> CoreList {
+    let added = match &wanted.cores {
+        Some(named) => named.clone(),
+        // The nodes on one machine must all divide the same cores, whichever of those are busy already.
+        None if wanted.share.is_some_and(|share| share.parts > 1) => CoreList::default(),
+        None => resources.usable().without(&resources.busy),
+    };
+    resources.affinity.iter().chain(added.iter()).collect()
+}
+
 /// Polling would use up a quota, and the kernel would then stop all threads until the next period. Such a process also
 /// shares its cores with others, which would choose the same ones.
-fn check_quota(resources: &Resources) -> Result<(), String> {
-    let cores = resources.cores.len();
+fn check_quota(cores: &CoreList, resources: &Resources) -> Result<(), String> {
+    let cores = cores.len();
     match resources.quota {
         Some(quota) if quota < cores as f64 => Err(format!(
             "the CPU quota of {quota} is below the number of allowed cores, {cores}: remove the quota, or give the \
@@ -191,12 +203,12 @@ fn pin_as_named(
     workers: Option<WorkerCount>,
     resources: &Resources,
 ) -> Result<Pinning, String> {
-    let allowed = resources.allowed();
+    let allowed = resources.cpuset();
     let forbidden = cores.without(&allowed);
     if !forbidden.is_empty() {
         return Err(format!(
             "--cores {cores}: this process may use only the cores {allowed}, and not {forbidden}: name some of those, \
-             or widen its affinity or its cpuset"
+             or widen its cpuset"
         ));
     }
     let count = workers.unwrap_or(WorkerCount::nearest(cores.len())).get();
@@ -205,30 +217,49 @@ fn pin_as_named(
             "--cores {cores}: each of {count} workers needs a core of its own: name more, or leave out --workers"
         ));
     }
-    Ok(pin(cores.iter().take(count).collect(), &physical_cores(resources), true))
+    Ok(pin(cores.iter().take(count).collect(), &physical_cores(&allowed, resources), resources, true))
 }
 
 /// The allowed sibling threads of a physical core.
 struct PhysicalCore {
     socket: usize,
+    /// The isolated ones come first.
     threads: Vec<usize>,
     is_busy: bool,
+    is_isolated: bool,
+    is_slow: bool,
 }
 
-/// The physical cores, socket by socket.
-fn physical_cores(resources: &Resources) -> Vec<PhysicalCore> {
+impl PhysicalCore {
+    /// How well it suits a worker; higher is better.
+    const fn merit(&self) -> (bool, bool, bool) {
+        (!self.is_busy, self.is_isolated, !self.is_slow)
+    }
+}
+
+/// The physical cores of these threads, socket by socket.
+fn physical_cores(threads: &CoreList, resources: &Resources) -> Vec<PhysicalCore> {
+    let cores = resources.cores.iter().filter(|core| threads.contains(core.number));
+    let fastest = cores.clone().map(|core| core.speed).max().unwrap_or(0);
     let mut found = BTreeMap::new();
-    for core in &resources.cores {
-        let new = PhysicalCore { socket: core.socket, threads: Vec::new(), is_busy: false };
-        let physical = found.entry((core.socket, core.physical)).or_insert(new);
+    for core in cores {
+        let physical = found.entry((core.socket, core.physical)).or_insert_with(|| PhysicalCore {
+            socket: core.socket,
+            threads: Vec::new(),
+            is_busy: false,
+            is_isolated: false,
+            is_slow: core.speed * 100 < fastest * FAST_PERCENT_MIN,
+        });
         physical.threads.push(core.number);
+        physical.threads.sort_by_key(|thread| !resources.isolated.contains(*thread));
         physical.is_busy |= resources.busy.contains(core.number);
+        physical.is_isolated |= resources.isolated.contains(core.number);
     }
     found.into_values().collect()
 }
 
-fn pin_to_free_cores(wanted: &Wanted, resources: &Resources) -> Result<Pinning, String> {
-    let mut cores = physical_cores(resources);
+fn pin_to_free_cores(wanted: &Wanted, threads: &CoreList, resources: &Resources) -> Result<Pinning, String> {
+    let mut cores = physical_cores(threads, resources);
     if let Some(Share { part, parts }) = wanted.share.filter(|share| share.parts > 1) {
         let each = cores.len() / parts;
         // On one core, the node's other threads could no longer run while its worker does.
@@ -240,42 +271,50 @@ fn pin_to_free_cores(wanted: &Wanted, resources: &Resources) -> Result<Pinning, 
         }
         cores = cores.drain((part - 1) * each..part * each).collect();
     }
-    let spare = cores.len().div_ceil(SPARE_SHARE).min(cores.len().saturating_sub(1));
+    // If some of the cores were set aside, those are the workers'.
+    let isolated = cores.iter().filter(|core| core.is_isolated && !core.is_busy).count();
+    let set_aside = Some(isolated).filter(|count| (1..cores.len()).contains(count));
+    let usual_spare = cores.len().div_ceil(SPARE_SHARE).min(cores.len().saturating_sub(1));
+    let spare = set_aside.map_or(usual_spare, |isolated| cores.len() - isolated);
     let count = wanted.workers.unwrap_or(WorkerCount::nearest(cores.len() - spare)).get();
-    let candidates = in_order_of_choice(&cores, spare);
+    let candidates = in_order_of_choice(&cores, spare.min(usual_spare));
     if count > candidates.len() {
         return Err(format!("{count} workers would share {} cores: lower --workers", candidates.len()));
     }
     // The other threads need a free core too.
     let free = cores.iter().filter(|core| !core.is_busy).count();
-    if free < cores.len() && free <= count {
+    if free < cores.len() && free <= count && set_aside.is_none_or(|isolated| isolated < count) {
         return Err(format!(
             "the cores are shared: other programs keep {} busy; move those, or name the workers' cores with --cores",
             resources.busy
         ));
     }
-    Ok(pin(candidates.into_iter().take(count).collect(), &cores, false))
+    Ok(pin(candidates.into_iter().take(count).collect(), &cores, resources, false))
 }
 
 /// All threads, in the order in which workers get them. The first thread of each physical core comes before any
-/// sibling, and one socket is filled before the next. The `spare` cores come last: the busy ones, and the first ones of
-/// each socket, which the system uses most.
+/// sibling, and one socket is filled before the next. The `spare` cores come last: those of the least merit, and the
+/// first ones of each socket, which the system uses most.
 fn in_order_of_choice(cores: &[PhysicalCore], spare: usize) -> Vec<usize> {
     let rank_in_socket = |place: usize| place - cores.partition_point(|it| it.socket < cores[place].socket);
     let mut places: Vec<usize> = (0..cores.len()).collect();
-    places.sort_by_key(|place| (Reverse(cores[*place].is_busy), rank_in_socket(*place)));
-    places[spare..].sort_by_key(|place| (Reverse(cores[*place].is_busy), *place));
+    places.sort_by_key(|place| (cores[*place].merit(), rank_in_socket(*place)));
+    places[spare..].sort_by_key(|place| (cores[*place].merit(), *place));
     let ordered = places.iter().rev().map(|place| &cores[*place].threads);
     let siblings = ordered.clone().flat_map(|threads| &threads[1..]);
     ordered.map(|threads| &threads[0]).chain(siblings).copied().collect()
 }
 
 /// Gives the other threads the physical cores without a worker, or else the workers' siblings, or else their cores.
-fn pin(workers: CoreList, cores: &[PhysicalCore], is_fixed: bool) -> Pinning {
+/// They stay within the affinity, and off isolated cores if they can, because the kernel balances no load there.
+fn pin(workers: CoreList, cores: &[PhysicalCore], resources: &Resources, is_fixed: bool) -> Pinning {
     let threads = cores.iter().map(|core| &core.threads);
     let has_no_worker = |threads: &&Vec<usize>| !threads.iter().any(|thread| workers.contains(*thread));
-    let spare: CoreList = threads.clone().filter(has_no_worker).flatten().copied().collect();
-    let siblings = threads.flatten().copied().collect::<CoreList>().without(&workers);
-    let others = [spare, siblings].into_iter().find(|cores| !cores.is_empty());
+    let is_inherited = |thread: &usize| resources.affinity.contains(*thread);
+    let spare: CoreList =
+        threads.clone().filter(has_no_worker).flatten().copied().filter(is_inherited).collect();
+    let siblings = threads.flatten().copied().filter(is_inherited).collect::<CoreList>().without(&workers);
+    let balanced = [&spare, &siblings].map(|cores| cores.without(&resources.isolated));
+    let others = balanced.into_iter().chain([spare, siblings]).find(|cores| !cores.is_empty());
     Pinning { others: others.unwrap_or_else(|| workers.clone()), workers, is_fixed }
 }

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use rustix::process::Pid;
+
 use crate::clock::pause;
 use crate::config::latency::{BUSY_SAMPLE_TIME, BUSY_SAMPLES};
 use crate::control_groups;
@@ -21,13 +23,21 @@ pub struct Core {
     /// The lowest number among its sibling threads, which stands for the physical core.
     pub physical: usize,
     pub socket: usize,
+    /// Its speed, in a unit that all cores of the machine share; 0 if that is not known.
+    pub speed: u64,
 }
 
 /// What a machine allows a process.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Resources {
-    /// The cores that its affinity and its cpuset allow, in ascending order.
+    /// The cores of its cpuset, in ascending order.
     pub cores: Vec<Core>,
+    /// Those of them that it has inherited as its affinity.
+    pub affinity: CoreList,
+    /// Those that the kernel keeps programs off, unless they ask for them.
+    pub isolated: CoreList,
+    /// The affinity that systemd hands down to all programs, if it runs.
+    pub systemd_affinity: Option<CoreList>,
     /// Those that other programs keep busy.
     pub busy: CoreList,
     /// The lowest CPU quota of its control groups, in cores.
@@ -40,8 +50,13 @@ impl Resources {
     #[must_use]
     pub fn read() -> Self {
         let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        let isolated = fs::read_to_string("/sys/devices/system/cpu/isolated").unwrap_or_default();
+        let has_systemd = fs::read_to_string("/proc/1/comm").is_ok_and(|name| name.trim() == "systemd");
         Self {
-            cores: pinning::allowed().iter().map(read_core).collect(),
+            cores: pinning::cpuset().iter().map(read_core).collect(),
+            affinity: pinning::affinity_of(None).unwrap_or_default(),
+            isolated: isolated.trim().parse().unwrap_or_default(),
+            systemd_affinity: pinning::affinity_of(Some(Pid::INIT)).filter(|_| has_systemd),
             busy: CoreList::default(),
             quota: lowest_quota(Path::new("/"), &groups),
             locking: locking::probe(),
@@ -51,7 +66,7 @@ impl Resources {
     /// Watches the cores for up to half a second. A short burst, as when the machine boots, does not count.
     pub fn find_busy_cores(&mut self) {
         let sample = || ticks(&fs::read_to_string("/proc/stat").unwrap_or_default());
-        self.busy = self.allowed();
+        self.busy = self.usable();
         let mut before = sample();
         for _ in 0..BUSY_SAMPLES {
             pause(BUSY_SAMPLE_TIME);
@@ -65,20 +80,39 @@ impl Resources {
     }
 
     #[must_use]
-    pub fn allowed(&self) -> CoreList {
+    pub fn cpuset(&self) -> CoreList {
         self.cores.iter().map(|core| core.number).collect()
+    }
+
+    /// The cores that it may take unasked. An affinity that was set for this process holds, and the system's default
+    /// is widened by the isolated cores.
+    #[must_use]
+    pub fn usable(&self) -> CoreList {
+        let cpuset = self.cpuset();
+        let is_default_of =
+            |cores: &CoreList| cores.iter().filter(|core| cpuset.contains(*core)).eq(self.affinity.iter());
+        let is_default = is_default_of(&cpuset.without(&self.isolated))
+            || self.systemd_affinity.as_ref().is_some_and(is_default_of);
+        cpuset
+            .iter()
+            .filter(|core| self.affinity.contains(*core) || is_default && self.isolated.contains(*core))
+            .collect()
     }
 }
 
 fn read_core(number: usize) -> Core {
-    let first_of = |name: &str| {
-        let text = fs::read_to_string(format!("/sys/devices/system/cpu/cpu{number}/topology/{name}")).ok()?;
+    let first_of = |name: &str| -> Option<usize> {
+        let text = fs::read_to_string(format!("/sys/devices/system/cpu/cpu{number}/{name}")).ok()?;
         text.trim().split([',', '-']).next()?.parse().ok()
     };
+    // Many kernels give all cores of x86 the same capacity, and those of Arm may differ in more than their frequency.
+    let [capacity, khz] = ["cpu_capacity", "cpufreq/cpuinfo_max_freq"].map(first_of);
+    let speed = if cfg!(target_arch = "x86_64") { khz.or(capacity) } else { capacity.or(khz) };
     Core {
         number,
-        physical: first_of("thread_siblings_list").unwrap_or(number),
-        socket: first_of("physical_package_id").unwrap_or(0),
+        physical: first_of("topology/thread_siblings_list").unwrap_or(number),
+        socket: first_of("topology/physical_package_id").unwrap_or(0),
+        speed: speed.unwrap_or(0) as u64,
     }
 }
 

@@ -21,6 +21,15 @@ impl Pinning {
     pub fn has_spare_cores(&self) -> bool {
         self.workers != self.others
     }
+
+    /// The cores of the workers and those of the other threads, as INFO and the log show them.
+    #[must_use]
+    pub fn shown(pinning: Option<&Self>) -> [String; 2] {
+        match pinning {
+            Some(pinning) => [&pinning.workers, &pinning.others].map(ToString::to_string),
+            None => ["any", "any"].map(String::from),
+        }
+    }
 }
 
 /// The measures for low latency that are in force, apart from the time of polling.
@@ -38,15 +47,4 @@ pub struct LatencyConfig {
     pub left_out: Vec<&'static str>,
     /// Why it has left them out, and what to do.
     pub warnings: Vec<String>,
-}
-
-impl LatencyConfig {
-    /// The cores of the workers and those of the other threads, as INFO and the log show them.
-    #[must_use]
-    pub fn cores(&self) -> [String; 2] {
-        match &self.pinning {
-            Some(pinning) => [&pinning.workers, &pinning.others].map(ToString::to_string),
-            None => ["any", "any"].map(String::from),
-        }
-    }
 }

@@ -8,15 +8,28 @@ use crate::latency::resources::Core;
 fn machine(sockets: usize, physical_cores: usize, threads_each: usize) -> Resources {
     let core = |number| {
         let physical = number % physical_cores;
-        Core { number, physical, socket: physical * sockets / physical_cores }
+        Core { number, physical, socket: physical * sockets / physical_cores, speed: 0 }
     };
     let cores = (0..physical_cores * threads_each).map(core).collect();
-    Resources { cores, busy: CoreList::default(), quota: None, locking: Ok(()) }
+    Resources {
+        cores,
+        affinity: (0..physical_cores * threads_each).collect(),
+        isolated: CoreList::default(),
+        systemd_affinity: None,
+        busy: CoreList::default(),
+        quota: None,
+        locking: Ok(()),
+    }
 }
 
 fn restricted(mut resources: Resources, cores: &str) -> Resources {
     resources.cores.retain(|core| list(cores).contains(core.number));
-    resources
+    Resources { affinity: list(cores), ..resources }
+}
+
+/// A machine with eight cores, of which the last four are isolated.
+fn tuned(affinity: &str) -> Resources {
+    Resources { affinity: list(affinity), isolated: list("4-7"), ..machine(1, 8, 1) }
 }
 
 fn list(text: &str) -> CoreList {
@@ -150,6 +163,50 @@ fn named_cores_go_to_the_workers_and_nothing_else_is_added() {
     assert_eq!(cores_of(&fewer, &restricted(machine(1, 8, 1), "2-5")), ["2-4", "5"]);
     let Choice { spin, latency, .. } = choose(&named, &machine(1, 8, 1)).unwrap();
     assert_eq!((spin, latency.locks_memory, latency.touches_ahead), (Duration::ZERO, false, false));
+}
+
+#[test]
+fn named_cores_may_be_any_of_the_cpuset_and_the_other_threads_keep_their_affinity() {
+    for is_low_latency in [false, true] {
+        let named = |cores| Wanted { cores: Some(list(cores)), is_low_latency, ..Wanted::default() };
+        assert_eq!(cores_of(&named("5-6"), &tuned("0-3")), ["5-6", "0-3"]);
+        assert_eq!(cores_of(&named("1,3"), &tuned("0-1")), ["1,3", "0"]);
+        assert_eq!(cores_of(&named("5"), &tuned("0-7")), ["5", "0-3"]);
+    }
+}
+
+#[test]
+fn workers_get_the_isolated_cores_if_the_affinity_is_the_default_of_the_system() {
+    assert_eq!(cores_of(&low_latency(), &tuned("0-3")), ["4-7", "0-3"]);
+    assert_eq!(cores_of(&with_workers(2), &tuned("0-3")), ["6-7", "0-3"]);
+    assert_eq!(cores_of(&with_workers(5), &tuned("0-3")), ["3-7", "0-2"]);
+    let systemd = |resources| Resources { systemd_affinity: Some(list("0-1")), ..resources };
+    assert_eq!(cores_of(&low_latency(), &systemd(tuned("0-1"))), ["4-7", "0-1"]);
+    let busy = Resources { busy: list("0-3,7"), ..tuned("0-3") };
+    assert_eq!(cores_of(&low_latency(), &busy), ["4-6", "0-3"]);
+    let siblings = Resources { affinity: list("0-1,4-5"), isolated: list("2-3,6-7"), ..machine(1, 4, 2) };
+    assert_eq!(cores_of(&low_latency(), &siblings), ["2-3", "0-1,4-5"]);
+    let container = Resources { affinity: list("2-3"), ..restricted(tuned("0-3"), "2-5") };
+    assert_eq!(cores_of(&low_latency(), &container), ["4-5", "2-3"]);
+}
+
+#[test]
+fn unasked_an_affinity_is_left_neither_if_it_was_set_for_the_node_nor_for_cores_that_are_not_isolated() {
+    assert_eq!(cores_of(&low_latency(), &tuned("0-1")), ["1", "0"]);
+    assert_eq!(cores_of(&low_latency(), &tuned("2-5")), ["4-5", "2-3"]);
+    assert_eq!(cores_of(&low_latency(), &tuned("5-7")), ["6-7", "5"]);
+    let systemd =
+        Resources { affinity: list("0-1"), systemd_affinity: Some(list("0-1")), ..machine(1, 8, 1) };
+    assert_eq!(cores_of(&low_latency(), &systemd), ["1", "0"]);
+}
+
+#[test]
+fn workers_get_the_fast_cores_first() {
+    let mut resources = machine(1, 8, 1);
+    let speeds = [5_800, 5_500, 5_500, 5_500, 4_300, 4_300, 4_300, 4_300];
+    resources.cores.iter_mut().zip(speeds).for_each(|(core, speed)| core.speed = speed);
+    assert_eq!(cores_of(&with_workers(2), &resources), ["2-3", "0-1,4-7"]);
+    assert_eq!(cores_of(&low_latency(), &resources), ["0-3,5-7", "4"]);
 }
 
 #[test]

@@ -1,13 +1,14 @@
 //! The fields of INFO about the measures for low latency.
 
 use super::redis_fields::Fields;
-use annulus_machine::latency::polling;
+use annulus_machine::latency::{pinning, polling};
+use annulus_protocol::node::Pinning;
 use annulus_shared::Shared;
 
 pub(super) fn fields(shared: &Shared) -> Fields {
     let latency = &shared.latency;
     let flag = |is_set: bool| u8::from(is_set).to_string();
-    let [worker_cores, other_cores] = latency.cores();
+    let [worker_cores, other_cores] = Pinning::shown(latency.pinning.as_ref().map(pinning::present).as_ref());
     let left_out = if latency.left_out.is_empty() { "none".into() } else { latency.left_out.join(",") };
     vec![
         ("low_latency", flag(latency.is_low_latency)),
