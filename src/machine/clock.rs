@@ -78,6 +78,12 @@ pub fn thread_time() -> std::time::Duration {
     time.try_into().unwrap_or_default()
 }
 
+/// The time in which all threads of this process have run.
+pub fn process_time() -> std::time::Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    time.try_into().unwrap_or_default()
+}
+
 /// Sleeps. Only for a thread that has nothing else to do.
 pub fn pause(duration: std::time::Duration) {
     simulate!(kernel => kernel.sleep(duration));

@@ -1,9 +1,13 @@
-//! Collapses the process's memory into huge pages in the background, which reduces TLB misses.
+//! Gives the process's memory huge pages in the background, which reduces TLB misses.
 //!
-//! Invariant: no event loop waits until the kernel finds a huge page. Memory is first touched in small pages. Ranges
-//! of 2 MiB that are fully resident are collapsed later, one at a time with pauses. None is while the process grows: a
-//! page fault of an event loop could be given a huge page then. Ranges with holes stay, so that memory does not grow.
+//! Invariant: no event loop waits until the kernel finds a huge page, because only this thread asks for one. While the
+//! cells grow quickly, it collapses their next span [`ahead`] of them. When the process has stopped growing, it
+//! collapses the other ranges of 2 MiB that are fully resident, within a [`budget`]. Ranges with holes stay, so that
+//! memory does not grow.
 #![allow(unsafe_code)]
+
+mod ahead;
+mod budget;
 
 use std::fs::{self, File};
 use std::ops::Range;
@@ -11,102 +15,207 @@ use std::os::unix::fs::FileExt;
 use std::time::Duration;
 use std::{io, thread};
 
-use crate::clock::Clock;
+use libmimalloc_sys::{_mi_option_last, mi_option_set, mi_option_t};
+
+use crate::clock::{Clock, process_time, thread_time};
 use crate::config::huge_pages::{
-    GROWTH_BYTES_MAX, LOOK_INTERVAL, MOVED_MIN, RESIDENT_BYTES_MIN, SMALL_PAGES_MIN, SPARING_FACTOR,
-    SPARING_REST_MAX,
+    GROWTH_BYTES_MAX, LOOK_INTERVAL, RESIDENT_BYTES_MIN, SMALL_PAGES_MIN, STEP_TIME,
 };
 use crate::memory::resident_bytes;
-use annulus_core::config::huge_pages::{MADV_COLLAPSE, PAUSE, REPORTED_SHARE};
+use annulus_core::config::huge_pages::{MADV_COLLAPSE, REPORTED_SHARE};
+use annulus_core::types::Timestamp;
 use annulus_durability::is_shortage;
+use annulus_store::Frontier;
+
+use ahead::{Ahead, Step};
+pub use budget::Clients;
+use budget::Rest;
 
 /// Bytes of a huge page.
 const HUGE_BYTES: usize = 2 << 20;
 /// Bytes of an entry in `/proc/self/pagemap`, one for each small page.
 const ENTRY_BYTES: usize = 8;
+/// `mi_option_allow_thp`, which the bindings lack.
+const ALLOW_THP: mi_option_t = _mi_option_last - 1;
 
-/// Starts the thread that collapses memory until the node `is_stopping`. Transparent huge pages must be disabled for
-/// the process. While it `spares_clients`, it collapses so rarely that this does not show in their percentiles.
-pub fn begin(
-    is_stopping: impl Fn() -> bool + Send + 'static,
-    spares_clients: impl Fn() -> bool + Send + 'static,
-) -> io::Result<()> {
-    let thread = thread::Builder::new().name("huge-pages".into());
-    thread.spawn(move || move_all(is_stopping, spares_clients)).map(drop)
+unsafe extern "C" {
+    /// The start of one of mimalloc's arenas, which are numbered from 1 and never unmapped; null after the last one.
+    fn mi_arena_area(arena: libc::c_int, bytes: *mut usize) -> *mut libc::c_void;
 }
 
-fn move_all(is_stopping: impl Fn() -> bool, spares_clients: impl Fn() -> bool) {
+/// What the thread must know of its node.
+#[derive(Clone, Copy)]
+pub struct NodeState {
+    pub clients: Clients,
+    /// Whether it may take memory that it does not need yet.
+    pub has_room: bool,
+}
+
+/// Starts the thread, which ends when the node has no `state`. Transparent huge pages must be disabled for the process.
+pub fn begin(state: impl Fn() -> Option<NodeState> + Send + 'static) -> io::Result<()> {
     // MADV_COLLAPSE would ignore this setting.
-    let kernel = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
-    if kernel.is_ok_and(|setting| setting.contains("[never]")) {
-        return;
+    if is_set("enabled", "[never]") {
+        return Ok(());
     }
-    let mut before = 0;
-    let mut moved = 0;
-    let mut from = 0;
-    while !is_stopping() {
-        thread::park_timeout(LOOK_INTERVAL);
-        let Some(resident) = resident_bytes() else { continue };
-        let grows = resident.saturating_sub(before) > GROWTH_BYTES_MAX;
-        before = resident;
-        moved = resident.min(moved);
-        // A small change since the last pass does not justify another one.
-        if grows || resident < RESIDENT_BYTES_MIN || resident.abs_diff(moved) < moved / REPORTED_SHARE {
-            continue;
+    let collapser = Collapser::new();
+    let run = move || {
+        if let Err(error) = run(&collapser, state) {
+            tracing::debug!(%error, "the kernel moves nothing into huge pages");
         }
-        match move_full(from, resident, &is_stopping, &spares_clients) {
-            Ok(None) => (moved, from) = (resident, 0),
-            Ok(Some(next)) => from = next,
-            Err(error) if is_shortage(&error) => {}
-            Err(error) => return tracing::debug!(%error, "the kernel moves nothing into huge pages"),
-        }
-    }
-}
-
-/// Collapses all full ranges from address `from` on. Returns the address to continue at if the process began to grow.
-fn move_full(
-    from: usize,
-    resident: u64,
-    is_stopping: &impl Fn() -> bool,
-    spares_clients: &impl Fn() -> bool,
-) -> io::Result<Option<usize>> {
-    let maps = fs::read_to_string("/proc/self/maps")?;
-    let pages = File::open("/proc/self/pagemap")?;
-    let small_bytes = rustix::param::page_size();
-    let mut entries = vec![0; HUGE_BYTES / small_bytes * ENTRY_BYTES];
-    let time = Clock::start();
-    for part in maps.lines().filter_map(anonymous).flat_map(parts).filter(|part| *part >= from) {
-        pages.read_exact_at(&mut entries, (part / small_bytes * ENTRY_BYTES) as u64)?;
-        if !is_full(&entries) {
-            continue;
-        }
-        if is_stopping() || resident_bytes().is_none_or(|now| now > resident + GROWTH_BYTES_MAX) {
-            return Ok(Some(part));
-        }
-        let begun = time.now();
-        collapse(part)?;
-        let spent = Duration::from_nanos(time.now().nanos_since(begun));
-        pauses_after(spent, || spares_clients() && !is_stopping()).for_each(thread::park_timeout);
-    }
-    Ok(None)
-}
-
-/// The pauses after a collapse that has taken so long. All but the first last only while it `spares_clients`.
-fn pauses_after(spent: Duration, spares_clients: impl Fn() -> bool) -> impl Iterator<Item = Duration> {
-    let rest =
-        if spent < MOVED_MIN { Duration::ZERO } else { (spent * SPARING_FACTOR).min(SPARING_REST_MAX) };
-    let count = rest.as_nanos().div_ceil(PAUSE.as_nanos());
-    (0..count).take_while(move |number| *number == 0 || spares_clients()).map(|_| PAUSE)
-}
-
-/// Collapses one range into a huge page.
-fn collapse(part: usize) -> io::Result<()> {
-    rustix::thread::disable_transparent_huge_pages(false)?;
-    // SAFETY: the call changes physical pages, and neither addresses nor contents. It fails if the range is unmapped.
-    // A failure leaves the range as it is.
-    _ = unsafe { libc::madvise(part as *mut libc::c_void, HUGE_BYTES, MADV_COLLAPSE) };
-    rustix::thread::disable_transparent_huge_pages(true)?;
+    };
+    let thread = thread::Builder::new().name("huge-pages".into()).spawn(run)?;
+    Frontier::watch(thread.thread().clone());
     Ok(())
+}
+
+/// Whether a setting of transparent huge pages has this choice.
+fn is_set(name: &str, choice: &str) -> bool {
+    let setting = fs::read_to_string(format!("/sys/kernel/mm/transparent_hugepage/{name}"));
+    setting.is_ok_and(|setting| setting.contains(choice))
+}
+
+fn run(collapser: &Collapser, state: impl Fn() -> Option<NodeState>) -> io::Result<()> {
+    // On such a machine any page fault may compact memory during a collapse, and a growing process has many.
+    let may_go_ahead = !is_set("enabled", "[always]") || !is_set("defrag", "[always]");
+    let time = Clock::start();
+    let mut ahead = Ahead::default();
+    let mut passes = Passes::default();
+    while let Some(NodeState { clients, has_room }) = state() {
+        match ahead.poll(Frontier::read(), has_room && may_go_ahead, time.now()) {
+            Some(Step::Populate(span)) => collapser.populate(span)?,
+            Some(Step::Trim) => Frontier::trim(),
+            None => {}
+        }
+        match passes.poll(collapser, clients, time) {
+            Err(error) if is_shortage(&error) => {}
+            result => result?,
+        }
+        let due_at = passes.due_at(time.now()).min(ahead.due_at().unwrap_or(Timestamp(u64::MAX)));
+        thread::park_timeout(Duration::from_nanos(due_at.nanos_since(time.now())));
+    }
+    Ok(())
+}
+
+/// The passes through all memory of the process.
+#[derive(Default)]
+struct Passes {
+    looks_at: Timestamp,
+    /// Resident bytes at the last look, and when the last pass began.
+    resident: u64,
+    passed: u64,
+    /// Ranges that a growing process has filled may be given up again soon, as its hash tables are.
+    grows: bool,
+    /// The ranges that the present pass has not looked at.
+    parts: Vec<usize>,
+    rest: Rest,
+}
+
+impl Passes {
+    fn has_work(&self) -> bool {
+        !self.grows && !self.parts.is_empty()
+    }
+
+    fn due_at(&self, now: Timestamp) -> Timestamp {
+        if self.has_work() { now.after(self.rest.pause()).min(self.looks_at) } else { self.looks_at }
+    }
+
+    fn poll(&mut self, collapser: &Collapser, clients: Clients, time: Clock) -> io::Result<()> {
+        if time.now() >= self.looks_at {
+            self.looks_at = time.now().after(LOOK_INTERVAL);
+            self.look()?;
+        }
+        if self.has_work() && self.rest.is_over(time.now(), process_time(), clients) {
+            self.grows = resident_bytes().is_none_or(|now| now > self.resident + GROWTH_BYTES_MAX);
+            if self.grows {
+                return Ok(());
+            }
+            let begun = thread_time();
+            self.step(collapser, begun + STEP_TIME)?;
+            self.rest =
+                Rest { spent: thread_time() - begun, since: time.now(), process_time: process_time() };
+        }
+        Ok(())
+    }
+
+    /// Measures the process, and begins a pass if its size has changed much since the last one.
+    fn look(&mut self) -> io::Result<()> {
+        let Some(resident) = resident_bytes() else { return Ok(()) };
+        self.grows = resident.saturating_sub(self.resident) > GROWTH_BYTES_MAX;
+        self.resident = resident;
+        self.passed = resident.min(self.passed);
+        let has_changed = resident - self.passed >= self.passed / REPORTED_SHARE;
+        if self.parts.is_empty() && !self.grows && resident >= RESIDENT_BYTES_MIN && has_changed {
+            let maps = fs::read_to_string("/proc/self/maps")?;
+            self.parts = maps.lines().filter_map(anonymous).flat_map(parts).collect();
+            self.passed = resident;
+        }
+        Ok(())
+    }
+
+    /// Collapses the next full ranges, until the thread has this CPU time.
+    fn step(&mut self, collapser: &Collapser, until: Duration) -> io::Result<()> {
+        let pages = File::open("/proc/self/pagemap")?;
+        let small_bytes = rustix::param::page_size();
+        let mut entries = vec![0; HUGE_BYTES / small_bytes * ENTRY_BYTES];
+        while let Some(part) = self.parts.pop() {
+            pages.read_exact_at(&mut entries, (part / small_bytes * ENTRY_BYTES) as u64)?;
+            if is_full(&entries) {
+                collapser.collapse(part)?;
+            }
+            if thread_time() >= until {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Collapses ranges. The kernel does that only while huge pages are enabled for the whole process, and a page fault
+/// then compacts memory if its range has asked for huge pages. So no range may have asked.
+struct Collapser {
+    /// The arenas for which mimalloc had asked. That advice can only be turned into a ban, which a collapse must lift.
+    banned: Vec<Range<usize>>,
+}
+
+impl Collapser {
+    fn new() -> Self {
+        // SAFETY: an option is one atomic number; any thread may set it at any time.
+        unsafe { mi_option_set(ALLOW_THP, 0) };
+        let arena = |number| {
+            let mut bytes = 0;
+            // SAFETY: the call takes any number, and writes only the size.
+            let start = unsafe { mi_arena_area(number, &raw mut bytes) }.addr();
+            (start != 0).then_some(start..start + bytes)
+        };
+        let banned: Vec<_> = (1..=libc::c_int::MAX).map_while(arena).collect();
+        banned.iter().for_each(|arena| advise(arena.clone(), libc::MADV_NOHUGEPAGE));
+        Self { banned }
+    }
+
+    /// Gives an empty range a huge page. The kernel collapses only a range that has a page.
+    fn populate(&self, part: usize) -> io::Result<()> {
+        advise(part..part + 1, libc::MADV_POPULATE_WRITE);
+        self.collapse(part)
+    }
+
+    /// Collapses one range into a huge page.
+    fn collapse(&self, part: usize) -> io::Result<()> {
+        let range = part..part + HUGE_BYTES;
+        let is_banned = self.banned.iter().any(|arena| arena.contains(&part) && range.end <= arena.end);
+        rustix::thread::disable_transparent_huge_pages(false)?;
+        let steps: &[_] = match is_banned {
+            true => &[libc::MADV_HUGEPAGE, MADV_COLLAPSE, libc::MADV_NOHUGEPAGE],
+            false => &[MADV_COLLAPSE],
+        };
+        steps.iter().for_each(|advice| advise(range.clone(), *advice));
+        Ok(rustix::thread::disable_transparent_huge_pages(true)?)
+    }
+}
+
+/// Gives the kernel advice that concerns only physical pages. A failure leaves the range as it is.
+fn advise(range: Range<usize>, advice: libc::c_int) {
+    // SAFETY: the advice of this file changes neither addresses nor contents. The call fails if the range is unmapped.
+    _ = unsafe { libc::madvise(range.start as *mut libc::c_void, range.len(), advice) };
 }
 
 /// The address range of a line of `/proc/self/maps`, if it is writable anonymous memory and not a stack.
@@ -138,15 +247,6 @@ fn is_full(entries: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_collapse_is_followed_by_a_long_rest_only_while_clients_are_spared() {
-        let rest = |spent, spares: bool| pauses_after(spent, || spares).sum::<Duration>();
-        let usual = Duration::from_millis(2);
-        assert_eq!([false, true].map(|spares| rest(usual, spares)), [PAUSE, Duration::from_secs(4)]);
-        assert_eq!(rest(Duration::from_secs(1), true), SPARING_REST_MAX, "the machine has paused");
-        assert_eq!(rest(MOVED_MIN / 2, true), Duration::ZERO, "it was a huge page already");
-    }
 
     #[test]
     fn only_memory_of_its_own_is_looked_at_in_parts_that_are_a_huge_page_long() {
@@ -185,7 +285,7 @@ mod tests {
         let start = bytes.as_ptr().addr();
         let within = parts(start..start + bytes.len()).next().expect("one fits in");
         // A kernel without this feature returns an error.
-        collapse(within).unwrap();
+        Collapser::new().populate(within).unwrap();
         assert!(bytes.iter().enumerate().all(|(at, byte)| *byte == (at / 4096) as u8));
     }
 }

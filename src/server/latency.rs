@@ -41,7 +41,7 @@ pub(crate) fn begin(config: &Config, shared: &Arc<Shared>) -> io::Result<()> {
 }
 
 /// Whether more memory may be touched ahead. That ends long before unused memory would lower the limit of values.
-fn has_room(shared: &Shared) -> bool {
+pub(crate) fn has_room(shared: &Shared) -> bool {
     let memory = shared.store.memory();
     let unused_bytes = shared.freeing.unused_bytes.load(Ordering::Relaxed);
     memory.bytes_max().is_none_or(|max| {

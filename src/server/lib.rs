@@ -38,11 +38,12 @@ use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::types::{ProcessId, Timestamp, WriterId};
 use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::clock::Clock;
+use annulus_machine::huge_pages::{self, Clients};
 use annulus_machine::latency::pinning;
 use annulus_machine::latency::polling::Polling;
+use annulus_machine::purge;
 use annulus_machine::sockets::{Poll, TcpListener, Waker};
 use annulus_machine::threads::{self, JoinHandle};
-use annulus_machine::{huge_pages, purge};
 use annulus_mirror::Mirroring;
 use annulus_protocol::codec::handshake::{Handshake, Purpose};
 use annulus_protocol::config::coordinator::CoordinatorConfig;
@@ -151,11 +152,12 @@ impl RunningNode {
         };
         node.http.iter().for_each(|http| http.serve_node(Arc::clone(&node.shared), time));
         let has_replicas = membership.as_ref().is_some_and(|(_, beginning)| beginning.has_replicas());
+        node.use_huge_pages(config, time)?;
         node.load_values(config, has_replicas, time, &clients)?;
         latency::begin(config, &node.shared)?;
         let users = UserThread::new(Arc::clone(&node.shared), time, file);
         node.spawn("users", move || users.run())?;
-        node.manage_memory(config, time)?;
+        node.manage_memory(config)?;
         if let Some(poll) = mirror_poll {
             node.begin_mirror(config, time, poll, std::mem::take(&mut peer_listeners))?;
         }
@@ -289,8 +291,8 @@ impl RunningNode {
         })
     }
 
-    /// Starts returning free memory to the system, and using huge pages.
-    fn manage_memory(&self, config: &Config, time: Clock) -> io::Result<()> {
+    /// Starts returning free memory to the system.
+    fn manage_memory(&self, config: &Config) -> io::Result<()> {
         if !config.owns_process {
             return Ok(());
         }
@@ -300,17 +302,22 @@ impl RunningNode {
             let (unused_bytes, is_near_limit) = shared.record_memory(grown_bytes)?;
             shared.freeing.defragmentation.plan(&mut planner, Some(unused_bytes), now);
             Some((unused_bytes, is_near_limit))
-        })?;
-        if config.huge_pages == HugePages::Later {
-            let shared = Arc::clone(&self.shared);
-            let is_stopping = move || shared.run.stopping.load(Ordering::Relaxed);
-            let shared = Arc::clone(&self.shared);
-            let is_low_latency = config.latency.is_low_latency;
-            let spares_clients =
-                move || is_low_latency && shared.background.read(|it| it.has_clients(time.now()));
-            huge_pages::begin(is_stopping, spares_clients)?;
+        })
+    }
+
+    /// Starts giving the memory huge pages.
+    fn use_huge_pages(&self, config: &Config, time: Clock) -> io::Result<()> {
+        if !config.owns_process || config.huge_pages != HugePages::Later {
+            return Ok(());
         }
-        Ok(())
+        let shared = Arc::clone(&self.shared);
+        let served = if config.latency.is_low_latency { Clients::Spared } else { Clients::Served };
+        huge_pages::begin(move || {
+            let has_clients = shared.background.read(|it| it.has_clients(time.now()));
+            let clients = if has_clients { served } else { Clients::None };
+            let state = huge_pages::NodeState { clients, has_room: latency::has_room(&shared) };
+            (!shared.run.stopping.load(Ordering::Relaxed)).then_some(state)
+        })
     }
 
     /// A worker's part in the layout. Only the workers of a ring listen for other nodes.

@@ -65,7 +65,7 @@ pub use crate::allocation::allocator::Allocator;
 pub use crate::allocation::guest::{GuestMemory, LongCopy};
 #[cfg(feature = "allocator")]
 pub use crate::allocation::mappings::{MAPPINGS, Mappings};
-pub use crate::allocation::slabs::{SlabUsage, collapse_next_span, touch_next_slab};
+pub use crate::allocation::slabs::{Frontier, SlabUsage, collapse_next_span, touch_next_slab};
 pub use crate::cache::evict::{Evictor, Pressure, Victim};
 pub use crate::cell::segments::UnreadValue;
 pub use crate::cell::sharing::{Shareable, is_long};

@@ -23,6 +23,7 @@ pub(crate) mod full;
 pub(crate) mod functions;
 mod garbage;
 mod http;
+mod huge_pages;
 pub(crate) mod info;
 mod killed_programs;
 pub(crate) mod large_commands;

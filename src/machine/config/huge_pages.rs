@@ -1,4 +1,4 @@
-//! Limits and times of collapsing memory into huge pages.
+//! Limits and times of giving memory huge pages.
 
 use std::time::Duration;
 
@@ -10,10 +10,21 @@ pub const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 pub const GROWTH_BYTES_MAX: u64 = 4 << 20;
 /// Minimum number of resident small pages in a range, of 512.
 pub const SMALL_PAGES_MIN: usize = 504;
-/// If the call takes less time, the range was a huge page already.
-pub const MOVED_MIN: Duration = Duration::from_micros(50);
-/// While clients are spared, a collapse is followed by a rest that is so many times as long. Requests wait for it, so
-/// it then delays fewer of them than their 99.9th percentile shows.
+/// A step of a pass ends when it has taken so much CPU time. To collapse one range takes longer.
+pub const STEP_TIME: Duration = Duration::from_micros(250);
+/// A step is followed by a rest that is at least so many times as long.
+pub const IDLE_FACTOR: u32 = 10;
+/// While clients are served, the rest lasts until the process has used so many times the step's CPU time, …
+pub const SERVING_FACTOR: u32 = 64;
+/// … or is so many times as long as the step. While clients are spared, only this ends it. Requests wait for a
+/// collapse, which then delays fewer of them than their 99.9th percentile shows.
 pub const SPARING_FACTOR: u32 = 2000;
-/// The longest such rest. A collapse that takes much longer than usual has met a pause of the machine.
+/// The longest rest. A collapse that takes much longer than usual has met a pause of the machine.
 pub const SPARING_REST_MAX: Duration = Duration::from_secs(10);
+
+/// Empty spans get huge pages once the slabs of cells have so many bytes, …
+pub const AHEAD_BYTES_MIN: usize = 16 << 20;
+/// … if the last span was filled within this time.
+pub const FILLING_TIME_MAX: Duration = Duration::from_millis(250);
+/// Their unused part is returned when no slab was begun for so long.
+pub const STANDSTILL: Duration = Duration::from_millis(30);

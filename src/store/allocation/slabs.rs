@@ -21,6 +21,7 @@ use std::cell::Cell;
 use std::ptr::{NonNull, null_mut};
 use std::sync::atomic::{AtomicPtr, AtomicU8, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread::Thread;
 
 use crossbeam::utils::CachePadded;
 
@@ -427,6 +428,9 @@ impl Stock {
         });
         region.carved_bytes.store(REGION_BYTES - self.region_bytes, Ordering::Release);
         self.last_region = Some(region);
+        if is_first && std::ptr::eq(pool, &SMALL_POOL) {
+            FRONTIER_WATCHER.get().into_iter().for_each(Thread::unpark);
+        }
         slab
     }
 }
@@ -622,6 +626,79 @@ impl SlabUsage {
     }
 }
 
+static FRONTIER_WATCHER: OnceLock<Thread> = OnceLock::new();
+
+/// How far the slabs of short cells have grown into their address space.
+#[derive(Clone, Copy, Debug)]
+pub struct Frontier {
+    /// The bytes of these slabs.
+    pub bytes: usize,
+    /// The number of spans that were begun.
+    pub spans: usize,
+    /// The address of the next one, if that is known, and the cells have lately left hardly a page untouched.
+    pub next_span: Option<usize>,
+}
+
+impl Frontier {
+    /// Has this thread unparked whenever a span is begun. Only the first call has an effect.
+    pub fn watch(thread: Thread) {
+        FRONTIER_WATCHER.get_or_init(|| thread);
+    }
+
+    /// The present one. This takes no lock.
+    #[must_use]
+    pub fn read() -> Self {
+        let carved = Carved::of(&SMALL_POOL);
+        let spans = carved.bytes.div_ceil(SPAN_BYTES);
+        // The last two spans may have slabs that are still being filled.
+        let is_dense = spans > 2 && carved.touched_bytes(spans - 3) >= SPAN_BYTES / 64 * 63;
+        let is_known = !(spans * SPAN_BYTES).is_multiple_of(REGION_BYTES);
+        let next_span = (is_dense && is_known).then(|| carved.start(spans - 1).addr() + SPAN_BYTES);
+        Self { bytes: carved.bytes, spans, next_span }
+    }
+
+    /// Returns the memory behind the frontier to the system.
+    pub fn trim() {
+        let stock = lock(&SMALL_POOL.stock);
+        // SAFETY: no slab was made of these bytes, and none is while this thread has the lock.
+        unsafe { discard(stock.region, stock.region_bytes) }
+    }
+}
+
+/// The part of a pool's address space that is slabs.
+struct Carved {
+    regions: Vec<(&'static Slab, usize)>,
+    bytes: usize,
+    slab_bytes: usize,
+}
+
+impl Carved {
+    fn of(pool: &Pool) -> Self {
+        let regions: Vec<_> = pool.regions().collect();
+        // A region may have been filled, and the next one begun, while they were read.
+        let whole = regions.iter().take_while(|(_, bytes)| *bytes == REGION_BYTES).count();
+        let bytes = whole * REGION_BYTES + regions.get(whole).map_or(0, |(_, bytes)| *bytes);
+        Self { regions, bytes, slab_bytes: pool.slab_bytes }
+    }
+
+    fn block_at(&self, offset: usize) -> NonNull<u8> {
+        assert!(offset < self.bytes, "only a slab has a record");
+        // SAFETY: the offset is that of a slab, whose record was written before its bytes were counted.
+        unsafe { self.regions[offset / REGION_BYTES].0.blocks.add(offset % REGION_BYTES) }
+    }
+
+    fn start(&self, span: usize) -> *mut u8 {
+        self.block_at(span * SPAN_BYTES).as_ptr().map_addr(|address| address & !(SPAN_BYTES - 1))
+    }
+
+    /// Holes have memory already, so a huge page adds only the pages that were never touched or were returned.
+    fn touched_bytes(&self, span: usize) -> usize {
+        let slabs = (span * SPAN_BYTES..(span + 1) * SPAN_BYTES).step_by(self.slab_bytes);
+        let slabs = slabs.map(|offset| Slab::of(self.block_at(offset), self.slab_bytes));
+        slabs.map(|slab| (slab.used.get() + slab.hole_bytes()).next_multiple_of(4096) as usize).sum()
+    }
+}
+
 /// The bytes of the hash tables among the large blocks.
 pub(super) static LARGE_TABLE_BYTES: AtomicUsize = AtomicUsize::new(0);
 
@@ -640,23 +717,10 @@ pub fn collapse_next_span(from: usize) -> Option<usize> {
 }
 
 fn collapse_next_of(pool: &Pool, from: usize) -> Option<usize> {
-    let slab_bytes = pool.slab_bytes;
-    let regions: Vec<_> = pool.regions().collect();
-    // A region may have been filled, and the next one begun, while they were read.
-    let whole = regions.iter().take_while(|(_, bytes)| *bytes == REGION_BYTES).count();
-    let carved_bytes = whole * REGION_BYTES + regions.get(whole).map_or(0, |(_, bytes)| *bytes);
-    // SAFETY: callers pass offsets of slabs whose records were written before their bytes were counted.
-    let block_at =
-        |offset: usize| unsafe { regions[offset / REGION_BYTES].0.blocks.add(offset % REGION_BYTES) };
-    let is_dense = |span: &usize| {
-        let slabs = (span * SPAN_BYTES..(span + 1) * SPAN_BYTES).step_by(slab_bytes);
-        let slabs = slabs.map(|offset| Slab::of(block_at(offset), slab_bytes));
-        // Holes have memory already, so a huge page adds only what was never touched or was returned.
-        let touched: u32 = slabs.map(|slab| slab.used.get() + slab.hole_bytes()).sum();
-        touched as usize >= SPAN_BYTES / 8 * 7
-    };
-    let span = (from..carved_bytes / SPAN_BYTES).find(is_dense)?;
-    let start = block_at(span * SPAN_BYTES).as_ptr().map_addr(|address| address & !(SPAN_BYTES - 1));
+    let carved = Carved::of(pool);
+    let is_dense = |span: &usize| carved.touched_bytes(*span) >= SPAN_BYTES / 8 * 7;
+    let span = (from..carved.bytes / SPAN_BYTES).find(is_dense)?;
+    let start = carved.start(span);
     #[cfg(all(target_os = "linux", not(miri)))]
     // SAFETY: the call changes physical pages, and neither addresses nor contents. A failure leaves them as they are.
     unsafe {
