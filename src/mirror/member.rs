@@ -68,9 +68,11 @@ pub(super) struct Member {
     report: Option<MemberReport>,
     /// Whether it has logged that its report waits for its clock.
     has_logged_wait: bool,
-    /// Whether it had resigned when its last term as the primary ended, and no term has opened since.
+    /// Whether it had resigned or was unheard when its last term as the primary ended, and no term has opened since.
     has_failed: bool,
     disk: DiskWatch,
+    idleness: Idleness,
+    was_idle: bool,
     status_at: Timestamp,
     /// The most bytes that the backlog and the streams have lately taken, and when.
     most_held: (u64, Timestamp),
@@ -251,7 +253,7 @@ impl Member {
         match &mut self.part {
             Part::Leading(leading, _) => {
                 self.in_step = leading.followers_in_step(host.clock.now());
-                self.has_failed = leading.health.resigns;
+                self.has_failed = leading.health.resigns || leading.health.is_unheard;
                 self.part = Part::Sealed(leading.term);
             }
             Part::Following(following) => {

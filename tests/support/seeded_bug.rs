@@ -465,6 +465,8 @@ pub enum SeededBug {
     ResignationIgnored,
     /// A member that has failed as the primary reports at once.
     FailedPrimaryReportsFirst,
+    /// So does one whose streams stood still, if it was doubted before it resigned.
+    UnheardPrimaryReportsFirst,
     /// A primary with a stuck worker does not ask to be replaced.
     StuckPrimaryStays,
     /// The time in which a whole process was suspended counts against its workers.

@@ -36,6 +36,8 @@ pub struct PrimaryHealth {
     pub is_overtaken: bool,
     /// Whether it asks its followers to replace it.
     pub resigns: bool,
+    /// Whether the streams of a majority stand still, so that its followers may doubt it before it resigns.
+    pub is_unheard: bool,
 }
 
 impl PrimaryHealth {
@@ -52,6 +54,7 @@ impl PrimaryHealth {
             is_isolated: false,
             is_overtaken: false,
             resigns: false,
+            is_unheard: false,
         }
     }
 
@@ -79,6 +82,7 @@ impl PrimaryHealth {
         now: Timestamp,
     ) {
         let mut alive = 1;
+        let mut heard = 1;
         let mut useful = 1;
         let mut ahead = 0;
         self.unfit.clear();
@@ -97,6 +101,7 @@ impl PrimaryHealth {
             let is_useful = !is_unfit && now < contact.silent_at(timeouts.resignation);
             let is_ahead = stream.zip(hangs_after).is_some_and(|((it, _), own)| it.saves && it.held > own);
             alive += usize::from(now < contact.silent_at(timeouts.isolation));
+            heard += usize::from(now < contact.silent_at(timeouts.doubt / 2));
             useful += usize::from(is_useful);
             ahead += usize::from(is_useful && is_whole && is_ahead);
             self.unfit.extend(is_unfit.then_some(node));
@@ -107,6 +112,8 @@ impl PrimaryHealth {
         // If all disks have stopped together, the followers say so in a moment.
         self.is_overtaken = has_lasted(timeouts.doubt);
         self.is_isolated = alive < majority;
+        self.is_unheard = heard < majority;
+        seeded_bug!(UnheardPrimaryReportsFirst => self.is_unheard = false);
         // A hand-over needs the primary's topology log, which may be on the same disk.
         self.resigns = useful < majority || has_lasted(timeouts.doubt + DRAIN_MAX);
         assert_invariants(first_violation!([

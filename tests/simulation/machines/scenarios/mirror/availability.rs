@@ -181,7 +181,27 @@ fn a_primary_whose_streams_stand_still_is_replaced_although_its_heartbeats_arriv
         stalls.stall(Stalled::StreamsAlone, primary, &followers);
         replaced_within(cluster, &followers, 4_000)
     };
-    Scenario(mirror(Durability::None), stall).holds().finds(SeededBug::HeartbeatHidesStream, NOT_REPLACED);
+    Scenario(mirror(Durability::None), stall)
+        .holds()
+        .finds(SeededBug::HeartbeatHidesStream, NOT_REPLACED)
+        .finds(SeededBug::UnheardPrimaryReportsFirst, NOT_REPLACED);
+}
+
+#[test]
+fn an_idle_mirror_outlasts_a_pause_of_its_primary_and_replaces_it_as_quickly_as_a_busy_one() {
+    let fall_silent = |cluster: &Rc<Cluster>| {
+        let nodes @ [primary, ..] = roles(cluster)?;
+        cluster.sleep_ms(2_000);
+        undisturbed(cluster, &nodes, || {
+            cluster.pause(primary, 350);
+            cluster.sleep_ms(1_000);
+            Ok(())
+        })?;
+        cluster.sleep_ms(2_000);
+        cluster.cut_power(primary);
+        replaced_within(cluster, &nodes[1..], 900)
+    };
+    Scenario(mirror(Durability::None), fall_silent).holds();
 }
 
 #[test]
