@@ -158,6 +158,11 @@ impl Wanted {
         Self { first_users_revision, ..Self::default() }
     }
 
+    /// Whether no change waits, and no outcome.
+    pub(super) fn is_empty(&self) -> bool {
+        self.pending.is_empty() && self.outdated.is_empty() && self.answers.is_empty()
+    }
+
     /// Returns the id of the next request.
     pub(super) fn next_id(&mut self) -> u32 {
         self.last_id = self.last_id.wrapping_add(1).max(1);

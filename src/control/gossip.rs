@@ -6,6 +6,7 @@
 
 use std::io;
 
+use crate::config::control::GOSSIP_SLACK;
 use crate::core::Core;
 use annulus_cluster::config::gossip::{MembershipConfig, REACH_INTERVAL};
 use annulus_cluster::membership::connectivity::Connectivity;
@@ -40,7 +41,10 @@ impl Gossip {
             // This node has another identity if it had to join again, for example because it was replaced while it was
             // paused.
             let peer = Peer::new(own, node.incarnation);
-            let settings = MembershipConfig::default();
+            let mut settings = MembershipConfig::default();
+            if core.shared.mirror.is_some() {
+                settings.late_max += GOSSIP_SLACK;
+            }
             let seed = fastrand::u64(..);
             self.0 = Some(Membership::new(peer, settings, GossipCodec, seed, now));
         }

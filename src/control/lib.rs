@@ -50,7 +50,9 @@ use std::time::Duration;
 
 use mio::Token;
 
-use crate::config::control::{HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL};
+use crate::config::control::{
+    CALM_TICK_INTERVAL, GOSSIP_SLACK, HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL,
+};
 use annulus_cluster::membership::Input;
 use annulus_cluster::topology::ChangeStatus;
 use annulus_core::seeded_bug::seeded_bug;
@@ -128,7 +130,7 @@ pub struct Control {
     flushing: Flushing,
     mirror_wishes: MirrorWishes,
     port_notices: PortNotices,
-    next_tick_at: Timestamp,
+    turned_at: Timestamp,
     stop_at: Option<Timestamp>,
     /// Until when a stopping node waits for its workers.
     departs_until: Option<Timestamp>,
@@ -168,7 +170,7 @@ impl Control {
             mirror_wishes: MirrorWishes::default(),
             port_notices: PortNotices::default(),
             observer: TurnObserver::default(),
-            next_tick_at: Timestamp::default(),
+            turned_at: Timestamp::default(),
             departs_until: None,
             stop_at: None,
         }
@@ -208,7 +210,7 @@ impl Control {
             self.joining_processes.poll(now, self.poll.registry(), &self.core);
             self.seeds.poll(now, self.poll.registry(), &mut self.core);
             // Each turn checks all links.
-            self.next_tick_at = now.after(TICK_INTERVAL);
+            self.turned_at = now;
             self.clocks.poll(&mut self.core, now)?;
             self.inspection.poll(&mut self.core, now);
             self.admission.poll(
@@ -257,8 +259,11 @@ impl Control {
         if lines.has_more() || !cluster.control.is_empty() {
             return Duration::ZERO;
         }
-        let gossip = self.gossip.next_timeout().unwrap_or(self.next_tick_at);
-        let next = log.next_timeout().min(self.next_tick_at).min(gossip);
+        let (tick, slack) =
+            if self.is_calm() { (CALM_TICK_INTERVAL, GOSSIP_SLACK) } else { (TICK_INTERVAL, Duration::ZERO) };
+        let tick_at = self.turned_at.after(tick);
+        let gossip = self.gossip.next_timeout().map_or(tick_at, |at| at.after(slack));
+        let next = log.next_timeout().min(tick_at).min(gossip);
         let idle = Duration::from_nanos(next.nanos_since(clock.now()));
         let idle = self
             .flushing
@@ -266,6 +271,17 @@ impl Control {
             .or(self.unowned_cells.idle_for())
             .map_or(idle, |pause| idle.min(pause));
         if shared.run.stopping.load(Ordering::Relaxed) { idle.min(STOP_PAUSE) } else { idle }
+    }
+
+    /// Whether this is a member of a mirror that reaches all others, and waits for nothing.
+    fn is_calm(&self) -> bool {
+        let Core { shared, lines, log, admitted, suspected_or_dead, .. } = &self.core;
+        shared.mirror.as_ref().is_some_and(|mirror| mirror.wish().is_none())
+            && self.wanted.is_empty()
+            && *admitted
+            && log.leadership().leader.is_some()
+            && suspected_or_dead.is_empty()
+            && lines.links().all(|(_, link)| link.is_up())
     }
 
     fn on_event(&mut self, event: &Event) {

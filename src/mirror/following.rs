@@ -14,7 +14,7 @@ use crate::history::{MemberGroups, Replacement};
 use crate::host::Host;
 use crate::link::StreamEnd;
 use crate::receiver::{Phase, Receiver};
-use annulus_cluster::config::mirror::BEAT_INTERVAL;
+use annulus_cluster::config::mirror::{BEAT_INTERVAL, IDLE_BEAT_SLACK};
 use annulus_cluster::mirror::{Contact, Timeouts};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
@@ -106,6 +106,14 @@ impl Following {
     /// Whether it has caught up with the primary.
     pub(super) fn is_in_step(&self) -> bool {
         matches!(&self.stream, Some((_, receiver)) if receiver.phase == Phase::Follows)
+    }
+
+    /// Until when it may wait for the heartbeat of an idle primary; `None` if it has more to do, or that time is over.
+    pub(super) fn steady_until(&self, now: Timestamp) -> Option<Timestamp> {
+        let has_link = self.heartbeats.as_ref().is_none_or(|(_, life)| life.strong_count() > 0);
+        let is_well = self.is_in_step() && has_link && self.fit_since.is_some() && !self.doubts(now);
+        Some(self.contact.silent_at(self.timeouts.idle_beat + IDLE_BEAT_SLACK))
+            .filter(|at| is_well && now < *at)
     }
 
     pub(super) fn allocated_bytes(&self) -> usize {

@@ -15,6 +15,7 @@ use slab::Slab;
 use crate::host::Host;
 use crate::link::StreamEnd;
 use annulus_cluster::config::mirror::BEAT_INTERVAL;
+use annulus_cluster::config::turn::WATCH_INTERVAL;
 use annulus_cluster::mirror::Timeouts;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp};
 use annulus_link::LinkError;
@@ -64,6 +65,7 @@ pub(super) fn hand_over(host: &Host, stream: Stream, peer: Peer) -> Weak<()> {
 pub(super) fn run(host: &Host, mut poll: Poll, ends: &AtomicBool) -> io::Result<()> {
     let mut events = Events::with_capacity(16);
     let mut links = Slab::<Link>::new();
+    let mut ticked_at = Timestamp::default();
     let mut due_at = Timestamp::default();
     let mut observer = TurnObserver::default();
     while !ends.load(Ordering::SeqCst) {
@@ -79,7 +81,9 @@ pub(super) fn run(host: &Host, mut poll: Poll, ends: &AtomicBool) -> io::Result<
         let now = host.clock.now();
         let mut heartbeat = None;
         adopt_links(host, &mut links, poll.registry(), now);
-        if now >= due_at {
+        // A follower looks at its workers when a heartbeat has woken it, and needs its timer only without those.
+        let interval = || host.heartbeats().interval(now);
+        if now >= ticked_at.after(interval().unwrap_or(BEAT_INTERVAL)) {
             observer.look(&host.shared, now);
             let is_held = host.is_follower_held(now);
             if is_held {
@@ -87,8 +91,9 @@ pub(super) fn run(host: &Host, mut poll: Poll, ends: &AtomicBool) -> io::Result<
             }
             host.heartbeats().set_stuck(is_held || host.is_stuck());
             heartbeat = host.next_heartbeat();
-            due_at = now.after(BEAT_INTERVAL);
+            ticked_at = now;
         }
+        due_at = ticked_at.after(interval().unwrap_or(WATCH_INTERVAL));
         let snapshot = host.cluster.snapshot();
         links.retain(|_, link| {
             link.is_wanted(host, &snapshot.topology) && link.poll(host, &snapshot.topology, heartbeat).is_ok()

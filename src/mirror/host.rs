@@ -49,6 +49,11 @@ impl Host {
         }
     }
 
+    /// Has the thread `heartbeats` take a turn. If its mailbox is full, it is awake.
+    pub(super) fn wake_heartbeats(&self) {
+        let _ = self.to_heartbeats.send(ToHeartbeats::Wake);
+    }
+
     pub(super) fn advance_time(&self) -> WallTime {
         self.shared.advance_time(self.clock)
     }

@@ -50,6 +50,8 @@ pub(super) struct Leading {
     /// Until when the workers count as busy with writes, because one has sent a group.
     busy_until: Timestamp,
     beat: Beat,
+    /// Whether its last turn has found it idle.
+    pub(super) is_idle: bool,
     digest_at: Timestamp,
     next_shard: usize,
     showing_uses: ShowingUses,
@@ -89,6 +91,7 @@ impl Leading {
             switch_asked_at: None,
             busy_until: Timestamp::default(),
             beat: Beat::default(),
+            is_idle: false,
             digest_at: now.after(DIGEST_INTERVAL),
             next_shard: fastrand::usize(..1 << 16),
             showing_uses: ShowingUses::default(),
@@ -140,7 +143,23 @@ impl Leading {
         }
         let opens_at = self.begun_at.map_or(self.chosen_at.after(LEASE_WAIT), |_| Timestamp(u64::MAX));
         let feeds = self.feeds.iter().filter_map(FollowerStream::pause).map(|pause| now.after(pause));
-        feeds.chain(self.pacing.flush_at()).fold(opens_at.min(self.beat.sent.after(BEAT_INTERVAL)), Ord::min)
+        feeds.chain(self.pacing.flush_at()).fold(opens_at.min(self.beats_at()), Ord::min)
+    }
+
+    fn beats_at(&self) -> Timestamp {
+        self.beat.sent.after(if self.is_idle { self.timeouts.idle_beat } else { BEAT_INTERVAL })
+    }
+
+    /// Whether all followers are fit, have the `last` group, and answer their heartbeats in time.
+    pub(super) fn is_steady(&self, mirror: &Mirror, last: u64, now: Timestamp) -> bool {
+        let keeps_up = |state: FollowerState| {
+            state.held >= last && now < state.beat.sent.after(self.timeouts.idle_beat + BEAT_INTERVAL)
+        };
+        let is_well = |feed: &FollowerStream| {
+            feed.is_steady() && feed.state.is_some_and(keeps_up) && !self.health.is_unfit(feed.node)
+        };
+        let followers = self.feeds.iter().filter(|feed| mirror.members.contains(&feed.node));
+        followers.count() + 1 == mirror.members.len() && self.feeds.iter().all(is_well)
     }
 
     fn owes_flush(&self) -> bool {
@@ -199,7 +218,7 @@ impl Leading {
         // A follower gives up its store only for a term that has opened without it, or cannot open otherwise.
         let may_replace = self.is_open() || self.begun_at.is_some_and(|at| now >= at.after(COPY_DELAY));
         self.receive(host, history, now);
-        let beats = now >= self.beat.sent.after(BEAT_INTERVAL);
+        let beats = now >= self.beats_at();
         if beats {
             self.send_beat(host, mirror);
             self.showing_uses.poll(host, &mut self.feeds, now);
@@ -333,7 +352,7 @@ impl Leading {
     }
 
     /// Tells the workers what the mirror can promise: when the term opens, and so before they serve, and when it
-    /// `beats`. The workers of a process that is chosen again go on meanwhile with what they knew.
+    /// `beats` or is idle. The workers of a process that is chosen again go on meanwhile with what they knew.
     fn publish_promises(&mut self, host: &Host, beats: bool, now: Timestamp) {
         let mut expected = std::mem::take(&mut self.expected);
         let has_arrived =
@@ -341,7 +360,7 @@ impl Leading {
         expected.retain(|node, until| now < *until && (self.has_asked_for_seal || !has_arrived(*node)));
         self.expected = expected;
         self.count_members_in_step(host, now);
-        let is_due = beats || !self.has_promised;
+        let is_due = beats || self.is_idle || !self.has_promised;
         seeded_bug!(DurabilityKnownAtBeats => let is_due = beats);
         if is_due && self.is_open() {
             self.has_promised = true;

@@ -53,7 +53,7 @@ use annulus_shared::mirror::MirrorHandle;
 
 use callers::{Callers, LISTENERS, Welcomed};
 use feed::FollowerStream;
-use heartbeats::{Peer, ToHeartbeats};
+use heartbeats::Peer;
 use host::Host;
 use link::StreamEnd;
 use member::Member;
@@ -139,7 +139,7 @@ impl Mirroring {
     pub fn end(&self) {
         self.ends.store(true, Ordering::SeqCst);
         self.host.mirror().wake();
-        let _ = self.host.to_heartbeats.send(ToHeartbeats::Wake);
+        self.host.wake_heartbeats();
     }
 
     /// Runs the thread `heartbeats`.

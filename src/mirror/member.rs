@@ -27,7 +27,7 @@ use crate::readers::Reader;
 use crate::server_state;
 use crate::succession::{Abdication, change_of_members, end_of_switch_over};
 use annulus_cluster::config::mirror::{BEAT_INTERVAL, ISOLATION_MAX};
-use annulus_cluster::mirror::{DiskWatch, Heartbeats, Timeouts};
+use annulus_cluster::mirror::{DiskWatch, Heartbeats, Idleness, Timeouts};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_machine::sockets::{Event, Registry};
@@ -92,6 +92,8 @@ impl Member {
             has_logged_wait: false,
             has_failed: false,
             disk: DiskWatch::new(host.clock.now()),
+            idleness: Idleness::default(),
+            was_idle: false,
             status_at: Timestamp::default(),
             most_held: Default::default(),
         }
@@ -178,7 +180,7 @@ impl Member {
                     registry,
                     now,
                 );
-                leading.due_at(now).min(until.unwrap_or(Timestamp(u64::MAX)))
+                until.unwrap_or(Timestamp(u64::MAX))
             }
             Part::Following(following) => {
                 following.timeouts = timeouts;
@@ -214,7 +216,42 @@ impl Member {
         let owes_sessions = now < self.term.1.after(ISOLATION_MAX)
             && self.handed_back.is_some_and(|term| !host.mirror().sessions.passed_on.are_all(term));
         self.publish(host, is_told_to_stop && !owes_report && !owes_sessions, now);
-        due_at.min(now.after(BEAT_INTERVAL))
+        let is_settled = wish.is_none() && !is_told_to_stop && self.handed_back.is_none();
+        due_at.min(self.pace(host, mirror, is_settled, timeouts, now))
+    }
+
+    /// Decides whether this member is idle, which it can be only if its role `is_settled`. Returns the latest time of
+    /// its next turn.
+    fn pace(
+        &mut self,
+        host: &Host,
+        mirror: &Mirror,
+        is_settled: bool,
+        timeouts: Timeouts,
+        now: Timestamp,
+    ) -> Timestamp {
+        let last = self.history.position().number;
+        let steady_until = match &self.part {
+            Part::Leading(leading, None) if self.role == WorkerRole::Serves => {
+                leading.is_steady(mirror, last, now).then(|| now.after(timeouts.idle_beat))
+            }
+            Part::Following(following) => following.steady_until(now),
+            _ => None,
+        };
+        let is_steady =
+            is_settled && steady_until.is_some() && self.arrivals.is_empty() && !host.disk_hangs();
+        let idle = self.idleness.judge(last, is_steady, timeouts, now);
+        let was_idle = std::mem::replace(&mut self.was_idle, idle.is_some());
+        if was_idle || idle.is_some() {
+            host.heartbeats().set_idle(idle);
+        }
+        let due_at = idle.and(steady_until).unwrap_or(now.after(BEAT_INTERVAL));
+        let Part::Leading(leading, _) = &mut self.part else { return due_at };
+        leading.is_idle = idle.is_some();
+        if was_idle && !leading.is_idle {
+            host.wake_heartbeats();
+        }
+        due_at.min(leading.due_at(now))
     }
 
     /// Takes no part, before this process has joined or after it has lost its place.

@@ -1,6 +1,7 @@
 //! What the log and the figures of a mirror say while it is healthy, and while it is not; and the audit of flushes.
 
 use std::fs::{File, read_to_string};
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, call, wait_until};
@@ -129,4 +130,33 @@ fn a_first_start_warns_of_no_step_of_joining_and_a_loss_of_members_is_a_warning(
     cluster.end(Signal::KILL, (0..5).filter(|node| *node != primary));
     cluster.logs(primary, &["WARN", "cannot reach a node"]);
     cluster.logs(primary, &["WARN", "no leader is known"]);
+}
+
+/// How often the threads of a process that keep a mirror together have gone to sleep.
+fn sleeps(pid: u32) -> u64 {
+    let of_thread = |status: String| {
+        let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+        let counts = ["control", "mirror", "heartbeats"].contains(&field("Name:")?);
+        field("voluntary_ctxt_switches:")?.parse::<u64>().ok().filter(|_| counts)
+    };
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
+    threads.filter_map(|thread| of_thread(read_to_string(thread.ok()?.path().join("status")).ok()?)).sum()
+}
+
+#[test]
+fn an_idle_mirror_wakes_seldom_and_keeps_its_primary() {
+    let cluster = mirror(3, &[]);
+    let nodes = roles(&cluster);
+    let pids = nodes.map(|node| cluster.resp(node).info("process_id") as u32);
+    let count = || (pids.into_iter().map(sleeps).sum::<u64>(), Instant::now());
+    let mut before = count();
+    // A slow machine only lowers the rate. At the pace of a mirror that is written to, it is above 300.
+    wait_until("they wake less than 240 times a second", || {
+        before.1.elapsed() >= Duration::from_secs(2) && {
+            let (sleeps, since) = std::mem::replace(&mut before, count());
+            ((before.0 - sleeps) as f64) < 240.0 * since.elapsed().as_secs_f64()
+        }
+    });
+    assert_eq!(roles(&cluster)[0], nodes[0]);
+    assert_eq!(call(&mut cluster.resp(nodes[1]), "SET k v"), Reply::ok());
 }

@@ -8,6 +8,15 @@ pub const MEMBERS_KEPT: usize = 3;
 /// How often a primary sends a heartbeat.
 pub const BEAT_INTERVAL: Duration = Duration::from_millis(50);
 
+/// A member is idle when it has had no group for so long.
+pub const IDLE_AFTER: Duration = Duration::from_secs(1);
+
+/// An idle primary puts a heartbeat into its streams at this interval, or five times in the timeout of its followers.
+pub const IDLE_BEAT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// An idle follower sleeps so much longer than that, so that the heartbeat wakes it before its timer does.
+pub const IDLE_BEAT_SLACK: Duration = Duration::from_millis(10);
+
 /// If a group is committed within this time, the followers are near, and the primary sends fewer messages, …
 pub const NEAR_ROUND_TRIP: Duration = Duration::from_micros(150);
 

@@ -5,6 +5,9 @@ use std::time::Duration;
 /// How often a primary asks for a new lease on each mux link.
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The same while the link has no session. That still keeps the lease for the next one.
+pub const UNUSED_PROBE_INTERVAL: Duration = Duration::from_millis(450);
+
 /// For so long after it has sent a probe that the follower answers, a primary serves the blocked clients of a mux link.
 pub const MUX_LINK_LEASE: Duration = Duration::from_secs(1);
 

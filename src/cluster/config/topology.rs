@@ -8,6 +8,8 @@ use std::time::Duration;
 pub const TICK: Duration = Duration::from_millis(1);
 /// Interval of a leader's heartbeats.
 pub const HEARTBEAT_TICKS: usize = 75;
+/// The same in a mirror, whose requests and leases do not depend on this log. They are most of an idle member's work.
+pub const MIRROR_HEARTBEAT_TICKS: usize = 99;
 /// Range of the random election timeout: from this …
 pub const ELECTION_TICKS_MIN: usize = 300;
 /// … to less than this.
@@ -52,6 +54,7 @@ pub const TRANSFER_INTERVAL: Duration = Duration::from_secs(10);
 /// slow network, one attempt of a contended program can take more than a second.
 pub const LEAVE_LASTS_MIN: Duration = Duration::from_secs(3);
 
+const _: () = assert!(ELECTION_TICKS_MIN > 3 * MIRROR_HEARTBEAT_TICKS);
 const _: () = assert!(ELECTION_TICKS_MIN > 3 * HEARTBEAT_TICKS && ELECTION_TICKS_MAX > ELECTION_TICKS_MIN);
 
 /// Maximum number of unacknowledged messages to one node.

@@ -3,7 +3,7 @@
 //! Invariant: the primary counts from the sending of a probe, and the follower from its arrival and for longer. So when
 //! a follower gives up its clients for silence, the primary has ceased to serve them, and a later job is not lost.
 
-use crate::config::proxy::{MUX_LINK_LEASE, MUX_LINK_LEASE_WAIT, PROBE_INTERVAL};
+use crate::config::proxy::{MUX_LINK_LEASE, MUX_LINK_LEASE_WAIT, PROBE_INTERVAL, UNUSED_PROBE_INTERVAL};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 
@@ -16,8 +16,9 @@ pub struct PrimaryLease {
 
 impl PrimaryLease {
     /// Returns whether a probe is to be sent now.
-    pub fn poll_probe(&mut self, now: Timestamp) -> bool {
-        let is_due = self.probed_at.is_none_or(|at| now >= at.after(PROBE_INTERVAL));
+    pub fn poll_probe(&mut self, is_unused: bool, now: Timestamp) -> bool {
+        let interval = if is_unused { UNUSED_PROBE_INTERVAL } else { PROBE_INTERVAL };
+        let is_due = self.probed_at.is_none_or(|at| now >= at.after(interval));
         if is_due {
             self.probed_at = Some(now);
         }
@@ -78,7 +79,8 @@ fn a_lease_counts_from_the_probe_and_ends_before_the_follower_gives_up() {
     let at = |ms: u64| Timestamp(ms * 1_000_000);
     let mut held = PrimaryLease::default();
     let mut granted = GrantedLease::default();
-    assert_eq!([100, 299, 300].map(|ms| held.poll_probe(at(ms))), [true, false, true]);
+    assert_eq!([100, 299, 300].map(|ms| held.poll_probe(false, at(ms))), [true, false, true]);
+    assert!(!held.poll_probe(true, at(749)));
     assert!(granted.handle_probe(at(100)));
     held.handle_grant(at(100));
     held.handle_grant(at(301));

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::config::mirror::{BUSY_MAX, ISOLATION_MAX, TURN_GAP_MAX};
+use crate::config::mirror::{BEAT_INTERVAL, BUSY_MAX, IDLE_BEAT_INTERVAL, ISOLATION_MAX, TURN_GAP_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_protocol::codec::heartbeat::MirrorHeartbeat;
@@ -13,6 +13,8 @@ use annulus_protocol::codec::heartbeat::MirrorHeartbeat;
 /// After how much silence a member acts.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
+    /// An idle primary sends a heartbeat.
+    pub idle_beat: Duration,
     /// A follower asks for another primary.
     pub doubt: Duration,
     /// A primary without a majority asks to be replaced.
@@ -29,6 +31,7 @@ impl Timeouts {
     pub fn new(primary_timeout_ms: u32) -> Self {
         let doubt = Duration::from_millis(primary_timeout_ms.into());
         Self {
+            idle_beat: (doubt / 5).clamp(BEAT_INTERVAL, IDLE_BEAT_INTERVAL),
             doubt,
             resignation: 2 * doubt,
             reconnection: 4 * doubt,

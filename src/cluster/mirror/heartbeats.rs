@@ -4,9 +4,10 @@
 //! before it reports, it answers no more and has no lease.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use super::{Grants, Lease, Signs};
-use crate::config::mirror::TURN_GAP_MAX;
+use super::{Grants, Idle, Lease, Signs};
+use crate::config::mirror::{BEAT_INTERVAL, TURN_GAP_MAX};
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
@@ -30,6 +31,7 @@ pub struct Heartbeats {
     turned_at: Timestamp,
     is_whole: bool,
     is_unfit: bool,
+    idle: Option<Idle>,
     /// Whether a worker is stuck. The thread `mirror` may be waiting for it, and so cannot say that.
     is_stuck: bool,
     signs: BTreeMap<NodeNumber, Signs>,
@@ -64,6 +66,22 @@ impl Heartbeats {
         self.turned_at = began_at;
         self.is_whole = is_whole;
         self.is_unfit = is_unfit;
+    }
+
+    /// Records whether the last turn has found the member idle.
+    pub const fn set_idle(&mut self, idle: Option<Idle>) {
+        self.idle = idle;
+    }
+
+    fn idle(&self, now: Timestamp) -> Option<Idle> {
+        self.idle.filter(|idle| now <= idle.until)
+    }
+
+    /// On a primary, the present interval on the links for heartbeats.
+    #[must_use]
+    pub fn interval(&self, now: Timestamp) -> Option<Duration> {
+        let idle = self.idle(now).filter(|_| !self.is_stuck);
+        matches!(self.duty, Duty::Leads(_)).then(|| idle.map_or(BEAT_INTERVAL, |idle| idle.link_interval))
     }
 
     /// Records whether a worker is stuck. A primary then resigns, and a follower is no heir.
@@ -133,7 +151,7 @@ impl Heartbeats {
         MirrorHeartbeat {
             term,
             beat,
-            is_busy: now > self.turned_at.after(TURN_GAP_MAX),
+            is_busy: now > self.turned_at.after(TURN_GAP_MAX) && self.idle(now).is_none(),
             is_unfit: self.is_unfit || self.is_stuck,
         }
     }
@@ -161,4 +179,18 @@ fn only_a_whole_follower_of_the_term_grants_a_lease_also_while_both_are_busy() {
     [&mut primary, &mut follower].into_iter().for_each(Heartbeats::end_term);
     assert_eq!((follower.handle_heartbeat(one, &heartbeat, now), primary.lease()), (None, Lease::default()));
     assert!(annulus_core::invariant::violated(|| follower.follow(6, one)).contains("earlier term"));
+}
+
+#[test]
+fn an_idle_primary_whose_turns_cease_is_busy_and_sends_its_heartbeats_as_usual() {
+    use super::at;
+    let mut primary = Heartbeats::default();
+    assert_eq!(primary.interval(at(0)), None);
+    primary.lead(7, Grants::new(NodeNumber(1), [NodeNumber(1)].into()));
+    primary.on_turn(at(1_000), true, false);
+    primary.set_idle(Some(Idle { until: at(1_150), link_interval: 3 * BEAT_INTERVAL }));
+    for (ms, is_busy, beats) in [(1_150, false, 3), (1_151, true, 1)] {
+        let heartbeat = primary.next_heartbeat(Beat { sent: at(ms), ..Beat::default() }, at(ms)).unwrap();
+        assert_eq!((heartbeat.is_busy, primary.interval(at(ms))), (is_busy, Some(beats * BEAT_INTERVAL)));
+    }
 }

@@ -50,9 +50,14 @@ impl ElectionGrace {
         }
     }
 
+    /// The ticks by which the present timeout will still be extended.
+    pub(super) fn ticks_left(&self) -> u64 {
+        self.late_ticks.saturating_mul(2).min(ELECTION_GRACE_TICKS_MAX).saturating_sub(self.passed)
+    }
+
     /// Returns whether the timeout is extended by one more tick.
     fn lets_one_go(&mut self) -> bool {
-        let goes = self.passed < self.late_ticks.saturating_mul(2).min(ELECTION_GRACE_TICKS_MAX);
+        let goes = self.ticks_left() > 0;
         self.passed += u64::from(goes);
         goes
     }

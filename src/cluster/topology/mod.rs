@@ -30,8 +30,8 @@ use raft::{INVALID_ID, ProgressState, RawNode, SnapshotStatus, StateRole};
 
 use crate::config::topology::{
     ELECTION_TICKS_MAX, ELECTION_TICKS_MIN, HEARTBEAT_TICKS, INFLIGHT_MAX, LATE_TICKS_MAX, MESSAGE_BYTES_MAX,
-    PROPOSAL_INTERVAL, PROPOSALS_MAX, SNAPSHOT_INTERVAL, SNAPSHOTS_MAX, TERM_JUMP_MAX, TICK,
-    UNCOMMITTED_BYTES_MAX,
+    MIRROR_HEARTBEAT_TICKS, PROPOSAL_INTERVAL, PROPOSALS_MAX, SNAPSHOT_INTERVAL, SNAPSHOTS_MAX,
+    TERM_JUMP_MAX, TICK, UNCOMMITTED_BYTES_MAX,
 };
 use crate::rate_limit::RateLimit;
 use annulus_core::seeded_bug::seeded_bug;
@@ -94,12 +94,13 @@ impl TopologyLog {
     /// If it is invalid: see [`PersistentState::fault`].
     #[must_use]
     pub fn new(persistent_state: &PersistentState, own: NodeNumber, seed: u64, now: Timestamp) -> Self {
+        let is_mirror = persistent_state.snapshot.topology.mirror.is_some();
         let config = raft::Config {
             id: convert::id(own),
             election_tick: ELECTION_TICKS_MIN,
             min_election_tick: ELECTION_TICKS_MIN,
             max_election_tick: ELECTION_TICKS_MAX,
-            heartbeat_tick: HEARTBEAT_TICKS,
+            heartbeat_tick: if is_mirror { MIRROR_HEARTBEAT_TICKS } else { HEARTBEAT_TICKS },
             applied: persistent_state.snapshot.index,
             max_size_per_msg: MESSAGE_BYTES_MAX,
             max_inflight_msgs: INFLIGHT_MAX,
@@ -395,7 +396,8 @@ impl TopologyLog {
         let raft = &self.raft.raft;
         let ticks = if raft.state == StateRole::Leader {
             let heartbeat = raft.heartbeat_timeout().saturating_sub(raft.heartbeat_elapsed());
-            heartbeat.min(raft.election_timeout().saturating_sub(raft.election_elapsed))
+            let check = raft.election_timeout().saturating_sub(raft.election_elapsed);
+            heartbeat.min(check + self.election_grace.ticks_left() as usize)
         } else {
             raft.randomized_election_timeout().saturating_sub(raft.election_elapsed)
         };

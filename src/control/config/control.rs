@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use annulus_cluster::config::control::CLOCK_BOUND_AHEAD;
+use annulus_cluster::config::topology::{MIRROR_HEARTBEAT_TICKS, TICK};
 
 /// Interval of requests to join, and of repeated requests for missing information.
 pub const ASK_PAUSE: Duration = Duration::from_millis(100);
@@ -65,6 +66,13 @@ const _: () = assert!(CLOCK_BOUND_AHEAD.as_millis() > CLOCK_BOUND_NEAR.as_millis
 
 /// Interval at which the control thread checks idle links.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The same in a mirror where all is well. The heartbeats of the topology log come sooner, and so begin every turn.
+pub const CALM_TICK_INTERVAL: Duration = Duration::from_millis(125);
+/// The timers of gossip then wait so long for such a turn, before they wake the thread themselves.
+pub const GOSSIP_SLACK: Duration = TICK.saturating_mul(MIRROR_HEARTBEAT_TICKS as u32);
+
+const _: () = assert!(CALM_TICK_INTERVAL.as_nanos() > GOSSIP_SLACK.as_nanos());
 
 /// Interval at which a stopping control thread checks whether it is finished.
 pub const STOP_PAUSE: Duration = Duration::from_millis(5);

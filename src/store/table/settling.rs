@@ -34,6 +34,12 @@ impl Settler {
         Self { next: index, stride: settlers.max(1), looks: 0, buckets: 0, replaced_bytes: 0 }
     }
 
+    /// Whether its last steps have settled shards, or have returned their memory.
+    #[must_use]
+    pub const fn is_in_wave(&self) -> bool {
+        self.replaced_bytes > 0
+    }
+
     /// Takes the next piece of a short step, which settles at most one shard. At the end of the step, returns whether
     /// that was too short for the shards that it has met.
     pub(crate) fn advance(&mut self, table: &Table) -> Poll<bool> {

@@ -20,6 +20,10 @@ pub const REQUESTS_MAX: usize = 512;
 pub const DECLARED_KEYS_AHEAD: usize = 4;
 /// The length from which one request of a pipeline is blamed for a lap, if it has most of the bytes.
 pub const BLAMED_REQUEST_BYTES_MIN: usize = 16 << 10;
+/// Interval of housekeeping on a worker without connections, while its node has no clients and its store …
+pub const RESTING_INTERVAL: Duration = Duration::from_millis(250);
+/// … has stood still for so long. The settler has then looked at its shards again.
+pub const RESTING_AFTER: Duration = Duration::from_secs(2);
 /// Interval at which the store is checked for a shard with far more cells than the others.
 pub const SHARDS_INTERVAL: Duration = Duration::from_secs(10);
 /// A shard is logged if it holds this many times the mean and at least [`SHARD_CELLS_MIN`] cells.

@@ -107,7 +107,7 @@ pub(super) fn poll_follower(connections: &mut Connections, worker: &WorkerContex
     if !end.multiplexer().is_empty() {
         inbound.used_until = worker.now.after(ENDING_MAX);
     }
-    if inbound.lease.poll_probe(worker.now) {
+    if inbound.lease.poll_probe(inbound.is_present && worker.now >= inbound.used_until, worker.now) {
         let Handshake { node, process_id, .. } = inbound.follower;
         inbound.is_present = worker.shared.cluster.as_ref().is_some_and(|cluster| {
             cluster.snapshot().topology.nodes.get(&node).is_some_and(|it| it.process_id == process_id)

@@ -13,7 +13,9 @@ use std::task::{Poll, ready};
 
 use self::overdue::{OverdueJob, OverdueWork};
 use crate::clients::connection::is_late;
-use crate::config::turn::{DEADLINE_ROUNDS, SHARD_CELLS_MIN, SHARD_EXCESS, SHARDS_INTERVAL};
+use crate::config::turn::{
+    DEADLINE_ROUNDS, RESTING_AFTER, RESTING_INTERVAL, SHARD_CELLS_MIN, SHARD_EXCESS, SHARDS_INTERVAL,
+};
 use crate::state::features::Connections;
 use crate::state::layout::{Frees, Layout};
 use crate::turn::field_sweep::FieldSweep;
@@ -101,6 +103,9 @@ pub(super) struct Housekeeping {
     shards_at: Timestamp,
     /// The connection at which the next round of timeouts begins.
     deadline_slot: usize,
+    /// The size of the store when it last asked whether it may rest, and since when the store has stood still.
+    used_bytes: u64,
+    still_since: Timestamp,
 }
 
 impl Housekeeping {
@@ -124,6 +129,8 @@ impl Housekeeping {
             dead_cells_logged: false,
             shards_at: Timestamp::default(),
             deadline_slot: 0,
+            used_bytes: 0,
+            still_since: Timestamp::default(),
         }
     }
 
@@ -157,7 +164,7 @@ impl Housekeeping {
                 return Poll::Pending;
             }
         }
-        self.end_round(worker, connections);
+        self.end_round(worker, connections, layout);
         Poll::Ready(())
     }
 
@@ -192,13 +199,15 @@ impl Housekeeping {
         Poll::Ready(false)
     }
 
-    fn end_round(&mut self, worker: &mut WorkerContext, connections: &mut Connections) {
+    fn end_round(&mut self, worker: &mut WorkerContext, connections: &mut Connections, layout: &Layout) {
         let idle_until = worker.now.after(turn::HOUSEKEEPING_INTERVAL);
         self.next_at = if mem::take(&mut self.round).continues {
             // Writes wait for a crowded store, whatever the budget says.
             let budget = || worker.shared.background.next(self.job, worker.now);
             let next_at = if worker.shared.store.cache().is_crowded() { worker.now } else { budget() };
             next_at.max(worker.now.after(turn::SWEEP_PAUSE)).min(idle_until)
+        } else if layout.ring().is_none() && self.may_rest(worker, connections) {
+            worker.now.after(RESTING_INTERVAL)
         } else {
             idle_until
         };
@@ -206,6 +215,23 @@ impl Housekeeping {
         self.log_dead_cells(&worker.shared.store);
         self.meet_deadlines(worker, connections);
         self.look_at_shards(worker);
+    }
+
+    /// Whether the next round is unlikely to find work, and no client would wait for that.
+    fn may_rest(&mut self, worker: &WorkerContext, connections: &Connections) -> bool {
+        let store = &worker.shared.store;
+        if !connections.slab.is_empty()
+            || store.expiry().had_expiring()
+            || store.expiry().had_expiring_fields()
+        {
+            return false;
+        }
+        let used_bytes = store.memory().used_bytes();
+        if mem::replace(&mut self.used_bytes, used_bytes) != used_bytes || self.settler.is_in_wave() {
+            self.still_since = worker.now;
+        }
+        worker.now >= self.still_since.after(RESTING_AFTER)
+            && !worker.shared.background.read(|it| it.has_clients(worker.now))
     }
 
     /// Returns free memory to the system; returns `true` if it should continue soon.

@@ -118,7 +118,23 @@ fn a_departure_or_a_switch_over_between_two_terms_waits_for_the_primary() {
 
 #[test]
 fn a_switch_over_right_after_a_departure_is_carried_out() {
-    Scenario(five_members(), |cluster| switch_over(cluster, begin_a_departure(cluster)?))
+    Scenario(five_members(), |cluster| switch_over(cluster, begin_a_departure(cluster)?)).holds();
+    // The request reaches the log before the seal for the departure does.
+    let overtake_the_seal = |cluster: &Rc<Cluster>| {
+        roles(cluster)?;
+        let (primary, stalls) = (successor(cluster, &cluster.members())?, Stalls::new(cluster));
+        let leader = cluster.describe(primary).and_then(|it| it.leader);
+        let others: Vec<_> = (0..5).filter(|node| *node != primary && Some(name(*node)) != leader).collect();
+        let (heir, leaving) = (others[0], others[1]);
+        stalls.stall(Stalled::Control, primary, &cluster.members());
+        order(cluster, heir, "LEAVE", leaving)?;
+        let operator = post(cluster, heir, &["CLUSTER", "SWITCH-OVER", &name(heir)])?;
+        cluster.sleep_ms(50);
+        stalls.end_all();
+        ensure(reply_within(operator, 5_000) == Some(Reply::ok()), REFUSED)?;
+        successor(cluster, &[heir]).map(drop)
+    };
+    Scenario(five_members(), overtake_the_seal)
         .holds()
         .finds(SeededBug::SwitchOverRacesMembers, "another node is the primary");
 }
