@@ -17,14 +17,17 @@ pub const IDLE_BEAT_INTERVAL: Duration = Duration::from_millis(100);
 /// An idle follower sleeps so much longer than that, so that the heartbeat wakes it before its timer does.
 pub const IDLE_BEAT_SLACK: Duration = Duration::from_millis(10);
 
-/// If a group is committed within this time, the followers are near, and the primary sends fewer messages, …
+/// If a group is committed within this time, the followers are near, and the next group waits for the last commit.
 pub const NEAR_ROUND_TRIP: Duration = Duration::from_micros(150);
+
+/// Within this time, which includes the wake-ups of two idle cores, the primary sends fewer messages, …
+pub const PACED_ROUND_TRIP: Duration = Duration::from_micros(500);
 
 /// … for which a group may wait this long.
 pub const PACED_DELAY_MAX: Duration = Duration::from_millis(1);
 
 /// While commits come in time, the followers that they do not need get their groups at this interval, …
-pub const PACED_FLUSH_INTERVAL: Duration = Duration::from_millis(5);
+pub const PACED_FLUSH_INTERVAL: Duration = Duration::from_millis(20);
 
 /// … or when so many bytes wait for them.
 pub const PACED_BYTES_MAX: u64 = 256 << 10;

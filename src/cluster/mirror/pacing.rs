@@ -1,12 +1,15 @@
 //! Decides when a primary whose followers answer very quickly makes its groups, and sends them beyond a majority.
 //!
-//! On such a network a message costs more CPU time than it takes to travel. Requests that arrive during a commit
-//! therefore share the next group, and the followers that the majority does not need get several groups at once.
+//! On such a network a message costs about as much CPU time as it takes to travel. The followers that the majority does
+//! not need therefore get several groups at once. If they are *near*, requests that arrive during a commit also share
+//! the next group.
 //!
 //! Invariant: with a slower network or disk nothing is delayed, so a write there takes one round trip. No group is kept
 //! from a follower unless the thread `mirror` is about to wake by itself. A worker wakes it sooner if a commit is late.
 
-use crate::config::mirror::{BEAT_INTERVAL, NEAR_ROUND_TRIP, PACED_DELAY_MAX, PACED_FLUSH_INTERVAL};
+use crate::config::mirror::{
+    BEAT_INTERVAL, NEAR_ROUND_TRIP, PACED_DELAY_MAX, PACED_FLUSH_INTERVAL, PACED_ROUND_TRIP,
+};
 use annulus_core::types::Timestamp;
 
 /// The state of one term.
@@ -14,7 +17,8 @@ use annulus_core::types::Timestamp;
 pub struct Pacing {
     /// The oldest group whose commit is being timed, and when it was made.
     timed: Option<(u64, Timestamp)>,
-    /// Until when the followers count as near, because a commit was quick.
+    /// Until when groups are paced because a commit was quick, and until when the followers count as near.
+    paced_until: Timestamp,
     near_until: Timestamp,
     /// When all followers get the groups that only a majority has got.
     flush_at: Option<Timestamp>,
@@ -31,8 +35,12 @@ impl Pacing {
     /// Records a commit.
     pub fn record_committed(&mut self, group: u64, now: Timestamp) {
         let timed = self.timed.take_if(|(timed, _)| *timed <= group);
-        if timed.is_some_and(|(_, made_at)| now < made_at.after(NEAR_ROUND_TRIP)) {
-            self.near_until = now.after(BEAT_INTERVAL);
+        for (round_trip, until) in
+            [(PACED_ROUND_TRIP, &mut self.paced_until), (NEAR_ROUND_TRIP, &mut self.near_until)]
+        {
+            if timed.is_some_and(|(_, made_at)| now < made_at.after(round_trip)) {
+                *until = now.after(BEAT_INTERVAL);
+            }
         }
     }
 
@@ -42,10 +50,10 @@ impl Pacing {
         now < self.near_until && self.timed.is_some_and(|(_, made_at)| now < made_at.after(PACED_DELAY_MAX))
     }
 
-    /// Whether the followers are near, but nothing is paced before the thread `mirror` takes a turn.
+    /// Whether commits are quick, but nothing is paced before the thread `mirror` takes a turn.
     #[must_use]
     pub fn is_due_to_begin(&self, now: Timestamp) -> bool {
-        self.flush_at.is_none() && now < self.near_until
+        self.flush_at.is_none() && now < self.paced_until
     }
 
     /// When all followers get their groups; `None` if they get them at once.
@@ -60,7 +68,7 @@ impl Pacing {
         if !is_late && self.flush_at.is_some_and(|at| now < at) {
             return false;
         }
-        let is_busy = std::mem::replace(&mut self.last_flushed, last) < last && now < self.near_until;
+        let is_busy = std::mem::replace(&mut self.last_flushed, last) < last && now < self.paced_until;
         self.flush_at = is_busy.then(|| now.after(PACED_FLUSH_INTERVAL));
         true
     }
@@ -70,17 +78,19 @@ impl Pacing {
 fn only_quick_commits_delay_anything_and_only_for_a_moment() {
     let at = |us: u64| Timestamp(1_000 * us);
     let mut pacing = Pacing::default();
-    for (group, round_trip_us, is_paced) in [(1, 1_000, false), (2, 50, true)] {
+    for (group, round_trip_us, is_paced, is_near) in
+        [(1, 1_000, false, false), (2, 300, true, false), (3, 50, true, true)]
+    {
         let made_at = 100_000 * group;
         pacing.record_made(2 * group, at(made_at));
         pacing.record_committed(2 * group, at(made_at + round_trip_us));
         assert!(!pacing.defers(at(made_at + round_trip_us)), "nothing is in flight");
         pacing.record_made(2 * group + 1, at(made_at + 2_000));
-        assert_eq!([2_010, 4_000].map(|us| pacing.defers(at(made_at + us))), [is_paced, false]);
+        assert_eq!([2_010, 4_000].map(|us| pacing.defers(at(made_at + us))), [is_near, false]);
         assert!(pacing.flushes(2 * group, false, at(made_at + 2_000)));
         assert_eq!(pacing.flushes(2 * group + 1, false, at(made_at + 2_500)), !is_paced);
         assert!(pacing.flushes(2 * group + 1, true, at(made_at + 3_000)), "the commit is late");
         pacing.record_committed(2 * group + 1, at(made_at + 4_000));
-        assert!(pacing.flushes(2 * group + 1, false, at(made_at + 8_000)) && pacing.flush_at().is_none());
+        assert!(pacing.flushes(2 * group + 1, false, at(made_at + 23_000)) && pacing.flush_at().is_none());
     }
 }
