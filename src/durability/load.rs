@@ -221,9 +221,9 @@ pub fn load_log<D: Disk>(
             _ => Ending::Complete,
         };
         let read = load_segment(disk, segment, expected, ending, loader, &mut loaded);
-        let (next, file) = read.map_err(|error| LoadError::of(&name, error))?;
-        expected = Some(next);
-        incomplete.extend(file.map(|file| (name, file)));
+        let end = read.map_err(|error| LoadError::of(&name, error))?;
+        expected = Some(end.next);
+        incomplete.extend(end.incomplete.map(|file| (name, file)));
     }
     loaded.group = expected.map_or(0, |next| next - 1);
     if noted.segment > last && noted.group > loaded.group {
@@ -268,8 +268,15 @@ enum Ending {
     After(u64),
 }
 
-/// Loads a segment; `expected` is the number of its first group, if that is known. Returns the number of the next one,
-/// and the file if it has yet to be [restored](BlockFile::restore).
+/// The end of a segment that was loaded.
+struct SegmentEnd<F> {
+    /// The number of the group that follows.
+    next: u64,
+    /// The file, if it has yet to be [restored](BlockFile::restore).
+    incomplete: Option<BlockFile<F>>,
+}
+
+/// Loads a segment; `expected` is the number of its first group, if that is known.
 fn load_segment<D: Disk>(
     disk: &D,
     segment: u64,
@@ -277,7 +284,7 @@ fn load_segment<D: Disk>(
     ending: Ending,
     loader: &mut impl Replay,
     loaded: &mut Loaded,
-) -> Result<(u64, Option<BlockFile<D::File>>), CellFileError> {
+) -> Result<SegmentEnd<D::File>, CellFileError> {
     let damaged = CellFileError::Damaged;
     let open = |segment| disk.open(&segment_name(segment)).and_then(open_segment);
     // The last sector may hold further groups. If the next segment cannot say, its own damage is reported.
@@ -308,5 +315,5 @@ fn load_segment<D: Disk>(
         }
     };
     loaded.log_bytes += file.offset;
-    Ok((next, is_incomplete.then_some(file)))
+    Ok(SegmentEnd { next, incomplete: is_incomplete.then_some(file) })
 }

@@ -439,7 +439,7 @@ impl Reader {
         keys.iter().for_each(|key| self.commands.add(&[b"EXISTS", key]));
         let mut found = found.iter_mut();
         self.call(&mut |reply| {
-            *found.next().expect("each reply has its command") = reply.integer() == Some(1)
+            *found.next().expect("each reply has its command") = reply.integer() == Some(1);
         })
     }
 

@@ -15,6 +15,7 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_reactor::connection::BySession;
 use annulus_reactor::scheduler::TaskId;
+use annulus_reactor::tasks::Running;
 use annulus_shared::waiters::notices::Notice;
 
 /// Serves this worker's woken clients, and sends the wake-ups of the others.
@@ -77,7 +78,7 @@ fn serve(
         connections.tasks.wake(task);
         return true;
     });
-    let client = connections.tasks.get(task).and_then(|running| running.client());
+    let client = connections.tasks.get(task).and_then(Running::client);
     if takes && let Some(connection) = client.and_then(|client| connections.slab.client_mut(client)) {
         connection.check_hang_up();
     }

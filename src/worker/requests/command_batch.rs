@@ -63,7 +63,7 @@ impl WaitingBatch {
         for &operation in &self.operations {
             match context.client() {
                 Some(client) => {
-                    record_late(context.connections, context.worker, client, operation, self.arrived)
+                    record_late(context.connections, context.worker, client, operation, self.arrived);
                 }
                 None => context.worker.recorder.count(operation),
             }
