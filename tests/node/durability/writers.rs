@@ -1,9 +1,10 @@
 //! Which thread writes the log, and that no reply waits for a sync under `interval`.
 
 use std::fs;
+use std::time::Duration;
 
 use rustix::process::Signal;
-use support::harness::{Client, Process, Reply, call, wait_until};
+use support::harness::{Client, Process, Reply, call, request, wait_until};
 use support::shortage::FailingCalls;
 
 use super::{Directory, end};
@@ -56,4 +57,27 @@ fn no_reply_waits_for_the_beginning_of_a_segment_a_snapshot_or_a_check() {
         let node = directory.start("interval");
         assert_eq!(call(&mut Client::connect(node.address), "GET count"), Reply::bulk("100"));
     }
+}
+
+#[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn behind_a_sync_that_hangs_writes_go_on_for_a_segment_and_then_wait() {
+    let directory = Directory::new();
+    let node = directory.start("interval");
+    let mut client = Client::connect(node.address);
+    let Some(hanging) = FailingCalls::begin(&node, "fdatasync", "delay_enter=3600000000") else { return };
+    assert_eq!(call(&mut client, "SET key value"), Reply::ok());
+    // A sync counts as hanging after five seconds.
+    std::thread::sleep(Duration::from_secs(7));
+    let set = request(&["SET", "key", &"v".repeat(8 << 20)]);
+    for _ in 0..7 {
+        client.send(&set);
+        assert_eq!(client.reply(), Reply::ok());
+    }
+    client.send(&set);
+    client.stream.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
+    assert!(client.stream.peek(&mut [0]).is_err(), "more than a segment is acknowledged");
+    client.stream.set_read_timeout(None).unwrap();
+    drop(hanging);
+    assert_eq!(client.reply(), Reply::ok());
 }
