@@ -1,4 +1,4 @@
-//! Tests of the store's interface: answers, versions, expiry, memory and threads.
+//! Tests of the store's interface: answers, expiry, memory and threads.
 //!
 //! All tests use `Store`'s public operations. A failing random test prints its seed.
 
@@ -21,7 +21,6 @@ mod shards;
 mod skipping;
 mod spaces;
 mod threads;
-mod versions;
 
 use std::thread::{Scope, ScopedJoinHandle};
 

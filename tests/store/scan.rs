@@ -3,47 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use annulus_core::config::{ShardCount, StoreConfig};
-use annulus_core::hybrid_clock::HybridClock;
+use crate::{Writer, store};
 use annulus_core::space::Space;
-use annulus_core::types::{WallTime, WriterId};
+use annulus_core::types::WallTime;
 use annulus_store::{Around, Store};
-use annulus_value::mutation::{Mutation, NewValue};
 
 const NOW: WallTime = WallTime(1);
 const CURSOR_MAX: u64 = (1 << 53) - 1;
-
-fn store(shards: usize) -> Store {
-    Store::new(&StoreConfig {
-        shards: ShardCount::new(shards).expect("a power of two"),
-        ..StoreConfig::default()
-    })
-}
-
-/// A writer with its own clock.
-struct Writer<'s>(&'s Store, HybridClock);
-
-impl<'s> Writer<'s> {
-    fn new(store: &'s Store, number: u32) -> Self {
-        Self(store, HybridClock::new(WriterId(number)))
-    }
-
-    /// Returns whether the key has existed.
-    fn change(&mut self, key: &[u8], mutation: Mutation<'_>) -> bool {
-        self.0
-            .update(self.0.hash(key), key, &mut self.1, |cell| (mutation, cell.is_some()))
-            .expect("there is no limit")
-            .answer
-    }
-
-    fn put(&mut self, key: &[u8], value: &[u8]) {
-        self.change(key, Mutation::string(NewValue::Bytes(value), None));
-    }
-
-    fn remove(&mut self, key: &[u8]) -> bool {
-        self.change(key, Mutation::Remove)
-    }
-}
 
 fn key(kind: &str, number: u64) -> Vec<u8> {
     format!("{kind} {number}").into_bytes()
