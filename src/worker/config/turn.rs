@@ -4,8 +4,6 @@
 
 use std::time::Duration;
 
-use annulus_store::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
-
 /// Maximum number of commands of one connection in a turn, so that others are served too.
 pub const CONNECTION_COMMANDS_MAX: usize = 512;
 /// Maximum number of bytes in one read from a socket.
@@ -40,7 +38,10 @@ pub const GROUP_OPEN_MAX: Duration = Duration::from_millis(1);
 pub const DEADLINE_ROUNDS: usize = 8;
 
 const _: () = assert!(INPUT_BYTES >= 2 * READ_BYTES);
-const _: () = assert!(REQUESTS_MAX >= SLOTS_AHEAD && CELLS_AHEAD < SLOTS_AHEAD);
+/// The cells of so many requests are prefetched at once and that far ahead, and their slots twice as far.
+pub const PREFETCHED_REQUESTS: usize = 16;
+
+const _: () = assert!(REQUESTS_MAX >= 2 * PREFETCHED_REQUESTS);
 
 /// Maximum number of pipelined commands on one collection that run as one program.
 pub const BATCHED_COMMANDS_MAX: usize = 32;

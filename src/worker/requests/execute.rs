@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use crate::admin::unknown;
 use crate::config::program::PENDING_REPLIES_MAX;
+use crate::config::turn::PREFETCHED_REQUESTS;
 use crate::local::context::Context;
 use crate::native;
 use crate::push::channels::inbox::subscribe_at_once;
@@ -29,7 +30,6 @@ use annulus_protocol::metrics::ErrorKind;
 use annulus_reactor::net::output::{Output, OutputOffset};
 use annulus_shared::session::Session;
 use annulus_shared::session::transaction::Stage;
-use annulus_store::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
 use annulus_store::{LiveCell, Need, Store, is_long};
 
 /// With this backoff, which falls in each turn, a pipeline that stops at each request, as one of refused SELECTs does,
@@ -54,6 +54,10 @@ impl Batch {
     /// not been done. A command batch needs its key only once, and replicas prefetch their own.
     #[inline(never)]
     fn prefetch(&self, worker: &WorkerContext, session: &Session, index: usize) {
+        // A single request would wait for its key just as long.
+        if self.requests.len() == 1 && self.declared.is_empty() {
+            return self.prefetched.set(usize::MAX);
+        }
         let store = &worker.shared.store;
         let is_first = self.prefetched.get() <= index;
         let some = |from: usize, to: usize| {
@@ -64,8 +68,8 @@ impl Batch {
                 .filter_map(|it| Some((it.hash?, it.is_get())))
         };
         let first = self.prefetched.get().max(index);
-        let end = index + SLOTS_AHEAD;
-        let slots = if is_first { first } else { first + CELLS_AHEAD }..end + CELLS_AHEAD;
+        let end = index + 2 * PREFETCHED_REQUESTS;
+        let slots = if is_first { first } else { first + PREFETCHED_REQUESTS }..end + PREFETCHED_REQUESTS;
         self.prefetched.set(if end < self.requests.len() { end } else { usize::MAX });
         if !looks_here(worker, session) {
             return;
@@ -80,12 +84,11 @@ impl Batch {
         if !self.declared.is_empty() {
             self.prefetch_declared(store, slots, first..end);
         }
-        // A single request would wait for its cell just as long.
         let hashes = some(first, end).map(|(hash, _)| hash);
-        match self.requests.len() {
-            ..=1 => {}
-            _ if self.has_collections => store.prefetch_small_collections(hashes),
-            _ => store.prefetch_cells(hashes),
+        if self.has_collections {
+            store.prefetch_small_collections(hashes)
+        } else {
+            store.prefetch_cells(hashes)
         }
     }
 
@@ -205,7 +208,7 @@ impl Pipeline<'_> {
             if output.waiting_bytes() >= output_bytes_high {
                 return (Some(request.start), Ok(None));
             }
-            if index + CELLS_AHEAD >= self.batch.prefetched.get() {
+            if index + PREFETCHED_REQUESTS >= self.batch.prefetched.get() {
                 self.batch.prefetch(worker, &connection.session, index);
             }
             let task = match self.admit(worker, layout, &mut connection.session, request) {
