@@ -302,7 +302,7 @@ fn a_log_whose_beginning_is_damaged_or_of_another_format_is_refused_and_kept() {
 fn whichever_file_is_damaged_or_missing_the_rest_is_kept_if_the_loss_is_accepted() {
     // Each with the keys that are left.
     let damages = [
-        ("log-", Some(600), &["a", "c"][..]),
+        ("log-", Some(1100), &["a", "c"][..]),
         ("log-", Some(3), &["a", "b", "c"]),
         ("part-", Some(560), &["b", "c"]),
         ("part-", None, &["b", "c"]),

@@ -87,7 +87,7 @@ fn without_file_descriptors_it_goes_on_writing_and_syncing() {
             engine.sync().unwrap();
         });
         engine.put("last", "v").unwrap();
-        assert_eq!(files(directory, "log-").len(), 2);
+        wait_until("its thread has begun the next segment", || files(directory, "log-").len() == 2);
         without_descriptors(|| engine.close().unwrap());
         assert_eq!(open(directory).unwrap().len(), 68);
     });

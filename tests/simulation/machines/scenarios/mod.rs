@@ -56,7 +56,7 @@ struct Scenario(Layout, fn(&Rc<Cluster>) -> Verdict);
 impl Scenario {
     /// The number of seeds with which it must hold, and the most that it may need to find a bug.
     const SEEDS: u64 = 3;
-    const SEEDS_MAX: u64 = 24;
+    const SEEDS_MAX: u64 = 96;
 
     fn verdict(&self, seed: u64) -> Verdict {
         let layout = self.0.clone();

@@ -148,7 +148,7 @@ fn return_to_a_harmed_log(cluster: &Cluster, harm: fn(&mut Vec<u8>)) -> Verdict 
     crash(cluster, away);
     write_much(cluster, primary)?;
     cluster.served(primary, &["SAVE"])?;
-    let path = cluster.directory(primary).join("values/backlog-00000002");
+    let path = cluster.directory(primary).join("values/backlog-00000001");
     let mut bytes = std::fs::read(&path).map_err(|error| error.to_string())?;
     harm(&mut bytes);
     std::fs::write(path, bytes).map_err(|error| error.to_string())?;
