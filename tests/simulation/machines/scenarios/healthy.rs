@@ -239,7 +239,8 @@ fn a_home_that_leaves_finishes_its_programs() {
             cluster.sleep_ms(1_500);
             let node = fastrand::usize(1..4);
             cluster.served(0, &["CLUSTER", "LEAVE", &name(node)])?;
-            let [early, late] = [900, 1_500].map(|ms| {
+            // An attempt counts when it has gathered its keys, which takes over a second here.
+            let [early, late] = [1_400, 1_000].map(|ms| {
                 cluster.sleep_ms(ms);
                 cluster.info(node, "transaction_attempts")
             });
