@@ -86,9 +86,9 @@ impl Batch {
         }
         let hashes = some(first, end).map(|(hash, _)| hash);
         if self.has_collections {
-            store.prefetch_small_collections(hashes)
+            store.prefetch_small_collections(hashes);
         } else {
-            store.prefetch_cells(hashes)
+            store.prefetch_cells(hashes);
         }
     }
 
