@@ -1,8 +1,8 @@
 //! Gives the process's memory huge pages in the background, which reduces TLB misses.
 //!
 //! Invariant: no event loop waits until the kernel finds a huge page, because only this thread asks for one. While the
-//! cells grow quickly, it collapses their next span [`ahead`] of them. When the process has stopped growing, it
-//! collapses the other ranges of 2 MiB that are fully resident, within a [`budget`]. Ranges with holes stay, so that
+//! cells grow quickly, it collapses their next span ahead of them. When the process has stopped growing, it
+//! collapses the other ranges of 2 MiB that are fully resident, within a budget. Ranges with holes stay, so that
 //! memory does not grow.
 #![allow(unsafe_code)]
 
