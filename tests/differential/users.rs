@@ -12,6 +12,8 @@ use crate::differential::valkey::refuse_alike;
 
 const USERS: usize = 200;
 const COMMANDS_A_USER: usize = 100;
+/// More commands than this must be allowed, and as many forbidden. Some seeds need further users for that.
+const VERDICTS_MIN: usize = 1000;
 
 /// Names of commands and categories; some of them Redis alone offers.
 const COMMANDS: &[&str] = &[
@@ -130,8 +132,11 @@ fn compare_users(kind: Reference) {
     let (mut reference, mut candidate) = (Connection::open(&server, 2), Connection::open(&annulus, 2));
     let elements_max = usize::from(kind == Reference::Valkey9);
     let (mut random, mut generator) = (Rng::with_seed(seed), Generator::new(seed, elements_max));
-    let (mut allowed, mut forbidden) = (0, 0);
-    for number in 0..USERS {
+    let (mut allowed, mut forbidden) = (0_usize, 0);
+    for number in 0..2 * USERS {
+        if number >= USERS && allowed.min(forbidden) > VERDICTS_MIN {
+            break;
+        }
         let name = format!("user:{number}");
         let mut rules = Vec::new();
         for _ in 0..random.usize(1..12) {
@@ -182,5 +187,5 @@ fn compare_users(kind: Reference) {
         }
     }
     println!("{allowed} allowed, {forbidden} forbidden");
-    assert!(allowed > 1000 && forbidden > 1000, "the rules are neither too wide nor too narrow");
+    assert!(allowed.min(forbidden) > VERDICTS_MIN, "the rules are neither too wide nor too narrow");
 }
