@@ -267,6 +267,8 @@ pub enum SeededBug {
     MinorityCopied,
     /// The topology log forgets the earlier processes of a node that recovers.
     CompactedWhileRecovering,
+    /// A node that has restarted with an empty topology log is sent a state from before its admission.
+    OlderStateForEmptyLog,
     /// After a loss of power, a node does not take what other recovering replicas have saved.
     SavedElsewhereIgnored,
     /// A replica answers a durable request before it has synced.

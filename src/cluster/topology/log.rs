@@ -3,13 +3,17 @@
 //! Invariant: entries follow the snapshot without a gap, and the applied index is between the snapshot's and the last
 //! entry's. An [`PersistentState`] of it is all that a restart needs. The caller writes images to disk.
 
+use std::collections::BTreeSet;
+
 use raft::{GetEntriesContext, RaftState, Storage, StorageError, eraftpb};
 
 use super::convert;
 use crate::config::topology::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::NodeNumber;
-use annulus_protocol::message::consensus::{Index, PersistentState, Snapshot, Term, VoterSet};
+use annulus_protocol::message::consensus::{
+    Index, Message, MessageKind, PersistentState, Snapshot, Term, VoterSet,
+};
 use annulus_protocol::message::topology::{NodeState, ProtocolVersions};
 
 /// The log of one node.
@@ -22,6 +26,8 @@ pub(super) struct Log {
     entries: Vec<eraftpb::Entry>,
     /// The state after the last applied entry.
     pub(super) applied: Snapshot,
+    /// The followers whose last answer showed an empty log.
+    empty_followers: BTreeSet<NodeNumber>,
 }
 
 impl Log {
@@ -34,6 +40,7 @@ impl Log {
             applied: persistent_state.snapshot.clone(),
             snapshot: persistent_state.snapshot.clone(),
             entries: persistent_state.entries.iter().map(convert::to_entry).collect(),
+            empty_followers: BTreeSet::new(),
         }
     }
 
@@ -56,6 +63,20 @@ impl Log {
 
     pub(super) fn set_commit(&mut self, commit: Index) {
         self.commit = commit;
+    }
+
+    /// Notes whether the sender of an answer has an empty log. Every log begins with a committed snapshot, so only an
+    /// empty one has committed nothing.
+    pub(super) fn note_answer(&mut self, message: &Message) {
+        seeded_bug!(OlderStateForEmptyLog => return);
+        if !matches!(message.kind, MessageKind::Appended | MessageKind::HeartbeatHeard) {
+            return;
+        }
+        if message.commit == 0 {
+            self.empty_followers.insert(message.from);
+        } else {
+            self.empty_followers.remove(&message.from);
+        }
     }
 
     /// Appends entries. They replace existing ones from the first index on.
@@ -153,7 +174,7 @@ impl Storage for Log {
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
         }
         // The entries after the older state show a node that has restarted whether it may keep its values. A node takes
-        // no state that does not have it, and a new one no state that is older than its admission.
+        // no state that does not have it, and one with an empty log no state that is older than its admission.
         let VoterSet { voters, learners, .. } = &self.snapshot.voter_set;
         let has_restarted = |node: &NodeNumber| {
             let then = self.snapshot.topology.nodes.get(node);
@@ -163,7 +184,8 @@ impl Storage for Log {
             })
         };
         let node = voters.iter().chain(learners).find(|node| convert::id(**node) == to);
-        let is_enough = node.is_some_and(has_restarted) && self.snapshot.index >= request_index.max(1);
+        let is_enough = node.is_some_and(|node| has_restarted(node) && !self.empty_followers.contains(node))
+            && self.snapshot.index >= request_index.max(1);
         Ok(convert::to_snapshot(if is_enough { &self.snapshot } else { &self.applied }))
     }
 }

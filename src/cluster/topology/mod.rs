@@ -191,6 +191,7 @@ impl TopologyLog {
             return out.push(RaftEffect::Rejected { from: message.from, reason });
         }
         self.resend_lost(message);
+        self.raft.mut_store().note_answer(message);
         let further = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index);
         if further > self.raft.raft.raft_log.last_index() && !self.snapshots.admit(now) {
             return out.push(RaftEffect::Rejected { from: message.from, reason: RejectReason::Snapshot });

@@ -52,3 +52,13 @@ fn an_answer_before_it_is_persisted() {
         &[OneLeaderATerm, EpochsAgree, NothingAgreedIsLost, UniqueIncarnations],
     );
 }
+
+/// Few seeds have a node that ends between its admission and its first snapshot, while the leader compacts its log.
+#[test]
+fn a_state_from_before_the_admission_for_a_node_with_an_empty_log() {
+    const SEED: u64 = 889_022_992_606_037_277;
+    assert_eq!(run(SEED, false, &Invariant::ALL).1, None);
+    assert!(
+        with_bug(SeededBug::OlderStateForEmptyLog, || run(SEED, false, &[NothingAgreedIsLost]).1).is_some()
+    );
+}
