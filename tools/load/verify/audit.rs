@@ -7,8 +7,9 @@ use std::time::{Duration, Instant, SystemTime};
 use std::{io, thread};
 
 use super::Ledger;
+use super::evictions::{Evicted, Evictions};
 use super::ledger::{Reading, Writes, add_example};
-use super::servers::{Evicted, Evictions, Servers, open};
+use super::servers::{Servers, open};
 use super::value::{Found, judge};
 use crate::load::keys::KeyText;
 use crate::load::settings::Settings;

@@ -8,6 +8,7 @@
 
 mod audit;
 mod dialect;
+mod evictions;
 mod ledger;
 mod options;
 mod servers;
@@ -18,9 +19,9 @@ use std::sync::Arc;
 use crate::load::settings::Settings;
 use crate::report::Verification;
 pub(crate) use dialect::Verifying;
+use evictions::Evictions;
 pub(crate) use ledger::Ledger;
 pub(crate) use options::{VerifyOptions, VerifySettings};
-use servers::Evictions;
 
 /// The check of one run.
 pub(crate) struct Verifier {
