@@ -77,6 +77,9 @@ pub struct Report {
     /// What `--verify` has found.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<Verification>,
+    /// Without `--verify`, the reads that missed keys which the run had set, on servers that show no eviction.
+    #[serde(default)]
+    pub unexplained_misses: u64,
     /// With `--part`, what `merge` needs. `load` is then that of the whole run, and the results are the part's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub part: Option<RunPart>,
@@ -281,6 +284,9 @@ pub struct Delivery {
     pub produced: u64,
     /// Number of times that consumers have received. Each subscriber of a channel receives each.
     pub received: u64,
+    /// Number of times that they should have; 0 in the reports of earlier versions.
+    #[serde(default)]
+    pub expected: u64,
     /// Latency from the scheduled time of the producer's request to the consumer's reply.
     pub latency_us: Latency,
 }

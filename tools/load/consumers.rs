@@ -141,8 +141,14 @@ impl Consumers {
             tally.failure.take().map_or(Ok(()), Err)?;
             let produced = tally.produced;
             let received = tally.latency_ns.len();
-            if received >= produced * self.copies || tally.heard_at.max(ended_at).elapsed() >= patience {
-                return Ok(Delivery { produced, received, latency_us: latency_us(&tally.latency_ns) });
+            let expected = produced * self.copies;
+            if received >= expected || tally.heard_at.max(ended_at).elapsed() >= patience {
+                return Ok(Delivery {
+                    produced,
+                    received,
+                    expected,
+                    latency_us: latency_us(&tally.latency_ns),
+                });
             }
             drop(tally);
             thread::sleep(PAUSE); // Nothing is measured by this thread meanwhile.

@@ -31,7 +31,7 @@ pub(crate) fn all(report: &Report) -> Vec<String> {
 /// Warnings about the reliability of a result.
 pub(crate) fn marks(result: &Report) -> Vec<String> {
     let mut marks: Vec<String> = result.failure.iter().cloned().collect();
-    marks.extend(result.verification.iter().flat_map(unverified));
+    marks.extend(of_data(result));
     marks.extend(of_parts(result));
     let objectives = result.objectives.as_ref();
     marks.extend(objectives.and_then(missed).map(|missed| format!("missed the objective: {missed}")));
@@ -51,12 +51,16 @@ pub(crate) fn marks(result: &Report) -> Vec<String> {
     }
     let failed = |it: &Disturbed| Some(format!("the disturbance {:?}: {}", it.name, it.failure.as_ref()?));
     marks.extend(phase.disturbances.iter().filter_map(failed));
-    if let Some(delivery) = phase.delivery.as_ref().filter(|it| it.received < it.produced) {
+    if let Some(delivery) = phase.delivery.as_ref().filter(|it| it.received < it.expected.max(it.produced)) {
         marks.push(format!(
             "consumers received only {} of {}",
             count(delivery.received),
-            count(delivery.produced)
+            count(delivery.expected.max(delivery.produced))
         ));
+    }
+    let judges_errors = objectives.is_some_and(|objectives| objectives.errors.is_some());
+    if let Some(probe) = phase.probe.as_ref().filter(|it| it.errors > 0 && !judges_errors) {
+        marks.push(format!("the probe got {} error replies", count(probe.errors)));
     }
     if let Some(open) = phase.open_loop {
         if open.short_of_rate {
@@ -83,7 +87,19 @@ pub(crate) fn marks(result: &Report) -> Vec<String> {
     marks
 }
 
-/// What `--verify` has found lost or wrong, or could not check.
+/// What shows that the servers have not kept their data.
+pub(crate) fn of_data(result: &Report) -> Vec<String> {
+    let gone = (result.unexplained_misses > 0).then(|| {
+        format!(
+            "{} reads missed keys that this run had set, and no server shows an eviction: --verify tells more, and \
+             --allow-stale allows it for replicas that lag",
+            count(result.unexplained_misses)
+        )
+    });
+    result.verification.iter().flat_map(unverified).chain(gone).collect()
+}
+
+/// What `--verify` has found lost, wrong or stale, or could not check.
 fn unverified(found: &Verification) -> impl Iterator<Item = String> {
     let [lost, once, rolled_back, wrong, unread] =
         [found.lost, found.written_once, found.rolled_back, found.wrong_values, found.unread].map(count);
@@ -94,6 +110,7 @@ fn unverified(found: &Verification) -> impl Iterator<Item = String> {
             found.rolled_back > 0,
             format!("{rolled_back} keys that were written several times lost their last write"),
         ),
+        (found.lost_preloaded > 0, format!("lost {} preloaded keys", count(found.lost_preloaded))),
         (found.wrong_values > 0, format!("{wrong} values were damaged, of another key, or never written")),
         (
             found.unread > 0,
@@ -102,9 +119,26 @@ fn unverified(found: &Verification) -> impl Iterator<Item = String> {
         (
             found.unexplained > 0,
             format!(
-                "{} keys are gone since a server that evicts has ended or taken over, and may be lost: verify servers \
-                 that do not evict to tell",
+                "{} keys are gone without an eviction that a server has counted, and may be lost: verify servers that \
+                 do not evict to tell",
                 count(found.unexplained)
+            ),
+        ),
+        (
+            found.failed_reads() > 0,
+            format!(
+                "{} of {} reads missed a write that was acknowledged before them: if they went to replicas that may \
+                 lag, give --allow-stale",
+                count(found.failed_reads()),
+                count(found.reads)
+            ),
+        ),
+        (
+            found.failed_copies() > 0,
+            format!(
+                "a target lacks the last write of {} keys, which another has: if it is a replica that may lag, give \
+                 --allow-stale",
+                count(found.failed_copies())
             ),
         ),
         (found.acknowledged == 0, "nothing was verified, because no write was acknowledged".to_owned()),

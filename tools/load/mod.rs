@@ -87,7 +87,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::report::{Against, Report, Verification};
+use crate::report::{Against, Report};
 use crate::targets::without_logins;
 use clap::{CommandFactory, FromArgMatches, Parser};
 
@@ -268,7 +268,7 @@ fn outcome(report: &Report) -> ExitCode {
     let misses = |side: &Report| side.objectives.as_ref().is_some_and(|objectives| !objectives.met);
     let is_missed = report.runs().any(misses)
         || report.against.as_ref().is_some_and(Against::fails)
-        || report.runs().any(|side| side.verification.as_ref().is_some_and(Verification::fails))
+        || report.runs().any(|side| !marks::of_data(side).is_empty())
         || !marks::of_parts(report).is_empty();
     let code =
         if is_missed || report.runs().all(|side| side.losses.is_empty()) { MISSED } else { LOST_CONNECTIONS };

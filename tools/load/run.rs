@@ -14,6 +14,7 @@ use crate::load::protocols::connect;
 use crate::load::search::Search;
 use crate::load::settings::{SearchSettings, Settings, Until};
 use crate::load::stop::Stop;
+use crate::load::verify::unexplained_misses;
 use crate::load::watch::Watch;
 
 /// Runs all stages of `settings`. Returns a report even if they fail.
@@ -30,6 +31,7 @@ pub(crate) fn run(settings: &Settings, stop: &Stop, watch: &mut Watch<'_>) -> Re
         outcome
     });
     report.verification = shared.verifier.as_ref().map(|verifier| verifier.conclude(settings));
+    report.unexplained_misses = unexplained_misses(settings, &report);
     report.interrupted = stop.is_interrupted();
     report.failure = outcome.err().map(|failure| failure.to_string());
     report.environment = beginning.environment(settings, report.failure.is_none());

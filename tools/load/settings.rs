@@ -80,6 +80,7 @@ pub(crate) struct Settings {
     pub(crate) login: Login,
     pub(crate) keep_going: bool,
     pub(crate) allows_data_loss: bool,
+    pub(crate) allows_stale: bool,
     /// Number of the slowest requests to list, if the latency is to be explained.
     pub(crate) slowest: Option<usize>,
     pub(crate) server_pids: Vec<u32>,
@@ -394,6 +395,7 @@ impl RunOptions {
             slowest: self.explain.slowest(),
             keep_going: servers.keep_going,
             allows_data_loss: servers.allow_data_loss,
+            allows_stale: self.verify.allow_stale,
             server_pids: servers.server_pids.clone(),
             sending: sending.send,
             arrivals: sending.arrivals,

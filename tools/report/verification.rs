@@ -18,6 +18,9 @@ pub struct Verification {
     pub lost: u64,
     /// Keys with several acknowledged writes, of which the last was gone.
     pub rolled_back: u64,
+    /// Keys whose only acknowledged write was that of the preload, and was gone after the run.
+    #[serde(default)]
+    pub lost_preloaded: u64,
     /// When the first and the last of the writes that were gone had been sent, in UTC.
     pub lost_between: Option<[String; 2]>,
     /// Writes that got an error or no reply. They may have been applied or not.
@@ -28,7 +31,8 @@ pub struct Verification {
     pub expired: u64,
     /// Keys that were absent after the run, while the servers may have evicted them. They may be lost too.
     pub evicted: u64,
-    /// Those of them for which no counter shows an eviction during the run, because the serving process has changed.
+    /// Keys that were absent during or after the run on servers that evict, and for which no counter shows an eviction:
+    /// the counters have risen by less, or the serving process has changed.
     #[serde(default)]
     pub unexplained: u64,
     /// Keys whose last write one target lacked after the run, while another one had it.
@@ -43,6 +47,12 @@ pub struct Verification {
     pub stale_reads: u64,
     /// Those that returned no value in that case, although it had not expired.
     pub missing_reads: u64,
+    /// Those of them that found no value while the servers were evicting.
+    #[serde(default)]
+    pub evicted_reads: u64,
+    /// Whether `--allow-stale` lets reads and replicas lag behind the acknowledged writes.
+    #[serde(default)]
+    pub allows_stale: bool,
     /// Values, during the run or after it, that were damaged, of another key, or never written.
     pub wrong_values: u64,
     /// Some keys that were lost or rolled back.
@@ -52,11 +62,27 @@ pub struct Verification {
 }
 
 impl Verification {
-    /// Whether something was lost or wrong, or could not be checked.
+    /// The reads that have missed an acknowledged write, unless an eviction explains that or the user allows it.
+    #[must_use]
+    pub const fn failed_reads(&self) -> u64 {
+        let missing = self.missing_reads.saturating_sub(self.evicted_reads);
+        if self.allows_stale { 0 } else { self.stale_reads.saturating_add(missing) }
+    }
+
+    /// The keys whose last write a target lacked after the run, unless the user allows that.
+    #[must_use]
+    pub const fn failed_copies(&self) -> u64 {
+        if self.allows_stale { 0 } else { self.stale_copies }
+    }
+
+    /// Whether something was lost, wrong or stale, or could not be checked.
     #[must_use]
     pub const fn fails(&self) -> bool {
         self.lost > 0
             || self.rolled_back > 0
+            || self.lost_preloaded > 0
+            || self.failed_reads() > 0
+            || self.failed_copies() > 0
             || self.wrong_values > 0
             || self.unread > 0
             || self.unexplained > 0
@@ -74,6 +100,7 @@ impl Verification {
             written_once: sum(|it| it.written_once),
             lost: sum(|it| it.lost),
             rolled_back: sum(|it| it.rolled_back),
+            lost_preloaded: sum(|it| it.lost_preloaded),
             lost_between: times().min().zip(times().max()).map(Into::into),
             unacknowledged: sum(|it| it.unacknowledged),
             unacknowledged_applied: sum(|it| it.unacknowledged_applied),
@@ -86,6 +113,8 @@ impl Verification {
             reads: sum(|it| it.reads),
             stale_reads: sum(|it| it.stale_reads),
             missing_reads: sum(|it| it.missing_reads),
+            evicted_reads: sum(|it| it.evicted_reads),
+            allows_stale: all.iter().all(|it| it.allows_stale),
             wrong_values: sum(|it| it.wrong_values),
             lost_keys: examples(|it| &it.lost_keys),
             wrong_keys: examples(|it| &it.wrong_keys),

@@ -19,6 +19,12 @@ pub(super) fn write(report: &Report, sheet: &mut Sheet) {
     sheet.line("count", phase.operations);
     sheet.line("errors", phase.errors);
     sheet.line("misses", phase.misses);
+    if report.unexplained_misses > 0 {
+        sheet.warning(
+            "KEYS ARE GONE",
+            "the run has set the keys that it missed, and no server shows an eviction",
+        );
+    }
     sheet.line("duration", latency(phase.duration_ms * 1e3));
     if phase.unanswered > 0 {
         sheet.warning("UNANSWERED", format_args!("{} (in the latencies at their age)", phase.unanswered));
@@ -57,7 +63,7 @@ fn latencies(phase: &Phase, sheet: &mut Sheet) {
             format_args!("at least {share} of the latency is its own work: {advice}"),
         );
     }
-    if let Some(Delivery { produced, received, latency_us }) = &phase.delivery {
+    if let Some(Delivery { produced, received, latency_us, .. }) = &phase.delivery {
         sheet.line("produced, received", format_args!("{produced}, {received}"));
         sheet.line("producer to consumer", percentiles(latency_us, &["p50", "p99", "p99.9", "max"]));
     }

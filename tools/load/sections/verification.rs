@@ -14,8 +14,8 @@ pub(super) fn write(report: &Report, sheet: &mut Sheet) {
     );
     if found.lost > 0 {
         sheet.warning("LOST WRITES", format_args!("{} of those {once}", count(found.lost)));
-    } else if found.unread > 0 || found.evicted > 0 || found.expired > 0 {
-        sheet.line("lost writes", "none that is certain");
+    } else if found.fails() || found.evicted > 0 || found.expired > 0 {
+        sheet.line("lost writes", format_args!("none that is certain, of those {once}"));
     } else {
         sheet.line("lost writes", format_args!("0 of those {once}"));
     }
@@ -25,16 +25,30 @@ pub(super) fn write(report: &Report, sheet: &mut Sheet) {
         }
     };
     warn("ROLLED BACK", found.rolled_back, "keys that were written several times lack their last write");
+    warn("LOST PRELOAD", found.lost_preloaded, "keys that only the preload has set");
+    warn(
+        "MISSED WRITES",
+        found.failed_reads(),
+        "reads did not return a write that was acknowledged before them",
+    );
+    warn(
+        "STALE REPLICAS",
+        found.failed_copies(),
+        "keys lack their last write on a target, and another has it",
+    );
     warn("WRONG VALUES", found.wrong_values, &format!("values, as of {}", found.wrong_keys.join(", ")));
     warn("UNREAD", found.unread, &format!("keys; {}", found.unread_reason.as_deref().unwrap_or_default()));
     warn("EVICTED OR LOST", found.evicted, "keys; verify servers that do not evict to tell which");
+    warn("NOT EVICTED", found.unexplained, "more keys were absent than the servers have counted as evicted");
     if let Some([first, last]) = &found.lost_between {
         sheet.line("lost writes were sent", format_args!("from {first} to {last}"));
+    }
+    if !found.lost_keys.is_empty() {
         sheet.line("some of their keys", found.lost_keys.join(", "));
     }
     besides(found, sheet);
     sheet.note(
-        "All written keys were read after the run. A write that was overwritten leaves no trace of its loss, so losses \
+        "All preloaded and written keys were read after the run. A write that was overwritten leaves no trace of its loss, so losses \
          are counted on the keys with one acknowledged write.",
     );
 }
@@ -52,7 +66,7 @@ fn besides(found: &Verification, sheet: &mut Sheet) {
     if found.expired > 0 {
         sheet.line("expired keys", count(found.expired));
     }
-    if found.stale_copies > 0 {
+    if found.stale_copies > found.failed_copies() {
         sheet.line(
             "stale replicas",
             format_args!("{} keys, which another target has", count(found.stale_copies)),

@@ -1,4 +1,4 @@
-//! Reads every written key after the run, and counts the acknowledged writes that are gone.
+//! Reads every preloaded or written key after the run, and counts the acknowledged writes that are gone.
 //!
 //! Invariant: a write is lost only if no server that answers has it at a second look, so a replica that lags loses
 //! nothing. A key that no server returns within the reply timeout is counted as unread, and never as lost.
@@ -38,7 +38,7 @@ pub(super) fn run(settings: &Settings, ledger: &Ledger, evictions: &Evictions) -
         has_given_up: false,
     };
     let batch = (BATCH_BYTES / settings.values.lengths.most()).clamp(1, BATCH_MAX);
-    let mut found = ledger.counts();
+    let mut found = Verification { allows_stale: settings.allows_stale, ..ledger.counts() };
     let mut suspects: Vec<Key> = Vec::new();
     for section in ledger.written() {
         for keys in section.chunks(batch) {
@@ -52,12 +52,14 @@ pub(super) fn run(settings: &Settings, ledger: &Ledger, evictions: &Evictions) -
             }
         }
     }
-    if suspects.is_empty() {
+    if suspects.is_empty() && found.missing_reads == 0 {
         return reader.concluded(found);
     }
     thread::sleep(CATCH_UP); // No reply tells that a replica has caught up.
     let readings: Vec<_> = suspects.chunks(batch).flat_map(|keys| reader.read(keys)).collect();
     let evicted = evictions.since(settings);
+    // What a lagging replica has missed was not gone.
+    let mut absences = if settings.allows_stale { 0 } else { ledger.absences() };
     let mut lost_at: Vec<SystemTime> = Vec::new();
     for ((key, writes), readings) in suspects.into_iter().zip(readings) {
         let is_gone = |reading: &Reading| matches!(reading, Reading::Stale | Reading::Missing);
@@ -70,12 +72,20 @@ pub(super) fn run(settings: &Settings, ledger: &Ledger, evictions: &Evictions) -
             found.stale_copies += 1;
         } else if evicted != Evicted::Nothing && readings.contains(&Reading::Missing) {
             found.evicted += 1;
-            found.unexplained += u64::from(evicted == Evicted::Unknown && writes.acknowledged > 0);
+            absences += u64::from(settings.allows_stale || !writes.was_absent());
         } else if writes.acknowledged > 0 {
             *if writes.acknowledged == 1 { &mut found.lost } else { &mut found.rolled_back } += 1;
             add_example(&mut found.lost_keys, reader.names.of(key));
             lost_at.push(ledger.time_of(writes.last));
+        } else {
+            found.lost_preloaded += 1;
+            add_example(&mut found.lost_keys, reader.names.of(key));
         }
+    }
+    if evicted != Evicted::Nothing {
+        let counted = if let Evicted::Counted(evictions) = evicted { evictions } else { 0 };
+        found.evicted_reads = found.missing_reads;
+        found.unexplained = absences.saturating_sub(counted);
     }
     let ends = lost_at.iter().min().zip(lost_at.iter().max());
     found.lost_between =

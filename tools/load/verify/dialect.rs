@@ -18,7 +18,7 @@ enum Outstanding {
     /// A read, and the write that it must see.
     Read(u64, Acknowledged),
     Write(u64, Acknowledged),
-    Preload,
+    Preload(u64),
 }
 
 /// The dialect of `--verify`.
@@ -51,7 +51,7 @@ impl Verifying {
         let reading = self.ledger.compare(key, due, found);
         // A read of a key that this run has not written proves nothing.
         if reading != Reading::Current || matches!(found, Found::Written(_)) {
-            self.ledger.count_read(key, name, reading);
+            self.ledger.count_read(key, name, due, reading);
         }
     }
 }
@@ -78,8 +78,9 @@ impl Dialect for Verifying {
             Request::Set { key, value } => {
                 let number = self.keys.number_of(key);
                 let write = self.ledger.send(number);
-                self.outstanding
-                    .push_back(write.map_or(Outstanding::Preload, |it| Outstanding::Write(number, it)));
+                self.outstanding.push_back(
+                    write.map_or(Outstanding::Preload(number), |it| Outstanding::Write(number, it)),
+                );
                 let sequence = write.map_or(0, |write| write.sequence);
                 Head { run: self.ledger.run, writer: self.writer, sequence }.write(
                     key,
@@ -107,7 +108,8 @@ impl Dialect for Verifying {
             (Some(Outstanding::Write(key, write)), Outcome::Error) if bytes.starts_with(b"-MOVED ") => {
                 self.ledger.withdraw(key, write);
             }
-            (None | Some(Outstanding::Preload), _) | (_, Outcome::Error) => {}
+            (None, _) | (_, Outcome::Error) => {}
+            (Some(Outstanding::Preload(key)), _) => self.ledger.acknowledge_preload(key),
             (Some(Outstanding::Write(key, write)), _) => self.ledger.acknowledge(key, write),
             (Some(Outstanding::Read(key, due)), outcome) => self.check(key, due, outcome, bytes),
         }

@@ -20,8 +20,8 @@ struct Counter {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Evicted {
     Nothing,
-    /// The counter of a process that has served throughout has risen.
-    Counted,
+    /// The counters of the processes that have served throughout have risen by so much.
+    Counted(u64),
     /// The counters do not cover the run, because a process has ended or has taken over.
     Unknown,
 }
@@ -47,25 +47,35 @@ impl Evictions {
         Self(targets.iter().filter_map(counter).collect())
     }
 
-    /// What the servers tell of evictions since these counters were read.
-    pub(super) fn since(&self, settings: &Settings) -> Evicted {
+    /// The counters of the first targets, and of their successors.
+    fn now(settings: &Settings) -> Self {
         let mut targets = Servers::find(settings).map(|servers| servers.targets).unwrap_or_default();
         targets.retain(|now| settings.targets.iter().all(|first| first.name != now.name));
         targets.extend(settings.targets.iter().cloned());
-        let now = Self::of(settings, &targets);
+        Self::of(settings, &targets)
+    }
+
+    /// Whether a server is a cache that has evicted at some time.
+    pub(super) fn have_happened(settings: &Settings) -> bool {
+        Self::now(settings).0.values().any(|counter| counter.can_evict && counter.evicted > 0)
+    }
+
+    /// What the servers tell of evictions since these counters were read.
+    pub(super) fn since(&self, settings: &Settings) -> Evicted {
+        let now = Self::now(settings);
         let has_ended = |(process, counter): (_, &Counter)| counter.can_evict && !now.0.contains_key(process);
         // A successor may have evicted long before the run.
         let is_undated =
             |(process, counter): (_, &Counter)| counter.evicted > 0 && !self.0.contains_key(process);
-        let has_risen = |(process, counter): (_, &Counter)| {
-            self.0.get(process).is_some_and(|before| before.evicted != counter.evicted)
+        // A counter that has fallen was reset.
+        let rise = |(process, counter): (_, &Counter)| {
+            counter.evicted.checked_sub(self.0.get(process).map_or(0, |before| before.evicted))
         };
-        if self.0.iter().any(has_ended) || now.0.iter().any(is_undated) {
-            Evicted::Unknown
-        } else if now.0.iter().any(has_risen) {
-            Evicted::Counted
-        } else {
-            Evicted::Nothing
+        match now.0.iter().map(rise).sum() {
+            _ if self.0.iter().any(has_ended) || now.0.iter().any(is_undated) => Evicted::Unknown,
+            None => Evicted::Unknown,
+            Some(0) => Evicted::Nothing,
+            Some(evictions) => Evicted::Counted(evictions),
         }
     }
 }

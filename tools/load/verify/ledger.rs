@@ -29,6 +29,15 @@ pub(super) struct Writes {
     /// Number of those that were acknowledged.
     pub(super) acknowledged: u32,
     pub(super) last: Acknowledged,
+    /// One more than the sequence of the last write that a read has found absent, or 0.
+    absent: u32,
+}
+
+impl Writes {
+    /// Whether a read of the load has already found the last acknowledged write absent.
+    pub(super) const fn was_absent(&self) -> bool {
+        self.absent > self.last.sequence
+    }
 }
 
 /// The last acknowledged write of a key, or the sequence 0 if there is none.
@@ -56,8 +65,12 @@ struct Section {
     keys: BTreeMap<u64, Writes>,
     /// The key and the sequence of each write that was sent and not acknowledged.
     unacknowledged: BTreeSet<(u64, u32)>,
+    /// A bit for each key whose preload was acknowledged, by its distance from the first key.
+    preloaded: Vec<u64>,
     /// The findings of the reads during the run.
     found: Verification,
+    /// Number of the acknowledged writes that these reads have found absent, however often.
+    absences: u64,
 }
 
 /// The writes of a run, by the numbers of their keys.
@@ -67,25 +80,23 @@ pub(crate) struct Ledger {
     pub(super) ttl: Option<Duration>,
     began: Instant,
     began_at: SystemTime,
-    /// The numbers of the keys that are not inserted.
-    keys: std::ops::Range<u64>,
+    first_key: u64,
     is_preloading: AtomicBool,
-    /// Whether the preload sets each of these keys before they are read.
-    preloads_all: bool,
+    /// Whether no other part of the run preloads the same keys.
+    preloads_alone: bool,
     sections: Vec<Mutex<Section>>,
 }
 
 impl Ledger {
     pub(super) fn new(settings: &Settings, verify: VerifySettings) -> Self {
-        let first = settings.load.first_key;
         Self {
             run: fastrand::u32(..),
             ttl: verify.ttl,
             began: Instant::now(),
             began_at: SystemTime::now(),
-            keys: first..first + settings.load.keys,
+            first_key: settings.load.first_key,
             is_preloading: settings.preload.into(),
-            preloads_all: settings.preload && settings.part.is_none(),
+            preloads_alone: settings.part.is_none(),
             sections: (0..SECTIONS).map(|_| Mutex::default()).collect(),
         }
     }
@@ -97,6 +108,26 @@ impl Ledger {
 
     fn section(&self, key: u64) -> MutexGuard<'_, Section> {
         locked(&self.sections[(key % SECTIONS as u64) as usize])
+    }
+
+    /// The word of a key in the `preloaded` bits of its section, and its bit there.
+    fn preloaded_bit(&self, key: u64) -> (usize, u64) {
+        let place = key.wrapping_sub(self.first_key) / SECTIONS as u64;
+        ((place / u64::from(u64::BITS)) as usize, 1 << (place % u64::from(u64::BITS)))
+    }
+
+    fn is_preloaded(&self, section: &Section, key: u64) -> bool {
+        let (word, bit) = self.preloaded_bit(key);
+        section.preloaded.get(word).is_some_and(|bits| bits & bit != 0)
+    }
+
+    pub(super) fn acknowledge_preload(&self, key: u64) {
+        if self.preloads_alone {
+            let (word, bit) = self.preloaded_bit(key);
+            let preloaded = &mut self.section(key).preloaded;
+            preloaded.resize(preloaded.len().max(word + 1), 0);
+            preloaded[word] |= bit;
+        }
     }
 
     fn now_ms(&self) -> u32 {
@@ -144,7 +175,7 @@ impl Ledger {
     /// Compares what a read has just `found` with the write that was `due`.
     pub(super) fn compare(&self, key: u64, due: Acknowledged, found: Found) -> Reading {
         let section = self.section(key);
-        let is_preloaded = self.preloads_all && self.keys.contains(&key);
+        let is_preloaded = self.is_preloaded(&section, key);
         let sent = section.keys.get(&key).map_or(0, |writes| writes.sent);
         let has_expired = |ttl: Duration| {
             let age_ms = self.now_ms().saturating_add(EXPIRY_MARGIN_MS).saturating_sub(due.sent_ms);
@@ -167,9 +198,14 @@ impl Ledger {
         }
     }
 
-    /// Counts a read of the load, of the key with this number and `name`.
-    pub(super) fn count_read(&self, key: u64, name: &[u8], reading: Reading) {
-        let found = &mut self.section(key).found;
+    /// Counts a read of the load, of the key with this number and `name`, which had to see the write that was `due`.
+    pub(super) fn count_read(&self, key: u64, name: &[u8], due: Acknowledged, reading: Reading) {
+        let Section { keys, found, absences, .. } = &mut *self.section(key);
+        if reading == Reading::Missing {
+            let absent = &mut keys.entry(key).or_default().absent;
+            *absences += u64::from(*absent <= due.sequence);
+            *absent = due.sequence.saturating_add(1).max(*absent);
+        }
         found.reads += 1;
         found.stale_reads += u64::from(reading == Reading::Stale);
         found.missing_reads += u64::from(reading == Reading::Missing);
@@ -182,7 +218,7 @@ impl Ledger {
     /// The counts of the writes and reads of the load.
     pub(super) fn counts(&self) -> Verification {
         let counts = |section: &Mutex<Section>| {
-            let Section { keys, unacknowledged, found } = &*locked(section);
+            let Section { keys, unacknowledged, found, .. } = &*locked(section);
             Verification {
                 acknowledged: keys.values().map(|writes| u64::from(writes.acknowledged)).sum(),
                 written_once: keys.values().filter(|writes| writes.acknowledged == 1).count() as u64,
@@ -193,9 +229,22 @@ impl Ledger {
         Verification::summed(&self.sections.iter().map(counts).collect::<Vec<_>>())
     }
 
-    /// All keys to which a write was sent, a section at a time.
+    /// Number of the acknowledged writes that reads of the load have found absent. An eviction explains one each.
+    pub(super) fn absences(&self) -> u64 {
+        self.sections.iter().map(|section| locked(section).absences).sum()
+    }
+
+    /// All keys that were preloaded, or to which a write was sent, a section at a time.
     pub(super) fn written(&self) -> impl Iterator<Item = Vec<(u64, Writes)>> {
-        self.sections.iter().map(|section| locked(section).keys.iter().map(|(key, it)| (*key, *it)).collect())
+        (self.first_key..self.first_key + SECTIONS as u64).map(|first| {
+            let section = self.section(first);
+            let only_preloaded = (first..)
+                .step_by(SECTIONS)
+                .take(section.preloaded.len() * u64::BITS as usize)
+                .filter(|key| self.is_preloaded(&section, *key) && !section.keys.contains_key(key));
+            let written = section.keys.iter().map(|(key, writes)| (*key, *writes));
+            written.chain(only_preloaded.map(|key| (key, Writes::default()))).collect()
+        })
     }
 }
 
@@ -245,9 +294,24 @@ mod tests {
 
     #[test]
     fn a_preloaded_key_must_be_there_until_it_expires() {
-        let found = |more: &[&str], key| ledger(more).compare(key, Acknowledged::default(), Found::Nothing);
+        let found = |more: &[&str], key| {
+            let ledger = ledger(more);
+            ledger.acknowledge_preload(7);
+            ledger.compare(key, Acknowledged::default(), Found::Nothing)
+        };
         assert_eq!(found(&["--preload", "--verify-ttl", "1h"], 7), Reading::Missing);
         assert_eq!(found(&["--preload", "--verify-ttl", "1ms"], 7), Reading::Expired);
         assert_eq!(found(&["--preload"], 1_000_000), Reading::Current, "it is not inserted yet");
+        assert_eq!(found(&["--preload"], 8), Reading::Current, "its preload got no reply");
+    }
+
+    #[test]
+    fn the_keys_to_read_after_the_run_are_those_that_were_preloaded_or_written() {
+        let ledger = ledger(&["--first-key", "100"]);
+        [100, 163, 164, 9000].into_iter().for_each(|key| ledger.acknowledge_preload(key));
+        [164, 20_000].into_iter().for_each(|key| _ = ledger.send(key));
+        let mut keys: Vec<u64> = ledger.written().flatten().map(|(key, _)| key).collect();
+        keys.sort_unstable();
+        assert_eq!(keys, [100, 163, 164, 9000, 20_000]);
     }
 }

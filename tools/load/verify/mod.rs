@@ -1,7 +1,8 @@
 //! `--verify`: checks that reads return what was written, and counts the acknowledged writes that are lost.
 //!
 //! `value` has the format of the values, and the `ledger` knows each write. The `dialect` enters the requests and
-//! replies of the load there. After the run, `audit` reads every written key from the `servers` of that moment.
+//! replies of the load there. After the run, `audit` reads every written key from the `servers` of that moment, and
+//! `evictions` says which absent keys are no loss. A run without `--verify` is only judged by its `misses`.
 //!
 //! Invariant: each key has one writer, so the order of its writes is known. A write that got an error or no reply may
 //! be applied at any time or never. The check is a dialect of its own, so a run without it pays nothing for it.
@@ -10,6 +11,7 @@ mod audit;
 mod dialect;
 mod evictions;
 mod ledger;
+mod misses;
 mod options;
 mod servers;
 mod value;
@@ -21,6 +23,7 @@ use crate::report::Verification;
 pub(crate) use dialect::Verifying;
 use evictions::Evictions;
 pub(crate) use ledger::Ledger;
+pub(crate) use misses::unexplained_misses;
 pub(crate) use options::{VerifyOptions, VerifySettings};
 
 /// The check of one run.

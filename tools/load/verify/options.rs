@@ -17,13 +17,17 @@ use crate::quantities::duration;
 #[command(next_help_heading = "Lost writes")]
 pub(crate) struct VerifyOptions {
     /// Check that reads return what was written, read all written keys after the run, and exit with 3 if acknowledged
-    /// writes are lost. Losses are counted on keys that are written once, so the default mix becomes
+    /// writes are lost or a read misses one. Losses are counted on keys that are written once, so the default mix becomes
     /// get=80,set=10,insert=10. For a failover, also give --keep-going.
     #[arg(long, conflicts_with_all = ["replay", "command", "preload_command", "preload_only"])]
     pub(crate) verify: bool,
     /// Let the writes of --verify expire after this time. Keys that have expired are counted apart from lost ones.
     #[arg(long, value_parser = duration, value_name = "DURATION", requires = "verify")]
     verify_ttl: Option<Duration>,
+    /// Reads may go to replicas that lag: do not fail the run if one returns an older value than was acknowledged, or
+    /// none. With --verify, a write that no server has after the run still fails it.
+    #[arg(long)]
+    pub(crate) allow_stale: bool,
 }
 
 /// The settings of the check.

@@ -56,6 +56,14 @@ fn a_message_is_timed_from_its_producer_to_each_consumer() {
     for (consume, said) in [("BRPOP other 0", "received only 0 of 5"), ("BRPOP", "a consumer has failed")] {
         assert!(complaint(&load(&node.address, &[&lost[..], &[consume]].concat())).contains(said));
     }
+    // Each subscriber gets only the messages that are published on its own server.
+    let other = Baseline::node(&[]);
+    let apart = ["--command", "PUBLISH news {time}", "--consume", "SUBSCRIBE news", "--requests", "50"];
+    let output = load(
+        &format!("{},{}", node.address, other.address),
+        &[&apart[..], &["--consumers", "2", "--reply-timeout", "1s"]].concat(),
+    );
+    assert!(complaint(&output).contains("received only 50 of 100"), "{output:?}");
 }
 
 #[test]

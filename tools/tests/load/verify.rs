@@ -25,6 +25,8 @@ enum Fate {
         evicted: u64,
     },
     Damaged,
+    /// It is kept, and all other keys are lost just before.
+    AfterFlush,
     /// The connection is closed without a reply, after the write was stored or before.
     Unanswered {
         is_stored: bool,
@@ -63,8 +65,14 @@ fn server(fate: fn(usize) -> Fate) -> (String, Arc<Mutex<Store>>) {
                         store.process += 1;
                         store.evicted = evicted;
                     }
+                    if fate == Fate::AfterFlush {
+                        store.values.clear();
+                    }
                     let value = if fate == Fate::Damaged { &value[..value.len() - 1] } else { value };
-                    if matches!(fate, Fate::Kept | Fate::Damaged | Fate::Unanswered { is_stored: true }) {
+                    if matches!(
+                        fate,
+                        Fate::Kept | Fate::AfterFlush | Fate::Damaged | Fate::Unanswered { is_stored: true }
+                    ) {
                         store.values.insert(key.to_owned(), value.to_owned());
                     }
                     if matches!(fate, Fate::Unanswered { .. }) {
@@ -154,7 +162,7 @@ fn an_unanswered_write_may_appear_or_not() {
 }
 
 #[test]
-fn expiry_eviction_and_stale_replicas_are_no_losses() {
+fn expiry_and_counted_evictions_are_no_losses() {
     let dropping = || server(|number| every_tenth(number, Fate::Dropped)).0;
     let page = Input::of("");
     let (code, found, _) = verify(&dropping(), &format!("{INSERTS} --verify-ttl 1ms --html {}", page.path()));
@@ -164,9 +172,78 @@ fn expiry_eviction_and_stale_replicas_are_no_losses() {
     assert_eq!((code, found.lost, found.expired), (3, 10, 0));
     let (code, found, _) = verify(&server(|number| every_tenth(number, Fate::Evicted)).0, INSERTS);
     assert_eq!((code, found.lost, found.evicted), (0, 0, 10));
+    // The same key is missed many times, and has been evicted once.
+    let (target, _) = server(|number| if number <= 3 { Fate::Evicted } else { Fate::Kept });
+    let (code, found, said) = verify(&target, &format!("{READS} --mix get=9,insert=1"));
+    assert!(code == 0 && found.evicted == 3 && found.missing_reads > 3, "{said} {found:?}");
+}
+
+const READS: &str = "--preload --keys 20 --connections 2 --requests 1000";
+
+#[test]
+fn a_few_evictions_do_not_excuse_many_losses() {
+    let (target, _) =
+        server(|number| if number == 1 { Fate::Evicted } else { every_tenth(number, Fate::Dropped) });
+    let (code, found, said) = verify(&target, INSERTS);
+    assert_eq!((code, found.evicted, found.unexplained), (3, 11, 10), "{said}");
+}
+
+#[test]
+fn stale_replicas_pass_only_on_request() {
     // Neither server ever gets the writes of the other.
-    let (code, found, _) = verify(&[(); 2].map(|()| server(|_| Fate::Kept).0).join(","), INSERTS);
-    assert_eq!((code, found.lost, found.stale_copies), (0, 0, 100));
+    let pair = || [(); 2].map(|()| server(|_| Fate::Kept).0).join(",");
+    let (code, found, said) = verify(&pair(), INSERTS);
+    assert!(
+        (code, found.lost, found.stale_copies) == (3, 0, 100) && said.contains("--allow-stale"),
+        "{said}"
+    );
+    let (code, found, said) = verify(&pair(), &format!("{READS} --workload a"));
+    assert!(code == 3 && found.stale_reads > 0 && said.contains("reads missed a write"), "{said}");
+    let (code, found, said) = verify(&pair(), &format!("{READS} --workload a --allow-stale"));
+    assert!(code == 0 && found.stale_reads > 0 && found.stale_copies > 0, "{said}");
+    let (lossy, _) = server(|number| every_tenth(number, Fate::Dropped));
+    assert_eq!(verify(&lossy, &format!("{INSERTS} --allow-stale")).0, 3);
+}
+
+#[test]
+fn a_loss_that_later_writes_cover_fails_the_run() {
+    let (target, _) = server(|number| if number == 30 { Fate::AfterFlush } else { Fate::Kept });
+    let (code, found, said) = verify(&target, &format!("{READS} --read-ratio 0.5"));
+    assert_eq!((code, found.lost + found.rolled_back + found.lost_preloaded), (3, 0), "{said}");
+    assert!(found.missing_reads > 0 && said.contains("reads missed a write"), "{said}");
+}
+
+#[test]
+fn preloaded_keys_are_read_after_the_run() {
+    let (target, _) = server(|number| if number <= 3 { Fate::Dropped } else { Fate::Kept });
+    let (code, found, said) = verify(&target, &format!("{READS} --mix insert=1 --allow-stale"));
+    assert_eq!((code, found.lost_preloaded, found.lost_keys.len()), (3, 3, 3), "{said}");
+}
+
+#[test]
+fn misses_of_preloaded_keys_fail_a_run_without_verify_unless_the_server_evicts() {
+    let run = |target: &str, more: &str| {
+        let output = load(target, &format!("{READS} {more}").split(' ').collect::<Vec<_>>());
+        let report: Report = serde_json::from_slice(&output.stdout).unwrap();
+        assert!(report.measured.unwrap().misses > 0);
+        (output.status.code().unwrap(), report.unexplained_misses > 0)
+    };
+    let dropping = || server(|number| if number <= 3 { Fate::Dropped } else { Fate::Kept }).0;
+    assert_eq!(run(&dropping(), "--read-ratio 1"), (3, true));
+    assert_eq!(run(&dropping(), "--read-ratio 1 --allow-stale"), (0, false));
+    let (cache, store) = server(|number| if number <= 3 { Fate::Evicted } else { Fate::Kept });
+    store.lock().unwrap().settings = "maxmemory:1000000\r\nmaxmemory_policy:allkeys-lru\r\n";
+    assert_eq!(run(&cache, "--read-ratio 1"), (0, false));
+    assert_eq!(run(&Baseline::node(&[]).address, "--mix get=1,del=1"), (0, false));
+}
+
+#[test]
+fn the_errors_of_the_probe_fail_a_run() {
+    let (target, store) = server(|_| Fate::Kept);
+    store.lock().unwrap().refuses_reads = true;
+    let output =
+        load(&target, &["--mix", "set=1", "--connections", "1", "--duration", "500ms", "--probe", "200"]);
+    assert!(output.status.code() == Some(3) && complaint(&output).contains("the probe got"), "{output:?}");
 }
 
 #[test]
