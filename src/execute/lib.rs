@@ -14,6 +14,7 @@ mod copies;
 pub mod delegation;
 pub mod direct;
 pub mod environment;
+pub mod held_back;
 pub mod laps;
 pub mod preparation;
 pub mod publishing;

@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use crate::config::trace::LONG_WAIT_NS_MIN;
+use crate::held_back::HeldBack;
 use crate::worker_context::WorkerContext;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_protocol::message::trace::{Culprit, RecordedWait, TraceRecord, WaitReason};
@@ -84,6 +85,12 @@ impl WorkerContext {
     #[cold]
     fn add_long_wait(&mut self, mut wait: Wait<'_>) {
         let Wait { session, reason, origin, culprit, member, count, .. } = wait;
+        // Such a request has not begun, so nothing else would add this wait to its latency.
+        if matches!(reason, WaitReason::ClientPause | WaitReason::Primary) && self.shared.is_stall(&wait.time)
+        {
+            let since = self.held_back.map_or(self.now, |held| held.since).min(wait.time.start);
+            self.held_back = Some(HeldBack { since, until: self.now, is_backlog: false });
+        }
         if origin == Origin::Imposed {
             wait.time.end = self.charge_stalled_laps(&wait.time, count);
         }

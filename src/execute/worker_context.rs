@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use crate::client_waits::ClientWaits;
+use crate::held_back::HeldBack;
 use crate::laps::Laps;
 use crate::publishing::Publishing;
 use crate::stop::Stop;
@@ -59,6 +60,10 @@ pub struct WorkerContext {
     pub recorder: Recorder,
     /// The start of this turn.
     pub now: Timestamp,
+    /// The time from which the latency of this turn's requests counts: its start, unless requests may have lain unread
+    /// during a stall, or were held back before they could run.
+    pub arrived_at: Timestamp,
+    pub held_back: Option<HeldBack>,
     /// When the last replies of this turn were written.
     pub worked_until: Timestamp,
     pub client_waits: ClientWaits,
@@ -113,6 +118,8 @@ impl WorkerContext {
             clock,
             recorder: Recorder::new(OPERATIONS),
             now: Timestamp::default(),
+            arrived_at: Timestamp::default(),
+            held_back: None,
             worked_until: Timestamp::default(),
             client_waits: ClientWaits::default(),
             batch_at: Timestamp::default(),
@@ -141,6 +148,7 @@ impl WorkerContext {
             self.recorder.record_turn(elapsed_ns);
         }
         self.now = self.time.now();
+        self.arrived_at = self.now;
         self.client_waits.end_turn(elapsed_ns, self.now, &self.shared);
         self.budget = Budget::new(work::STEPS);
         self.read_clock();

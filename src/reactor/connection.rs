@@ -56,7 +56,7 @@ pub struct Connection<S: Service> {
     pub charged_bytes: usize,
     /// When bytes were last read or written.
     pub active_at: Timestamp,
-    /// When bytes were last read.
+    /// When the bytes that were last read may have arrived.
     pub received_at: Timestamp,
 }
 

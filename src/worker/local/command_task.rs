@@ -89,7 +89,7 @@ pub(crate) struct CommandTask {
 
 impl CommandTask {
     pub(crate) fn new(worker: &WorkerContext, tries: FurtherTries, dialect: Dialect, operation: u16) -> Self {
-        let arrived = worker.now;
+        let arrived = worker.arrived_at;
         Self { tries, dialect, operation, excerpt: Vec::new(), actor: None, arrived, closed_since: None }
     }
 

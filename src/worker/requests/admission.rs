@@ -273,7 +273,10 @@ impl Pipeline<'_> {
                 return refuse(Dialect::Resp(session.resp), "", &error, output.bytes());
             }
             Reason::Gate(error) => {
-                worker.recorder.error(error.kind(), None);
+                // Its client may have waited seconds for this answer, which the latencies must show.
+                let operation =
+                    self.operation(request).inspect(|operation| worker.recorder.count(*operation));
+                worker.recorder.error(error.kind(), operation);
                 (
                     error,
                     command

@@ -84,7 +84,7 @@ fn hold_and_time(
     let about = all.find(|(operation, _)| is_write(*operation)).or(first);
     keys.extend(about.map_or(&[][..], |(_, key)| &key[..key.len().min(SLOW_ARGUMENT_BYTES_MAX)]));
     held.requests = Some(Waiting {
-        read_at: worker.now,
+        read_at: worker.arrived_at,
         held_at: worker.time.now(),
         counted: counted.len() - others,
         logged,

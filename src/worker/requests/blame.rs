@@ -27,7 +27,7 @@ impl Pipeline<'_> {
         }
     }
 
-    fn operation(&self, request: &Request) -> Option<u16> {
+    pub(super) fn operation(&self, request: &Request) -> Option<u16> {
         match request.kind {
             Kind::Command(id) => Some(id.0),
             _ => native::described(&self.input[request.start..], &self.batch.frame_limits).map(|it| it.0),

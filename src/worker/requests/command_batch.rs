@@ -225,7 +225,7 @@ impl Pipeline<'_> {
             operations: requests.iter().map(|request| id_of(request).0).collect(),
             request_bytes: end - requests[0].start,
             excerpt: excerpt(&self.arguments(&requests[0])),
-            arrived: worker.now,
+            arrived: worker.arrived_at,
         }))
     }
 }

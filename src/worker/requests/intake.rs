@@ -126,7 +126,7 @@ impl Intake {
                     begin_session(connection, &worker.shared);
                 }
                 connection.active_at = worker.now;
-                connection.received_at = worker.now;
+                connection.received_at = worker.arrived_at;
                 worker.recorder.totals.bytes_read += count as u64;
                 if connection.input.is_empty() {
                     let input = &space[..count];
@@ -178,7 +178,7 @@ impl Intake {
         worker.lap_at(worker.worked_until, |worker| self.culprit(worker, connections));
         self.batch.clear();
         self.used = 0;
-        let elapsed_ns = worker.worked_until.nanos_since(worker.now);
+        let elapsed_ns = worker.worked_until.nanos_since(worker.arrived_at);
         worker.recorder.finish_turn(elapsed_ns);
     }
 
