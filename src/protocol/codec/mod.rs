@@ -17,6 +17,8 @@ pub mod acknowledgement;
 #[cfg(feature = "node")]
 pub mod addresses;
 #[cfg(feature = "node")]
+pub mod boundaries;
+#[cfg(feature = "node")]
 pub mod chunk;
 pub mod client;
 #[cfg(feature = "node")]

@@ -62,6 +62,12 @@ impl Latencies {
         self.histogram.as_ref().map_or(0, |histogram| histogram.max())
     }
 
+    /// The latencies in nanoseconds that requests had, from the shortest on, each with the number of these requests.
+    pub fn recorded(&self) -> impl Iterator<Item = (u64, u64)> {
+        let values = self.histogram.iter().flat_map(|histogram| histogram.iter_recorded());
+        values.map(|value| (value.value_iterated_to(), value.count_at_value()))
+    }
+
     /// How many requests took at most each of `bounds_ns`, which rise, and longer than the one before it: with the
     /// precision of the histogram.
     #[must_use]

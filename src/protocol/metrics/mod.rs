@@ -6,6 +6,7 @@
 
 mod error_codes;
 mod latencies;
+mod proxied;
 mod rate;
 mod stages;
 mod wait_times;
@@ -18,6 +19,7 @@ use std::collections::BTreeSet;
 use annulus_core::types::{Level, Timestamp};
 
 pub use latencies::Latencies;
+pub use proxied::ProxiedRequests;
 use rate::Rate;
 pub(crate) use stages::LeveledStages;
 pub use stages::{Stage, Timing};
@@ -101,8 +103,8 @@ pub struct Operation {
     pub errors: u64,
     /// Requests refused before any key was accessed.
     pub rejections: u64,
-    /// Time from the start of the turn that read a request until the reply was written to the socket: at each level,
-    /// and last of requests without one.
+    /// Time from the arrival of a request, as far as its worker knows that, until the reply was written to the socket:
+    /// at each level, and last of requests without one.
     latencies: [Latencies; Level::ALL.len() + 1],
     /// Requests of the present turn, whose latency is not recorded yet.
     pending: u32,
@@ -211,7 +213,7 @@ pub struct Totals {
 /// Which histograms a copy of a recorder has. They take much more memory than its counters.
 #[derive(Default)]
 pub struct Histograms {
-    /// Those of all operations, of turns and of waits.
+    /// Those of all operations, of turns, of waits and of proxied requests.
     pub all: bool,
     /// Those of the operations with these numbers.
     pub operations: BTreeSet<usize>,
@@ -244,6 +246,8 @@ pub struct Recorder {
     pub stages: LeveledStages,
     /// How long requests have waited, and for what.
     pub wait_times: WaitTimes,
+    /// The requests that were passed on to another node.
+    pub proxied: ProxiedRequests,
     /// Counters of other parts of a worker. All workers have the same names in the same order.
     pub counters: Vec<(&'static str, u64)>,
 }
@@ -271,6 +275,7 @@ impl Recorder {
             turns: Latencies::default(),
             stages: LeveledStages::new(operations),
             wait_times: WaitTimes::default(),
+            proxied: ProxiedRequests::default(),
             counters: Vec::new(),
         }
     }
@@ -302,6 +307,7 @@ impl Recorder {
             turns,
             stages,
             wait_times: if wanted.all { self.wait_times.clone() } else { WaitTimes::default() },
+            proxied: self.proxied.copy(wanted.all),
             counters,
         }
     }
@@ -495,6 +501,7 @@ impl Recorder {
         self.turns.merge(&other.turns);
         self.stages.merge(&other.stages);
         self.wait_times.merge(&other.wait_times);
+        self.proxied.merge(&other.proxied);
         for ((_, ours), (_, theirs)) in self.counters.iter_mut().zip(&other.counters) {
             *ours += theirs;
         }

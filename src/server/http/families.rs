@@ -36,7 +36,7 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 /// All metrics, in the order of `/metrics`.
-pub(super) static FAMILIES: [Family; 141] = [
+pub(super) static FAMILIES: [Family; 144] = [
     gauge("build_info", "Always 1; the label `version` is the version of the node."),
     gauge("uptime_seconds", "Seconds since the node started."),
     gauge("ready", "1 if requests can succeed through this node, as `/readyz` says, else 0."),
@@ -70,6 +70,15 @@ pub(super) static FAMILIES: [Family; 141] = [
     ),
     // Requests.
     counter("requests", "Requests answered, of all operations."),
+    counter(
+        "proxied_requests",
+        "Requests of this node's clients that it has passed on to the primary, where they count as requests.",
+    ),
+    counter("proxied_errors", "Those that the primary has answered with an error."),
+    histogram(
+        "proxied_duration_seconds",
+        "Seconds from the arrival of such requests until their replies, other than of blocking commands.",
+    ),
     histogram(
         "operation_duration_seconds",
         "Seconds that requests took in the node, by operation, consistency level and stage; `total` is the whole.",

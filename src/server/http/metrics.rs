@@ -85,6 +85,7 @@ fn encode(shared: &Shared, now: Timestamp, merged: &Recorder, health: &Health) -
             samples.add_labelled("certificate_expiry_timestamp_seconds", labels, expires_at_s);
         }
     }
+    samples.add_labelled("proxied_duration_seconds", Labels::new(), merged.proxied.latencies().into());
     add_latencies(&mut samples, merged);
     add_waits(&mut samples, shared, merged);
     add_stalls(&mut samples, shared);

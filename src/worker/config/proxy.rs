@@ -8,6 +8,9 @@ pub const WAIT_MIN: Duration = Duration::from_secs(3);
 /// After such a wait, the connection's further requests are refused at once for this time, unless a primary appears.
 pub const REFUSAL_PERIOD: Duration = Duration::from_secs(1);
 
+/// A follower keeps the times of so many unanswered reads of one client. Further requests share the last of them.
+pub const TIMED_READS_MAX: usize = 256;
+
 /// How often a worker that gives up serving checks whether its last commands have ended.
 pub const ADOPTION_INTERVAL: Duration = Duration::from_millis(1);
 

@@ -1,9 +1,9 @@
 //! Forwards the bytes of a follower's client to the primary, and those of the primary to the client.
 //!
-//! Invariant: each byte is sent at most once and in order, and none is interpreted. A side is read only when the other
-//! has taken all its earlier bytes, so each direction buffers one read and one window, and neither waits for the other.
-//! Whatever ends the proxying, the client first gets what the primary has sent. Unsent bytes stay in the client's
-//! input.
+//! Invariant: each byte is sent at most once and in order, and only the metrics interpret any. A side is read only
+//! when the other has taken all its earlier bytes, so each direction buffers one read and one window, and neither waits
+//! for the other. Whatever ends the proxying, the client first gets what the primary has sent. Unsent bytes stay in the
+//! client's input.
 
 use std::io::{ErrorKind, IoSlice, Write};
 use std::mem;
@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use crate::config::proxy::{ENDING_INTERVAL, ENDING_MAX, ENDING_SILENCE, MUX_LINK_SILENCE};
 use crate::proxy::handing_back::hold_returned;
 use crate::state::features::{Connection, Connections};
+use crate::state::proxy_meter::ProxyMeter;
 use crate::state::proxying::{HandBack, MuxLink, Proxy, Proxying, Sending, Side, Upstream};
 use annulus_cluster::config::proxy::SHORT_WRITE_BYTES_MAX;
 use annulus_core::seeded_bug::seeded_bug;
@@ -27,7 +28,12 @@ use annulus_shared::mirror::{PrimaryAddress, WorkerRole};
 use annulus_shared::session::readiness::Readiness;
 
 impl Upstream {
-    pub(super) fn new(stream: Transport, primary: PrimaryAddress, session: Vec<u8>) -> Self {
+    pub(super) fn new(
+        stream: Transport,
+        primary: PrimaryAddress,
+        session: Vec<u8>,
+        client: &Connection,
+    ) -> Self {
         let sending = Sending::Open;
         let hand_back = HandBack::None;
         Self {
@@ -40,6 +46,7 @@ impl Upstream {
             silent_since: None,
             hand_back,
             handed_back_bytes: 0,
+            meter: Box::new(ProxyMeter::new(client.session.protocol, client.session.replies())),
         }
     }
 
@@ -79,6 +86,13 @@ impl Upstream {
         sent
     }
 
+    /// Sends and counts requests that have arrived at this time. Returns how many of `bytes` were sent.
+    fn send_requests(&mut self, worker: &mut WorkerContext, bytes: &[u8], arrived_at: Timestamp) -> usize {
+        let sent = self.send(bytes);
+        self.meter.on_requests(&bytes[..sent], arrived_at, &mut worker.recorder.proxied);
+        sent
+    }
+
     /// Forwards what is left of the client's bytes, and then those of one read. Returns whether more can be read.
     fn forward_requests(
         &mut self,
@@ -93,7 +107,7 @@ impl Upstream {
         if !client.input.is_empty() || !self.session.is_empty() {
             seeded_bug!(ProxiedRequestRepeated =>
                 return !self.session.is_empty() && self.send(client.input.bytes()) > 0);
-            match self.send(client.input.bytes()) {
+            match self.send_requests(worker, client.input.bytes(), client.received_at) {
                 sent if sent == client.input.len() => client.input = Input::default(),
                 sent => client.input.use_up(sent),
             }
@@ -102,7 +116,9 @@ impl Upstream {
             match client.receive(space) {
                 Received::Bytes(count) => {
                     worker.recorder.totals.bytes_read += count as u64;
-                    client.input.extend(&space[self.send(&space[..count])..count]);
+                    client.received_at = worker.arrived_at;
+                    let sent = self.send_requests(worker, &space[..count], client.received_at);
+                    client.input.extend(&space[sent..count]);
                 }
                 Received::Failed(_) => client.broken = true,
             }
@@ -235,6 +251,7 @@ pub(super) fn forward_replies(
         message.extend(bytes);
     } else if !bytes.is_empty() {
         seeded_bug!(ProxiedRequestRepeated => connections.slab[slot].input = Input::default());
+        upstream.meter.on_replies(&bytes, worker.now, &mut worker.recorder.proxied);
         let mut output = connections.take_output(slot);
         if bytes.len() > SHORT_WRITE_BYTES_MAX {
             output.share(bytes.into());
@@ -243,7 +260,7 @@ pub(super) fn forward_replies(
         }
         let time = mem::replace(&mut connections.slab[slot].active_at, worker.now)..worker.now;
         if let Some(tap) = connections.slab[slot].stream.tap() {
-            // A follower knows no requests, so it counts from the last reply.
+            // The trace of a follower has no requests, so it counts from the last reply.
             tap.add(ConnectionStep::Waited { time, disk_ns: 0, replica: Some(upstream.primary.node) });
         }
         connections.send_unless_pending(worker, slot, output);

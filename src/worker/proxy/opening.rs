@@ -264,8 +264,8 @@ pub(crate) fn pass_on(
         tap.record_proxied(connection.input.len(), unwritten_bytes);
     }
     let session = encode_proxied(connection, worker);
-    connection.attachment.proxying =
-        Some(Box::new(Proxying::Open(Upstream::new(transport, primary, session))));
+    let upstream = Upstream::new(transport, primary, session, connection);
+    connection.attachment.proxying = Some(Box::new(Proxying::Open(upstream)));
     connection.session.readiness = Readiness::PassedOn;
 }
 

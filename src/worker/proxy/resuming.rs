@@ -59,7 +59,8 @@ pub(super) fn poll_held(connections: &mut Connections, worker: &mut WorkerContex
         {
             moved.pass_time(Duration::from_nanos(held));
             let mux_stream = Transport::MuxStream(end.resume(slot));
-            let upstream = Upstream::new(mux_stream, outbound.primary, moved.encode(&[]));
+            let upstream =
+                Upstream::new(mux_stream, outbound.primary, moved.encode(&[]), &connections.slab[slot]);
             connections.slab[slot].attachment.proxying = Some(Box::new(Proxying::Open(upstream)));
             connections.activate(slot);
         } else {

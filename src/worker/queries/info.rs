@@ -272,6 +272,8 @@ pub fn stats_counters(shared: &Shared, now: Timestamp, merged: &Recorder) -> Vec
         ("foreign_connections", totals.foreign_connections),
         ("log_lines_dropped", dropped_lines()),
         ("requests", merged.requests()),
+        ("proxied_requests", merged.proxied.count),
+        ("proxied_errors", merged.proxied.errors),
         ("read_bytes", totals.bytes_read),
         ("written_bytes", totals.bytes_written),
         ("hits", totals.hits),
@@ -332,6 +334,8 @@ fn stats(text: &mut String, node: &Facts<'_>) {
     line(text, "log_lines_dropped", dropped_lines());
     line(text, "total_commands_processed", merged.requests());
     line(text, "instantaneous_ops_per_sec", totals.requests_per_second);
+    line(text, "proxied_requests", merged.proxied.count);
+    line(text, "proxied_errors", merged.proxied.errors);
     line(text, "total_net_input_bytes", totals.bytes_read);
     line(text, "total_net_output_bytes", totals.bytes_written);
     line(text, "keyspace_hits", totals.hits);
@@ -369,16 +373,18 @@ fn command_stats(text: &mut String, node: &Facts<'_>) {
 
 fn latency_stats(text: &mut String, node: &Facts<'_>) {
     let Some(merged) = node.merged else { return };
+    let mut add = |field: &str, latencies: &Latencies| {
+        let [p50, p99, p999] =
+            [0.5, 0.99, 0.999].map(|share| latencies.at_quantile_ns(share) as f64 / 1000.0);
+        let _ = write!(text, "{field}:p50={p50:.3},p99={p99:.3},p99.9={p999:.3}\r\n");
+    };
     for (number, operation) in merged.operations().iter().enumerate() {
         if operation.count > 0 {
-            let us = |quantile| operation.latencies().at_quantile_ns(quantile) as f64 / 1000.0;
-            let p50 = us(0.5);
-            let p99 = us(0.99);
-            let p999 = us(0.999);
-            let name = operation_name(number);
-            let _ =
-                write!(text, "latency_percentiles_usec_{name}:p50={p50:.3},p99={p99:.3},p99.9={p999:.3}\r\n");
+            add(&format!("latency_percentiles_usec_{}", operation_name(number)), &operation.latencies());
         }
+    }
+    if merged.proxied.latencies().count() > 0 {
+        add("proxied_percentiles_usec", merged.proxied.latencies());
     }
 }
 

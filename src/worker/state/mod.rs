@@ -10,6 +10,7 @@ pub(crate) mod gather_rounds;
 pub mod layout;
 mod monitors;
 pub(crate) mod open_group;
+pub(crate) mod proxy_meter;
 pub(crate) mod proxying;
 mod remote;
 pub(crate) mod tracer;

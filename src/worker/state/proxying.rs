@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use slab::Slab;
 
 use crate::config::proxy::{CONNECTION_WAIT_MAX, IDLE_RETRY_INTERVAL, RETRY_INTERVAL};
+use crate::state::proxy_meter::ProxyMeter;
 use annulus_cluster::link::{GrantedLease, PrimaryLease};
 use annulus_core::types::Timestamp;
 use annulus_link::Wire;
@@ -241,6 +242,7 @@ pub(crate) struct Upstream {
     pub(crate) hand_back: HandBack,
     /// The bytes that have arrived since the hand-back began.
     pub(crate) handed_back_bytes: usize,
+    pub(crate) meter: Box<ProxyMeter>,
 }
 
 /// While a mux link has this, all workers of the follower make lines.
