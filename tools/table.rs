@@ -9,6 +9,9 @@ use comfy_table::{CellAlignment, presets};
 
 use crate::readable::{escaped, printable};
 
+/// A page wraps the cells of a column in which one has more characters than these.
+const UNWRAPPED_CHARACTERS_MAX: usize = 24;
+
 /// A header and rows.
 pub struct Table {
     header: Vec<String>,
@@ -64,16 +67,26 @@ impl Table {
         table.load_style(presets::ASCII_MARKDOWN).trim_fmt() + "\n"
     }
 
-    /// A `table` element. Its cells with figures have the class `figure`.
+    /// A `table` element. Its cells have the class `figure` in a column of figures, and `prose` in one of long texts.
+    /// A table with such texts names the column in each cell, so that a narrow page can put the cells below each other.
     #[must_use]
     pub fn html(&self) -> String {
-        let classes = (0..self.header.len()).map(|column| self.has_figures(column));
-        let classes: Vec<&str> = classes.map(|figures| if figures { " class=figure" } else { "" }).collect();
+        let class = |column| match (self.has_prose(column), self.has_figures(column)) {
+            (true, _) => " class=prose",
+            (false, true) => " class=figure",
+            (false, false) => "",
+        };
+        let classes: Vec<&str> = (0..self.header.len()).map(class).collect();
+        let has_prose = (0..self.header.len()).any(|column| self.has_prose(column));
         let mut html = String::from("<table>");
         for (tag, row) in [("th", &self.header)].into_iter().chain(self.rows.iter().map(|row| ("td", row))) {
             html.push_str("<tr>");
-            for (cell, class) in row.iter().zip(&classes) {
-                let _ = write!(html, "<{tag}{class}>{}", escaped(cell));
+            for ((cell, class), head) in row.iter().zip(&classes).zip(&self.header) {
+                let _ = write!(html, "<{tag}{class}");
+                if has_prose && tag == "td" {
+                    let _ = write!(html, " data-head=\"{}\"", escaped(head));
+                }
+                let _ = write!(html, ">{}", escaped(cell));
             }
         }
         html + "</table>"
@@ -87,6 +100,10 @@ impl Table {
             column.set_cell_alignment(CellAlignment::Right);
         }
         table
+    }
+
+    fn has_prose(&self, column: usize) -> bool {
+        self.rows.iter().any(|row| row[column].chars().count() > UNWRAPPED_CHARACTERS_MAX)
     }
 
     /// The first column names the rows, even if it does so by addresses.
@@ -110,5 +127,13 @@ mod tests {
         assert_eq!(table.text(), "name       p99  verdict\na|<b>  1.20 ms  met\n\\n           -\n");
         assert_eq!(table.markdown().lines().nth(2), Some("| a\\|<b> | 1.20 ms | met     |"));
         assert!(table.html().contains("<tr><td>a|&lt;b&gt;<td class=figure>1.20 ms<td>met<tr>"));
+    }
+
+    #[test]
+    fn a_page_can_tell_long_texts_and_name_their_columns() {
+        let mut table = Table::new(["\"cause\"", "max"]);
+        table.row(["a command of a client with a long name", "1 ms"]);
+        assert!(table.html().contains(r#"<td class=prose data-head="&quot;cause&quot;">a command"#));
+        assert!(table.html().contains(r#"<td class=figure data-head="max">1 ms"#));
     }
 }
