@@ -179,6 +179,11 @@ fn the_metrics_and_the_console_say_how_long_requests_have_waited_and_for_what() 
     });
     let http = node.http_address().unwrap();
     let operator = &mut Client::connect(node.address());
+    let lines = follow(http).1.lines().map(Result::unwrap);
+    let mut states =
+        lines.filter_map(|line| serde_json::from_str::<serde_json::Value>(line.strip_prefix("data: ")?).ok());
+    // The console counts from the first state for which the workers have answered.
+    states.find(|state| state["answers"] == true).unwrap();
     pause_two_writers(node.address(), operator);
 
     let metrics = || ask_as(http, "GET /metrics HTTP/1.1", "localhost").1;
@@ -188,13 +193,14 @@ fn the_metrics_and_the_console_say_how_long_requests_have_waited_and_for_what() 
     };
     assert_eq!(up_to("+Inf") - up_to("0.032"), 2);
 
-    let mut lines = follow(http).1.lines().map(Result::unwrap);
-    let event = lines.find_map(|line| Some(line.strip_prefix("data: ")?.to_owned())).unwrap();
-    let state: serde_json::Value = serde_json::from_str(&event).unwrap();
-    let stall = state["stalls"].as_array().unwrap().iter().find(|it| it["event"] == "client-pause").unwrap();
     let least_us = Some(2 * WAIT.as_micros() as u64);
+    let shows_pause = |state: &serde_json::Value| {
+        let mut waits = state["traffic"]["waits"].as_array().into_iter().flatten();
+        waits.any(|it| it["reason"] == "client_pause" && it["sum_us"].as_u64() >= least_us)
+    };
+    let state = states.take(60).find(shows_pause).expect("the console shows the waits");
+    let stall = state["stalls"].as_array().unwrap().iter().find(|it| it["event"] == "client-pause").unwrap();
     assert!(stall["waits"] == 2 && stall["waited_us"].as_u64() >= least_us, "{stall}");
-    assert!(state["waits"]["client_pause"]["sum_us"].as_u64() >= least_us, "{}", state["waits"]);
 
     converse(operator, &[("CONFIG RESETSTAT", "+OK")]);
     assert!(!metrics().contains("client_pause"));

@@ -14,8 +14,11 @@ pub const WATCHERS_MAX: usize = 16;
 /// How often they are updated.
 pub const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Number of intervals over which they show latencies.
-pub const WATCH_WINDOW: usize = 10;
+/// The time over which they sum up requests and waits.
+pub const WATCH_WINDOW: Duration = Duration::from_secs(10);
+
+/// The time that their plots show.
+pub const WATCH_TIMELINE: Duration = Duration::from_secs(120);
 
 /// How long a page may take to receive an update before it is closed.
 pub const WATCHER_TIMEOUT: Duration = Duration::from_secs(10);

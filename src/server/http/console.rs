@@ -1,28 +1,32 @@
 //! The console: a page that shows the node and its cluster, and is updated every second.
 //!
-//! Invariant: however many pages are open, the workers are asked once a second, and not at all without any. The page is
-//! one file, which loads nothing else.
+//! Invariant: however many pages are open, the workers are asked once a second, and not at all without any. Each
+//! update is the whole state, from which the page is drawn.
 
-use std::collections::{BTreeMap, VecDeque};
+mod files;
+mod traffic;
+mod waits;
+
+use std::collections::BTreeMap;
 
 use http_body_util::channel::Channel;
 use hyper::body::Bytes;
-use ring::rand::SystemRandom;
 use serde_json::{Map, Value, json};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
+pub(super) use self::files::{file, page};
+use self::traffic::Traffic;
 use super::access::Access;
 use super::debug::slow;
 use super::{Endpoint, health};
-use crate::config::metrics::{WATCH_INTERVAL, WATCH_WINDOW, WATCHER_TIMEOUT, WATCHERS_MAX};
-use annulus_command::counted::operation_name;
-use annulus_core::types::{Level, NodeNumber, Timestamp, ValueType, WallTime};
+use crate::config::metrics::{WATCH_INTERVAL, WATCHER_TIMEOUT, WATCHERS_MAX};
+use annulus_core::types::{NodeNumber, Timestamp, ValueType, WallTime};
 use annulus_protocol::message::control::{ControlMessage, CopyState, KeyCopy, SlowEntry};
 use annulus_protocol::message::description::survey::{Culprits, Survey};
 use annulus_protocol::message::description::{Cluster, ClusterNode};
 use annulus_protocol::message::trace::Culprit;
-use annulus_protocol::metrics::{Histograms, Recorder, WaitTimes};
+use annulus_protocol::metrics::Histograms;
 use annulus_protocol::placement::{Placement, replicas};
 use annulus_shared::Shared;
 use annulus_shared::clients::scatter_gather::{Collected, Sought, Wanted, collect, copy_of, search};
@@ -33,26 +37,6 @@ use annulus_shared::description::survey::{health_of, own_report, survey};
 use annulus_shared::statistics::stall_reasons::StallReason;
 use annulus_shared::statistics::stalls::{Cause, Stall};
 use annulus_worker::queries::info::stats_counters;
-
-const PAGE: &str = include_str!("console.html");
-
-/// Stands in the page for a number that is used once.
-const NONCE: &str = "{nonce}";
-
-/// The page, and its Content-Security-Policy: the browser runs the page's script only, and lets it connect to this node
-/// only.
-pub(super) fn page() -> (String, String) {
-    let random = ring::rand::generate::<[u8; 16]>(&SystemRandom::new());
-    let nonce = random.map(|random| format!("{:032x}", u128::from_be_bytes(random.expose())));
-    // Without random numbers the browser runs no script.
-    let nonce = nonce.unwrap_or_default();
-    let policy = format!(
-        "default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; connect-src 'self'; \
-         img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
-         require-trusted-types-for 'script'; trusted-types 'none'"
-    );
-    (PAGE.replace(NONCE, &nonce), policy)
-}
 
 /// One state of the node, as an event for each kind of access.
 #[derive(Default)]
@@ -102,21 +86,27 @@ impl Updates {
 
     /// Updates all pages while there are any.
     pub(super) async fn publish(&self, endpoint: &Endpoint) {
+        let mut traffic = Traffic::default();
         loop {
-            self.opened.notified().await;
-            let mut history = RecentCounts::default();
+            // A page that is reloaded, or that connects again, goes on with its plots.
+            if timeout(WATCHER_TIMEOUT, self.opened.notified()).await.is_err() {
+                traffic = Traffic::default();
+                self.opened.notified().await;
+            }
             while self.latest.receiver_count() > 0 {
                 let wanted =
                     Wanted { counters: Some(Histograms::OF_REQUESTS), slow_log: true, ..Wanted::default() };
                 let mut collected = collect(&endpoint.shared.mailboxes, wanted).await;
                 let Endpoint { shared, clock, .. } = endpoint;
+                if let Some(merged) = collected.as_ref().and_then(|it| it.counters.as_ref()) {
+                    traffic.add(merged, clock.now(), clock.wall());
+                }
                 let survey = survey(shared, || clock.now()).await;
                 let mut slow_log =
                     collected.as_mut().map(|it| std::mem::take(&mut it.slow)).unwrap_or_default();
                 slow_log.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.id));
                 slow_log.truncate(KEYS_SHOWN);
-                let state =
-                    state(shared, clock.now(), clock.wall(), survey.as_ref(), collected, &mut history);
+                let state = state(shared, clock.now(), clock.wall(), survey.as_ref(), collected, &traffic);
                 let event = |access| event(shared, state.clone(), survey.clone(), &slow_log, access);
                 self.latest.send_replace(Update {
                     with_keys: event(Access::Keys),
@@ -128,84 +118,6 @@ impl Updates {
     }
 }
 
-/// Latencies are counted by powers of this, from a microsecond on.
-const STEP: f64 = 1.2;
-const STEPS: usize = 100;
-
-/// By operation, and the name of the level, which is empty for requests without one.
-type Counts = BTreeMap<(usize, &'static str), Vec<u64>>;
-
-/// How many requests took how long, and how long they waited, after each of the last intervals.
-#[derive(Default)]
-struct RecentCounts {
-    latencies: VecDeque<Counts>,
-    waits: VecDeque<WaitTimes>,
-}
-
-impl RecentCounts {
-    /// Adds the present counts; returns how many requests were added in the window, by operation and level.
-    fn add(&mut self, merged: &Recorder) -> Counts {
-        let bounds_ns: Vec<u64> = (0..STEPS).map(|step| (1000.0 * STEP.powi(step as i32)) as u64).collect();
-        let operations = merged.operations().iter().enumerate();
-        let counts: Counts = operations
-            .flat_map(|(number, operation)| {
-                let named = |level: Option<Level>| level.map_or("", |level| level.name());
-                operation
-                    .latencies_by_level()
-                    .map(move |(level, latencies)| ((number, named(level)), latencies))
-            })
-            .map(|(of, latencies)| (of, latencies.between(&bounds_ns)))
-            .collect();
-        let mut added = counts.clone();
-        for (of, counts) in self.latencies.front().into_iter().flatten() {
-            let Some(added) = added.get_mut(of) else { continue };
-            // After CONFIG RESETSTAT there are fewer than before.
-            added.iter_mut().zip(counts).for_each(|(now, before)| *now = now.saturating_sub(*before));
-        }
-        self.latencies.push_back(counts);
-        if self.latencies.len() > WATCH_WINDOW {
-            self.latencies.pop_front();
-        }
-        added
-    }
-
-    /// Adds the present waits; returns the number and the sum of those that were added in the window, by reason.
-    fn add_waits(&mut self, present: &WaitTimes) -> Value {
-        let mut added = Map::new();
-        for (reason, waits) in present.by_reason() {
-            let earlier = self.waits.front().and_then(|all| all.by_reason().find(|(it, _)| *it == reason));
-            let earlier = earlier.map(|(_, waits)| *waits).unwrap_or_default();
-            let count = waits.count().saturating_sub(earlier.count());
-            let sum_us = waits.sum_ns().saturating_sub(earlier.sum_ns()) / 1000;
-            added.insert(reason.name().into(), json!({ "count": count, "sum_us": sum_us }));
-        }
-        self.waits.push_back(present.clone());
-        if self.waits.len() > WATCH_WINDOW {
-            self.waits.pop_front();
-        }
-        added.into()
-    }
-}
-
-/// Number and latencies of requests, in microseconds.
-fn quantiles(all: &[&Vec<u64>]) -> Value {
-    let mut counts = vec![0; STEPS];
-    for some in all {
-        counts.iter_mut().zip(*some).for_each(|(sum, count)| *sum += count);
-    }
-    let count: u64 = counts.iter().sum();
-    let at = |quantile: f64| {
-        let wanted = (count as f64 * quantile).ceil() as u64;
-        let mut below = 0;
-        let reaches = |count: &u64| {
-            below += count;
-            below >= wanted
-        };
-        STEP.powi(counts.iter().position(reaches).unwrap_or(STEPS) as i32)
-    };
-    json!({ "count": count, "p50_us": at(0.5), "p99_us": at(0.99), "p999_us": at(0.999) })
-}
-
 /// The part of the node's state that names no key.
 fn state(
     shared: &Shared,
@@ -213,18 +125,19 @@ fn state(
     wall: WallTime,
     survey: Option<&Survey>,
     collected: Option<Collected>,
-    history: &mut RecentCounts,
+    traffic: &Traffic,
 ) -> Value {
     let checks = health::ready(shared, now);
     let mut state = json!({
         "version": env!("CARGO_PKG_VERSION"),
         "address": shared.clients.address.to_string(),
         "at_ms": wall.0,
-        "window_s": WATCH_INTERVAL.as_secs() * WATCH_WINDOW as u64,
         "ready": checks.passed(),
         "checks": checks.results().map(|(name, passed)| (name.to_owned(), passed.into())).collect::<Map<_, _>>(),
         "answers": collected.is_some(),
     });
+    state["traffic"] = traffic.of_window(shared.cluster.as_deref());
+    state["timeline"] = traffic.timeline();
     state["health"] = json!(health_of(shared, now, survey));
     match (survey, &shared.cluster) {
         (Some(survey), Some(handle)) => add_cluster(&mut state, survey, handle),
@@ -237,20 +150,6 @@ fn state(
     state["counters"]["memory_dead_reserved_bytes"] = shared.store.memory().reserved_dead_bytes().into();
     for (name, value) in shared.programs.gauges() {
         state["counters"][name] = value.into();
-    }
-    state["requests_per_second"] = merged.totals.requests_per_second.into();
-    state["waits"] = history.add_waits(&merged.wait_times);
-    let added = history.add(&merged);
-    state["latency"] = quantiles(&added.values().collect::<Vec<_>>());
-    let mut levels = BTreeMap::<_, Vec<_>>::new();
-    let mut operations = BTreeMap::<_, Vec<_>>::new();
-    for ((number, level), counts) in &added {
-        levels.entry(*level).or_default().push(counts);
-        operations.entry(operation_name(*number)).or_default().push(counts);
-    }
-    for (name, groups) in [("levels", levels), ("operations", operations)] {
-        let groups = groups.into_iter().map(|(name, counts)| (name.to_owned(), quantiles(&counts)));
-        state[name] = groups.collect::<Map<_, _>>().into();
     }
     state
 }

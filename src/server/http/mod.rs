@@ -233,6 +233,9 @@ impl Endpoint {
                 Ok(Access::Metrics) => Denied::NeedsConsoleToken.response(),
                 Err(denied) => denied.response(),
             },
+            path if let Some((content_type, content)) = console::file(path) => {
+                with_type(content_type, Either::Left(Full::from(content)))
+            }
             _ => text(
                 StatusCode::NOT_FOUND,
                 "try / in a browser, /metrics, /debug, /livez, /readyz?verbose, /primaryz or /startupz\n"
