@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Watches a ring and a mirror as operators do: with a strict OpenMetrics parser, redis_exporter, Prometheus and a
-browser; kills nodes, and expects that alerts and the console tell.
+"""Watches a ring and a mirror as operators do: with a strict OpenMetrics parser, redis_exporter and Prometheus; kills
+nodes, and expects that alerts tell. The console has its tests in tests/browser.
 
-    SCRIPT PROGRAM [SCREENSHOTS]
+    SCRIPT PROGRAM
 
-PROGRAM: the node. SCREENSHOTS: a folder for pictures of the console. What is not installed is skipped and named; on
-Debian: apt-get install prometheus prometheus-redis-exporter chromium
+PROGRAM: the node. What is not installed is skipped and named; on Debian:
+apt-get install prometheus prometheus-redis-exporter
 """
 
 import contextlib
@@ -30,13 +30,9 @@ from prometheus_client.parser import text_string_to_metric_families as parse_old
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 DEPLOY = ROOT / "deploy"
 PROGRAM = sys.argv[1]
-SCREENSHOTS = pathlib.Path(sys.argv[2]) if len(sys.argv) > 2 else None
 DEADLINE_S = 60
 KEYS = 200
 TOKEN = "a secret"
-CONSOLE_TOKEN = "another secret"
-WIDTHS = (360, 768, 1024, 1200, 1280, 1366, 1400, 1920)
-HOSTILE = "<img src=x onerror=document.title='harmed'>"
 
 failed = 0
 running = []
@@ -101,7 +97,7 @@ class Node:
         ports = [f"127.0.0.1:{it}" if isinstance(it, int) else it for it in ports]
         join = [it for node in join for it in ("--join", f"127.0.0.1:{node.peers}")]
         limits = ["--workers", "1", "--memory-max", "64MiB", "--data-dir", str(folder / name)]
-        limits += ["--http-token-file", str(folder / "token"), "--console-token-file", str(folder / "console-token")]
+        limits += ["--http-token-file", str(folder / "token")]
         self.command, self.log = [PROGRAM, "node", "--id", name, *ports, *limits, *join], folder / f"{name}.log"
         self.start(*more)
 
@@ -141,7 +137,7 @@ def check_redis_names(node):
     """Names, kinds and values are those that redis_exporter has from the same node."""
     ours = samples_of(text_string_to_metric_families(get(node.http, "/metrics?names=redis_exporter")))
     check("redis_up", ours[("redis_up",)], ("gauge", 1.0))
-    check("redis_db_keys", ours[("redis_db_keys", ("db", "db0"))], ("gauge", KEYS + 1.0))
+    check("redis_db_keys", ours[("redis_db_keys", ("db", "db0"))], ("gauge", float(KEYS)))
     if not is_here("prometheus-redis-exporter"):
         return
     port = free_port()
@@ -206,63 +202,7 @@ def check_expressions(prometheus):
     return {name: rule["query"] for name, rule in rules.items()}
 
 
-def watch_console(browser, node, scheme):
-    page = browser.new_context(viewport={"width": 1280, "height": 800}, color_scheme=scheme).new_page()
-    page.on("pageerror", lambda error: check("errors of the console", str(error), None))
-    page.on("console", lambda message: check("messages of the console", message.text, None)
-            if message.type == "error" and not re.search("ERR_|401", message.text) else None)
-    page.goto(f"http://127.0.0.1:{node.http}/")
-    page.fill("#token", CONSOLE_TOKEN)
-    page.press("#token", "Enter")
-    return page
-
-
-def shows(page, selector, text):
-    """Waits until the page shows the text."""
-    try:
-        page.wait_for_function("([at, text]) => document.querySelector(at)?.textContent.includes(text)",
-                               arg=[selector, text], timeout=DEADLINE_S * 1000)
-    except Exception:  # The message of the failure says more than the exception.
-        check(f"{selector} of the console", page.text_content(selector), text)
-
-
-def check_widths(page):
-    """Neither the page nor a part of it is wider than its place, unless an ellipsis says so."""
-    too_wide = """[...document.querySelectorAll('html, main, section, section div, dl')]
-        .filter(it => it.scrollWidth > it.clientWidth + 1 && getComputedStyle(it).textOverflow != 'ellipsis')
-        .map(it => it.id || it.tagName)"""
-    size = page.viewport_size
-    for width in WIDTHS:
-        page.set_viewport_size({**size, "width": width})
-        check(f"what overflows at {width} px", page.evaluate(too_wide), [])
-    page.set_viewport_size(size)
-
-
-def check_console(page, node):
-    """What it shows is what INFO says, and a key with markup is text."""
-    info = node.client().info("all")
-    shows(page, "#health", "Healthy")
-    shows(page, "#leader", info["leader"])
-    shows(page, "#picture", f"epoch {info['epoch']}")
-    shows(page, "#figures", f"{KEYS + 1}keys")
-    size = page.evaluate("[document.documentElement.scrollWidth, document.documentElement.scrollHeight]")
-    check("it fits on the screen", size, [1280, 800])
-    page.fill("#key", HOSTILE)
-    page.press("#key", "Enter")
-    shows(page, "#found", "This node stores a string of 6 B")
-    shows(page, "#layout", "Ring")
-    check_widths(page)
-    check("markup in keys", page.evaluate("document.querySelectorAll('img').length"), 0)
-
-
-def picture(pages, name):
-    if SCREENSHOTS:
-        SCREENSHOTS.mkdir(parents=True, exist_ok=True)
-        for scheme, page in pages.items():
-            page.screenshot(path=str(SCREENSHOTS / f"{name}-{scheme}.png"))
-
-
-def watch_mirror(folder, browser, has_prometheus):
+def watch_mirror(folder):
     """A follower with another secret is no outage, and the loss of a second member is one."""
     for name in ("secret", "other-secret"):
         (folder / name).touch(0o600)
@@ -276,17 +216,6 @@ def watch_mirror(folder, browser, has_prometheus):
     primary, second, third = sorted(nodes, key=lambda node: node.name != name)
     primary.client().set("key", "value")
     primary.client().get("key")
-    if browser:
-        page = watch_console(browser, second, "light")
-        shows(page, "#health", "Healthy")
-        shows(page, "#primary", name)
-        shows(page, "#layout", "Mirror")
-        shows(page, "#nodes", "whole0 ms")
-        check("words of a ring", re.findall(r"(?i)\b(?:ring|lead|voter|replica)\w*", page.inner_text("body")), [])
-        check_widths(page)
-        picture({"light": page}, "mirror")
-    if not has_prometheus:
-        return
     prometheus = Prometheus(nodes, folder)
     eventually("Prometheus answers", lambda: prometheus.query("up") is not None)
     check_panels(prometheus, "annulus_ring_")
@@ -305,37 +234,20 @@ def watch_mirror(folder, browser, has_prometheus):
                lambda names: {"AnnulusPrimaryMissing", "AnnulusFailing"} <= names)
 
 
-def main(folder, resources):
+def main(folder):
     (folder / "token").write_text(TOKEN)
-    (folder / "console-token").write_text(CONSOLE_TOKEN)
     ring = ["--layout", "ring", "--default-level", "quorum", "--redis-mode", "cluster", "--durability", "none"]
     nodes = [Node("n1", folder, more=ring)]
     nodes += [Node(name, folder, nodes[:1]) for name in ("n2", "n3")]
     for node in nodes:
         eventually(f"{node.name} is ready", node.is_ready)
     with nodes[0].client() as client:
-        # Entries of the slow log must not make the console longer than the screen.
-        client.config_set("slowlog-log-slower-than", 0)
-        for _ in range(8):
-            client.ping()
-        client.config_set("slowlog-log-slower-than", 10000)
-        client.set(HOSTILE, "harmed")
         for number in range(KEYS):
             client.set(f"key:{number}", "value")
             client.get(f"key:{number}")
-    pages, browser = {}, None
-    if is_here("chromium"):
-        from playwright.sync_api import sync_playwright
-
-        chromium = resources.enter_context(sync_playwright()).chromium
-        browser = chromium.launch(executable_path=shutil.which("chromium"), args=["--no-sandbox"])
-        pages = {scheme: watch_console(browser, nodes[0], scheme) for scheme in ("light", "dark")}
     prometheus = Prometheus(nodes, folder) if is_here("prometheus", "promtool") else None
     check_metrics(nodes)
     check_redis_names(nodes[0])
-    for page in pages.values():
-        check_console(page, nodes[0])
-    picture(pages, "healthy")
     alerts = {}
     if prometheus:
         check("promtool", subprocess.run(["promtool", "check", "rules", DEPLOY / "alerts.yml"]).returncode, 0)
@@ -355,25 +267,17 @@ def main(folder, resources):
 
     alarms(first + later, False)
     nodes[2].kill()
-    for page in pages.values():
-        shows(page, "#health", "n3 is dead")
-        shows(page, "#found", "n3dead")
-    picture(pages, "dead")
     alarms(first, True)
     nodes[1].kill()
-    for page in pages.values():
-        shows(page, "#health", "100% of all keys cannot be written")
     alarms(later, True)
     nodes[0].kill()
-    for page in pages.values():
-        shows(page, "#health", "This node does not answer")
-    if browser or prometheus:
-        watch_mirror(folder, browser, bool(prometheus))
+    if prometheus:
+        watch_mirror(folder)
 
 
-with tempfile.TemporaryDirectory() as scratch, contextlib.ExitStack() as resources:
+with tempfile.TemporaryDirectory() as scratch:
     try:
-        main(pathlib.Path(scratch), resources)
+        main(pathlib.Path(scratch))
     finally:
         for log in sorted(pathlib.Path(scratch).glob("*.log")) if failed else ():
             print(f"--- {log.name}:", *log.read_text().splitlines()[-8:], sep="\n", file=sys.stderr)
