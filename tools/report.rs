@@ -313,6 +313,9 @@ pub struct TargetLoss {
     pub target: String,
     /// Number of lost connections.
     pub connections: usize,
+    /// Number of those that were lost during the preload, which may therefore lack keys.
+    #[serde(default)]
+    pub in_preload: usize,
     /// Number of successful reconnections.
     #[serde(default)]
     pub reconnected: usize,
@@ -332,6 +335,7 @@ impl TargetLoss {
                 continue;
             };
             sum.connections = sum.connections.saturating_add(loss.connections);
+            sum.in_preload = sum.in_preload.saturating_add(loss.in_preload);
             sum.reconnected = sum.reconnected.saturating_add(loss.reconnected);
             sum.requests = sum.requests.saturating_add(loss.requests);
         }
@@ -547,7 +551,7 @@ pub struct Outage {
 /// A time in which a shard of a Redis Cluster did not serve.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ShardOutage {
-    /// Address of its primary at the start of the run.
+    /// Address of its primary before the outage.
     pub target: String,
     /// The time from its last reply until its connections were replaced.
     #[serde(flatten)]

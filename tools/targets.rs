@@ -5,10 +5,11 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use annulus_client::NamedAddress;
 use annulus_client::arguments::address::TargetAddress;
 use annulus_client::arguments::credentials::{self, TlsTarget};
+use annulus_client::{NamedAddress, open_socket};
 use annulus_protocol::message::address::Address;
 use clap::Args;
 
@@ -35,7 +36,7 @@ pub struct Target {
     pub name: String,
     /// Its certificate must have one of these hosts.
     pub hosts: Vec<String>,
-    /// The first address of its host.
+    /// An address of its host.
     pub address: Address,
 }
 
@@ -44,6 +45,26 @@ impl Target {
     #[must_use]
     pub fn learnt(server: NamedAddress) -> Self {
         Self { name: server.to_string(), hosts: server.hosts, address: server.address }
+    }
+
+    /// The server at one of the `addresses` of a host. A name such as `localhost` may have several, of which the server
+    /// listens on one, so this takes the first that accepts a connection.
+    #[must_use]
+    pub fn among(addresses: Vec<NamedAddress>) -> Option<Self> {
+        const PATIENCE: Duration = Duration::from_millis(500);
+        let accepts = |it: &NamedAddress| addresses.len() == 1 || open_socket(it.address, PATIENCE).is_ok();
+        let place = addresses.iter().position(accepts).unwrap_or_default();
+        addresses.into_iter().nth(place).map(Self::learnt)
+    }
+
+    /// The same server at the address that its name has now, if it has one.
+    #[must_use]
+    pub fn resolved_anew(&self) -> Self {
+        let addresses = (!self.address.is_unix()).then(|| NamedAddress::resolve(&self.name).ok()).flatten();
+        Self {
+            address: addresses.and_then(Self::among).map_or(self.address, |now| now.address),
+            ..self.clone()
+        }
     }
 
     /// The form in which Annulus' own clients take it.
@@ -58,9 +79,8 @@ impl Target {
     /// # Errors
     /// The host cannot be resolved.
     pub fn beside(&self, host: &str, port: u16) -> io::Result<Self> {
-        let first = NamedAddress::resolve((host, port))?.into_iter().next();
-        let first = first.ok_or_else(|| io::Error::other(format!("{host} names no address")))?;
-        Ok(Self::learnt(first.or_hosts(&self.hosts)))
+        let addresses = NamedAddress::resolve((host, port))?.into_iter().map(|it| it.or_hosts(&self.hosts));
+        Self::among(addresses.collect()).ok_or_else(|| io::Error::other(format!("{host} names no address")))
     }
 }
 
@@ -105,10 +125,9 @@ pub fn resolve(given: &[String], options: &LoginOptions) -> Result<(Vec<Target>,
         }
         agree(&mut login.user, target.user.clone(), "users")?;
         agree(&mut login.password, target.password.clone(), "passwords")?;
-        let first = target.resolve()?.into_iter().next();
-        let NamedAddress { address, hosts } =
-            first.ok_or_else(|| format!("{} names no address", target.name))?;
-        targets.push(Target { name: target.name, hosts, address });
+        let found =
+            Target::among(target.resolve()?).ok_or_else(|| format!("{} names no address", target.name))?;
+        targets.push(Target { name: target.name, ..found });
     }
     // Servers from before users were introduced refuse every name.
     login.user = login.user.filter(|user| user != "default");
@@ -142,7 +161,7 @@ pub fn without_logins(argument: &str) -> String {
 }
 
 /// The password in a file. Other servers take longer ones than Annulus does.
-fn password_in(path: &Path) -> Result<Vec<u8>, String> {
+pub(crate) fn password_in(path: &Path) -> Result<Vec<u8>, String> {
     const BYTES_MAX: usize = 64 << 10;
     let long = || {
         let mut bytes = Vec::new();

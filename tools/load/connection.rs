@@ -40,8 +40,10 @@ pub(crate) enum Broken {
     Unasked,
     #[error("a reply is longer than {0} bytes")]
     TooLong(usize),
-    #[error("the target is no longer the primary of its shard")]
+    #[error("the target is no longer the primary")]
     Demoted,
+    #[error("{0}")]
+    Unopened(String),
     #[error("no reply for {0} ms")]
     Silent(u128),
 }
@@ -133,17 +135,39 @@ impl UnderWay {
     }
 }
 
+/// What a client draws its requests from.
+#[derive(Clone)]
+pub(crate) struct Source {
+    pub(crate) stream: Stream,
+    /// Indexes of the keys that it still has to preload.
+    pub(crate) to_preload: Range<u64>,
+    /// Number of operations that it may still draw before its connection is replaced, with `--reconnect-every`.
+    pub(crate) operations_left: usize,
+}
+
+impl Source {
+    const fn new(stream: Stream) -> Self {
+        Self { stream, to_preload: 0..0, operations_left: usize::MAX }
+    }
+
+    pub(crate) fn without_preload(&self) -> Self {
+        Self::new(self.stream.clone())
+    }
+}
+
 /// A connection.
 pub(crate) struct Connection<D> {
     pub(crate) socket: Socket,
     pub(crate) dialect: D,
-    pub(crate) stream: Stream,
+    pub(crate) source: Source,
     /// Index of the server.
     pub(crate) target: usize,
-    /// Indexes of the keys that this connection still has to preload.
-    pub(crate) to_preload: Range<u64>,
-    /// Number of operations that it may still be given before it is replaced, with `--reconnect-every`.
-    pub(crate) operations_left: usize,
+    /// That of the primary, if the run follows one.
+    pub(crate) generation: u64,
+    /// When the connection before it was lost, if only a reply shows that the server is back.
+    pub(crate) away_since: Option<Instant>,
+    /// In a Redis Cluster, the commands of its latest operations, which include all that are outstanding.
+    remembered: VecDeque<Vec<u8>>,
     /// Encoded requests that are not completely written.
     pub(crate) output: Vec<u8>,
     written: usize,
@@ -172,10 +196,11 @@ impl<D: Dialect> Connection<D> {
         Self {
             socket,
             dialect,
-            stream,
+            source: Source::new(stream),
             target,
-            to_preload: 0..0,
-            operations_left: usize::MAX,
+            generation: 0,
+            away_since: None,
+            remembered: VecDeque::new(),
             output: Vec::new(),
             written: 0,
             drained: 0,
@@ -200,6 +225,27 @@ impl<D: Dialect> Connection<D> {
         if let Some(tap) = &mut self.tap {
             tap.add_request(self.drained + self.output.len() as u64);
         }
+    }
+
+    /// Keeps the `commands` of the request that is added next, and returns memory that is free.
+    pub(crate) fn remember(&mut self, commands: Vec<u8>) -> Vec<u8> {
+        let free = (self.remembered.len() > self.outstanding).then(|| self.remembered.pop_front());
+        self.remembered.push_back(commands);
+        free.flatten().unwrap_or_default()
+    }
+
+    /// The commands of the request that has just been answered, if they were kept.
+    pub(crate) fn last_answered(&self) -> Option<&[u8]> {
+        self.remembered.iter().nth_back(self.outstanding).map(Vec::as_slice)
+    }
+
+    pub(crate) const fn has_answered(&self) -> bool {
+        self.first > 0
+    }
+
+    /// Since when its server has been away, unless it has answered.
+    pub(crate) fn unanswered_since(&self) -> Option<Instant> {
+        self.away_since.filter(|_| !self.has_answered())
     }
 
     /// Sets the times of the last `count` requests: those of a batch are sent when all are encoded.

@@ -1,22 +1,25 @@
 //! The consumers of `--consume`, which measure the way of a message from its producer.
 //!
 //! Invariant: a message counts if its producer's request was due during the measurement, however late it comes. Its
-//! stamp names this process, so the jobs that an earlier run has left do not count.
+//! stamp names this process, so the jobs that an earlier run has left do not count. A `consumer` has a connection.
+
+mod consumer;
 
 use std::io::{self, Write};
-use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use crate::load::command::{Filling, Template};
+use crate::load::command::Template;
 use crate::load::counters::{histogram, latency_us};
 use crate::load::locked;
 use crate::load::settings::Settings;
+use crate::load::stage::Loss;
 use crate::report::Delivery;
-use crate::resp::{Connection, Reply};
+use crate::resp::Reply;
+use consumer::Team;
 
 /// A stamp is a tag, and nanoseconds in so many hexadecimal digits.
 const DIGITS: usize = 16;
@@ -79,7 +82,7 @@ impl Stamps {
 /// The threads of the consumers. They end with their sockets.
 pub(crate) struct Consumers {
     stamps: Arc<Stamps>,
-    sockets: Vec<TcpStream>,
+    team: Arc<Team>,
     /// How many of them receive each message.
     copies: u64,
 }
@@ -92,37 +95,17 @@ impl Consumers {
         count: usize,
         stamps: &Arc<Stamps>,
     ) -> io::Result<Self> {
-        let subscribes = command.verb().is_some_and(|verb| verb.ends_with("subscribe"));
-        let mut request = Vec::new();
-        let replies = command.replies();
-        command.encode(&Filling::default(), |_, _| {}, &mut request);
-        let Settings { login, targets, database, .. } = settings;
-        let copies = if subscribes { count as u64 } else { 1 };
-        let mut all = Self { stamps: Arc::clone(stamps), sockets: Vec::new(), copies };
-        for target in targets.iter().cycle().take(count) {
-            let mut connection = Connection::open(target.address, &login.to(target))?;
-            if *database > 0 {
-                connection.ask(&["SELECT", &database.to_string()])?;
-            }
-            connection.send(&request)?;
-            if subscribes {
-                receive(&mut connection, stamps)?;
-            }
-            connection.stream().set_read_timeout(None)?;
-            all.sockets.push(connection.stream().try_clone()?);
-            let stamps = Arc::clone(stamps);
-            let again = if subscribes { Vec::new() } else { request.clone() };
-            thread::Builder::new().name("consumer".into()).spawn(move || {
-                let consume = || {
-                    (0..replies)
-                        .try_for_each(|_| receive(&mut connection, &stamps))
-                        .and_then(|()| connection.send(&again))
-                };
-                let failure = std::iter::repeat_with(consume).find_map(Result::err);
-                locked(&stamps.tally).failure = failure;
-            })?;
-        }
+        let team = Arc::new(Team::new(settings, command, count, Arc::clone(stamps)));
+        let copies = if team.subscribes { count as u64 } else { 1 };
+        let all = Self { stamps: Arc::clone(stamps), team, copies };
+        all.team.start(&settings.targets)?;
         Ok(all)
+    }
+
+    /// Moves their lost connections to `losses`, and the servers of the replaced ones to `replaced`.
+    pub(crate) fn take_losses(&self, losses: &mut Vec<Loss>, replaced: &mut Vec<usize>) {
+        losses.append(&mut locked(&self.team.losses));
+        replaced.append(&mut locked(&self.team.replaced));
     }
 
     /// Begins a stage whose measurement starts at `count_from`.
@@ -156,12 +139,8 @@ impl Consumers {
     }
 }
 
-fn receive(connection: &mut Connection, stamps: &Stamps) -> io::Result<()> {
-    stamps.note(&connection.receive()?, Instant::now())
-}
-
 impl Drop for Consumers {
     fn drop(&mut self) {
-        self.sockets.iter().for_each(|socket| _ = socket.shutdown(Shutdown::Both));
+        self.team.end();
     }
 }

@@ -219,9 +219,31 @@ impl Counters {
         }
     }
 
-    /// Adds counters with the same dimensions.
+    /// Makes room for so many `targets`, because a Redis Cluster may get further primaries.
+    pub(crate) fn widen(&mut self, targets: usize) {
+        self.shape.targets = self.shape.targets.max(targets);
+        self.replies.resize_with(self.shape.targets * self.shape.operations, Replies::none);
+    }
+
+    /// The same counters, with each target at its new position in `places`.
+    pub(crate) fn rearranged(mut self, places: &[usize]) -> Self {
+        let replies = std::mem::take(&mut self.replies);
+        self.widen(places.iter().max().map_or(0, |last| last + 1));
+        for (at, replies) in replies.into_iter().enumerate() {
+            let operations = self.shape.operations;
+            self.replies[places[at / operations] * operations + at % operations] = replies;
+        }
+        self
+    }
+
+    /// Adds counters of the same operations.
     pub(crate) fn add(&mut self, other: &Self) {
-        assert_eq!(self.shape, other.shape, "tallies of one stage are alike");
+        self.widen(other.shape.targets);
+        assert_eq!(
+            Shape { targets: other.shape.targets, ..self.shape },
+            other.shape,
+            "tallies of one stage are alike"
+        );
         for (own, others) in self.replies.iter_mut().zip(&other.replies) {
             own.add(others);
         }
@@ -355,6 +377,9 @@ mod tests {
         let service_ns = one.service_ns.as_ref().unwrap();
         assert_eq!((service_ns.len(), service_ns.max() / 1000), (3, 299));
         assert_eq!(one.of_target(1).latency_ns.max() / 1000, 300);
+        let mut grown = Counters::new(shape);
+        grown.add(&other.rearranged(&[0, 3]));
+        assert_eq!([1, 2, 3].map(|target| grown.of_target(target).of(Outcome::Miss)), [0, 0, 1]);
         one.clear();
         assert_eq!((one.answered(), one.all().latency_ns.len(), one.first_error), (0, 0, None));
     }

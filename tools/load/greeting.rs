@@ -39,12 +39,19 @@ pub(crate) enum Unwelcome {
     Refused { target: String, says: String },
     #[error("{target}: {source}")]
     Malformed { target: String, source: Malformed },
+    #[error("{target} does not serve: {why}")]
+    NotServing { target: String, why: String },
+    #[error("{0}")]
+    NotFound(String),
 }
 
 /// What to do about an error of the system.
 fn advice(error: &io::Error) -> &'static str {
     match error.kind() {
         ErrorKind::ConnectionRefused | ErrorKind::NotFound => "; is a server running there?",
+        ErrorKind::AddrNotAvailable => {
+            "; this machine may have no port left: open fewer connections, or widen net.ipv4.ip_local_port_range"
+        }
         _ if error.raw_os_error() == Some(Errno::MFILE.raw_os_error()) => "; raise the limit with ulimit -n",
         _ => "",
     }
@@ -72,7 +79,7 @@ pub(crate) fn connect<D: Dialect>(
     follower: Option<&Arc<Follower>>,
 ) -> Result<Connection<D>, Unwelcome> {
     let login = settings.login.to(server);
-    let name = || settings.targets[target].name.clone();
+    let name = || server.name.clone();
     let unreachable = |source| Unwelcome::Unreachable { target: name(), source };
     let mut socket =
         BlockingSocket::open(server.address, CONNECT_TIMEOUT, login.tls.as_ref()).map_err(unreachable)?;

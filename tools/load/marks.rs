@@ -36,8 +36,9 @@ pub(crate) fn marks(result: &Report) -> Vec<String> {
     let objectives = result.objectives.as_ref();
     marks.extend(objectives.and_then(missed).map(|missed| format!("missed the objective: {missed}")));
     for loss in &result.losses {
+        let preload = if loss.in_preload > 0 { "; the preload was under way, and may lack keys" } else { "" };
         marks.push(format!(
-            "lost {} connections to {}, {} of which were made anew: {}",
+            "lost {} connections to {}, {} of which were made anew: {}{preload}",
             loss.connections, loss.target, loss.reconnected, loss.reason
         ));
     }

@@ -14,7 +14,7 @@
 //!
 //! `run_file` adds the options of a TOML file, and `ignored` names those without an effect. `rates` describes ramps and
 //! bursts, `replay` supplies recorded requests instead of generated ones, and `objective` judges a result. `primary`
-//! and `shards` find the servers of a mirror or a Redis Cluster, `successors` those after its failovers, and `routes`
+//! follows a mirror or Sentinels, and `cluster` the `shards` of a Redis Cluster, for the `locator`; `routes` finds
 //! the keys of commands there. `consumers` receive what the load produces. `disturb` does other things to the servers
 //! meanwhile, and `verify` checks that they keep what was written. `safety` refuses a run that may destroy data.
 //!
@@ -26,6 +26,7 @@
 
 mod against;
 mod background;
+mod cluster;
 mod collect;
 mod command;
 mod comparison;
@@ -42,6 +43,7 @@ mod greeting;
 mod ignored;
 mod inserts;
 mod keys;
+mod locator;
 mod marks;
 mod mix;
 mod objective;
@@ -71,7 +73,6 @@ mod sheet;
 mod sides;
 mod stage;
 mod stop;
-mod successors;
 mod summary;
 mod timeline;
 mod values;

@@ -137,8 +137,11 @@ pub(crate) struct ServerOptions {
     /// also to its successors.
     #[arg(long, value_name = "NAME", conflicts_with = "primary")]
     pub(crate) sentinel: Option<String>,
+    /// File with the password of the Sentinels, if it is not that of the servers.
+    #[arg(long, value_name = "FILE", requires = "sentinel")]
+    pub(crate) sentinel_password_file: Option<PathBuf>,
     /// The target is a node of a Redis Cluster: connect to all its primaries, send each request to that of its key, and
-    /// follow MOVED; with --keep-going also to the replicas that take over.
+    /// follow slots that move; with --keep-going also after a primary has failed.
     #[arg(long, conflicts_with_all = [
         "primary", "sentinel", "reconnect_every", "probe", "replay", "consume", "explain", "slowest",
     ])]

@@ -9,13 +9,14 @@ use std::time::Instant;
 
 use crate::Sending;
 use crate::load::command::{Filling, Template};
-use crate::load::connection::{Connection, Kind, Times, UnderWay};
+use crate::load::connection::{Connection, Kind, Source, Times, UnderWay};
 use crate::load::consumers::Stamps;
 use crate::load::dialect::{Dialect, Request};
 use crate::load::distribution::Stream;
 use crate::load::inserts::Inserts;
 use crate::load::keys::KeyText;
 use crate::load::mix::{Mix, Operation};
+use crate::load::primary::PrimaryFinder;
 use crate::load::settings::Settings;
 use crate::load::verify::Verifier;
 use annulus_protocol::codec::resp::slot::slot_of;
@@ -115,21 +116,40 @@ impl<'a> Requests<'a> {
         self.settings.load.pipeline
     }
 
+    /// Number of the servers at the start of the run.
+    pub(crate) const fn targets(&self) -> usize {
+        self.settings.targets.len()
+    }
+
+    /// What finds the primary, if the requests follow it to its successors.
+    pub(crate) fn primary(&self) -> Option<&'a PrimaryFinder> {
+        self.settings.primary.as_deref().filter(|_| self.settings.keep_going)
+    }
+
+    pub(crate) const fn are_recorded(&self) -> bool {
+        self.settings.replay.is_some()
+    }
+
+    /// Whether they are the plain writes of a preload.
+    pub(crate) fn sets_each_key(&self) -> bool {
+        self.plan == Plan::Preload && self.settings.preload_command.is_none() && !self.are_recorded()
+    }
+
     /// Takes the operations that so many `clients` of a closed loop may send now, with `outstanding` ones together.
     #[inline]
-    pub(crate) fn batch<D>(
+    pub(crate) fn batch(
         &self,
-        connection: &Connection<D>,
+        source: &Source,
         outstanding: usize,
         clients: usize,
         sending: Option<Sending>,
     ) -> usize {
         let room = |pipeline| room(sending.unwrap_or(self.settings.sending), outstanding, clients * pipeline);
-        let allowed = || room(self.pipeline()).min(connection.operations_left);
+        let allowed = || room(self.pipeline()).min(source.operations_left);
         match self.plan {
             Plan::Drain | Plan::Replay | Plan::Borrowed => 0,
             Plan::Preload => {
-                let left = connection.to_preload.end - connection.to_preload.start;
+                let left = source.to_preload.end - source.to_preload.start;
                 room(self.pipeline().max(PRELOAD_PIPELINE_MIN))
                     .min(usize::try_from(left).unwrap_or(usize::MAX))
             }
@@ -144,14 +164,14 @@ impl<'a> Requests<'a> {
     /// Encodes the next requests of `connection` in a closed loop, and returns their number; 0 if it must wait or the
     /// plan is finished.
     pub(crate) fn fill<D: Dialect>(&mut self, connection: &mut Connection<D>) -> usize {
-        let batch = self.batch(connection, connection.outstanding, 1, None);
+        let batch = self.batch(&connection.source, connection.outstanding, 1, None);
         if batch == 0 {
             return 0;
         }
         // A placeholder until the batch is encoded and its send time is known.
         let encoding = Times::both(connection.heard_at);
         for _ in 0..batch {
-            let request = self.choose(connection, encoding);
+            let request = self.choose::<D>(&mut connection.source, encoding);
             self.encode(connection, request);
         }
         connection.stamp(batch, Times::both(Instant::now()));
@@ -160,12 +180,12 @@ impl<'a> Requests<'a> {
 
     /// The next key to preload, or a random operation.
     #[inline]
-    pub(crate) fn choose<D: Dialect>(&self, connection: &mut Connection<D>, times: Times) -> UnderWay {
+    pub(crate) fn choose<D: Dialect>(&self, source: &mut Source, times: Times) -> UnderWay {
         if self.plan == Plan::Preload {
-            return UnderWay::new(times, connection.to_preload.next().unwrap_or_default(), 0);
+            return UnderWay::new(times, source.to_preload.next().unwrap_or_default(), 0);
         }
-        connection.operations_left -= 1;
-        let stream = &mut connection.stream;
+        source.operations_left -= 1;
+        let stream = &mut source.stream;
         let place = self.mix.draw(&mut stream.rng);
         let operation = self.mix.operations()[place];
         let mut index = match operation {
@@ -215,7 +235,12 @@ impl<'a> Requests<'a> {
         let at = self.settings.load.first_key + under_way.index;
         let request = match self.operation(&under_way) {
             (_, Some(commands)) => {
-                self.write_commands(commands, &under_way, &mut connection.stream, &mut connection.output);
+                self.write_commands(
+                    commands,
+                    &under_way,
+                    &mut connection.source.stream,
+                    &mut connection.output,
+                );
                 connection.dialect.expect(&commands.expected);
                 return connection.push(under_way);
             }
@@ -277,7 +302,7 @@ impl<'a> Requests<'a> {
 
     fn write<D: Dialect>(&mut self, connection: &mut Connection<D>, under_way: UnderWay) {
         let key = self.keys.of(self.settings.load.first_key + under_way.index);
-        let value = self.settings.values.draw(&mut connection.stream.rng);
+        let value = self.settings.values.draw(&mut connection.source.stream.rng);
         connection.dialect.encode(Request::Set { key, value }, &mut connection.output);
         connection.push(under_way);
     }

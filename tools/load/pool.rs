@@ -63,12 +63,12 @@ fn other_protocol(error: &Broken, answered: u64) -> &'static str {
 fn cluster_advice(error: &str) -> &'static str {
     match error.split(' ').next() {
         Some("-MOVED") => {
-            "; for a Redis Cluster give --cluster, which follows MOVED between the primaries of the start \
-             unless a part of the operation has run, and with --keep-going follows a failover"
+            "; for a Redis Cluster give --cluster, which follows redirections for up to --reply-timeout"
         }
         Some("-ASK" | "-TRYAGAIN") => {
-            "; if slots of a Redis Cluster are moving, allow for that with --errors-max"
+            "; a slot of a Redis Cluster is moving, for which --cluster waits for up to --reply-timeout"
         }
+        Some("-READONLY") => "; to follow a primary to its successors, give --sentinel and --keep-going",
         Some("-CROSSSLOT") => "; in a Redis Cluster, give the keys of a command one tag, as in {{same-key}}",
         _ => "",
     }
@@ -81,8 +81,10 @@ pub(crate) enum Failure {
     Unwelcome(#[from] Unwelcome),
     #[error("{target}: {source}, {answered} operations into the phase{}", other_protocol(source, *answered))]
     Broken { target: String, source: Broken, answered: u64 },
-    #[error("every connection broke, the last to {target}: {reason}, {answered} operations into the phase")]
-    NoneLeft { target: String, reason: String, answered: u64 },
+    #[error(
+        "{what}, and {target} was not back within --reply-timeout: {why}; {answered} operations into the phase"
+    )]
+    Away { what: &'static str, target: String, why: String, answered: u64 },
     #[error(
         "{target}: {errors} error replies, the first: {first}{}{}",
         password_advice(first),
@@ -177,7 +179,7 @@ pub(crate) struct WorkerPool<'a, D> {
     /// Lost connections, and the servers of those that were replaced.
     losses: Vec<Loss>,
     replaced: Vec<usize>,
-    /// Replaces lost connections, with `--keep-going`.
+    /// Opens connections during the run, if that may need any.
     reconnector: Option<Reconnector<D>>,
     explainer: Explainer,
     consumers: Option<Consumers>,
@@ -208,16 +210,20 @@ impl<'a, D: Dialect> Maker<'a, '_, D> {
     ) -> io::Result<Worker<'a, D>> {
         let settings = self.settings;
         let Settings { reply_timeout, keep_going: keeps_going, ref load, .. } = *settings;
-        let operations_max = load.reconnect_every.filter(|_| number < load.threads);
+        let is_probe = number == load.threads;
+        let operations_max = load.reconnect_every.filter(|_| !is_probe);
         let connection_limits =
-            ConnectionLimits { outstanding_max, reply_timeout, keeps_going, operations_max };
+            ConnectionLimits { outstanding_max, reply_timeout, keeps_going, is_probe, operations_max };
         let lengths = &settings.values.lengths;
         let replies = replies_per_read(settings.sending, settings.load.pipeline);
         let buffer = ReadBuffer::new::<D>(lengths.mean(), replies);
         let requests = Requests::new(settings, mix, self.shared);
         let mut worker =
             Worker::new(number, connection_limits, requests, buffer, reconnector.as_mut(), self.stop.flag())?;
-        settings.shards.iter().for_each(|shards| worker.shard(shards.clone()));
+        settings
+            .cluster
+            .iter()
+            .for_each(|cluster| worker.shard(Arc::clone(cluster), settings.routes.clone()));
         Ok(worker)
     }
 
@@ -236,7 +242,7 @@ impl<'a, D: Dialect> Maker<'a, '_, D> {
             // The connections of an open loop take turns. With equal shares, they would all be replaced at once.
             let early =
                 if load.arrivals.is_some() { operations as usize * number / load.connections } else { 0 };
-            connection.operations_left = operations as usize - early;
+            connection.source.operations_left = operations as usize - early;
         }
         // The connection's part of the keys, among all connections to the same server.
         let place = number / targets.len();
@@ -245,7 +251,7 @@ impl<'a, D: Dialect> Maker<'a, '_, D> {
             (u128::from(self.settings.preloaded_keys()) * place as u128 / places as u128) as u64
         };
         if self.settings.replay.is_none() {
-            connection.to_preload = part(place)..part(place + 1);
+            connection.source.to_preload = part(place)..part(place + 1);
         }
         Ok(connection)
     }
@@ -262,8 +268,9 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         let Settings { load, targets, .. } = settings;
         let explainer = Explainer::start(settings);
         let maker = Maker { settings, shared, stop, dialect, explainer: &explainer };
-        let mut reconnector = (settings.keep_going || load.reconnect_every.is_some())
-            .then(|| Reconnector::new(dialect.clone()));
+        let mut reconnector =
+            (settings.keep_going || load.reconnect_every.is_some() || settings.cluster.is_some())
+                .then(|| Reconnector::new(dialect.clone()));
         let mut workers = Vec::new();
         for number in 0..load.threads {
             workers.push(maker.worker(number, &settings.mix, OUTSTANDING_MAX, &mut reconnector)?);
@@ -275,7 +282,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
                 continue;
             };
             let (target, worker) = place(own, targets.len(), load.threads);
-            routes.push((worker, workers[worker].live));
+            routes.push((worker, workers[worker].clients));
             workers[worker].add(maker.connection(number, target)?)?;
         }
         let mut probe = None;
@@ -368,11 +375,12 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             self.losses.append(&mut worker.losses);
             self.replaced.append(&mut worker.replaced);
         }
+        self.consumers.iter().for_each(|it| it.take_losses(&mut self.losses, &mut self.replaced));
         let ended_at = collected.ended_at;
-        let vacancies: Vec<_> = self.workers.iter_mut().flat_map(|it| it.take_vacancies(ended_at)).collect();
+        let outages: Vec<_> = self.workers.iter_mut().flat_map(|it| it.take_outages(ended_at)).collect();
         let mut result = self.summed(stage_plan, &served, count_from, collected, watch)?;
         if let Some(phase) = &mut result.phase {
-            phase.shard_outages = served.shard_outages(&vacancies, &self.settings.targets);
+            phase.shard_outages = served.shard_outages(&outages, &self.settings.target_names());
         }
         if let Some((phase, windows)) = result.phase.as_mut().zip(windows) {
             phase.disturbances = windows.report(self.settings, count_from);
@@ -393,7 +401,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         let stop = self.stop;
         let seed = settings.load.seed.wrapping_add(self.open_loops << 32);
         self.open_loops += u64::from(stage_plan.rate.is_some());
-        let live: usize = self.workers.iter().map(Worker::connected).sum();
+        let clients: usize = self.workers.iter().map(|worker| worker.clients).sum();
         let probed = Stage {
             plan: Plan::Mix,
             shape: Shape { targets: 1, operations: 1, open: true },
@@ -404,13 +412,15 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         };
         let probe_rate = settings.load.probes_per_second.filter(|_| stage_plan.plan != Plan::Preload);
         let running = &AtomicUsize::new(self.workers.len());
+        // Connections are still opened while the workers wait for their last replies.
+        let has_ended = &AtomicBool::new(false);
         thread::scope(|scope| {
             let (tell, heard) = mpsc::channel();
             for (number, worker) in self.workers.iter_mut().enumerate() {
                 let schedule = stage_plan.rate.map(|rate| {
                     let rates = settings.rates.clone().unwrap_or_else(|| Rates::steady(rate));
                     let part = settings.share();
-                    let share = worker.connected().max(1) as f64 / (live.max(1) * part.count) as f64;
+                    let share = worker.clients as f64 / (clients * part.count) as f64;
                     let turn = number * part.count + part.index;
                     let lane = Lane { share, turn, seed: seed.wrapping_add(turn as u64) };
                     Schedule::new(rates, settings.arrivals, lane, begin..stage.count_from)
@@ -435,7 +445,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             }
             drop((tell, tell_probe));
             if let Some(reconnector) = &self.reconnector {
-                scope.spawn(|| reconnector.run(settings, &self.explainer, stage.enough));
+                scope.spawn(|| reconnector.run(settings, &self.explainer, has_ended));
             }
             stage.windows.iter().for_each(|it| it.start(scope, settings, stage.count_from, stage.enough));
             collect(settings, stop, stage_plan, stage, &heard, collected, watch);
@@ -449,6 +459,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
                     }
                 }
             }
+            has_ended.store(true, Ordering::Relaxed);
         });
     }
 
@@ -460,7 +471,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         collected: Collected,
         watch: &mut Watch<'_>,
     ) -> Result<StageResult, Failure> {
-        let Settings { targets, mix, keep_going, .. } = self.settings;
+        let Settings { mix, keep_going, .. } = self.settings;
         let Collected { timeline, start, end, ended_at, drained_at, probed, failed, cut_short, .. } =
             collected;
         let end = match end {
@@ -475,7 +486,9 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             self.settings.reply_timeout
         };
         let consumers = self.consumers.as_ref().filter(|_| stage_plan.plan != Plan::Preload);
-        let sum = timeline.sum;
+        let targets = self.settings.target_names();
+        let mut sum = timeline.sum;
+        sum.widen(targets.len());
         let delivery = consumers.map(|consumers| consumers.end(patience)).transpose();
         let phase = start.filter(|_| ended_at > count_from).map(|start| {
             let ends =
@@ -484,7 +497,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
                 Plan::Preload => &[Operation::Set.name().to_owned()],
                 _ => mix.names(),
             };
-            let phase = summary::phase(&sum, &ends, operations, targets);
+            let phase = summary::phase(&sum, &ends, operations, &targets);
             let phase = Phase {
                 probe: probed.map(|counters| summary::probe(&counters)),
                 explanation: explanation.filter(|_| stage_plan.plan != Plan::Preload),
@@ -506,18 +519,19 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         if self.stop.is_interrupted() {
             return Err(Failure::Interrupted);
         }
-        let name = |target: usize| self.settings.targets[target].name.clone();
+        let name = |target: usize| self.settings.target_names().swap_remove(target);
         let answered = sum.answered();
-        if self.workers.iter().all(|worker| worker.connected() == 0)
-            && let Some(last) = self.losses.last()
-        {
-            let target = name(last.target);
-            let reason = last.reason.to_string();
-            return Err(Failure::NoneLeft { target, reason, answered });
-        }
         match failed {
+            Some(Failed::Away { target, why, is_last }) => {
+                let what = match stage_plan.plan {
+                    Plan::Preload => "the preload is not whole: connections broke",
+                    _ if is_last => "every connection broke",
+                    _ => "the connections to a shard broke",
+                };
+                return Err(Failure::Away { what, target: name(target), why, answered });
+            }
             Some(Failed::Target(target, source)) => {
-                let refusal = || refusal(self.settings.targets[target].address).map(Broken::Refused);
+                let refusal = || refusal(self.settings.targets.get(target)?.address).map(Broken::Refused);
                 let source = source.is_end().then(refusal).flatten().unwrap_or(source);
                 return Err(Failure::Broken { target: name(target), source, answered });
             }
@@ -562,22 +576,18 @@ impl<D: Dialect> Pool for WorkerPool<'_, D> {
     }
 
     fn losses(&self) -> Vec<TargetLoss> {
-        let mut losses: Vec<TargetLoss> = Vec::new();
-        for loss in &self.losses {
-            let target = &self.settings.targets[loss.target].name;
-            match losses.iter_mut().find(|before| before.target == *target) {
-                Some(before) => {
-                    before.connections += 1;
-                    before.requests += loss.requests;
-                }
-                None => losses.push(TargetLoss {
-                    target: target.clone(),
-                    connections: 1,
-                    reconnected: self.replaced.iter().filter(|place| **place == loss.target).count(),
-                    requests: loss.requests,
-                    reason: loss.reason.to_string(),
-                }),
-            }
+        let names = self.settings.target_names();
+        let of_connection = |loss: &Loss| TargetLoss {
+            target: names[loss.target].clone(),
+            connections: 1,
+            in_preload: loss.is_in_preload.into(),
+            reconnected: 0,
+            requests: loss.requests,
+            reason: loss.reason.to_string(),
+        };
+        let mut losses = TargetLoss::summed(&self.losses.iter().map(of_connection).collect::<Vec<_>>());
+        for loss in &mut losses {
+            loss.reconnected = self.replaced.iter().filter(|place| names[**place] == loss.target).count();
         }
         losses
     }

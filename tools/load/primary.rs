@@ -1,99 +1,216 @@
-//! Finds the primary of a mirror, or the one that Sentinels name.
+//! Finds the primary of a mirror, or the one that Sentinels name, and notices when it changes.
 //!
-//! Invariant: nothing here is measured. A node's answer may be outdated; a follower then proxies the connection.
+//! Invariant: a node's answer may be outdated, so a server is the primary only once it has confirmed that itself.
+//! Connections to a primary are good for one *generation*. Nothing here is measured.
 
-use std::io;
+mod mirror;
+mod sentinel;
 
-use crate::resp::{Connection, Reply};
-use crate::targets::{Login, Target};
-use annulus_client::{Client, ClientOptions, NamedAddress, Operations};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::thread;
+use std::time::{Duration, Instant};
 
-/// The nodes of a mirror or the Sentinels, and how to log in to them.
+use crate::load::locked;
+use crate::targets::Target;
+pub(crate) use mirror::Mirror;
+pub(crate) use sentinel::Sentinels;
+
+/// How long a node may take before the next one is asked. Before a run, they all get a second and longer chance.
+const PATIENCE: Duration = Duration::from_millis(500);
+const LAST_PATIENCE: Duration = Duration::from_secs(3);
+/// The pause before the nodes are asked again, and for how long their answers may be outdated before a run.
+const PAUSE: Duration = Duration::from_millis(200);
+const OUTDATED_MAX: Duration = Duration::from_secs(5);
+/// Maximum number of the nodes that are known.
+const NODES_MAX: usize = 64;
+
+/// A way to ask nodes for the primary.
+pub(crate) trait Discovery: Send + Sync {
+    /// The primary that `node` names. If it `lists`, also the other nodes that can be asked.
+    fn ask(&self, node: &Target, lists: bool, patience: Duration)
+    -> Result<(Target, Vec<Target>), NoPrimary>;
+
+    /// Asks a server whether it is the primary.
+    fn confirm(&self, primary: &Target, patience: Duration) -> Result<(), String>;
+
+    /// Waits until `node` may name another one than `primary`, or for some seconds.
+    fn wait_for_change(&self, node: &Target, primary: &Target);
+
+    /// What it means that no node has given a better answer than this.
+    fn verdict(&self, best: Failure) -> String;
+}
+
+/// How far a question for the primary has come, from the worst to the best.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Failure {
+    Unreachable,
+    Silent,
+    Refused,
+    Unknown,
+    Outdated,
+}
+
+/// Why a node has not led to the primary.
+pub(crate) struct NoPrimary(Failure, String);
+
+/// A server, and the generation of the connections to it.
+#[derive(Clone)]
+pub(crate) struct Found {
+    pub(crate) server: Target,
+    pub(crate) generation: u64,
+}
+
+/// The nodes of a mirror or the Sentinels, and what they have said.
 pub(crate) struct PrimaryFinder {
+    discovery: Arc<dyn Discovery>,
+    search: Mutex<Search>,
+    /// The last primary that was confirmed.
+    current: Mutex<Target>,
+    generation: AtomicU64,
+}
+
+struct Search {
+    /// The one whose answer was last right comes first.
     nodes: Vec<Target>,
-    login: Login,
-    /// The name by which Sentinels know the primary.
-    name: Option<String>,
+    /// When they were last asked, whether a known primary was trusted, and the result.
+    last: Option<(Instant, bool, Result<Found, String>)>,
 }
 
 impl PrimaryFinder {
-    /// Asks the targets for the primary. Returns it, and a finder that knows all nodes of its mirror.
+    /// Asks the `nodes` for the primary. If it `watches`, a thread looks for changes as long as the finder exists.
     pub(crate) fn start(
-        targets: &[Target],
-        login: &Login,
-        name: Option<String>,
-    ) -> Result<(Self, Target), String> {
-        let option = if name.is_some() { "--sentinel" } else { "--primary" };
-        let mut finder = Self { nodes: targets.to_vec(), login: login.clone(), name };
-        let (primary, nodes) = finder.ask().map_err(|why| format!("{option}: {why}"))?;
-        finder.nodes.extend(nodes);
+        discovery: Arc<dyn Discovery>,
+        nodes: &[Target],
+        watches: bool,
+    ) -> Result<(Arc<Self>, Target), String> {
+        let mut search = Search { nodes: nodes.to_vec(), last: None };
+        let began = Instant::now();
+        let mut patience = PATIENCE;
+        let primary = loop {
+            match search.round(&*discovery, None, patience) {
+                Ok(primary) => break primary,
+                Err(NoPrimary(Failure::Silent, _)) if patience == PATIENCE => {}
+                Err(NoPrimary(Failure::Outdated, _)) if began.elapsed() < OUTDATED_MAX => {
+                    thread::sleep(PAUSE)
+                }
+                Err(NoPrimary(_, why)) => return Err(why),
+            }
+            patience = LAST_PATIENCE;
+        };
+        let current = primary.clone().into();
+        let finder = Arc::new(Self { discovery, search: search.into(), current, generation: 0.into() });
+        if watches {
+            let watched = Arc::downgrade(&finder);
+            let watcher = thread::Builder::new().name("primary".into()).spawn(move || watch(&watched));
+            watcher.map_err(|error| error.to_string())?;
+        }
         Ok((finder, primary))
     }
 
-    /// The present primary, if any node knows one.
+    /// The present primary, if there is one.
     pub(crate) fn find(&self) -> Option<Target> {
-        self.ask().ok().map(|(primary, _)| primary)
+        self.resolve(false).ok().map(|found| found.server)
     }
 
-    /// The primary that the first node names, and all nodes.
-    fn ask(&self) -> Result<(Target, Vec<Target>), String> {
-        let Login { user, password, tls } = self.login.clone();
-        let tls = tls.map(|tls| tls.options);
-        let mut why = String::new();
-        let options =
-            ClientOptions { user: user.unwrap_or_default(), password, tls, ..ClientOptions::default() };
-        for asked in &self.nodes {
-            let node = &asked.address;
-            if let Some(name) = &self.name {
-                match self.ask_sentinel(asked, name) {
-                    Ok(primary) => return Ok((primary, Vec::new())),
-                    Err(error) => why = format!("{node}: {error}"),
-                }
-                continue;
-            }
-            let described = Client::connect_to_named(&[asked.named_address()], options.clone())
-                .and_then(|mut it| it.cluster());
-            let cluster = match described {
-                Ok(Some(cluster)) if cluster.mirror.is_some() => cluster,
-                Ok(_) => return Err(format!("{node} is no node of a mirror")),
-                Err(error) => {
-                    why = format!("{node}: {error}");
+    /// Asks for the present primary. If it `trusts`, the last one need not confirm its role again, which would cost it
+    /// a connection. Threads that want it together share one question.
+    pub(crate) fn resolve(&self, trusts: bool) -> Result<Found, String> {
+        let wanted_at = Instant::now();
+        let mut search = locked(&self.search);
+        if let Some((asked_at, has_trusted, found)) = &search.last
+            && *asked_at >= wanted_at
+            && (trusts || !has_trusted)
+        {
+            return found.clone();
+        }
+        let asked_at = Instant::now();
+        let before = self.current();
+        let is_trusted = trusts && search.last.as_ref().is_none_or(|(.., found)| found.is_ok());
+        let found = search.round(&*self.discovery, is_trusted.then_some(&before), PATIENCE).map(|server| {
+            *locked(&self.current) = server.clone();
+            let change = u64::from(server.address != before.address);
+            Found { server, generation: self.generation.fetch_add(change, Ordering::Relaxed) + change }
+        });
+        search.last.insert((asked_at, trusts, found.map_err(|NoPrimary(_, why)| why))).2.clone()
+    }
+
+    /// The last primary that was found.
+    pub(crate) fn current(&self) -> Target {
+        locked(&self.current).clone()
+    }
+
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Relaxed)
+    }
+
+    /// Ends a generation whose server has turned out to be a replica.
+    pub(crate) fn end_generation(&self, generation: u64) {
+        // It fails if another connection has found that out first.
+        let _ = self.generation.compare_exchange(
+            generation,
+            generation + 1,
+            Ordering::Relaxed,
+            Ordering::Relaxed,
+        );
+    }
+}
+
+impl Search {
+    /// Asks the nodes in turn, until one names a server that is `trusted` or confirms its role.
+    fn round(
+        &mut self,
+        discovery: &dyn Discovery,
+        trusted: Option<&Target>,
+        patience: Duration,
+    ) -> Result<Target, NoPrimary> {
+        let mut failures = Vec::new();
+        let mut refuted = Vec::new();
+        let mut place = 0;
+        while let Some(node) = self.nodes.get(place).map(Target::resolved_anew) {
+            place += 1;
+            let (primary, others) = match discovery.ask(&node, trusted.is_none(), patience) {
+                Ok(answer) => answer,
+                Err(NoPrimary(failure, why)) => {
+                    failures.push(NoPrimary(failure, format!("{}: {why}", node.name)));
                     continue;
                 }
             };
-            let target = |node: &annulus_protocol::message::description::ClusterNode| {
-                let server = NamedAddress::of_node(node, options.uses_tls()).into_iter().next()?;
-                Some(Target {
-                    name: node.address_for(options.uses_tls()).to_string(),
-                    ..Target::learnt(server)
-                })
-            };
-            if let Some(primary) = cluster.primary().and_then(target) {
-                return Ok((primary, cluster.nodes.iter().filter_map(target).collect()));
+            for other in others {
+                if self.nodes.len() < NODES_MAX && self.nodes.iter().all(|it| it.address != other.address) {
+                    self.nodes.push(other);
+                }
             }
-            why = format!("{node} knows no primary");
+            if refuted.contains(&primary.address) {
+                continue;
+            }
+            let is_trusted = trusted.is_some_and(|trusted| trusted.address == primary.address);
+            if !is_trusted && let Err(why) = discovery.confirm(&primary, 2 * patience) {
+                let why = format!("{} names {}, but {why}", node.name, primary.name);
+                failures.push(NoPrimary(Failure::Outdated, why));
+                refuted.push(primary.address);
+                continue;
+            }
+            self.nodes[..place].rotate_right(1);
+            return Ok(primary);
         }
-        Err(why)
+        let best = failures.iter().map(|it| it.0).max().unwrap_or(Failure::Unreachable);
+        let reasons: Vec<_> = failures.iter().map(|it| it.1.replace(char::is_control, " ")).collect();
+        Err(NoPrimary(best, format!("{} ({})", discovery.verdict(best), reasons.join("; "))))
     }
+}
 
-    fn ask_sentinel(&self, sentinel: &Target, name: &str) -> io::Result<Target> {
-        let question = [vec!["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]];
-        let ask = |login: &Login| {
-            Ok::<_, io::Error>(
-                Connection::open(sentinel.address, &login.to(sentinel))?.call(&question)?.remove(0),
-            )
-        };
-        // A Sentinel often has no password although its servers have one.
-        let reply = match ask(&Login { tls: self.login.tls.clone(), ..Login::default() })? {
-            Reply::Error(_) if self.login.password.is_some() => ask(&self.login)?,
-            reply => reply,
-        };
-        match &reply {
-            Reply::Array(pair) if let [host, port] = &pair[..] => {
-                sentinel.beside(host.text(), port.text().parse().unwrap_or(0))
-            }
-            Reply::Error(error) => Err(io::Error::other(error.escape_debug().to_string())),
-            _ => Err(io::Error::other(format!("it knows no primary {name:?}"))),
-        }
+/// Asks again whenever the primary may have changed, because a former one need not close its connections.
+fn watch(watched: &Weak<PrimaryFinder>) {
+    while let Some(finder) = watched.upgrade() {
+        let discovery = Arc::clone(&finder.discovery);
+        let node = locked(&finder.search).nodes[0].clone();
+        let primary = finder.current();
+        drop(finder);
+        let began = Instant::now();
+        discovery.wait_for_change(&node.resolved_anew(), &primary);
+        thread::sleep(PAUSE.saturating_sub(began.elapsed())); // A node that is down is not asked all the time.
+        // A failure matters only to a connection that is opened, which asks again.
+        let _ = watched.upgrade().map(|finder| finder.resolve(true));
     }
 }

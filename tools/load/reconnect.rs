@@ -1,50 +1,58 @@
-//! Replaces connections: lost ones with `--keep-going`, and spent ones with `--reconnect-every`.
+//! Opens connections during a run: in the place of lost or spent ones, and to the new primaries of a Redis Cluster.
 //!
 //! Invariant: workers do not wait for connections, and connections do not wait for each other. Separate threads open
-//! them, including the greeting, and then hand them over. Failed attempts are repeated after a pause until the stage
-//! ends, and in the next stage. Without `--keep-going` they are given up after the reply timeout.
+//! them, including the greeting, and then hand them over. Each request is one attempt, and its worker decides whether
+//! to ask again.
 
 use std::io;
-use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::{self, Scope};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mio::{Registry, Token, Waker};
 
+use crate::Protocol;
 use crate::load::connection::Connection;
 use crate::load::dialect::Dialect;
 use crate::load::distribution::Stream;
 use crate::load::explain::Explainer;
 use crate::load::greeting::{Unwelcome, connect};
+use crate::load::locator::Locator;
 use crate::load::locked;
+use crate::load::primary::Found;
 use crate::load::settings::Settings;
+use crate::resp::{self, Reply};
 use crate::targets::Target;
 
 /// Pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const PAUSE: Duration = Duration::from_millis(50);
+/// How long a server may take to show that it serves.
+const PATIENCE: Duration = Duration::from_secs(1);
 /// Maximum number of connections that are being opened at a time, each by a thread.
 const OPENERS_MAX: usize = 1024;
 /// The event that tells a worker of a new connection. No connection has this number.
 const MADE: Token = Token(usize::MAX);
 
-/// A connection that has left its place, and the state that its replacement continues with.
+/// A connection that a worker asks for.
 pub(crate) struct Missing {
     pub(crate) worker: usize,
     /// Its number among the worker's connections.
     pub(crate) number: usize,
     pub(crate) target: usize,
     pub(crate) stream: Stream,
-    pub(crate) to_preload: Range<u64>,
-    /// Whether it was closed on purpose.
-    pub(crate) is_spent: bool,
-    pub(crate) since: Instant,
+    pub(crate) was_lost: bool,
+    pub(crate) is_preloading: bool,
+    /// Whether the attempt before this one has failed.
+    pub(crate) has_failed: bool,
 }
 
-/// The replacement of a connection, or the reason why there will be none.
-pub(crate) type Made<D> = Result<(Missing, Connection<D>), Unwelcome>;
+/// The result of an attempt to open the connection with this number.
+pub(crate) struct Made<D> {
+    pub(crate) number: usize,
+    pub(crate) connection: Result<Connection<D>, Unwelcome>,
+}
 
 /// A worker's side of the channels.
 pub(crate) struct Replacements<D> {
@@ -83,7 +91,7 @@ impl<D: Dialect> Reconnector<D> {
             over,
             started: 1.into(),
             idle: 1.into(),
-            primary: Mutex::new(None),
+            locator: Locator::of(settings),
         };
         thread::scope(|scope| openers.serve(scope));
     }
@@ -97,8 +105,7 @@ struct Openers<'a, D> {
     over: &'a AtomicBool,
     started: AtomicUsize,
     idle: AtomicUsize,
-    /// When the primary was last asked for, and the answer.
-    primary: Mutex<Option<(Instant, Option<Target>)>>,
+    locator: Locator,
 }
 
 impl<D: Dialect> Openers<'_, D> {
@@ -116,7 +123,7 @@ impl<D: Dialect> Openers<'_, D> {
                     self.idle.fetch_sub(1, Ordering::Relaxed);
                 }
             }
-            self.replace(missing);
+            self.answer(&missing);
             self.idle.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -132,54 +139,49 @@ impl<D: Dialect> Openers<'_, D> {
         None
     }
 
-    fn replace(&self, missing: Missing) {
-        let Self { reconnector, settings, .. } = self;
-        let successor = settings.shards.as_ref().map(|it| it.successors.primary_of(missing.target));
-        if let Some(None) = successor {
-            return self.postpone(missing);
+    fn answer(&self, missing: &Missing) {
+        if missing.has_failed {
+            thread::sleep(PAUSE); // A server that is down is not asked all the time.
         }
-        let primary = successor.unwrap_or_else(|| self.primary());
-        let server = primary.as_ref().unwrap_or(&settings.targets[missing.target]);
-        let follower = self.explainer.of(missing.target);
-        let open = || {
-            connect(
-                settings,
-                missing.target,
-                server,
-                reconnector.dialect.clone(),
-                missing.stream.clone(),
-                follower,
-            )
-        };
-        let (give, waker) = &reconnector.workers[missing.worker];
-        let made = match follower.map_or_else(open, |follower| follower.traced(open)) {
-            Ok(connection) => Ok((missing, connection)),
-            Err(error) if !settings.keep_going && missing.since.elapsed() >= settings.reply_timeout => {
-                Err(error)
-            }
-            Err(_) => return self.postpone(missing),
-        };
+        let (give, waker) = &self.reconnector.workers[missing.worker];
         // The receiver exists as long as the run. A worker that is not woken finds the connection after its wait.
-        let _ = give.send(made);
+        let _ = give.send(Made { number: missing.number, connection: self.open(missing) });
         let _ = waker.wake();
     }
 
-    fn postpone(&self, missing: Missing) {
-        thread::sleep(PAUSE); // A server that is down is not asked all the time.
-        // The receiver exists as long as the run.
-        let _ = self.reconnector.tell_missing.send(missing);
+    fn open(&self, missing: &Missing) -> Result<Connection<D>, Unwelcome> {
+        let Missing { target, ref stream, was_lost, .. } = *missing;
+        let Found { server, generation } =
+            self.locator.find(target, was_lost).map_err(Unwelcome::NotFound)?;
+        if let Some(why) = was_lost.then(|| self.obstacle(&server, missing.is_preloading)).flatten() {
+            return Err(Unwelcome::NotServing { target: server.name, why });
+        }
+        let follower = self.explainer.of(target);
+        let dialect = &self.reconnector.dialect;
+        let open = || connect(self.settings, target, &server, dialect.clone(), stream.clone(), follower);
+        let mut connection = follower.map_or_else(open, |follower| follower.traced(open))?;
+        connection.generation = generation;
+        Ok(connection)
     }
 
-    /// The present primary, if the run follows one. Threads that want it together share one question.
-    fn primary(&self) -> Option<Target> {
-        let finder = self.settings.primary.as_ref()?;
-        let wanted_at = Instant::now();
-        let mut known = locked(&self.primary);
-        if known.as_ref().is_none_or(|(asked_at, _)| *asked_at < wanted_at)
-            && !self.over.load(Ordering::Relaxed)
-        {
-            *known = Some((Instant::now(), finder.find()));
+    /// Why a server that may accept connections is not back yet. The outage of a shard ends only when it serves, and a
+    /// preload allows no error replies.
+    fn obstacle(&self, server: &Target, is_preloading: bool) -> Option<String> {
+        let question = match self.settings.cluster {
+            Some(_) => vec!["CLUSTER", "INFO"],
+            None if is_preloading && self.settings.protocol == Protocol::Resp => vec!["PING"],
+            None => return None,
+        };
+        let asked =
+            resp::Connection::with_patience(server.address, &self.settings.login.to(server), PATIENCE)
+                .and_then(|mut connection| connection.call(&[question]));
+        match asked.as_deref() {
+            Ok([Reply::Error(error)]) if error.starts_with("LOADING") => {
+                Some("it is loading its data".into())
+            }
+            Ok([info]) if info.text().contains("cluster_state:fail") => Some("its cluster is down".into()),
+            Ok(_) => None,
+            Err(error) => Some(error.to_string()),
         }
-        known.as_ref()?.1.clone()
     }
 }

@@ -1,20 +1,21 @@
 //! Finds the key by which each `--command` is sent to a primary of a Redis Cluster.
 //!
-//! Invariant: an operation goes to one primary as a whole, so one whose commands belong to several is refused before
-//! the run. The server says which arguments are keys, because it knows the commands of its modules too.
+//! Invariant: an operation goes to one primary as a whole. One with keys of several slots is refused before the run if
+//! the server would not take it there. The server says which arguments are keys, because it knows its modules too.
 
 use std::io;
 
 use annulus_protocol::codec::resp::slot::slot_of;
 
 use crate::load::command::{Filling, Template};
-use crate::load::dialect::element;
+use crate::load::dialect::{Redirection, elements, units};
 use crate::load::settings::Settings;
-use crate::load::shards::Shards;
 use crate::resp::{Connection, Reply};
 
 /// Number of the operations whose primaries are compared.
 const SAMPLES: u64 = 200;
+/// Number of those for which the server is asked for all keys.
+const ASKED_SAMPLES: u64 = 8;
 
 /// The position of a key in an encoded operation.
 #[derive(Clone, Copy)]
@@ -22,52 +23,83 @@ pub(crate) struct Route {
     /// Number of the elements before it: the words, and a head for each command.
     elements: usize,
     /// Whether the server has not said that this is a key.
-    pub(crate) is_guessed: bool,
+    is_guessed: bool,
 }
 
 impl Route {
+    fn key(self, encoded: &[u8]) -> &[u8] {
+        elements(encoded).nth(self.elements).flatten().unwrap_or_default()
+    }
+
     /// The slot of an encoded operation.
     pub(crate) fn slot(self, encoded: &[u8]) -> u16 {
-        slot_of(elements(encoded).nth(self.elements).flatten().unwrap_or_default())
+        slot_of(self.key(encoded))
     }
 }
 
-/// The words of encoded commands, and `None` before each command.
-pub(crate) fn elements(mut encoded: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
-    std::iter::from_fn(move || {
-        let (length, words, _) = element(encoded).ok()??;
-        let text = encoded.split_off(..length)?;
-        let head = text.iter().position(|byte| *byte == b'\n')? + 1;
-        Some((words == 0).then(|| &text[head..length - 2]))
-    })
-}
-
-/// The route of each command of a load, and then that of its preload; `None` for one without keys.
-pub(crate) fn find(settings: &Settings, shards: &Shards) -> Result<Vec<Option<Route>>, String> {
+/// With `--cluster`, the route of each command of a load, and then that of its preload; `None` for one without keys.
+pub(crate) fn find(settings: &Settings) -> Result<Vec<Option<Route>>, String> {
     let templates = settings.commands.iter().chain(&settings.preload_command);
-    if shards.count() == 1 || templates.clone().next().is_none() {
-        return Ok(templates.map(|_| None).collect());
-    }
+    let Some(cluster) = settings.cluster.as_ref().filter(|_| templates.clone().next().is_some()) else {
+        return Ok(Vec::new());
+    };
+    let owners = cluster.map().owners;
     let target = &settings.targets[0];
     let failed = |error: io::Error| format!("--cluster: {}: {error}", target.name);
     let mut server = Connection::open(target.address, &settings.login.to(target)).map_err(failed)?;
     let route = |template: &Template| {
         let routes = of_commands(&sample(settings, template, 0), &mut server).map_err(failed)?;
-        let is_spread = |number| {
+        let of_other_primaries = |number| {
             let encoded = sample(settings, template, number);
-            let owner = |route: &Route| shards.owner(route.slot(&encoded));
-            routes.iter().any(|route| !route.is_guessed && owner(route) != owner(&routes[0]))
+            let owner = |route: &Route| owners[usize::from(route.slot(&encoded))];
+            let other = routes.iter().find(|route| !route.is_guessed && owner(route) != owner(&routes[0]))?;
+            Some([routes[0], *other].map(|route| route.key(&encoded).to_vec()))
         };
-        if (0..SAMPLES).any(is_spread) {
-            return Err(format!(
-                "--cluster: the commands of '{}' belong to different primaries; give their keys one tag, as in \
-                 a:{{{{key}}}} and b:{{{{same-key}}}}, or give each a --command of its own",
+        let spread = match (0..SAMPLES).find_map(of_other_primaries) {
+            Some(keys) => Some(("belong to different primaries", keys)),
+            None => (of_other_slots(settings, template, &mut server).map_err(failed)?)
+                .map(|keys| ("have different slots, which the server refuses with CROSSSLOT", keys)),
+        };
+        match spread {
+            Some((fault, keys)) if keeps_apart(&keys, &mut server).map_err(failed)? => Err(format!(
+                "--cluster: the keys of '{}' {fault}; give them one tag, as in a:{{{{key}}}} and \
+                 b:{{{{same-key}}}}, or give each a --command of its own",
                 template.to_string().replace(char::is_control, " ")
-            ));
+            )),
+            _ => Ok(routes.first().copied()),
         }
-        Ok(routes.first().copied())
     };
     templates.map(route).collect()
+}
+
+/// Two keys of different slots that one command or transaction of an operation has.
+fn of_other_slots(
+    settings: &Settings,
+    template: &Template,
+    server: &mut Connection,
+) -> io::Result<Option<[Vec<u8>; 2]>> {
+    for number in 0..ASKED_SAMPLES {
+        for unit in units(&sample(settings, template, number)) {
+            let replies = server.call(&Vec::from_iter(unit.iter().map(|words| question_for_keys(words))))?;
+            let lists =
+                replies.iter().filter_map(|it| if let Reply::Array(keys) = it { Some(keys) } else { None });
+            let keys: Vec<&[u8]> = lists.flatten().map(|key| key.text().as_bytes()).collect();
+            if let Some(other) = keys.iter().find(|key| slot_of(key) != slot_of(keys[0])) {
+                return Ok(Some([keys[0].to_vec(), other.to_vec()]));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Whether the server refuses a command with these keys of different slots. Any node of Annulus' ring takes any keys.
+fn keeps_apart([one, other]: &[Vec<u8>; 2], server: &mut Connection) -> io::Result<bool> {
+    let reply = server.call(&[vec![&b"EXISTS"[..], one, other]])?.remove(0);
+    Ok(matches!(reply, Reply::Error(it) if it.starts_with("CROSSSLOT") || Redirection::of(&it).is_some()))
+}
+
+fn question_for_keys<'a>(words: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    [&[&b"COMMAND"[..], b"GETKEYS"], words].concat()
 }
 
 /// An operation as the load would encode it, with short values.
@@ -92,11 +124,9 @@ fn sample(settings: &Settings, template: &Template, number: u64) -> Vec<u8> {
 
 /// The first key of each command that has one.
 fn of_commands(encoded: &[u8], server: &mut Connection) -> io::Result<Vec<Route>> {
-    let elements: Vec<_> = elements(encoded).collect();
     let mut routes = Vec::new();
     let mut before = 1;
-    for command in elements.split(Option::is_none).skip(1) {
-        let words: Vec<&[u8]> = command.iter().flatten().copied().collect();
+    for words in units(encoded).concat() {
         let route = first_key(&words, server)?;
         routes.extend(route.map(|route| Route { elements: before + route.elements, ..route }));
         before += words.len() + 1;
@@ -113,7 +143,7 @@ fn first_key(words: &[&[u8]], server: &mut Connection) -> io::Result<Option<Rout
         return Ok(at(1, false));
     }
     let mut ask = |words: &[&[u8]]| -> io::Result<Reply> {
-        match server.call(&[[&[&b"COMMAND"[..], b"GETKEYS"], words].concat()])?.remove(0) {
+        match server.call(&[question_for_keys(words)])?.remove(0) {
             Reply::Array(keys) => Ok(keys.into_iter().next().unwrap_or(Reply::Nil)),
             Reply::Error(error) if error.contains("no key") || error.starts_with("ERR Invalid") => {
                 Ok(Reply::Nil)

@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 use crate::load::locked;
 use crate::load::summary::overlaps;
 use crate::report::{Outage, Phase, ShardOutage, Slice};
-use crate::targets::Target;
 
 /// A shorter gap is no outage.
 const OUTAGE_NS_MIN: u64 = 100_000_000;
@@ -127,7 +126,7 @@ impl Served {
     pub(crate) fn shard_outages(
         &self,
         missing: &[(usize, Range<Instant>)],
-        shards: &[Target],
+        shards: &[String],
     ) -> Vec<ShardOutage> {
         let ms = |at: Instant| at.saturating_duration_since(self.count_from).as_secs_f64() * 1e3;
         let mut outages = Vec::new();
@@ -137,7 +136,7 @@ impl Served {
                 own.map(|(_, it)| Outage { from_ms: ms(it.start), duration_ms: ms(it.end) - ms(it.start) });
             let long =
                 overlaps(times, 1).into_iter().filter(|it| it.duration_ms * 1e6 >= OUTAGE_NS_MIN as f64);
-            outages.extend(long.map(|time| ShardOutage { target: shard.name.clone(), time }));
+            outages.extend(long.map(|time| ShardOutage { target: shard.clone(), time }));
         }
         outages
     }

@@ -4,15 +4,17 @@
 //! one line before connecting.
 
 use std::fs;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::report::LoadSettings;
-use crate::targets::{Login, Target, resolve};
+use crate::targets::{Login, Target, password_in, resolve};
 use crate::{Protocol, Sending};
 use annulus_core::types::Level;
 use thiserror::Error;
 
 use crate::load::against::AgainstSettings;
+use crate::load::cluster::Cluster;
 use crate::load::command::Template;
 use crate::load::distribution::Distribution;
 use crate::load::disturb::{Disturbance, DisturbanceOptions};
@@ -21,12 +23,11 @@ use crate::load::mix::{Mix, Operation, Workload};
 use crate::load::objective::{ErrorsMax, Objective};
 use crate::load::options::{ObjectiveOptions, RunOptions, ServerOptions, WorkOptions};
 use crate::load::parts::{PartSettings, Share};
-use crate::load::primary::PrimaryFinder;
+use crate::load::primary::{Discovery, Mirror, PrimaryFinder, Sentinels};
 use crate::load::rates::Rates;
 use crate::load::replay::{Replay, Speed};
-use crate::load::routes;
+use crate::load::routes::{self, Route};
 use crate::load::schedule::Arrivals;
-use crate::load::shards::Shards;
 use crate::load::values::{Lengths, Values};
 use crate::load::verify::{VerifyOptions, VerifySettings};
 
@@ -71,9 +72,10 @@ pub(crate) struct Settings {
     pub(crate) arguments: Vec<String>,
     pub(crate) targets: Vec<Target>,
     /// Finds the address that replaces that of the only target after a failover.
-    pub(crate) primary: Option<PrimaryFinder>,
-    /// With `--cluster`, the slots of the targets.
-    pub(crate) shards: Option<Shards>,
+    pub(crate) primary: Option<Arc<PrimaryFinder>>,
+    /// With `--cluster`: what follows its primaries, and the route of each command and then that of the preload.
+    pub(crate) cluster: Option<Arc<Cluster>>,
+    pub(crate) routes: Vec<Option<Route>>,
     pub(crate) protocol: Protocol,
     pub(crate) database: u32,
     pub(crate) level: Option<Level>,
@@ -153,6 +155,12 @@ impl Settings {
     /// This generator's share of the load.
     pub(crate) fn share(&self) -> Share {
         self.part.map_or(Share::WHOLE, |part| part.share)
+    }
+
+    /// The names of the targets, and of the primaries that a Redis Cluster has had besides.
+    pub(crate) fn target_names(&self) -> Vec<String> {
+        let joined = self.cluster.iter().flat_map(|cluster| cluster.names()).skip(self.targets.len());
+        self.targets.iter().map(|target| target.name.clone()).chain(joined).collect()
     }
 
     /// Number of the keys that the preload sets. memcached does not create a counter, so there it sets those too.
@@ -308,10 +316,7 @@ impl RunOptions {
     /// Converts the options to settings.
     pub(crate) fn settings(&self) -> Result<Settings, Refused> {
         let mut settings = self.settings_for(&self.servers)?;
-        if let Some(mut shards) = settings.shards.take() {
-            shards.routes = routes::find(&settings, &shards).map_err(Refused::Targets)?;
-            settings.shards = Some(shards);
-        }
+        settings.routes = routes::find(&settings).map_err(Refused::Targets)?;
         settings.part = self.part.settings(&settings)?;
         let against = self.against(&mut settings)?.map(Box::new);
         let disturbances = if self.is_disturbed() { self.disturbances(&self.servers)? } else { Vec::new() };
@@ -360,7 +365,7 @@ impl RunOptions {
     pub(crate) fn settings_for(&self, servers: &ServerOptions) -> Result<Settings, Refused> {
         let Self { sending, length, work, search, output, .. } = self;
         self.check_together(servers)?;
-        let Resolved { targets, primary, shards, login } = servers.resolve()?;
+        let Resolved { targets, primary, cluster, login } = servers.resolve()?;
         let Pace { duration, until, mean, rates } = self.pace()?;
         let replay = self.recording()?;
         let Work { mix, mix_text, shape, lengths, key_text, counter_text } =
@@ -370,7 +375,7 @@ impl RunOptions {
         let precision = search.precision;
         let load = LoadSettings {
             target: targets.iter().map(|target| &*target.name).collect::<Vec<_>>().join(","),
-            connections: self.connections(targets.len(), replay.as_ref(), shards.is_some())?,
+            connections: self.connections(targets.len(), replay.as_ref(), cluster.is_some())?,
             tls: login.tls.is_some(),
             value_bytes: lengths.to_string(),
             mix: mix_text,
@@ -387,7 +392,8 @@ impl RunOptions {
             arguments: Vec::new(),
             targets,
             primary,
-            shards,
+            cluster,
+            routes: Vec::new(),
             protocol: servers.protocol,
             database: servers.database,
             level: servers.level,
@@ -434,8 +440,8 @@ impl RunOptions {
 /// The servers that get the load.
 struct Resolved {
     targets: Vec<Target>,
-    primary: Option<PrimaryFinder>,
-    shards: Option<Shards>,
+    primary: Option<Arc<PrimaryFinder>>,
+    cluster: Option<Arc<Cluster>>,
     login: Login,
 }
 
@@ -446,18 +452,26 @@ impl ServerOptions {
             return Err(Refused::Combination("--password-file: memcached's text protocol has no password"));
         }
         let mut primary = None;
-        let mut shards = None;
+        let mut cluster = None;
         if self.cluster {
-            let (slots, primaries) = Shards::ask(&targets[0], &login).map_err(Refused::Targets)?;
-            shards = Some(slots);
+            let (tracked, primaries) = Cluster::start(&targets, &login).map_err(Refused::Targets)?;
+            cluster = Some(tracked);
             targets = primaries;
         } else if self.primary || self.sentinel.is_some() {
-            let (finder, found) =
-                PrimaryFinder::start(&targets, &login, self.sentinel.clone()).map_err(Refused::Targets)?;
+            let password = self.sentinel_password_file.as_deref().map(password_in).transpose();
+            let (option, discovery): (_, Arc<dyn Discovery>) = match &self.sentinel {
+                Some(name) => (
+                    "--sentinel",
+                    Arc::new(Sentinels::new(name, &login, password.map_err(Refused::Targets)?)),
+                ),
+                None => ("--primary", Arc::new(Mirror::new(&login))),
+            };
+            let (finder, found) = PrimaryFinder::start(discovery, &targets, self.keep_going)
+                .map_err(|why| Refused::Targets(format!("{option}: {why}")))?;
             primary = Some(finder);
             targets = vec![found];
         }
-        Ok(Resolved { targets, primary, shards, login })
+        Ok(Resolved { targets, primary, cluster, login })
     }
 }
 

@@ -1,128 +1,78 @@
-//! The primaries of a Redis Cluster and their slots, for `--cluster`.
+//! The primaries of a Redis Cluster and their slots, as one reply to `CLUSTER SLOTS` gives them.
 //!
-//! Invariant: the shards are those of the run's start. Slots may move between them.
+//! Invariant: a node is named `host:port` as in a redirection, and its name can be printed. This module uses no socket.
 
-use std::sync::Arc;
-
-use crate::load::routes::Route;
-use crate::load::successors::{Role, Successors};
-use crate::resp::{Connection, Reply};
-use crate::targets::{Login, Target};
 use annulus_protocol::codec::resp::slot::SLOTS;
-use annulus_protocol::message::address::Address;
+
+use crate::resp::Reply;
 
 /// The owner of each slot.
-#[derive(Clone)]
 pub(crate) struct Shards {
-    /// The primaries, as MOVED names them.
-    names: Vec<String>,
-    /// Positions among those.
-    owners: Vec<usize>,
-    /// The route of each command of the load, and then that of its preload.
-    pub(crate) routes: Vec<Option<Route>>,
-    pub(crate) successors: Arc<Successors>,
+    pub(crate) primaries: Vec<String>,
+    pub(crate) replicas: Vec<String>,
+    /// Positions among the primaries.
+    owners: Vec<Option<usize>>,
 }
 
-/// Where MOVED sends a request.
-#[derive(Clone, Copy)]
-pub(crate) enum Moved {
-    /// To the primary of this shard.
-    To(usize),
-    /// To a node that has taken over from the one that was asked, as far as is known.
-    ToSuccessor,
-}
-
-/// What a reply to CLUSTER SLOTS says.
-struct Slots {
-    names: Vec<String>,
-    owners: Vec<usize>,
-    primaries: Vec<Target>,
-    replicas: Vec<Target>,
-}
-
-impl Slots {
-    fn add(&mut self, range: &Reply, asked: &Target) -> Option<()> {
-        let Reply::Array(range) = range else { return None };
-        let [first, last, primary, replicas @ ..] = &range[..] else { return None };
-        let (host, port) = place(primary)?;
-        let name = format!("{host}:{port}");
-        if !self.names.contains(&name) {
-            self.primaries.push(target(primary, asked)?);
-            self.replicas.extend(replicas.iter().filter_map(|replica| target(replica, asked)));
-            self.names.push(name.clone());
-        }
-        let owner = self.names.iter().position(|known| *known == name)?;
-        self.owners.get_mut(first.text().parse().ok()?..=last.text().parse().ok()?)?.fill(owner);
-        Some(())
-    }
-}
-
-/// The host and the port of a node in that reply.
-fn place(node: &Reply) -> Option<(&str, u16)> {
-    let Reply::Array(node) = node else { return None };
-    Some((node.first()?.text(), node.get(1)?.text().parse().ok()?))
-}
-
-fn target(node: &Reply, asked: &Target) -> Option<Target> {
-    let (host, port) = place(node)?;
-    match asked.address {
-        // A node that does not know its own host leaves it empty.
-        Address::Tcp(address) if host.is_empty() => asked.beside(&address.ip().to_string(), port).ok(),
-        _ => asked.beside(host, port).ok(),
-    }
+/// The name of the node at `host` and `port`. A node that leaves the host empty means the one of the node `asked`.
+pub(crate) fn node_name(host: &str, port: &str, asked: &str) -> Option<String> {
+    let host = if host.is_empty() { asked.rsplit_once(':')?.0 } else { host }.trim_matches(['[', ']']);
+    let is_usable = host != "?" && host.len() < 256 && host.bytes().all(|byte| byte.is_ascii_graphic());
+    let port: u16 = port.parse().ok().filter(|_| is_usable)?;
+    Some(format!("{host}:{port}"))
 }
 
 impl Shards {
-    /// Asks a node, and returns the primaries too.
-    pub(crate) fn ask(node: &Target, login: &Login) -> Result<(Self, Vec<Target>), String> {
-        let failed = |why: &dyn std::fmt::Display| format!("--cluster: {}: {why}", node.name);
-        let asked = Connection::open(node.address, &login.to(node))
-            .and_then(|mut it| it.call(&[vec!["CLUSTER", "SLOTS"]]));
-        let ranges = match asked.map_err(|error| failed(&error))?.remove(0) {
+    /// Reads the reply of the node `asked`.
+    pub(crate) fn read(reply: &Reply, asked: &str) -> Result<Self, String> {
+        let ranges = match reply {
             Reply::Array(ranges) if !ranges.is_empty() => ranges,
-            Reply::Error(error) => return Err(failed(&error.escape_debug())),
-            _ => return Err(failed(&"it knows no slots")),
+            Reply::Error(error) => return Err(error.escape_debug().to_string()),
+            _ => return Err("it knows no slots".to_owned()),
         };
-        let owners = vec![0; SLOTS as usize];
-        let mut slots = Slots { names: Vec::new(), owners, primaries: Vec::new(), replicas: Vec::new() };
-        for range in &ranges {
-            slots.add(range, node).ok_or_else(|| {
-                failed(&"its reply to CLUSTER SLOTS names a primary without a usable address")
-            })?;
+        let mut shards =
+            Self { primaries: Vec::new(), replicas: Vec::new(), owners: vec![None; SLOTS as usize] };
+        for range in ranges {
+            shards
+                .add(range, asked)
+                .ok_or("its reply to CLUSTER SLOTS names a primary without a usable address")?;
         }
-        let Slots { names, owners, primaries, replicas } = slots;
-        let nodes = [&primaries[..], &replicas].concat();
-        let successors = Successors::new(login.clone(), owners.clone(), &names, nodes).into();
-        Ok((Self { names, owners, routes: Vec::new(), successors }, primaries))
+        Ok(shards)
     }
 
-    pub(crate) fn names(&self) -> &[String] {
-        &self.names
-    }
-
-    /// Number of primaries.
-    pub(crate) const fn count(&self) -> usize {
-        self.names.len()
-    }
-
-    pub(crate) fn owner(&self, slot: u16) -> usize {
-        self.owners[usize::from(slot)]
-    }
-
-    /// Learns from an error reply of the shard `asked`, and returns where it sends its request if it is a MOVED that
-    /// can be followed. Only a run that `keeps_going` follows a failover.
-    pub(crate) fn follow(&mut self, error: &str, asked: usize, keeps_going: bool) -> Option<Moved> {
-        let (slot, name) = error.strip_prefix("-MOVED ")?.split_once(' ')?;
-        let owner = if keeps_going {
-            match self.successors.role(name) {
-                Role::PrimaryOf(shard) if shard != asked => shard,
-                Role::PrimaryOf(_) | Role::Unknown => return Some(Moved::ToSuccessor),
-                Role::OtherPrimary => return None,
-            }
-        } else {
-            self.names.iter().position(|known| known == name)?
+    fn add(&mut self, range: &Reply, asked: &str) -> Option<()> {
+        let name = |node: &Reply| {
+            let Reply::Array(node) = node else { return None };
+            node_name(node.first()?.text(), node.get(1)?.text(), asked)
         };
-        *self.owners.get_mut(slot.parse::<usize>().ok()?)? = owner;
-        Some(Moved::To(owner))
+        let Reply::Array(range) = range else { return None };
+        let [first, last, primary, replicas @ ..] = &range[..] else { return None };
+        let primary = name(primary)?;
+        let owner = self.primaries.iter().position(|known| *known == primary).unwrap_or_else(|| {
+            self.primaries.push(primary);
+            self.replicas.extend(replicas.iter().filter_map(name));
+            self.primaries.len() - 1
+        });
+        self.owners.get_mut(first.text().parse().ok()?..=last.text().parse().ok()?)?.fill(Some(owner));
+        Some(())
+    }
+
+    /// The primary of a slot. The first one gets the requests for a slot without any, and refuses them.
+    pub(crate) fn owner(&self, slot: u16) -> usize {
+        self.owners[usize::from(slot)].unwrap_or_default()
+    }
+
+    /// Whether every slot has a primary.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.owners.iter().all(Option::is_some)
+    }
+}
+
+#[test]
+fn a_node_without_a_host_is_beside_the_one_that_names_it() {
+    assert_eq!(node_name("", "7001", "[::1]:7000").as_deref(), Some("::1:7001"));
+    assert_eq!(node_name("db", "7001", "a:1").as_deref(), Some("db:7001"));
+    for (host, port) in [("?", "1"), ("a\u{1b}", "1"), ("a", "65536")] {
+        assert_eq!(node_name(host, port, "a:1"), None);
     }
 }

@@ -49,7 +49,9 @@ pub(crate) enum WorkerMessage {
 pub(crate) enum Failed {
     /// A connection to the server with this index was lost.
     Target(usize, Broken),
-    /// No connection could be opened in the place of a spent one.
+    /// The server with this index has stayed away for the reply timeout, and may have been the last one.
+    Away { target: usize, why: String, is_last: bool },
+    /// No connection could be opened in the place of a spent one, or to a new shard.
     Unwelcome(Unwelcome),
     /// The event loop failed.
     Loop(io::Error),
@@ -62,6 +64,7 @@ pub(crate) struct Loss {
     pub(crate) reason: Broken,
     /// Number of requests without a reply.
     pub(crate) requests: usize,
+    pub(crate) is_in_preload: bool,
 }
 
 /// The measurement of a stage, as one worker sees it.

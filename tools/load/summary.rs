@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::report::{BANDS_PER_DECADE, OpenLoop, Outage, Phase, Probe, Slice, samples_min};
-use crate::targets::Target;
 use hdrhistogram::Histogram;
 
 use crate::load::counters::{Counters, Replies, latency_us, percentiles_us};
@@ -40,21 +39,22 @@ impl Ends<'_> {
 }
 
 /// Computes the results of a phase, with the names of its operations.
-pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[String], targets: &[Target]) -> Phase {
+pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[String], targets: &[String]) -> Phase {
     let per_operation_us = |nanos| ends.per_operation_us(nanos, sum.answered());
     Phase {
         server_cpu_us_per_operation: ends.end.server_nanos_since(ends.start).map(per_operation_us),
         generator_cpu_us_per_operation: per_operation_us(ends.end.own_nanos_since(ends.start)),
-        ..counted(sum, ends.duration, operations, &names(targets))
+        ..counted(sum, ends.duration, operations, targets)
     }
 }
 
-pub(crate) fn names(targets: &[Target]) -> Vec<&str> {
-    targets.iter().map(|target| &*target.name).collect()
-}
-
 /// The results that follow from the counters alone.
-pub(crate) fn counted(sum: &Counters, duration: Duration, operations: &[String], targets: &[&str]) -> Phase {
+pub(crate) fn counted(
+    sum: &Counters,
+    duration: Duration,
+    operations: &[String],
+    targets: &[String],
+) -> Phase {
     let all = sum.all();
     let total = all.part("", duration);
     let by_operation = operations.iter().enumerate();

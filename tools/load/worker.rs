@@ -9,9 +9,13 @@ mod pacing;
 mod parked;
 mod recorded;
 mod replacing;
+mod resharding;
 mod sharded;
+mod vacancies;
 
+use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
@@ -21,6 +25,7 @@ use std::time::{Duration, Instant};
 use mio::event::Event;
 use mio::{Events, Poll, Registry, Token};
 
+use crate::load::cluster::Cluster;
 use crate::load::connection::{Broken, Connection, Kind, Read, ReadBuffer, Times, UnderWay};
 use crate::load::counters::{Counters, Shape};
 use crate::load::dialect::{Dialect, Outcome};
@@ -28,13 +33,16 @@ use crate::load::explain::Absences;
 use crate::load::locked;
 use crate::load::plan::{Plan, Requests};
 use crate::load::reconnect::{Reconnector, Replacements};
+use crate::load::routes::Route;
 use crate::load::schedule::Schedule;
 use crate::load::served::Served;
-use crate::load::shards::{Moved, Shards};
 use crate::load::stage::{Failed, Loss, Measurement, Stage, WorkerMessage};
 use pacing::Pacing;
+use parked::{Parked, Pending};
 use recorded::Replaying;
-use sharded::Sharded;
+use replacing::Leaving;
+use sharded::{RETRY_PAUSE, Sharded};
+use vacancies::Vacancy;
 
 /// Maximum number of reads from one connection before others have their turn.
 const READS_PER_TURN_MAX: usize = 16;
@@ -54,6 +62,7 @@ pub(crate) struct ConnectionLimits {
     pub(crate) reply_timeout: Duration,
     /// Whether a lost connection is replaced.
     pub(crate) keeps_going: bool,
+    pub(crate) is_probe: bool,
     /// Number of operations after which a connection is closed and replaced, if it is.
     pub(crate) operations_max: Option<u32>,
 }
@@ -68,8 +77,9 @@ pub(crate) struct Worker<'a, D> {
     /// Connections by token; `None` for a lost one. Behind the first `places`, they only wait for their last replies.
     connections: Vec<Option<Connection<D>>>,
     places: usize,
-    /// Number of the places with an open connection.
-    pub(crate) live: usize,
+    /// Number of the places at the start of the run, and of those with an open connection.
+    pub(crate) clients: usize,
+    live: usize,
     requests: Requests<'a>,
     buffer: ReadBuffer,
     /// Ends the run immediately, without waiting for replies.
@@ -102,10 +112,14 @@ pub(crate) struct Worker<'a, D> {
     replacements: Option<Replacements<D>>,
     /// Servers of the replaced connections.
     pub(crate) replaced: Vec<usize>,
-    /// When the last connection was lost.
-    idle_since: Option<Instant>,
-    /// Number of the connections that were closed on purpose, and are being replaced.
-    renewing: usize,
+    /// The places that wait for a connection, and the requests that wait with them.
+    vacancies: BTreeMap<usize, Vacancy>,
+    parked: Parked,
+    leaving: Vec<Leaving>,
+    /// The nodes of a Redis Cluster that were missing in this stage and are not any more, and the times without them.
+    outages: Vec<(usize, Range<Instant>)>,
+    /// Whether only replies bring the stage to its end: it is a closed loop without a duration.
+    needs_replies: bool,
     /// With `--cluster`.
     sharded: Option<Sharded>,
     /// During an overrun, the time before which all requests must be answered.
@@ -137,6 +151,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
             absences: Absences::default(),
             connections: Vec::new(),
             places: 0,
+            clients: 0,
             live: 0,
             requests,
             buffer,
@@ -158,8 +173,11 @@ impl<'a, D: Dialect> Worker<'a, D> {
             losses: Vec::new(),
             replacements,
             replaced: Vec::new(),
-            idle_since: None,
-            renewing: 0,
+            vacancies: BTreeMap::new(),
+            parked: Parked::new(),
+            leaving: Vec::new(),
+            outages: Vec::new(),
+            needs_replies: false,
             sharded: None,
             awaited: None,
             polled_at: Instant::now(),
@@ -169,8 +187,8 @@ impl<'a, D: Dialect> Worker<'a, D> {
     }
 
     /// Lets it send each request to the primary of its key.
-    pub(crate) fn shard(&mut self, shards: Shards) {
-        self.sharded = Some(Sharded::new(shards, self.connection_limits.keeps_going));
+    pub(crate) fn shard(&mut self, cluster: Arc<Cluster>, routes: Vec<Option<Route>>) {
+        self.sharded = Some(Sharded::new(cluster, routes, self.requests.targets()));
     }
 
     /// Adds a connection.
@@ -178,7 +196,12 @@ impl<'a, D: Dialect> Worker<'a, D> {
         let token = Token(self.connections.len());
         connection.socket.register(&self.registry, token)?;
         connection.tap.iter().for_each(|_| self.absences.measure());
+        if let Some(sharded) = &mut self.sharded {
+            let own = connection.source.without_preload();
+            sharded.add_client(std::mem::replace(&mut connection.source, own));
+        }
         self.connections.push(Some(connection));
+        self.clients += 1;
         self.places += 1;
         self.live += 1;
         Ok(())
@@ -196,6 +219,9 @@ impl<'a, D: Dialect> Worker<'a, D> {
         self.requests.plan = stage.plan;
         self.schedule = schedule;
         self.counters = Counters::new(stage.shape);
+        self.widen_counters();
+        self.needs_replies = stage.until.is_none() && !stage.shape.open && stage.plan != Plan::Mix;
+        self.connections.iter_mut().flatten().for_each(|connection| connection.away_since = None);
         self.measurement = Measurement::new(stage.count_from, stage.shape.open);
         self.measurement.windows = stage.windows.cloned();
         self.counting = false;
@@ -226,6 +252,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
                 give_up(connection, &self.measurement, &mut self.counters, drained_at);
             }
         }
+        self.end_redirections();
         self.give_up_parked(drained_at, drained_at);
         if let Some(schedule) = unsent {
             let owed = schedule.owed(at).saturating_sub(schedule.owed(stage.count_from));
@@ -259,10 +286,11 @@ impl<'a, D: Dialect> Worker<'a, D> {
 
     /// Waits for the outstanding replies, which are the slowest of a stage, unless the run is aborted.
     fn drain(&mut self, stage: &Stage<'_>, tell: &Sender<WorkerMessage>) -> Result<(), Failed> {
-        if self.outstanding == 0 && !self.has_parked() || self.abort.load(Ordering::Relaxed) {
+        self.requests.plan = Plan::Drain;
+        let is_done = self.outstanding == 0 && !self.has_parked() && !self.awaits_connection();
+        if is_done || self.abort.load(Ordering::Relaxed) {
             return Ok(());
         }
-        self.requests.plan = Plan::Drain;
         self.cut_at = None;
         self.drive(&Stage { until: None, enough: &AtomicBool::new(false), ..*stage }, tell)
     }
@@ -280,12 +308,6 @@ impl<'a, D: Dialect> Worker<'a, D> {
         loop {
             let now = Instant::now();
             self.watch_itself(now, Duration::ZERO, stage.served);
-            if self.renewing > 0 && self.is_given_up(now) {
-                return Err(Failed::Target(
-                    0,
-                    Broken::Silent(self.connection_limits.reply_timeout.as_millis()),
-                ));
-            }
             if self.is_over(stage, now) {
                 return Ok(());
             }
@@ -293,8 +315,9 @@ impl<'a, D: Dialect> Worker<'a, D> {
                 self.cut(stage, tell, now);
             }
             self.take_replacements()?;
+            self.follow_cluster(now)?;
+            self.look_at_connections(now)?;
             self.send_due(now, now)?;
-            self.look_for_silence(now)?;
             let wait = self.wait(stage.until, now);
             let wait = wait.min(self.absences.begin_poll(wait));
             let polled = if wait.is_zero() || self.schedule.is_none() && self.replaying.is_none() {
@@ -339,14 +362,15 @@ impl<'a, D: Dialect> Worker<'a, D> {
             return;
         }
         served.note_pause(self.number, from..now);
-        let heard = self.connections.iter_mut().flatten().map(|connection| &mut connection.heard_at);
-        heard.chain(&mut self.idle_since).for_each(|at| *at = now.min(*at + (now - from)));
+        let open = self.connections.iter_mut().flatten();
+        let heard = open.flat_map(|it| it.away_since.iter_mut().chain([&mut it.heard_at]));
+        let awaited = self.vacancies.values_mut().map(|vacancy| &mut vacancy.since);
+        heard.chain(awaited).for_each(|at| *at = now.min(*at + (now - from)));
     }
 
     /// Whether the stage is over: its time has passed, it was ended, or the plan is finished and answered.
     fn is_over(&self, stage: &Stage<'_>, now: Instant) -> bool {
-        if self.abort.load(Ordering::Relaxed) || stage.enough.load(Ordering::Relaxed) || self.is_given_up(now)
-        {
+        if self.abort.load(Ordering::Relaxed) || stage.enough.load(Ordering::Relaxed) {
             return true;
         }
         let is_awaited = |since| {
@@ -362,25 +386,22 @@ impl<'a, D: Dialect> Worker<'a, D> {
             return replaying.is_finished() && self.is_answered(now)
                 || stage.until.is_some_and(|until| now >= until);
         }
-        let more_due = (self.schedule.is_some() || self.renewing > 0) && self.requests.more();
+        if let Some(until) = stage.until {
+            return now >= until;
+        }
         let may_overrun = self.schedule.is_some() && !stage.overrun.is_zero();
-        stage.until.map_or_else(|| !more_due && (may_overrun || self.is_answered(now)), |until| now >= until)
-    }
-
-    /// Whether all connections are lost, and none was replaced within the reply timeout.
-    fn is_given_up(&self, now: Instant) -> bool {
-        let waits =
-            |since: Instant| now.saturating_duration_since(since) < self.connection_limits.reply_timeout;
-        // Without `--keep-going`, the thread that opens a connection says when it has given up, and why.
-        self.live == 0
-            && (self.renewing == 0 || self.connection_limits.keeps_going)
-            && !(self.replacements.is_some() && self.idle_since.is_some_and(waits))
+        !self.requests.more() && (may_overrun || self.is_answered(now) && !self.awaits_connection())
     }
 
     /// How long to wait for events.
     fn wait(&mut self, until: Option<Instant>, now: Instant) -> Duration {
         let wake_at = [until, self.cut_at].into_iter().flatten().min();
         let wait = wake_at.map_or(WAIT_MAX, |wake_at| WAIT_MAX.min(wake_at.saturating_duration_since(now)));
+        let wait = if self.sharded.as_ref().is_some_and(Sharded::has_retries) {
+            wait.min(RETRY_PAUSE)
+        } else {
+            wait
+        };
         let due = self.schedule.as_ref().map(|schedule| schedule.due().saturating_duration_since(now));
         match due.or_else(|| Some(self.replaying.as_ref()?.pause(now, self.outstanding))) {
             // Nothing can be sent before a new connection wakes the loop.
@@ -403,6 +424,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
             let spare = locked(stage.spares).pop();
             let room = spare.unwrap_or_else(|| Counters::new(stage.shape));
             let counters = std::mem::replace(&mut self.counters, room);
+            self.widen_counters();
             let _ = tell.send(WorkerMessage::Interval {
                 worker: self.number,
                 number: number.saturating_sub(1),
@@ -414,37 +436,29 @@ impl<'a, D: Dialect> Worker<'a, D> {
         self.cut_at = Some(stage.count_from + stage.interval * (number + 1));
     }
 
-    /// Removes a lost connection, or ends the stage.
-    fn tend(&mut self, number: usize, outcome: Result<(), Broken>) -> Result<(), Failed> {
-        let Err(reason) = outcome else { return Ok(()) };
-        let mut connection = self.connections[number].take().expect("a connection breaks once");
-        let target = connection.target;
-        let reason = connection.explained(reason);
-        self.outstanding -= connection.outstanding;
-        connection.lost().for_each(|lost| self.requests.settle(lost));
-        give_up(&connection, &self.measurement, &mut self.counters, Instant::now());
-        if !self.connection_limits.keeps_going {
-            self.live -= usize::from(number < self.places);
-            return Err(Failed::Target(target, reason));
+    /// Makes room in the counters for the primaries that have joined a Redis Cluster.
+    fn widen_counters(&mut self) {
+        if let Some(sharded) = &self.sharded {
+            self.counters.widen(self.places / sharded.groups());
         }
-        self.losses.push(Loss { target, reason, requests: connection.outstanding });
-        if number < self.places {
-            self.replace(number, &connection, false);
-            self.vacate(number, &connection);
-        }
-        Ok(())
     }
 
-    fn look_for_silence(&mut self, now: Instant) -> Result<(), Failed> {
+    /// Removes a lost connection, or ends the stage.
+    #[inline]
+    fn tend(&mut self, number: usize, outcome: Result<(), Broken>) -> Result<(), Failed> {
+        let Err(reason) = outcome else { return Ok(()) };
+        self.remove_broken(number, reason)
+    }
+
+    /// Looks for connections that are silent, outdated or missing for too long.
+    fn look_at_connections(&mut self, now: Instant) -> Result<(), Failed> {
         const LOOK_MAX: Duration = Duration::from_millis(100);
         if now < self.look_at {
             return Ok(());
         }
         let timeout = self.connection_limits.reply_timeout;
         self.look_at = now + LOOK_MAX.min(timeout / 8);
-        if let Some(before) = now.checked_sub(timeout) {
-            self.give_up_parked(before, now);
-        }
+        self.follow_primary(now)?;
         for number in 0..self.connections.len() {
             let Some(connection) = &mut self.connections[number] else { continue };
             // What it waits for may be still to come.
@@ -454,6 +468,10 @@ impl<'a, D: Dialect> Worker<'a, D> {
             if connection.lacks_reply() && now.saturating_duration_since(connection.heard_at) >= timeout {
                 self.tend(number, Err(Broken::Silent(timeout.as_millis())))?;
             }
+        }
+        self.look_for_absence(now)?;
+        if let Some(before) = now.checked_sub(timeout) {
+            self.give_up_parked(before, now);
         }
         Ok(())
     }
@@ -518,11 +536,25 @@ impl<'a, D: Dialect> Worker<'a, D> {
                 (_, Outcome::Error) => {
                     // Two primaries may name each other for a while.
                     let is_young = now - answered.times.sent < self.connection_limits.reply_timeout;
-                    let sharded = self.sharded.as_mut().filter(|_| is_young);
-                    match sharded.and_then(|it| it.redirect(connection, answered, bytes)) {
-                        Some(Moved::To(_)) => continue,
-                        Some(Moved::ToSuccessor) => break Err(Broken::Demoted),
-                        None => {}
+                    let is_kept = is_young
+                        && match &mut self.sharded {
+                            Some(sharded) => sharded
+                                .redirect(number, connection, &mut self.requests, answered, bytes)
+                                .is_some(),
+                            None => replacing::is_for_next_primary(
+                                connection,
+                                &self.requests,
+                                bytes,
+                                &mut self.look_at,
+                            ),
+                        };
+                    if is_kept && self.sharded.is_none() {
+                        let place = self.leaving.iter().find_map(|it| it.place_of(number));
+                        let queue = self.parked.entry(place.unwrap_or(number % self.places));
+                        queue.or_default().push_back(Pending::new(answered));
+                    }
+                    if is_kept {
+                        continue;
                     }
                 }
                 (Kind::Plain, Outcome::Miss)
@@ -577,7 +609,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
     fn send(&mut self, number: usize) -> Result<(), Broken> {
         self.fill_group(number);
         let Some(connection) = &mut self.connections[number] else { return Ok(()) };
-        if connection.operations_left == 0 {
+        if connection.source.operations_left == 0 {
             if connection.outstanding == 0 {
                 self.close_spent(number);
             }
@@ -595,29 +627,47 @@ impl<'a, D: Dialect> Worker<'a, D> {
             && self.touched.len() < DUE_PER_TURN_MAX
             && self.live > 0
         {
-            let number = self.next_connection % self.places;
-            let Some(connection) = &mut self.connections[number] else {
-                self.next_connection = number + 1;
-                continue;
+            let number = self.next_connection % self.clients;
+            let (source, outstanding) = match (&mut self.sharded, &mut self.connections[number]) {
+                (Some(sharded), _) => (&mut sharded.sources[number], self.outstanding / self.clients),
+                (None, Some(connection)) => (&mut connection.source, connection.outstanding),
+                (None, None) => {
+                    self.next_connection = number + 1;
+                    continue;
+                }
             };
             // The remaining requests are late: what the server does not accept is not buffered without limit.
-            if connection.outstanding >= self.connection_limits.outstanding_max || !self.requests.take() {
+            if outstanding >= self.connection_limits.outstanding_max || !self.requests.take() {
                 break;
             }
             let times = Times { due: schedule.due(), sent: now };
-            let request = self.requests.choose(connection, times);
+            let request = self.requests.choose::<D>(source, times);
             if self.measurement.counts(times.due) {
                 self.counters.sent(now - times.due);
             }
             schedule.advance();
-            let is_spent = connection.operations_left == 0;
-            self.enqueue(number, request, None);
+            let is_spent = source.operations_left == 0;
+            self.enqueue(number, request);
             if is_spent {
                 self.retire(number)?;
             }
             self.next_connection = number + 1;
         }
         self.send_touched(self.schedule.is_some().then_some(now))
+    }
+
+    /// Encodes a request of the client `number`, or parks it until its connection is open.
+    #[inline]
+    fn enqueue(&mut self, number: usize, request: UnderWay) {
+        if self.sharded.is_some() {
+            return self.route(number, request);
+        }
+        let Some(connection) = &mut self.connections[number] else {
+            return self.park(number, Pending::new(request));
+        };
+        self.requests.encode(connection, request);
+        self.outstanding += 1;
+        self.touched.push(number);
     }
 
     /// Writes the new requests, all of a connection in one write. Those of a schedule have a time.

@@ -61,7 +61,7 @@ impl Total {
     /// The phase of all slices; `None` without any.
     pub(super) fn phase(self, settings: &Settings) -> Option<Phase> {
         let sum = self.sum?;
-        let targets = summary::names(&settings.targets);
+        let targets = settings.target_names();
         let mut phase = summary::counted(&sum, self.duration, settings.mix.names(), &targets);
         if let Some(open) = &mut phase.open_loop {
             // Each slice ends with requests in flight, even if the server keeps up.

@@ -54,7 +54,7 @@ const MEANINGS: [(Meaning, &str); 9] = [
     (Meaning::Subscription, "subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe"),
 ];
 
-fn is(word: &impl AsRef<[u8]>, name: &str) -> bool {
+pub(super) fn is(word: &impl AsRef<[u8]>, name: &str) -> bool {
     word.as_ref().eq_ignore_ascii_case(name.as_bytes())
 }
 

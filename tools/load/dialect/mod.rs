@@ -8,11 +8,13 @@
 mod expected;
 mod memcached;
 mod native;
+mod redirection;
 mod resp;
 
 pub(crate) use expected::{Expected, without_level};
 pub(crate) use memcached::Memcached;
 pub(crate) use native::Native;
+pub(crate) use redirection::{Redirection, elements, repeated, turned_away, units};
 pub(crate) use resp::{Resp, element, push_bulk, push_command, push_head};
 
 use thiserror::Error;
@@ -101,6 +103,9 @@ pub(crate) trait Dialect: Clone + Send + Sync {
     /// Notes an operation that was encoded elsewhere; its replies count as one. Only RESP has such operations, and they
     /// are not outstanding together with those of [`encode`](Self::encode).
     fn expect(&mut self, _expected: &Expected) {}
+
+    /// Appends `ASKING`, which belongs to the request that is encoded next. So many others are `outstanding`.
+    fn push_asking(&mut self, _outstanding: usize, _output: &mut Vec<u8>) {}
 
     /// Whether a part of the operation that has just failed may have run, so that it must not be sent again.
     fn has_run_in_part(&self) -> bool {

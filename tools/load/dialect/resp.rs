@@ -9,6 +9,7 @@ use std::time::Duration;
 use annulus_core::types::Level;
 
 use super::expected::{Expected, Meaning, Step};
+use super::redirection::is_turned_away;
 use super::{Dialect, Malformed, Outcome, Recorded, Reply, Request, decimal_line, line_bytes, push_decimal};
 
 /// The dialect with its consistency level, and the number of replicas for WAIT after each write.
@@ -248,6 +249,14 @@ impl Dialect for Resp {
         }
     }
 
+    fn push_asking(&mut self, outstanding: usize, output: &mut Vec<u8>) {
+        // Plain requests have no steps, but theirs must precede this one.
+        let without_steps = outstanding - self.expected.iter().filter(|step| step.is_last).count();
+        self.expected.extend(std::iter::repeat_n(Step::ONLY, without_steps));
+        self.expected.push_back(Step { meaning: Meaning::Inert, is_last: false });
+        push_command(output, &["ASKING"]);
+    }
+
     fn has_run_in_part(&self) -> bool {
         self.has_run
     }
@@ -329,14 +338,8 @@ pub(crate) fn element(bytes: &[u8]) -> Result<Option<(usize, usize, Outcome)>, M
     }
 }
 
-/// Whether an error says that its command has not run.
-#[cold]
-fn is_turned_away(error: &[u8]) -> bool {
-    error.starts_with(b"-MOVED ") || error.starts_with(b"-EXECABORT ")
-}
-
 /// The rest of `replies` from the first error in them on.
-fn from_first_error(mut replies: &[u8]) -> &[u8] {
+pub(super) fn from_first_error(mut replies: &[u8]) -> &[u8] {
     while !matches!(replies, [b'-' | b'!', ..])
         && let Ok(Some((length, ..))) = element(replies)
     {
@@ -433,6 +436,19 @@ mod tests {
             resp.expect(&expected(commands));
             let reply = resp.reply(replies.replace('/', "\r\n").as_bytes()).unwrap().unwrap();
             assert_eq!((reply.outcome, resp.has_run_in_part()), (Outcome::Error, has_run), "{replies}");
+        }
+    }
+
+    #[test]
+    fn the_reply_to_asking_belongs_to_the_request_behind_it() {
+        let stream = b"+OK\r\n+OK\r\n$1\r\na\r\n$-1\r\n+OK\r\n$-1\r\n+OK\r\n";
+        for split in 0..=stream.len() {
+            let mut resp = Resp::default();
+            for outstanding in [1, 3] {
+                resp.push_asking(outstanding, &mut Vec::new());
+            }
+            let expected = [Outcome::Stored, Outcome::Hit, Outcome::Miss, Outcome::Miss, Outcome::Stored];
+            assert_eq!(outcomes_split_at(resp, stream, split), expected);
         }
     }
 

@@ -190,7 +190,8 @@ impl Windows {
 /// A connection like the one of the load with this number.
 fn open(settings: &Settings, number: usize) -> io::Result<Connection> {
     let Settings { login, targets, database, reply_timeout, .. } = settings;
-    let target = &targets[number % targets.len()];
+    let primary = settings.primary.as_ref().map(|finder| finder.current());
+    let target = primary.as_ref().unwrap_or(&targets[number % targets.len()]);
     let mut connection = Connection::with_patience(target.address, &login.to(target), *reply_timeout)?;
     if *database > 0 {
         connection.ask(&["SELECT", &database.to_string()])?;

@@ -149,7 +149,7 @@ fn measured(inputs: &[Input<'_>], parts: &[MergedPart]) -> Result<Option<Phase>,
     let Some((first, _)) = have_measured().next() else { return Ok(None) };
     let damaged = |input: &Input<'_>| Unmergeable::Damaged(input.path.to_owned());
     let saved = first.part.counters.as_ref().ok_or_else(|| damaged(first))?;
-    let targets: Vec<&str> = first.report.load.target.split(',').collect();
+    let mut targets: Vec<String> = first.report.load.target.split(',').map(String::from).collect();
     let shape =
         Shape { targets: targets.len(), operations: saved.operations.len(), open: saved.service.is_some() };
     let earliest_ms = have_measured().map(|(_, part)| part.late_ms).fold(f64::INFINITY, f64::min);
@@ -159,7 +159,14 @@ fn measured(inputs: &[Input<'_>], parts: &[MergedPart]) -> Result<Option<Phase>,
     for (input, part) in have_measured() {
         let Some(phase) = &input.report.measured else { continue };
         let own = input.part.counters.as_ref().filter(|own| own.operations == saved.operations);
-        let own = own.and_then(|own| Counters::restored(own, shape)).ok_or_else(|| damaged(input))?;
+        // Each part has met the new primaries of a Redis Cluster in its own order.
+        let mut places = Vec::from_iter(0..shape.targets);
+        for joined in phase.by_target.iter().skip(shape.targets) {
+            places.push(targets.iter().position(|name| *name == joined.name).unwrap_or(targets.len()));
+            targets.extend((!targets.contains(&joined.name)).then(|| joined.name.clone()));
+        }
+        let own = own.and_then(|own| Counters::restored(own, Shape { targets: places.len(), ..shape }));
+        let own = own.ok_or_else(|| damaged(input))?.rearranged(&places);
         sum.get_or_insert_with(|| Counters::new(shape)).add(&own);
         let by_ms = part.late_ms - earliest_ms;
         let end = Duration::try_from_secs_f64((by_ms + phase.duration_ms) / 1e3);

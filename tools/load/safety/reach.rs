@@ -9,11 +9,10 @@ use std::io;
 
 use super::made::{KEY_BYTES_MIN, OWN_PREFIX};
 use crate::load::command::{Part, outline};
-use crate::load::dialect::without_level;
+use crate::load::dialect::{elements, without_level};
 use crate::load::disturb::{Action, is_harmful};
 use crate::load::keys::KeyText;
 use crate::load::mix::Operation;
-use crate::load::routes::elements;
 use crate::load::settings::Settings;
 use crate::resp::{Connection, Reply};
 

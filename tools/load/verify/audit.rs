@@ -168,6 +168,14 @@ impl Reader<'_> {
         let own: Vec<_> = named.filter(|(_, name)| servers.has(server, name)).collect();
         let gets: Vec<Vec<&[u8]>> = own.iter().map(|(_, name)| vec![b"GET", &name[..]]).collect();
         for ((place, name), reply) in own.iter().zip(connection.call(&gets)?) {
+            let reply = match self.settings.cluster.as_ref().zip(self.servers.as_ref()) {
+                Some((cluster, servers)) => {
+                    cluster.after_ask(reply, &servers.targets[server], &[b"GET", name], |it| {
+                        open(self.settings, it)
+                    })?
+                }
+                None => reply,
+            };
             let found = match reply {
                 Reply::Nil => Found::Nothing,
                 Reply::Text(value) => judge(name, self.ledger.run, value.as_bytes()),

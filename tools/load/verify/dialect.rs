@@ -40,6 +40,8 @@ impl Verifying {
 
     fn check(&mut self, key: u64, due: Acknowledged, outcome: Outcome, reply: &[u8]) {
         let name = self.keys.of(key);
+        // After a redirection, the reply to ASKING comes first.
+        let reply = reply.strip_prefix(b"+OK\r\n").unwrap_or(reply);
         let value = reply.strip_prefix(b"$").and_then(|bulk| {
             bulk.get(bulk.iter().position(|byte| *byte == b'\n')? + 1..)?.strip_suffix(b"\r\n")
         });
@@ -96,6 +98,10 @@ impl Dialect for Verifying {
         }
     }
 
+    fn push_asking(&mut self, outstanding: usize, output: &mut Vec<u8>) {
+        self.resp.push_asking(outstanding, output);
+    }
+
     fn has_run_in_part(&self) -> bool {
         self.resp.has_run_in_part()
     }
@@ -105,7 +111,7 @@ impl Dialect for Verifying {
         let bytes = &bytes[..reply.bytes];
         // The replies to the greeting come while nothing is outstanding.
         match (self.outstanding.pop_front(), reply.outcome) {
-            (Some(Outstanding::Write(key, write)), Outcome::Error) if bytes.starts_with(b"-MOVED ") => {
+            (Some(Outstanding::Write(key, write)), Outcome::Error) if !self.resp.has_run_in_part() => {
                 self.ledger.withdraw(key, write);
             }
             (None, _) | (_, Outcome::Error) => {}

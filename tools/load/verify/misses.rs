@@ -18,7 +18,7 @@ pub(crate) fn unexplained_misses(settings: &Settings, report: &Report) -> u64 {
     let has_gaps = settings.mix.has(Operation::Insert)
         && (settings.objective.errors.is_some()
             || !report.losses.is_empty()
-            || settings.targets.len() > 1 && settings.shards.is_none());
+            || settings.targets.len() > 1 && settings.cluster.is_none());
     let is_complete = sets_all_keys(settings) && !has_failed(preload) && !has_gaps;
     if is_judged && is_complete && measured.misses > 0 && !Evictions::have_happened(settings) {
         measured.misses

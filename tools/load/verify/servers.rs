@@ -21,8 +21,8 @@ pub(super) struct Servers {
 
 impl Servers {
     pub(super) fn find(settings: &Settings) -> Result<Self, String> {
-        if let Some(shards) = &settings.shards {
-            let (shards, targets) = shards.successors.ask()?;
+        if let Some(cluster) = &settings.cluster {
+            let (shards, targets) = cluster.ask()?;
             return Ok(Self { targets, shards: Some(shards) });
         }
         let targets = match &settings.primary {

@@ -1,95 +1,81 @@
-//! How a worker keeps the requests for a shard of a Redis Cluster whose connection is lost, with `--keep-going`.
+//! How a worker keeps the requests that wait for a connection: to a shard, to a new primary, or of a preload.
 //!
-//! Invariant: such a request keeps its times, and is sent when the connection is replaced, so its latency includes the
-//! outage. It is given up after the reply timeout, or at the end of the stage.
+//! Invariant: such a request keeps its times, so its latency includes the wait. It is given up after the reply timeout,
+//! or at the end of the stage.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
 use std::time::Instant;
 
 use super::Worker;
-use crate::load::connection::{Connection, UnderWay};
+use super::sharded::Sharded;
+use crate::load::connection::UnderWay;
 use crate::load::dialect::Dialect;
+use crate::load::plan::Plan;
 
-/// The place of a lost connection.
-struct Vacancy {
-    /// When its shard was last heard of, or was not yet waited for.
-    since: Instant,
-    requests: VecDeque<UnderWay>,
+/// A request that is on no connection.
+pub(super) struct Pending {
+    pub(super) request: UnderWay,
+    /// In a Redis Cluster: the commands that are still to run, unless it is an operation of the mix.
+    pub(super) commands: Vec<u8>,
+    /// There also its slot if that is known, and the node to which ASK has sent it.
+    pub(super) slot: Option<u16>,
+    pub(super) importer: Option<usize>,
 }
 
-/// The lost connections of a worker, by their numbers.
-#[derive(Default)]
-pub(super) struct Parked {
-    vacancies: BTreeMap<usize, Vacancy>,
-    /// The numbers of those that were replaced in this stage, and the times without them.
-    ended: Vec<(usize, Range<Instant>)>,
-}
-
-impl Parked {
-    /// Keeps a request for the lost connection `number`.
-    #[cold]
-    pub(super) fn add(&mut self, number: usize, request: UnderWay) {
-        if let Some(vacancy) = self.vacancies.get_mut(&number) {
-            vacancy.requests.push_back(request);
-        }
-    }
-
-    /// Number of the requests for these connections.
-    #[cold]
-    pub(super) fn count(&self, numbers: Range<usize>) -> usize {
-        self.vacancies.range(numbers).map(|(_, vacancy)| vacancy.requests.len()).sum()
+impl Pending {
+    pub(super) const fn new(request: UnderWay) -> Self {
+        Self { request, commands: Vec::new(), slot: None, importer: None }
     }
 }
+
+/// The requests by the places of their connections. No queue is empty.
+pub(super) type Parked = BTreeMap<usize, VecDeque<Pending>>;
 
 impl<D: Dialect> Worker<'_, D> {
-    /// Lets the requests for a connection that was just lost wait for its replacement.
-    pub(super) fn vacate(&mut self, number: usize, lost: &Connection<D>) {
-        let Some(sharded) = &mut self.sharded else { return };
-        let since = if lost.outstanding > 0 { lost.heard_at } else { Instant::now() };
-        sharded.parked.vacancies.insert(number, Vacancy { since, requests: VecDeque::new() });
-        self.fill_group(number);
+    /// Keeps a request for the next connection in the place `number`.
+    #[cold]
+    pub(super) fn park(&mut self, number: usize, pending: Pending) {
+        self.parked.entry(number).or_default().push_back(pending);
     }
 
-    /// Encodes the requests that have waited for the connection `number`.
+    /// Encodes the requests that have waited for the place `number`.
     pub(super) fn unpark(&mut self, number: usize) {
-        let Some(sharded) = &mut self.sharded else { return };
-        let Some(Vacancy { since, requests }) = sharded.parked.vacancies.remove(&number) else { return };
-        let now = Instant::now();
-        sharded.parked.ended.push((number, since..now));
-        let shard = sharded.shard_of(number);
-        requests.into_iter().for_each(|request| self.enqueue(number, request, Some(shard)));
+        for pending in self.parked.remove(&number).unwrap_or_default() {
+            if self.sharded.is_some() {
+                self.dispatch(number, pending, None);
+            } else {
+                self.enqueue(number, pending.request);
+            }
+        }
         // The time for which they were parked is no silence of the new connection.
-        self.connections[number].iter_mut().for_each(|connection| connection.heard_at = now);
+        self.connections[number].iter_mut().for_each(|connection| connection.heard_at = Instant::now());
     }
 
+    /// Whether something is still to be done or decided that is on no connection.
     pub(super) fn has_parked(&self) -> bool {
-        self.sharded.as_ref().is_some_and(|sharded| sharded.parked.count(0..self.places) > 0)
+        !self.parked.is_empty()
+            || self.sharded.as_ref().is_some_and(Sharded::has_retries)
+            || self.is_in_doubt()
     }
 
     /// Counts the parked requests that were to be sent `before` a time as unanswered. A closed loop then sends others.
     pub(super) fn give_up_parked(&mut self, before: Instant, now: Instant) {
-        let Some(sharded) = &mut self.sharded else { return };
-        let shards = sharded.count();
-        let mut freed = Vec::new();
-        for (number, Vacancy { requests, .. }) in &mut sharded.parked.vacancies {
-            while let Some(request) = requests.pop_front_if(|request| request.times.sent <= before) {
-                self.requests.settle(&request);
-                if self.measurement.counts(request.times.due) {
-                    self.counters.record_unanswered(number % shards, &request, now);
+        // A preload gives up no key, but fails.
+        if self.requests.plan == Plan::Preload && before < now {
+            return;
+        }
+        for (number, mut queue) in std::mem::take(&mut self.parked) {
+            while let Some(pending) = queue.pop_front_if(|it| it.request.times.sent <= before) {
+                self.requests.settle(&pending.request);
+                if self.measurement.counts(pending.request.times.due) {
+                    self.counters.record_unanswered(self.target_of(number), &pending.request, now);
                 }
             }
-            freed.extend((before < now).then_some(*number));
+            queue.extend(self.parked.remove(&number).unwrap_or_default());
+            if !queue.is_empty() {
+                self.parked.insert(number, queue);
+            }
+            self.touched.extend((before < now).then_some(number));
         }
-        freed.into_iter().for_each(|number| self.fill_group(number));
-    }
-
-    /// The shard and the time of each connection that was missing in the stage which has `ended` then.
-    pub(crate) fn take_vacancies(&mut self, ended: Instant) -> Vec<(usize, Range<Instant>)> {
-        let Some(sharded) = &mut self.sharded else { return Vec::new() };
-        let mut times = std::mem::take(&mut sharded.parked.ended);
-        times
-            .extend(sharded.parked.vacancies.iter().map(|(number, vacancy)| (*number, vacancy.since..ended)));
-        times.into_iter().map(|(number, time)| (sharded.shard_of(number), time)).collect()
     }
 }

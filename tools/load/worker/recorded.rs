@@ -102,7 +102,7 @@ impl<D: Dialect> Worker<'_, D> {
                 (connection.outstanding < replaying.outstanding_max || connection.waits())
                     && connection.output.len() < UNWRITTEN_BYTES_MAX
             };
-            let mut numbers = (next.connection..self.connections.len()).chain(0..next.connection);
+            let mut numbers = (next.connection..self.places).chain(0..next.connection);
             let mut number = numbers.find(|number| self.connections[*number].is_some()).unwrap_or_default();
             if next.request.is_detached {
                 let is_idle =

@@ -189,7 +189,7 @@ fn an_open_loop_leaves_a_primary_that_has_become_a_replica() {
     replica.ask(0, &["CLUSTER", "FAILOVER", "TAKEOVER"]).unwrap();
     wait_for_writes(&replica, 0);
     let report = end(load);
-    assert!(report.losses[0].reason.contains("no longer the primary"), "{:?}", report.losses);
+    assert!(report.losses.is_empty() && report.measured.unwrap().errors == 0, "{:?}", report.losses);
     assert_eq!(report.verification.unwrap().unread, 0);
 }
 

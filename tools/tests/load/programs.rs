@@ -163,7 +163,7 @@ fn requests_reach_the_primaries_of_a_redis_cluster() {
 }
 
 #[test]
-fn an_operation_is_redirected_only_if_nothing_of_it_has_run() {
+fn only_the_commands_that_have_not_run_are_redirected() {
     if !Need::Valkey.is_met() {
         return;
     }
@@ -177,7 +177,7 @@ fn an_operation_is_redirected_only_if_nothing_of_it_has_run() {
     // The key `a` belongs to the second primary, and `b` to the first.
     assert!(run("WAIT 0 1 ; MULTI ; INCR a ; EXEC").status.success());
     assert!(run("SELECT 0 ; INCR b").status.success());
-    assert!(complaint(&run("INCR a ; GET b")).contains("20 error replies, the first: -MOVED"));
+    assert!(run("INCR a ; GET b").status.success());
     assert_eq!(
         [shards[1].ask(0, &["GET", "a"]).unwrap(), shards[0].ask(0, &["GET", "b"]).unwrap()],
         ["40", "20"]
