@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Where the time of a phase went.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Explanation {
-    /// Why some or all of the time is `unexplained`: a sentence for each target that is concerned.
+    /// Why some or all of the time is `unexplained`: sentences about the targets, and the questions they refused.
     pub obstacles: Vec<String>,
     /// All requests, and the slowest shares of them.
     pub groups: Vec<RequestGroup>,

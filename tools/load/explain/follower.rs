@@ -3,7 +3,7 @@
 //! Invariant: the workers only append to a bounded inbox, and never wait for the network or for the joiner.
 
 use std::io::{self, BufReader, Write};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -13,12 +13,15 @@ use super::joiner::Joiner;
 use super::kernel::Kernel;
 use super::nanos;
 use super::reader::{NoTrace, Reader, Source, line};
-use super::statistics::Statistics;
+use super::statistics::{Sight, Statistics};
 use super::tap::{Client, Sample, Tap};
 use crate::Protocol;
 use crate::load::locked;
+use crate::load::primary::PrimaryFinder;
 use crate::load::settings::Settings;
+use crate::resp::Connection;
 use crate::socket::BlockingSocket;
+use crate::targets::Target;
 
 /// The pause between two requests for the trace.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -44,6 +47,14 @@ pub(crate) struct Follower {
     asks_for_ids: bool,
     /// Whether the target gave a trace at first.
     had_trace: bool,
+    /// What is seen of a server without a trace, and whether its main thread is observed too.
+    sight: Mutex<Sight>,
+    has_kernel: AtomicBool,
+    /// Why the target has not told a connection its id.
+    id_refusal: OnceLock<String>,
+    /// What finds the target's successors, if the load follows them, and the generation that is traced.
+    finder: Option<Arc<PrimaryFinder>>,
+    generation: AtomicU64,
     inbox: Mutex<Inbox>,
     joiner: Mutex<Joiner>,
     /// The follower of the primary to which the target proxies its clients. Its joiner is locked after this one's.
@@ -56,8 +67,16 @@ impl Follower {
     pub(super) fn start(settings: &Settings, target: usize, slowest: usize, of_primary: bool) -> Arc<Self> {
         let source = Source::of(settings, target, of_primary);
         let mut joiner = Joiner::new(target, slowest);
-        let opened =
-            if settings.protocol == Protocol::Memcached { Err(NoTrace::Memcached) } else { source.open() };
+        let opened = match (settings.protocol != Protocol::Memcached).then(|| source.open()) {
+            None => Err(NoTrace::Memcached),
+            // No permission gives another server a trace.
+            Some(Err(NoTrace::Forbidden(said) | NoTrace::Refused(said)))
+                if is_other_software(settings, target) =>
+            {
+                Err(NoTrace::Unknown(said))
+            }
+            Some(opened) => opened,
+        };
         let is_foreign = matches!(opened, Err(NoTrace::Unknown(_) | NoTrace::Memcached)) && !of_primary;
         let mut reader = None;
         let mut is_translated = false;
@@ -90,6 +109,11 @@ impl Follower {
             slowest,
             asks_for_ids,
             had_trace,
+            sight: Mutex::default(),
+            has_kernel: false.into(),
+            id_refusal: OnceLock::new(),
+            finder: settings.primary.clone().filter(|_| settings.keep_going),
+            generation: 0.into(),
             inbox,
             joiner: joiner.into(),
             primary: OnceLock::new(),
@@ -100,18 +124,28 @@ impl Follower {
         }
         let own = Arc::clone(&follower);
         // It is not joined: it may wait for a node that has stopped.
-        thread::spawn(move || own.follow(had_trace.then_some(&source), reader));
+        thread::spawn(move || own.follow(had_trace.then_some(source), reader));
         follower
     }
 
     /// Begins to observe a server that has no trace, as far as it and the kernel allow.
     fn start_observers(self: &Arc<Self>, settings: &Settings, target: usize) {
         let server = settings.targets[target].clone();
-        let login = settings.login.to(&server);
+        let login = settings.login.clone();
+        let finder = self.finder.clone();
         // It must outlast any stall that the load does.
         let patience = 2 * settings.reply_timeout;
-        let open = move || Statistics::open(&server, &login, patience);
-        let mut statistics = (settings.protocol == Protocol::Resp).then(&open).and_then(Result::ok);
+        let open = move || {
+            let server = finder.as_ref().map_or_else(|| server.clone(), |finder| finder.current());
+            Statistics::open(&server, &login.to(&server), patience)
+        };
+        let opened = (settings.protocol == Protocol::Resp).then(&open).transpose();
+        let mut statistics = opened.unwrap_or_else(|error| {
+            locked(&self.sight)
+                .gaps
+                .push(format!("could not be asked for SLOWLOG, LATENCY and INFO ({error})"));
+            None
+        });
         let pid = match (&settings.server_pids[..], &settings.targets[..]) {
             ([only], [_]) => Some(*only),
             ([], _) => None,
@@ -119,26 +153,37 @@ impl Follower {
                 statistics.as_mut().and_then(Statistics::process_id).filter(|pid| pids.contains(pid))
             }
         };
-        let mut sources = Vec::new();
-        if statistics.is_some() {
-            sources.push("SLOWLOG, LATENCY and INFO");
+        if let Some(first) = &statistics {
+            *locked(&self.sight) = first.sight();
+            let own = Arc::clone(self);
             self.observe(Observer::Statistics, move || {
-                let mut opened = statistics.take().map_or_else(&open, Ok)?;
+                let kept = statistics.take().filter(|_| own.take_successor().is_none());
+                let refusals = kept.as_ref().map(Statistics::refusals);
+                let mut opened = kept.map_or_else(&open, Ok)?;
                 let seen = opened.look()?;
+                if refusals != Some(opened.refusals()) {
+                    *locked(&own.sight) = opened.sight();
+                }
                 statistics = Some(opened);
                 Ok(seen)
             });
         }
         if let Some(mut kernel) = pid.map(Kernel::new) {
-            sources.push("the kernel's counters");
+            self.has_kernel.store(true, Ordering::Relaxed);
             self.observe(Observer::Kernel, move || kernel.look());
         }
-        if let Some(obstacle) = locked(&self.joiner).obstacle.as_mut().filter(|_| !sources.is_empty()) {
-            *obstacle += &format!(
-                "; the causes of its stalls are inferred from the times of {}",
-                sources.join(", and of ")
-            );
-        }
+    }
+
+    /// Whether the load has gone on to another primary than the one that is observed.
+    fn is_behind(&self) -> bool {
+        self.finder.as_ref().is_some_and(|it| it.generation() != self.generation.load(Ordering::Relaxed))
+    }
+
+    /// The primary that is to be observed from now on, if there is a new one.
+    fn take_successor(&self) -> Option<Target> {
+        let finder = self.finder.as_ref().filter(|_| self.is_behind())?;
+        self.generation.store(finder.generation(), Ordering::Relaxed);
+        Some(finder.current())
     }
 
     /// Starts a thread that repeats `look` until the run ends. It is not joined: it may wait for a stopped server.
@@ -180,10 +225,17 @@ impl Follower {
         self.primary.get().map(|primary| locked(&primary.joiner))
     }
 
-    /// Reads the trace until the run ends. It is opened again at `source` if the node restarts.
-    fn follow(&self, source: Option<&Source>, mut reader: Option<Reader>) {
+    /// Reads the trace until the run ends. It is opened again at `source` if the node restarts or has a successor.
+    fn follow(&self, mut source: Option<Source>, mut reader: Option<Reader>) {
         while !self.has_ended.load(Ordering::Relaxed) {
-            let fetched = match (&mut reader, source) {
+            if let Some(source) = source.as_mut().filter(|_| self.is_behind()) {
+                let mut joiner = locked(&self.joiner);
+                self.empty_inbox(&mut joiner);
+                joiner.end_trace("its primary has changed".to_owned());
+                self.take_successor().iter().for_each(|successor| source.move_to(successor));
+                reader = None;
+            }
+            let fetched = match (&mut reader, &source) {
                 (Some(reader), _) => Some(reader.fetch()),
                 (None, Some(source)) => source.open().ok().map(|(opened, first)| {
                     reader = Some(opened);
@@ -219,7 +271,7 @@ impl Follower {
     /// Opens a connection with `open`. If the node has restarted, and its trace begins only after that, the connection
     /// is opened once more.
     pub(crate) fn traced<C, E>(&self, mut open: impl FnMut() -> Result<C, E>) -> Result<C, E> {
-        let is_missed = || self.had_trace && !locked(&self.joiner).has_trace();
+        let is_missed = || self.had_trace && (self.is_behind() || !locked(&self.joiner).has_trace());
         let was_missed = is_missed();
         let connection = open()?;
         let deadline = Instant::now() + RESUME_TIMEOUT;
@@ -247,6 +299,9 @@ impl Follower {
             socket.write_all(ASK_ID)?;
             let reply = line(&mut BufReader::new(socket))?;
             client = reply.strip_prefix(':').and_then(|id| id.parse().ok()).map_or(client, Client::Id);
+            if let Some(error) = reply.strip_prefix('-') {
+                self.id_refusal.get_or_init(|| error.to_owned());
+            }
             sent += ASK_ID.len();
             received = received + reply.len() + 2;
         }
@@ -286,20 +341,41 @@ impl Follower {
     }
 
     /// Why the stage that has ended, in which so many requests were `unexplained`, is not explained in full.
-    pub(super) fn obstacle(&self, joiner: &mut Joiner, unexplained: u64) -> Option<String> {
+    pub(super) fn obstacles(&self, joiner: &mut Joiner, unexplained: u64) -> Vec<String> {
         let name = &self.name;
         let dropped = std::mem::take(&mut locked(&self.inbox).dropped);
-        match &joiner.obstacle {
-            _ if dropped > 0 => {
-                Some(format!("{dropped} requests to {name} are left out: they came too fast to explain"))
+        let sight = locked(&self.sight);
+        let kernel = self.has_kernel.load(Ordering::Relaxed).then_some("the kernel's counters");
+        let inferred = match &Vec::from_iter(sight.sources.iter().copied().chain(kernel))[..] {
+            [] => String::new(),
+            sources => {
+                format!("; the causes of its stalls are inferred from the times of {}", sources.join(", "))
             }
-            _ if unexplained == 0 => None,
-            Some(why) => Some(format!("{name} cannot explain {unexplained} requests: {why}")),
-            None => Some(format!("{name} cannot explain {unexplained} requests: they are not in its trace")),
-        }
+        };
+        let why = match (&joiner.obstacle, self.id_refusal.get()) {
+            (Some(why), _) => format!("{why}{inferred}"),
+            (_, Some(error)) => {
+                format!("it refused CLIENT ID, which finds a connection in its trace ({error})")
+            }
+            _ => "they are not in its trace".to_owned(),
+        };
+        let main = if dropped > 0 {
+            Some(format!("{dropped} requests to {name} are left out: they came too fast to explain"))
+        } else {
+            (unexplained > 0).then(|| format!("{name} cannot explain {unexplained} requests: {why}"))
+        };
+        main.into_iter().chain(sight.gaps.iter().map(|gap| format!("{name} {gap}"))).collect()
     }
 
     pub(super) fn end(&self) {
         self.has_ended.store(true, Ordering::Relaxed);
     }
+}
+
+/// Whether a target says that it is not Annulus.
+fn is_other_software(settings: &Settings, target: usize) -> bool {
+    let server = &settings.targets[target];
+    let info = Connection::open(server.address, &settings.login.to(server))
+        .and_then(|mut it| it.ask(&["INFO", "server"]));
+    info.is_ok_and(|info| !info.contains("annulus_version:"))
 }

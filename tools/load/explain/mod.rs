@@ -126,7 +126,7 @@ impl Explainer {
         for (place, follower) in self.targets.iter().chain(&self.primary).enumerate() {
             let mut joiner = follower.settled(ended, ended + LAST_RECORDS_TIMEOUT);
             let tally = mem::replace(&mut joiner.tally, Tally::new(follower.slowest));
-            explanation.obstacles.extend(follower.obstacle(&mut joiner, tally.unexplained));
+            explanation.obstacles.extend(follower.obstacles(&mut joiner, tally.unexplained));
             events.push(mem::take(&mut joiner.events));
             let own_hot_keys = mem::take(&mut joiner.hot_keys);
             if place < reported {

@@ -11,6 +11,7 @@ use super::nanos;
 use crate::load::dialect::{Dialect, Resp};
 use crate::load::settings::Settings;
 use crate::socket::BlockingSocket;
+use crate::targets::{Login, Target};
 use crate::tls::Tls;
 use annulus_protocol::message::address::Address;
 use annulus_protocol::message::trace::{self, Head, TraceRecord, Unreadable};
@@ -71,6 +72,12 @@ impl Source {
         let request: &[u8] =
             if of_primary { b"LATENCY TRACE PRIMARY\r\n" } else { b"*2\r\n$7\r\nLATENCY\r\n$5\r\nTRACE\r\n" };
         Self { address, tls, greeting: (login, replies), request, reply_timeout: settings.reply_timeout }
+    }
+
+    /// Lets it lead to another server.
+    pub(super) fn move_to(&mut self, server: &Target) {
+        self.address = server.address;
+        self.tls = Login { tls: self.tls.take(), ..Login::default() }.to(server).tls;
     }
 
     /// Begins a trace, and returns its first part.

@@ -1,7 +1,7 @@
 //! Observes a server without a trace through `SLOWLOG`, `LATENCY LATEST` and `INFO`.
 //!
 //! Invariant: it only reads, and changes no setting. What is new at a look has happened since the look before it was
-//! sent, so the server's clock is not needed. A command that the server does not know or allow is not repeated.
+//! sent, so the server's clock is not needed. A question that the server refuses is named, and not repeated.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,6 +16,14 @@ use crate::resp::{Connection, Reply};
 use crate::targets::{Login, Target};
 
 const QUESTIONS: [&[&str]; 3] = [&["SLOWLOG", "GET", "1"], &["LATENCY", "LATEST"], &["INFO", "stats"]];
+/// The errors after which a server answers again.
+const PASSING: [&str; 5] = ["BUSY", "LOADING", "MASTERDOWN", "TRYAGAIN", "CLUSTERDOWN"];
+/// The settings that switch off one of the [`QUESTIONS`] with such a value.
+const SWITCHES: [Switch; 3] = [
+    (0, "slowlog-log-slower-than", |us| us < 0),
+    (0, "slowlog-max-len", |entries| entries == 0),
+    (1, "latency-monitor-threshold", |ms| ms == 0),
+];
 /// Maximum number of entries of the slow log that are read at a look.
 const ENTRIES_MAX: u64 = 1024;
 /// Maximum number of characters of a word that the server has sent.
@@ -25,6 +33,8 @@ const LENGTH_NS_MAX: u64 = 86_400_000_000_000;
 /// The events of the latency monitor that are parts of others, or do not hold up requests.
 const LEFT_OUT: [&str; 6] =
     ["fork", "expire-del", "eviction-del", "eviction-lazyfree", "while-blocked-cron", "command-unblocking"];
+
+type Switch = (usize, &'static str, fn(i64) -> bool);
 
 /// What a server has said at one look.
 #[derive(Clone, Default)]
@@ -42,11 +52,21 @@ impl Look {
     }
 }
 
+/// The commands from which causes are inferred, and for each other one, the end of a sentence about the server.
+#[derive(Default)]
+pub(super) struct Sight {
+    pub(super) sources: Vec<&'static str>,
+    pub(super) gaps: Vec<String>,
+}
+
 /// The connection to a server, and its last look.
 pub(super) struct Statistics {
     connection: Connection,
-    /// For each of the [`QUESTIONS`], whether the server has refused it.
-    refused: [bool; 3],
+    /// For each of the [`QUESTIONS`], the error with which the server has refused it, and the setting that disables it.
+    refused: [Option<String>; 3],
+    switched_off: [Option<String>; 3],
+    /// The error with which it has refused to show those settings.
+    hides_settings: Option<String>,
     last: Look,
     asked_at: i64,
 }
@@ -55,10 +75,57 @@ impl Statistics {
     /// Connects, and takes the first look.
     pub(super) fn open(target: &Target, login: &Login, patience: Duration) -> io::Result<Self> {
         let connection = Connection::with_patience(target.address, login, patience)?;
-        let mut statistics =
-            Self { connection, refused: [false; 3], last: Look::default(), asked_at: nanos(Instant::now()) };
+        let mut statistics = Self {
+            connection,
+            refused: Default::default(),
+            switched_off: Default::default(),
+            hides_settings: None,
+            last: Look::default(),
+            asked_at: nanos(Instant::now()),
+        };
         statistics.look()?;
+        statistics.read_switches()?;
         Ok(statistics)
+    }
+
+    fn read_switches(&mut self) -> io::Result<()> {
+        for (question, name, is_off) in SWITCHES.into_iter().filter(|it| self.refused[it.0].is_none()) {
+            match &self.connection.call(&[vec!["CONFIG", "GET", name]])?[0] {
+                Reply::Error(error) => self.hides_settings = Some(error.clone()),
+                Reply::Array(pair)
+                    if let [_, value] = &pair[..]
+                        && value.text().parse().is_ok_and(is_off) =>
+                {
+                    self.switched_off[question] = Some(format!("{name} is {}", shown(value)));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// What can be learnt from this server, and what cannot.
+    pub(super) fn sight(&self) -> Sight {
+        let mut sight = Sight::default();
+        for ((question, refusal), switch) in QUESTIONS.iter().zip(&self.refused).zip(&self.switched_off) {
+            let name = question[0];
+            match (refusal, switch) {
+                (Some(error), _) => {
+                    sight.gaps.push(format!("refused {name}, so its causes are not seen ({error})"))
+                }
+                (_, Some(why)) => sight.gaps.push(format!("records nothing in {name}, because {why}")),
+                _ => sight.sources.push(name),
+            }
+        }
+        let unknown =
+            |error| format!("refused CONFIG GET, so its records of stalls may be switched off ({error})");
+        sight.gaps.extend(self.hides_settings.as_ref().map(unknown));
+        sight
+    }
+
+    /// Number of the questions that the server has refused so far.
+    pub(super) fn refusals(&self) -> usize {
+        self.refused.iter().flatten().count()
     }
 
     /// The id of the server's process on its machine.
@@ -69,12 +136,15 @@ impl Statistics {
 
     /// The reply to each question; nil for one that the server has refused before.
     fn ask(&mut self) -> io::Result<[Reply; 3]> {
-        let asked: Vec<usize> = (0..QUESTIONS.len()).filter(|place| !self.refused[*place]).collect();
+        let asked: Vec<usize> = (0..QUESTIONS.len()).filter(|place| self.refused[*place].is_none()).collect();
         let questions: Vec<_> = asked.iter().map(|place| QUESTIONS[*place].to_vec()).collect();
         let mut replies = [const { Reply::Nil }; 3];
         for (place, reply) in asked.into_iter().zip(self.connection.call(&questions)?) {
-            self.refused[place] =
-                matches!(&reply, Reply::Error(it) if it.starts_with("ERR") || it.starts_with("NOPERM"));
+            if let Reply::Error(error) = &reply
+                && !is_passing(&reply)
+            {
+                self.refused[place] = Some(error.trim_end().to_owned());
+            }
             replies[place] = reply;
         }
         Ok(replies)
@@ -85,8 +155,8 @@ impl Statistics {
         let asked_at = nanos(Instant::now());
         let replies = self.ask()?;
         let window = self.asked_at..nanos(Instant::now());
-        // The script that makes the server say so is logged when it has ended.
-        if replies.iter().any(|reply| matches!(reply, Reply::Error(error) if error.starts_with("BUSY"))) {
+        // What keeps the server from answering, such as a script, is logged when it has ended.
+        if replies.iter().any(is_passing) {
             return Ok((Vec::new(), self.asked_at));
         }
         let event = |reply: &Reply| {
@@ -117,6 +187,10 @@ impl Statistics {
         self.asked_at = asked_at;
         Ok((causes, asked_at))
     }
+}
+
+fn is_passing(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(error) if PASSING.iter().any(|code| error.starts_with(code)))
 }
 
 fn items(reply: &Reply) -> &[Reply] {

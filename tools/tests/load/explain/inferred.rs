@@ -9,6 +9,7 @@ use support::harness::{Client, Reply, call, kill, wait_until};
 use support::needs::Need;
 use support::programs::spawn_piped;
 
+use crate::load::keeping_going::run;
 use crate::load::processes::load_command;
 
 /// Explains a load during which `stall` is done to Valkey.
@@ -37,6 +38,31 @@ fn explained_after(commands: &[&[&str]], load: &str, stall: impl FnOnce(&Servers
     let report: Report = serde_json::from_slice(&child.wait_with_output().unwrap().stdout).unwrap();
     assert!(!valkey.ask(0, &["INFO", "commandstats"]).unwrap().contains("config|set"));
     report.measured.unwrap().explanation.unwrap()
+}
+
+#[test]
+fn the_questions_that_a_server_refuses_are_named() {
+    if !Need::Valkey.is_met() {
+        return;
+    }
+    let options = ["--rename-command", "LATENCY", "HIDDEN"];
+    let valkey = Setup::new(Software::Redis, "valkey-server", 1).with(&options).start().unwrap();
+    valkey.ask(0, &["ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-@admin"]).unwrap();
+    let obstacles = |login: &str| {
+        let (_, report, _) = run(&format!("redis://{login}{}", valkey.address(0)), "--explain --requests 50");
+        report.measured.unwrap().explanation.unwrap().obstacles.join("\n")
+    };
+    let said = obstacles("app:secret@");
+    for part in ["refused SLOWLOG", "NOPERM", "refused LATENCY", "from the times of INFO\n"] {
+        assert!(said.contains(part), "{said}");
+    }
+    let said = obstacles("");
+    assert!(
+        said.contains("from the times of SLOWLOG, INFO\n") && !said.contains("refused SLOWLOG"),
+        "{said}"
+    );
+    valkey.ask(0, &["CONFIG", "SET", "slowlog-log-slower-than", "-1"]).unwrap();
+    assert!(obstacles("").contains("records nothing in SLOWLOG"));
 }
 
 #[test]
