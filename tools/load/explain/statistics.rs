@@ -111,7 +111,7 @@ impl Statistics {
             let name = question[0];
             match (refusal, switch) {
                 (Some(error), _) => {
-                    sight.gaps.push(format!("refused {name}, so its causes are not seen ({error})"))
+                    sight.gaps.push(format!("refused {name}, so its causes are not seen ({error})"));
                 }
                 (_, Some(why)) => sight.gaps.push(format!("records nothing in {name}, because {why}")),
                 _ => sight.sources.push(name),

@@ -213,8 +213,7 @@ impl<D: Dialect> Worker<'_, D> {
         connection.socket.register(&self.registry, Token(number)).map_err(Failed::Loop)?;
         if matches!(vacancy.cause, Cause::Lost) {
             self.end_outage(&vacancy);
-            connection.away_since =
-                Some(vacancy.since).filter(|_| self.needs_replies && self.sharded.is_none());
+            connection.away_since = (self.needs_replies && self.sharded.is_none()).then_some(vacancy.since);
         }
         connection.source.to_preload = vacancy.source.to_preload;
         if let Some(operations) = self.connection_limits.operations_max {

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::time::Instant;
 
 use super::Worker;
+use super::sharded::Sharded;
 use crate::load::connection::{Broken, Connection, Source};
 use crate::load::dialect::Dialect;
 use crate::load::plan::Plan;
@@ -82,7 +83,7 @@ impl<D: Dialect> Worker<'_, D> {
         match self.requests.plan {
             Plan::Drain => self.live == 0 && self.may_give_up(),
             _ => {
-                let of_shards = self.sharded.iter().flat_map(|sharded| sharded.leaders());
+                let of_shards = self.sharded.iter().flat_map(Sharded::leaders);
                 self.vacancies.values().map(|it| &it.source).chain(of_shards).any(|it| self.has_preload(it))
             }
         }
