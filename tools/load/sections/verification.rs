@@ -48,8 +48,8 @@ pub(super) fn write(report: &Report, sheet: &mut Sheet) {
     }
     besides(found, sheet);
     sheet.note(
-        "All preloaded and written keys were read after the run. A write that was overwritten leaves no trace of its loss, so losses \
-         are counted on the keys with one acknowledged write.",
+        "All preloaded and written keys were read after the run. A write that was overwritten leaves no trace of its \
+         loss, so losses are counted on the keys with one acknowledged write.",
     );
 }
 

@@ -17,8 +17,8 @@ use crate::quantities::duration;
 #[command(next_help_heading = "Lost writes")]
 pub(crate) struct VerifyOptions {
     /// Check that reads return what was written, read all written keys after the run, and exit with 3 if acknowledged
-    /// writes are lost or a read misses one. Losses are counted on keys that are written once, so the default mix becomes
-    /// get=80,set=10,insert=10. For a failover, also give --keep-going.
+    /// writes are lost or a read misses one. Losses are counted on keys that are written once, so the default mix
+    /// becomes get=80,set=10,insert=10. For a failover, also give --keep-going.
     #[arg(long, conflicts_with_all = ["replay", "command", "preload_command", "preload_only"])]
     pub(crate) verify: bool,
     /// Let the writes of --verify expire after this time. Keys that have expired are counted apart from lost ones.
