@@ -36,16 +36,24 @@ impl Mirror {
         Client::connect_to_named(&[node.named_address()], options).map_err(|error| unanswered(&error))
     }
 
+    fn target(&self, node: &ClusterNode) -> Option<Target> {
+        let uses_tls = self.0.uses_tls();
+        let server = Target::among(NamedAddress::of_node(node, uses_tls))?;
+        Some(Target { name: node.address_for(uses_tls).to_string(), ..server })
+    }
+
+    /// All nodes of the cluster of `node`, which may also be a ring; none if it does not tell.
+    pub(crate) fn members(&self, node: &Target, patience: Duration) -> Vec<Target> {
+        let cluster = self.open(node, patience).ok().and_then(|mut node| node.cluster().ok().flatten());
+        cluster.iter().flat_map(|cluster| &cluster.nodes).filter_map(|node| self.target(node)).collect()
+    }
+
     /// The primary that a node names, and all nodes.
     fn describe(&self, node: &mut Client) -> Result<(Target, Vec<Target>), NoPrimary> {
         let cluster = node.cluster().map_err(|error| unanswered(&error))?.filter(|it| it.mirror.is_some());
         let cluster =
             cluster.ok_or_else(|| NoPrimary(Failure::Refused, "it is no node of a mirror".into()))?;
-        let uses_tls = self.0.uses_tls();
-        let target = |node: &ClusterNode| {
-            let server = Target::among(NamedAddress::of_node(node, uses_tls))?;
-            Some(Target { name: node.address_for(uses_tls).to_string(), ..server })
-        };
+        let target = |node| self.target(node);
         let primary = cluster.primary().and_then(target);
         let primary = primary.ok_or_else(|| NoPrimary(Failure::Outdated, "it knows no primary".into()))?;
         Ok((primary, cluster.nodes.iter().filter_map(target).collect()))

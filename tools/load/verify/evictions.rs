@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::servers::Servers;
+use crate::load::primary::Mirror;
 use crate::load::settings::Settings;
 use crate::resp::Connection;
 use crate::targets::Target;
@@ -14,6 +15,8 @@ struct Counter {
     evicted: u64,
     /// Whether it has a limit of memory, and evicts at that limit.
     can_evict: bool,
+    /// Whether it is a node of an Annulus cluster, whose other nodes evict the keys that it serves too.
+    is_member: bool,
 }
 
 /// Whether the servers have evicted keys during a run.
@@ -42,9 +45,20 @@ impl Evictions {
             let can_evict = field("maxmemory").is_some_and(|bytes| bytes != "0")
                 && field("maxmemory_policy").is_some_and(|policy| policy != "noeviction");
             let process = (target.name.clone(), field("run_id").unwrap_or_default().to_owned());
-            Some((process, Counter { evicted: field("evicted_keys")?.parse().ok()?, can_evict }))
+            let is_member = field("layout").is_some();
+            Some((process, Counter { is_member, evicted: field("evicted_keys")?.parse().ok()?, can_evict }))
         };
-        Self(targets.iter().filter_map(counter).collect())
+        let mut counters = BTreeMap::new();
+        let mut members = Vec::new();
+        for (target, (process, own)) in targets.iter().filter_map(|it| Some((it, counter(it)?))) {
+            if own.is_member && members.is_empty() {
+                members = Mirror::new(&settings.login).members(target, settings.reply_timeout);
+            }
+            counters.insert(process, own);
+        }
+        members.retain(|member| targets.iter().all(|target| target.address != member.address));
+        counters.extend(members.iter().filter_map(counter));
+        Self(counters)
     }
 
     /// The counters of the first targets, and of their successors.

@@ -5,7 +5,10 @@ use std::io::Write;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use annulus_protocol::message::topology::ClusterLayout;
 use annulus_tools::report::{Report, Verification};
+use annulus_tools::servers::Setup;
+use support::harness::program;
 use support::mocks::serve;
 
 use crate::load::parts::Run;
@@ -235,6 +238,21 @@ fn misses_of_preloaded_keys_fail_a_run_without_verify_unless_the_server_evicts()
     store.lock().unwrap().settings = "maxmemory:1000000\r\nmaxmemory_policy:allkeys-lru\r\n";
     assert_eq!(run(&cache, "--read-ratio 1"), (0, false));
     assert_eq!(run(&Baseline::node(&[]).address, "--mix get=1,del=1"), (0, false));
+}
+
+#[test]
+fn the_evictions_of_a_mirror_are_seen_through_each_member() {
+    let setup = Setup { layout: ClusterLayout::Mirror, ..Setup::annulus(program("annulus"), 3) };
+    let nodes = setup.start().unwrap();
+    for node in 0..3 {
+        nodes.ask(node, &["CONFIG", "SET", "maxmemory", "4mb", "maxmemory-policy", "allkeys-lru"]).unwrap();
+    }
+    let line = "--preload --keys 3k --value-bytes 2000 --requests 500 --connections 4 --reply-timeout 60s";
+    for node in 0..3 {
+        let (code, found, said) =
+            verify(&nodes.address(node).to_string(), &format!("{line} --allow-data-loss"));
+        assert!(code == 0 && found.evicted > 0, "{said} {found:?}");
+    }
 }
 
 #[test]
