@@ -473,9 +473,17 @@ impl Phase {
         let pairs = self.latency_us.named().into_iter().zip(open.service_us.named());
         let is_large =
             |us: f64, service_us: f64| us - service_us > LATENESS_US_MAX.max(LATENESS_SHARE_MAX * us);
-        pairs
-            .filter(|((_, us), (_, service_us))| is_large(*us, *service_us))
-            .map(|((name, _), _)| name)
+        // The requests of an outage cannot be sent, and as many again may queue behind them. That is the server's.
+        let outages = || self.outages.iter().map(|outage| outage.duration_ms);
+        let share_in_outages = 2.0 * outages().sum::<f64>() / self.duration_ms;
+        let longest_outage_us = outages().fold(0.0, f64::max) * 1e3;
+        let excused_us =
+            |quantile: f64| if 1.0 - quantile < share_in_outages { longest_outage_us } else { 0.0 };
+        (pairs.zip(PERCENTILES))
+            .filter(|(((_, us), (_, service_us)), (_, quantile))| {
+                is_large(*us, service_us + excused_us(*quantile))
+            })
+            .map(|(_, (name, _))| name)
             .collect()
     }
 

@@ -109,6 +109,7 @@ fn lateness_discredits_only_the_percentiles_beside_which_it_is_large() {
         .unwrap()
         .measured
         .unwrap();
+    phase.outages.clear();
     let mut late_by = |late_us: f64| {
         let open = phase.open_loop.as_mut().unwrap();
         open.sent_late = open.due;
@@ -120,4 +121,9 @@ fn lateness_discredits_only_the_percentiles_beside_which_it_is_large() {
     };
     assert_eq!(late_by(300.0), (vec![], false));
     assert_eq!(late_by(1000.0), (vec!["p50", "p90"], true));
+    // A tenth of the requests had no server to go to.
+    phase.duration_ms = 10e3;
+    phase.outages = vec![annulus_tools::report::Outage { from_ms: 0.0, duration_ms: 1e3 }];
+    phase.latency_us.p99 = 900e3;
+    assert_eq!(phase.discredited(), ["p50"]);
 }
