@@ -99,7 +99,7 @@ impl Boundaries {
                     let length = rest.iter().position(|byte| {
                         match byte {
                             b'0'..=b'9' => {
-                                number = number.saturating_mul(10).saturating_add((byte - b'0').into())
+                                number = number.saturating_mul(10).saturating_add((byte - b'0').into());
                             }
                             b'-' => is_negative = true,
                             _ => {}
