@@ -21,6 +21,7 @@ mod commands;
 mod copy;
 mod decoded;
 mod description;
+mod dialect;
 mod draft;
 mod fetch;
 mod file;
@@ -39,6 +40,7 @@ mod scripts;
 mod source;
 mod spool;
 mod store;
+mod transfer;
 
 pub use change::Change;
 pub use change::{BackupError, KeysDone, Torn};
@@ -47,6 +49,7 @@ pub use copy::Copied;
 pub use copy::back_up;
 pub use decoded::{DecodedKeys, DecodedKeysWriter};
 pub use description::{BackupDescription, SavedUsers};
+pub use dialect::for_clients;
 pub use draft::{BACKUP_PREFIX, FileDraft, directory_of, remove_abandoned, remove_backup};
 pub use file::{
     BEGINNING_BYTES, FileEntry, Found, KeyFile, KeyFileError, LeftOut, PassedOver, check_beginning,
@@ -63,3 +66,4 @@ pub use restore::{Existing, KEYS_AT_ONCE, Limit, RestoreError, Restored, Restore
 pub use saved_key::SavedKey;
 pub use scripts::{read_scripts, restore_scripts};
 pub use source::{AllKeys, FollowedKeys};
+pub use transfer::{read_command, receive_line, receive_snapshot};

@@ -4,12 +4,11 @@
 //! lengths that they declare.
 
 use std::fmt;
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead};
 
-use super::dialect::for_clients;
 use super::held::{Holding, hold_in_command};
 use super::position::Position;
-use annulus_client::CommandReply;
+use annulus_backup::{for_clients, read_command};
 
 /// About what a word takes beside its bytes, until the target has answered it.
 const BYTES_PER_WORD: usize = 96;
@@ -101,16 +100,6 @@ fn malformed() -> io::Error {
 
 fn number(digits: &[u8]) -> Option<u64> {
     str::from_utf8(digits).ok()?.parse().ok()
-}
-
-/// Reads a command of at least one word, and adds its length to `offset`.
-fn read_command(input: &mut impl BufRead, offset: &mut u64) -> io::Result<Vec<Vec<u8>>> {
-    let mut counted = input.take(u64::MAX);
-    let Some(CommandReply::Array(items)) = CommandReply::read(&mut counted)? else { return Err(malformed()) };
-    *offset += u64::MAX - counted.limit();
-    let word = |item| if let CommandReply::Bulk(word) = item { Some(word) } else { None };
-    let words: Option<Vec<_>> = items.into_iter().map(word).collect();
-    words.filter(|words| !words.is_empty()).ok_or_else(malformed)
 }
 
 #[cfg(test)]

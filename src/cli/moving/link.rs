@@ -4,7 +4,7 @@
 //! thread reads ahead of the target, up to a limit, because a source drops a replica whose buffer there grows too long.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -17,6 +17,7 @@ use super::server::Server;
 use super::showing::Reached;
 use crate::clock::{now, pause};
 use crate::output::CliError;
+use annulus_backup::{receive_line, receive_snapshot};
 use annulus_client::CommandClient;
 
 /// How long a read waits before the source is told of progress.
@@ -28,9 +29,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Maximum number of bytes of the stream that were read and not taken yet.
 const AHEAD_BYTES_MAX: u64 = 256 << 20;
-
-/// Length of the mark that ends a snapshot of unknown length.
-const MARK_BYTES: usize = 40;
 
 /// The socket. Its reads send acknowledgements, once `stored` is set.
 struct Wire {
@@ -111,7 +109,7 @@ impl Link {
         let next = from.map_or("-1".into(), |from| (from.offset + 1).to_string());
         let sent = link.input.get_mut().client.send(&[["PSYNC", &link.start.id, &next]]);
         let failed = |error| CliError::NotDone(format!("{}: {error}", source.name));
-        let line = sent.and_then(|()| link.line()).map_err(failed)?;
+        let line = sent.and_then(|()| receive_line(&mut link.input)).map_err(failed)?;
         Ok(match line.split(' ').collect::<Vec<_>>()[..] {
             ["+CONTINUE"] => Attached::Continues(link),
             ["+CONTINUE", id] => {
@@ -127,41 +125,10 @@ impl Link {
         })
     }
 
-    /// The next line that is not empty. A source sends empty ones while it prepares a snapshot.
-    fn line(&mut self) -> io::Result<String> {
-        let mut line = Vec::new();
-        while line.trim_ascii().is_empty() {
-            line.clear();
-            if (&mut self.input).take(4096).read_until(b'\n', &mut line)? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
-        Ok(String::from_utf8_lossy(line.trim_ascii()).into())
-    }
-
     /// Writes the snapshot to a file, and counts its bytes.
-    pub(super) fn receive_snapshot(&mut self, mut file: File, received: &AtomicU64) -> io::Result<()> {
-        let head = self.line()?;
-        let mark = head.strip_prefix("$EOF:").filter(|mark| mark.len() == MARK_BYTES);
-        let length = mark.map_or_else(|| head.strip_prefix('$')?.parse().ok(), |_| Some(usize::MAX));
-        let mut left = length.ok_or_else(|| io::Error::other(head.clone()))?;
-        let mut tail = Vec::new();
-        // Nothing follows the mark until the source has got an acknowledgement.
-        while left > 0 && mark.is_none_or(|mark| tail != mark.as_bytes()) {
-            let bytes = self.input.fill_buf()?;
-            let bytes = &bytes[..bytes.len().min(left)];
-            if bytes.is_empty() {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            file.write_all(bytes)?;
-            tail.extend_from_slice(&bytes[bytes.len().saturating_sub(MARK_BYTES)..]);
-            tail.drain(..tail.len().saturating_sub(MARK_BYTES));
-            let length = bytes.len();
-            self.input.consume(length);
-            received.fetch_add(length as u64, Ordering::Relaxed);
-            left -= length;
-        }
-        Ok(())
+    pub(super) fn receive_snapshot(&mut self, file: File, received: &AtomicU64) -> io::Result<()> {
+        let head = receive_line(&mut self.input)?;
+        receive_snapshot(&head, &mut self.input, file, received)
     }
 
     /// Starts the thread that reads the stream, and tells the source what the target has `reached`.

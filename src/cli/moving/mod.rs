@@ -23,7 +23,6 @@ mod changes;
 mod committing;
 mod comparing;
 mod details;
-mod dialect;
 mod export;
 mod feeding;
 mod findings;

@@ -17,7 +17,7 @@ const SCRATCH_KEY: &[u8] = b"annulus:follow-dense";
 const DENSE_BYTES: usize = 16 + 16_384 * 6 / 8;
 
 /// The commands for one whose name is in capitals. They must run in one transaction.
-pub(super) fn for_clients(mut words: Vec<Vec<u8>>) -> Vec<Vec<Vec<u8>>> {
+pub fn for_clients(mut words: Vec<Vec<u8>>) -> Vec<Vec<Vec<u8>>> {
     match &words[0][..] {
         // Annulus stores neither the last estimate of a HyperLogLog nor the ids of producers' messages.
         b"PFCOUNT" | b"XCFGSET" | b"XIDMPRECORD" => return Vec::new(),
