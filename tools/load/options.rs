@@ -20,7 +20,7 @@ use crate::load::mix::{Mix, Workload};
 use crate::load::objective::ErrorsMax;
 use crate::load::parts::PartOptions;
 use crate::load::rates::{Burst, Rates};
-use crate::load::replay::Speed;
+use crate::load::replay::ReplayOptions;
 use crate::load::schedule::Arrivals;
 use crate::load::values::Lengths;
 use crate::load::verify::VerifyOptions;
@@ -290,22 +290,6 @@ pub(crate) struct WorkOptions {
     /// Set every key once on each server, and exit.
     #[arg(long)]
     pub(crate) preload_only: bool,
-}
-
-/// Options of a replay.
-#[derive(Args)]
-#[command(next_help_heading = "Replay")]
-pub(crate) struct ReplayOptions {
-    /// Send the requests of this recording instead: the output of MONITOR, or one of Twitter's cache traces; - is
-    /// standard input.
-    #[arg(long, value_name = "FILE", conflicts_with_all = [
-        "rate", "burst", "arrivals", "send", "wait", "workload", "mix", "read_ratio", "command", "keys", "first_key",
-        "key_bytes", "distribution", "find_max",
-    ])]
-    pub(crate) replay: Option<String>,
-    /// Speed of the replay: a factor such as 0.5 or 10x, or max for a closed loop [default: 1].
-    #[arg(long)]
-    pub(crate) speed: Option<Speed>,
 }
 
 /// Limits that a run must keep.

@@ -11,6 +11,7 @@ use crate::load::parts::clock_behind_ms;
 use crate::load::plan::{Plan, Shared};
 use crate::load::pool::{Failure, Pool, StagePlan, StageResult};
 use crate::load::protocols::connect;
+use crate::load::replay::restore;
 use crate::load::search::Search;
 use crate::load::settings::{SearchSettings, Settings, Until};
 use crate::load::stop::Stop;
@@ -64,6 +65,9 @@ impl Run<'_, '_> {
     fn stages(&mut self, pool: &mut dyn Pool) -> Result<(), Failure> {
         let Settings { warm_up, .. } = *self.settings;
         let stage_plan = StagePlan::new(Plan::Mix, self.settings.load.rate_per_second);
+        if self.settings.search.is_none() {
+            restore(self.settings, self.stop)?;
+        }
         if self.settings.preload {
             let staged = pool.run(&StagePlan::new(Plan::Preload, None), self.watch);
             self.report.preload = staged.phase;

@@ -186,7 +186,7 @@ impl RunOptions {
         let length = &self.length;
         let preloads = work.preload || work.preload_only;
         // A file that is missing gets its own error.
-        let is_stream = |path: &String| path == "-" || fs::metadata(path).is_ok_and(|file| !file.is_file());
+        let is_stream = |path: &String| path == "-" || fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir());
         let faults = [
             (
                 sending.arrivals != Arrivals::Fixed && !self.is_open(),
@@ -275,13 +275,6 @@ impl RunOptions {
         }
     }
 
-    /// Opens the recording of `--replay`.
-    fn recording(&self) -> Result<Option<Replay>, Refused> {
-        let speed = self.replay.speed.unwrap_or(Speed::Times(1.0));
-        let open = |path| Replay::open(path, speed, self.servers.protocol, self.length.requests);
-        self.replay.replay.as_deref().map(open).transpose().map_err(Refused::Recording)
-    }
-
     /// The number of connections to so many `targets`.
     fn connections(
         &self,
@@ -361,7 +354,7 @@ impl RunOptions {
         self.check_together(servers)?;
         let Resolved { targets, primary, shards, login } = servers.resolve()?;
         let Pace { duration, until, mean, rates } = self.pace()?;
-        let replay = self.recording()?;
+        let replay = self.replay.open(servers.protocol, length.requests, &targets, &login)?;
         let Work { mix, mix_text, shape, lengths, key_text, counter_text } =
             work.meant(replay.as_ref(), self.verify.verify)?;
         let find_max = search.find_max;

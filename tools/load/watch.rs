@@ -50,6 +50,14 @@ impl LogFile {
     }
 }
 
+/// A live line with this name, which disappears when it is dropped.
+pub(crate) fn progress_bar(name: &'static str, length: Option<u64>, is_shown: bool) -> ProgressBar {
+    let line = if is_shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
+    let style = ProgressStyle::with_template("{prefix:<10} {wide_bar} {elapsed} {msg}");
+    let style = style.expect("the template is a constant that can be read");
+    ProgressBar::with_draw_target(length, line).with_style(style).with_prefix(name)
+}
+
 /// The state of the progress output.
 pub(crate) struct Watch<'w> {
     bar: ProgressBar,
@@ -70,11 +78,7 @@ pub(crate) struct Watch<'w> {
 impl<'w> Watch<'w> {
     /// Begins to watch a run, and writes `log` if there is one.
     pub(crate) fn new(settings: &Settings, log: Option<&'w mut LogFile>) -> io::Result<Self> {
-        let line =
-            if settings.is_program { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
-        let bar = ProgressBar::with_draw_target(None, line);
-        let style = ProgressStyle::with_template("{prefix:<10} {wide_bar} {elapsed} {msg}");
-        bar.set_style(style.expect("the template is a constant that can be read"));
+        let bar = progress_bar("", None, settings.is_program);
         let log = log.map(|LogFile { file, serializer }| {
             let now = SystemTime::now();
             IntervalLogWriterBuilder::new()

@@ -1,15 +1,21 @@
-//! Replays a recording: the output of MONITOR, or one of Twitter's cache traces.
+//! Replays a recording: a `folder` that `record` has made, the output of MONITOR, or one of Twitter's cache traces.
 //!
 //! `lines` reads the file, `monitor` and `twitter` turn its lines into requests, and `feed` hands these to the workers.
-//! `preload` finds the keys that must be there before.
+//! `lifetimes` and `scripts` adapt what would not run as it was recorded. `restore` gives a server the keys of a folder,
+//! and `preload` finds the keys that must be there before a file.
 //!
 //! Invariant: a replay reads its recording once, as a stream, so that may be of any length and come from a pipe. Only
 //! its beginning is read before the run, to choose the number of connections and the names of the results.
 
 mod feed;
-mod lines;
-mod monitor;
+pub(crate) mod folder;
+mod lifetimes;
+pub(crate) mod lines;
+pub(crate) mod monitor;
+mod options;
 mod preload;
+mod restore;
+pub(crate) mod scripts;
 mod twitter;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
@@ -20,6 +26,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 pub(crate) use feed::Feed;
+pub(crate) use options::ReplayOptions;
+pub(crate) use restore::restore;
 
 use crate::Protocol;
 use crate::load::command::is_name;
@@ -28,9 +36,11 @@ use crate::load::locked;
 use crate::load::pool::usual_interval;
 use crate::load::settings::Settings;
 use crate::report::ReplayReport;
+use folder::Folder;
 use lines::Lines;
 use monitor::Monitor;
 use preload::{Survey, Writes};
+use scripts::Scripts;
 use twitter::Twitter;
 
 /// Maximum number and length of the requests that are read before the run.
@@ -187,7 +197,11 @@ impl Recording {
 
 /// A recording whose beginning has been read.
 pub(crate) struct Replay {
+    /// The file with the requests.
     pub(crate) path: String,
+    /// The folder around that file, if `record` has made it.
+    pub(crate) folder: Option<Arc<Folder>>,
+    scripts: Arc<Scripts>,
     pub(crate) speed: Speed,
     format: &'static str,
     /// Names of the results.
@@ -205,12 +219,14 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    /// Opens the recording at `path`, of which at most `requests` are sent in `protocol`.
+    /// Opens the requests at `path`, of which at most `requests` are sent in `protocol`.
     ///
     /// # Errors
     /// A line that says what is wrong with the file, and where.
-    pub(crate) fn open(
+    fn open(
         path: &str,
+        folder: Option<Arc<Folder>>,
+        scripts: Arc<Scripts>,
         speed: Speed,
         protocol: Protocol,
         requests: Option<u64>,
@@ -234,6 +250,8 @@ impl Replay {
         }
         Ok(Self {
             path: path.to_owned(),
+            folder,
+            scripts,
             speed,
             format: if matches!(format, Format::Monitor(_)) { "monitor" } else { "twitter" },
             names,
@@ -243,6 +261,24 @@ impl Replay {
             notes: Arc::new(Mutex::new(notes.clone())),
             recording: Mutex::new(Some(recording)),
         })
+    }
+
+    /// The same recording from its beginning.
+    ///
+    /// # Errors
+    /// As for [`Self::open`].
+    pub(crate) fn reopen(
+        &self,
+        speed: Speed,
+        protocol: Protocol,
+        requests: Option<u64>,
+    ) -> Result<Self, String> {
+        Self::open(&self.path, self.folder.clone(), Arc::clone(&self.scripts), speed, protocol, requests)
+    }
+
+    /// Whether the recording has the keys of its start.
+    pub(crate) const fn has_snapshot(&self) -> bool {
+        self.folder.is_some()
     }
 
     /// The writes of the keys that this replay expects to find, as a replay of its own; `None` if there are none.
@@ -256,6 +292,10 @@ impl Replay {
         requests: Option<u64>,
         duration: Option<Duration>,
     ) -> Result<Option<Self>, String> {
+        // A key that the snapshot lacks was absent.
+        if self.has_snapshot() {
+            return Ok(None);
+        }
         let Settings { protocol, targets, load, values, warm_up, .. } = settings;
         let mut recording = Recording::open(&self.path, self.speed, *protocol, u64::MAX)?;
         let mut survey = Survey::new(values, load.seed);
@@ -275,6 +315,8 @@ impl Replay {
         let writes = survey.writes(*protocol, targets.len(), load.connections);
         Ok((!writes.is_empty()).then(|| Self {
             path: self.path.clone(),
+            folder: None,
+            scripts: Arc::clone(&self.scripts),
             speed: Speed::Max,
             format: self.format,
             names: vec!["set".to_owned()],

@@ -3,10 +3,12 @@
 //! `reach` finds what a run may change. `survey` and `memcached` look for such keys on a server, and `made` tells the
 //! generator's own keys by their names and values. Other keys count as its own only with a *receipt*: a digest of them,
 //! which an admitted run leaves in the server's cache of scripts. A receipt is no key, so it changes no measurement,
-//! and it stops matching as soon as another client changes those keys.
+//! and it stops matching as soon as another client changes those keys. A recording with a snapshot replaces all keys,
+//! so its server must be `empty`.
 //!
 //! Invariant: nothing is written before every server has been examined, and one that cannot be is refused.
 
+mod empty;
 mod made;
 mod memcached;
 mod reach;
@@ -15,11 +17,11 @@ mod survey;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use thiserror::Error;
 
 use crate::Protocol;
 use crate::load::greeting::Unwelcome;
+use crate::load::replay::scripts::digest_of;
 use crate::load::settings::Settings;
 use crate::load::stop::Stop;
 use crate::resp::{Connection, Reply};
@@ -28,7 +30,7 @@ use reach::Reach;
 use survey::{Strangers, survey};
 
 /// The least time for which a server may be silent while it is examined.
-const PATIENCE_MIN: Duration = Duration::from_secs(10);
+pub(crate) const PATIENCE_MIN: Duration = Duration::from_secs(10);
 /// The most keys that a receipt covers.
 const RECEIPT_KEYS_MAX: usize = 2_000_000;
 /// The script that accompanies every receipt. Without it, the first foreign key ends the examination.
@@ -52,6 +54,11 @@ pub(crate) enum Refusal {
          begin the names of its queues with annulus-load:, or give --allow-data-loss"
     )]
     Queues(String),
+    #[error(
+        "{target} holds {what}, and this replay would remove all its keys and functions to restore those of the \
+         recording; use an empty server, or give --allow-data-loss"
+    )]
+    NotEmpty { target: String, what: String },
     #[error(transparent)]
     Unwelcome(#[from] Unwelcome),
     #[error("interrupted before the run began")]
@@ -109,6 +116,20 @@ fn examine(loads: &[&Settings], target: &Target, stop: &Stop) -> Result<Option<R
         };
     }
     let mut server = connect(settings, target).map_err(unwelcome)?;
+    if let Some(folder) = settings.replay.as_ref().and_then(|replay| replay.folder.as_ref()) {
+        // The first part restores the keys, so the others would find them.
+        if settings.share().index == 0 {
+            if let Some(what) = empty::content(&mut server, folder).map_err(unseen)? {
+                return Err(Refusal::NotEmpty { target: name(), what });
+            }
+            if has_waiters(&mut server).map_err(unseen)? {
+                return Err(Refusal::Queues(name()));
+            }
+        }
+        if loads.iter().all(|load| load.disturbances.is_empty()) {
+            return Ok(None);
+        }
+    }
     let examined = Reach::of(loads, &mut server)
         .and_then(|reach| Ok((without_receipt(&mut server, &reach, stop)?, reach)));
     match examined {
@@ -156,9 +177,7 @@ fn receipt(digest: u64) -> String {
 }
 
 fn has_script(server: &mut Connection, source: &str) -> io::Result<bool> {
-    let sha1 = digest(&SHA1_FOR_LEGACY_USE_ONLY, source.as_bytes());
-    let name = Vec::from_iter(sha1.as_ref().iter().map(|byte| format!("{byte:02x}"))).concat();
-    let replies = server.call(&[vec!["SCRIPT", "EXISTS", &name]])?;
+    let replies = server.call(&[vec!["SCRIPT", "EXISTS", &digest_of(source.as_bytes())]])?;
     Ok(replies == [Reply::Array(vec![Reply::Text("1".to_owned())])])
 }
 

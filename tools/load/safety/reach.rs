@@ -128,7 +128,10 @@ impl Reach {
     }
 
     fn add_recording(&mut self, load: &Settings, server: &mut Connection) -> io::Result<()> {
-        let Some(replay) = &load.replay else { return Ok(()) };
+        // The server of a snapshot was found empty.
+        let Some(replay) = load.replay.as_ref().filter(|replay| !replay.has_snapshot()) else {
+            return Ok(());
+        };
         if replay.span.is_none() {
             self.add_everything("change it, because the recording is too long to be examined");
             self.has_libraries = true;

@@ -89,25 +89,16 @@ impl Survey<'_> {
         let all = (0..).take_while(|_| reach.has_all_databases);
         let mut selected = 0;
         for database in all.chain(reach.databases.iter().copied()) {
-            if self.is_over() || database != selected && !self.select(database)? {
+            if self.is_over() || database != selected && !select(self.server, database)? {
                 break;
             }
             selected = database;
             self.keys(database, reach, stop)?;
         }
         if selected != 0 {
-            self.select(0)?;
+            select(self.server, 0)?;
         }
         Ok(())
-    }
-
-    /// Returns whether the server has this database.
-    fn select(&mut self, database: u32) -> io::Result<bool> {
-        match self.server.call(&[vec!["SELECT", &database.to_string()]])?.remove(0) {
-            Reply::Error(error) if error.starts_with("ERR") => Ok(false),
-            Reply::Error(error) => Err(io::Error::other(format!("SELECT: {error}"))),
-            _ => Ok(true),
-        }
     }
 
     fn keys(&mut self, database: u32, reach: &Reach, stop: &Stop) -> io::Result<()> {
@@ -158,6 +149,15 @@ impl Survey<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// Returns whether the server has this database.
+pub(super) fn select(server: &mut Connection, database: u32) -> io::Result<bool> {
+    match server.call(&[vec!["SELECT", &database.to_string()]])?.remove(0) {
+        Reply::Error(error) if error.starts_with("ERR") => Ok(false),
+        Reply::Error(error) => Err(io::Error::other(format!("SELECT: {error}"))),
+        _ => Ok(true),
     }
 }
 
