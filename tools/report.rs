@@ -347,6 +347,23 @@ pub struct ReplayReport {
     /// Whether the recording has clients of a Unix socket, which it does not tell apart.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unix_clients: bool,
+    /// The scripts and functions without a text, each with the number of the calls that its commands have stood in for.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub stand_ins: BTreeMap<String, u64>,
+    /// The keys that were restored first, if the recording has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<SnapshotReport>,
+}
+
+/// The keys at the start of a recording.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SnapshotReport {
+    /// The name and the release of the server that was recorded.
+    pub server: String,
+    /// Number of the keys that were restored.
+    pub keys: u64,
+    /// Numbers of the others, by the reason.
+    pub keys_left_out: BTreeMap<String, u64>,
 }
 
 /// The objectives of a phase, and whether it met them.

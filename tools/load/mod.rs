@@ -17,6 +17,7 @@
 //! and `shards` find the servers of a mirror or a Redis Cluster, `successors` those after its failovers, and `routes`
 //! the keys of commands there. `consumers` receive what the load produces. `disturb` does other things to the servers
 //! meanwhile, and `verify` checks that they keep what was written. `safety` refuses a run that may destroy data.
+//! `record` makes a recording.
 //!
 //! Invariant: each error is one line on standard error and a non-zero exit code; earlier results are printed
 //! nevertheless.
@@ -56,6 +57,7 @@ mod protocols;
 mod random;
 mod rates;
 mod reconnect;
+mod record;
 mod replay;
 mod routes;
 mod run;
@@ -130,12 +132,14 @@ pub fn main() -> ExitCode {
         Some(Subcommand::Merge { results, json, html }) => {
             return merge(&results, &OutputOptions { json, html, ..OutputOptions::default() }, &arguments);
         }
+        Some(Subcommand::Record(options)) => return record::record(&options),
         None => {}
     }
     let settings = options.settings().map_err(|refused| refused.to_string());
     match settings.and_then(|settings| disturb::check_harmless(&settings).map(|()| settings)) {
         Ok(settings) => {
             notices.extend(ignored::notices(&Options::command(), &matches, &options));
+            notices.extend(settings.replay.iter().flat_map(replay::Replay::notices));
             notices.iter().for_each(|notice| eprintln!("annulus-load: {notice}"));
             run(&options, &Settings { arguments: shown(&arguments), ..settings })
         }

@@ -20,6 +20,7 @@ use crate::load::mix::{Mix, Workload};
 use crate::load::objective::ErrorsMax;
 use crate::load::parts::PartOptions;
 use crate::load::rates::{Burst, Rates};
+use crate::load::record::RecordOptions;
 use crate::load::replay::ReplayOptions;
 use crate::load::schedule::Arrivals;
 use crate::load::values::Lengths;
@@ -49,6 +50,8 @@ pub(crate) struct Options {
 /// Other actions than running a load.
 #[derive(clap::Subcommand)]
 pub(crate) enum Subcommand {
+    /// Records a server for --replay: its keys, functions and scripts, and then its traffic. It changes nothing there.
+    Record(RecordOptions),
     /// Compares results written by --json: ratios to the first, and whether they are larger than the variation between
     /// repetitions.
     Compare {
@@ -371,7 +374,7 @@ fn interval(text: &str) -> Result<Duration, &'static str> {
 }
 
 /// Parses the length of a measured phase.
-fn phase(text: &str) -> Result<Duration, &'static str> {
+pub(crate) fn phase(text: &str) -> Result<Duration, &'static str> {
     match duration(text)? {
         Duration::ZERO => Err("nothing can be measured in no time: expected a duration, as in 500ms or 10s"),
         length => Ok(length),

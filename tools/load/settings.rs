@@ -23,6 +23,7 @@ use crate::load::options::{ObjectiveOptions, RunOptions, ServerOptions, WorkOpti
 use crate::load::parts::{PartSettings, Share};
 use crate::load::primary::PrimaryFinder;
 use crate::load::rates::Rates;
+use crate::load::replay::notices::check_scripts;
 use crate::load::replay::{Replay, Speed};
 use crate::load::routes;
 use crate::load::schedule::Arrivals;
@@ -186,7 +187,8 @@ impl RunOptions {
         let length = &self.length;
         let preloads = work.preload || work.preload_only;
         // A file that is missing gets its own error.
-        let is_stream = |path: &String| path == "-" || fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir());
+        let is_stream =
+            |path: &String| path == "-" || fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir());
         let faults = [
             (
                 sending.arrivals != Arrivals::Fixed && !self.is_open(),
@@ -306,6 +308,7 @@ impl RunOptions {
         }
         settings.part = self.part.settings(&settings)?;
         let against = self.against(&mut settings)?.map(Box::new);
+        check_scripts(&settings, against.as_ref().map(|against| &against.b))?;
         let disturbances = if self.is_disturbed() { self.disturbances(&self.servers)? } else { Vec::new() };
         Ok(Settings { against, disturbances, replay_preload: self.replay_preload(&settings)?, ..settings })
     }

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 
 /// Maximum length of a line.
-const LINE_BYTES_MAX: u64 = 64 << 20;
+pub(crate) const LINE_BYTES_MAX: u64 = 64 << 20;
 /// How files begin that are not plain text, and what to do about them.
 const FOREIGN: [(&[u8], &str); 4] = [
     (b"\x28\xb5\x2f\xfd", "it is compressed; use zstd -dc FILE | annulus-load --replay -"),

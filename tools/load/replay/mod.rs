@@ -1,8 +1,8 @@
 //! Replays a recording: a `folder` that `record` has made, the output of MONITOR, or one of Twitter's cache traces.
 //!
 //! `lines` reads the file, `monitor` and `twitter` turn its lines into requests, and `feed` hands these to the workers.
-//! `lifetimes` and `scripts` adapt what would not run as it was recorded. `restore` gives a server the keys of a folder,
-//! and `preload` finds the keys that must be there before a file.
+//! `lifetimes`, `scripts` and `stand_in` adapt what would not run as it was recorded, and `notices` says so. `restore`
+//! gives a server the keys of a folder, and `preload` finds the keys that must be there before a file.
 //!
 //! Invariant: a replay reads its recording once, as a stream, so that may be of any length and come from a pipe. Only
 //! its beginning is read before the run, to choose the number of connections and the names of the results.
@@ -12,10 +12,12 @@ pub(crate) mod folder;
 mod lifetimes;
 pub(crate) mod lines;
 pub(crate) mod monitor;
+pub(crate) mod notices;
 mod options;
 mod preload;
 mod restore;
 pub(crate) mod scripts;
+mod stand_in;
 mod twitter;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
@@ -35,7 +37,7 @@ use crate::load::dialect::Recorded;
 use crate::load::locked;
 use crate::load::pool::usual_interval;
 use crate::load::settings::Settings;
-use crate::report::ReplayReport;
+use crate::report::{ReplayReport, SnapshotReport};
 use folder::Folder;
 use lines::Lines;
 use monitor::Monitor;
@@ -118,6 +120,10 @@ struct Notes {
     is_shared: bool,
     /// Whether it has clients of a Unix socket, which it does not tell apart.
     has_unix_clients: bool,
+    /// The scripts and functions that nobody has, each with the number of its stand-ins.
+    stand_ins: BTreeMap<String, u64>,
+    /// Whether it shows any command that a script has run.
+    has_commands_of_scripts: bool,
     /// Why the recording could not be read to its end.
     failure: Option<String>,
 }
@@ -144,7 +150,7 @@ impl Notes {
 }
 
 enum Format {
-    Monitor(Monitor),
+    Monitor(Box<Monitor>),
     Twitter(Twitter),
     /// The recording has been read to its end, and these are the writes that prepare its replay.
     Preload(Writes),
@@ -162,7 +168,13 @@ struct Recording {
 }
 
 impl Recording {
-    fn open(path: &str, speed: Speed, protocol: Protocol, left: u64) -> Result<Self, String> {
+    fn open(
+        path: &str,
+        scripts: &Arc<Scripts>,
+        speed: Speed,
+        protocol: Protocol,
+        left: u64,
+    ) -> Result<Self, String> {
         let mut lines = Lines::open(path)?;
         let format = match lines.peek()? {
             Some(first) if !monitor::begins(first) && !twitter::begins(first) => {
@@ -175,7 +187,9 @@ impl Recording {
             Some(_) if protocol != Protocol::Resp => {
                 return Err("the output of MONITOR is replayed over RESP".into());
             }
-            _ => Format::Monitor(Monitor::new(speed.factor().unwrap_or(f64::INFINITY))),
+            _ => Format::Monitor(
+                Monitor::new(speed.factor().unwrap_or(f64::INFINITY), Arc::clone(scripts)).into(),
+            ),
         };
         Ok(Self { lines, format, notes: Notes::default(), ahead: VecDeque::new(), left })
     }
@@ -231,7 +245,7 @@ impl Replay {
         protocol: Protocol,
         requests: Option<u64>,
     ) -> Result<Self, String> {
-        let mut recording = Recording::open(path, speed, protocol, requests.unwrap_or(u64::MAX))?;
+        let mut recording = Recording::open(path, &scripts, speed, protocol, requests.unwrap_or(u64::MAX))?;
         let mut bytes = 0;
         while recording.ahead.len() < AHEAD_MAX
             && bytes < AHEAD_BYTES_MAX
@@ -241,9 +255,14 @@ impl Replay {
             recording.ahead.push_back(entry);
         }
         let Recording { ahead, notes, left, format, .. } = &recording;
-        let (first, last) =
-            ahead.front().zip(ahead.back()).ok_or(format!("{path} has no request to replay"))?;
-        let span = (*left == 0).then(|| last.at.saturating_sub(first.at));
+        // A file whose only requests are calls of unknown scripts is refused with their names.
+        if ahead.is_empty()
+            && (notes.stand_ins.is_empty() || notes.has_commands_of_scripts || folder.is_some())
+        {
+            return Err(format!("{path} has no request to replay"));
+        }
+        let ends = ahead.front().zip(ahead.back());
+        let span = ends.filter(|_| *left == 0).map(|(first, last)| last.at.saturating_sub(first.at));
         let mut names = notes.names.clone();
         if span.is_none() || ahead.iter().any(|entry| entry.place >= names.len()) {
             names.push("other".to_owned());
@@ -297,7 +316,7 @@ impl Replay {
             return Ok(None);
         }
         let Settings { protocol, targets, load, values, warm_up, .. } = settings;
-        let mut recording = Recording::open(&self.path, self.speed, *protocol, u64::MAX)?;
+        let mut recording = Recording::open(&self.path, &self.scripts, self.speed, *protocol, u64::MAX)?;
         let mut survey = Survey::new(values, load.seed);
         let mut first = None;
         let span =
@@ -339,7 +358,8 @@ impl Replay {
         requests: Option<u64>,
         length: Option<Duration>,
     ) -> Result<(u64, Option<Duration>), String> {
-        let mut recording = Recording::open(&self.path, self.speed, protocol, requests.unwrap_or(u64::MAX))?;
+        let mut recording =
+            Recording::open(&self.path, &self.scripts, self.speed, protocol, requests.unwrap_or(u64::MAX))?;
         let mut count = 0;
         let mut first = None;
         let mut time = None;
@@ -382,6 +402,12 @@ impl Replay {
             missing: notes.missing,
             shared_connections: notes.is_shared,
             unix_clients: notes.has_unix_clients,
+            stand_ins: notes.stand_ins,
+            snapshot: self.folder.as_ref().map(|folder| SnapshotReport {
+                server: folder.manifest.server.clone(),
+                keys: folder.manifest.keys,
+                keys_left_out: folder.manifest.keys_left_out.clone(),
+            }),
         };
         (report, notes.failure)
     }

@@ -8,20 +8,25 @@
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::lifetimes::make_relative;
 use super::lines::Lines;
 use super::preload::{Survey, Use};
+use super::scripts::Scripts;
+use super::stand_in::StandIns;
 use super::{Entry, Notes, number, seconds};
 use crate::VALUE_BYTES_MAX;
 use crate::load::dialect::{Recorded, push_command};
 
-/// Commands that are not replayed.
-const SKIPPED: [&str; 15] = [
+/// Commands that are not replayed. MIGRATE would write to a server that is no target.
+const SKIPPED: [&str; 16] = [
     "auth",
     "hello",
+    "migrate",
     "monitor",
     "psubscribe",
     "psync",
@@ -65,14 +70,32 @@ fn unwrapped(line: &[u8]) -> Cow<'_, [u8]> {
 
 /// A line.
 #[derive(PartialEq, Eq, Debug)]
-struct Line {
-    at: Duration,
-    database: u32,
+pub(crate) struct Line {
+    pub(crate) at: Duration,
+    pub(super) database: u32,
     /// A hash of the client's address; `None` for a command of a script.
-    client: Option<u64>,
-    is_of_unix_socket: bool,
+    pub(crate) client: Option<u64>,
+    pub(super) is_of_unix_socket: bool,
+    /// Whether it was made for the stand-in of a script.
+    pub(super) is_stand_in: bool,
     /// At least one.
-    words: Vec<Vec<u8>>,
+    pub(crate) words: Vec<Vec<u8>>,
+}
+
+impl Line {
+    /// The number of lines that are missing here, if it says so.
+    pub(crate) fn dropped(&self) -> Option<u64> {
+        let [verb, dropped, count @ ..] = &self.words[..] else { return None };
+        (verb.eq_ignore_ascii_case(b"monitor") && dropped.eq_ignore_ascii_case(b"dropped"))
+            .then(|| count.first().and_then(|count| number(count)).unwrap_or(1))
+    }
+
+    /// Whether a node has left out its last arguments.
+    pub(crate) fn lacks_arguments(&self) -> bool {
+        self.words
+            .last()
+            .is_some_and(|last| last.starts_with(b"... (") && last.ends_with(b" more arguments)"))
+    }
 }
 
 /// A request, and the number of its commands so far.
@@ -82,8 +105,8 @@ struct Transaction {
 }
 
 /// The state between lines.
-#[derive(Default)]
 pub(super) struct Monitor {
+    stand_ins: StandIns,
     /// The transactions whose end has not been read, by client, and their length.
     open: HashMap<u64, Transaction>,
     open_bytes: usize,
@@ -96,13 +119,14 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    pub(super) fn new(speed: f64) -> Self {
-        Self { speed, ..Self::default() }
+    pub(super) fn new(speed: f64, scripts: Arc<Scripts>) -> Self {
+        let stand_ins = StandIns::new(scripts);
+        Self { stand_ins, open: HashMap::new(), open_bytes: 0, detached: 0, watching: HashSet::new(), speed }
     }
 
     /// The next request.
     pub(super) fn next(&mut self, lines: &mut Lines, notes: &mut Notes) -> Result<Option<Entry>, String> {
-        while let Some(line) = next_line(lines, notes)? {
+        while let Some(line) = self.next_to_replay(lines, notes)? {
             if let Some(entry) = self.take(line, notes) {
                 return Ok(Some(entry));
             }
@@ -114,13 +138,33 @@ impl Monitor {
         Ok(None)
     }
 
+    fn next_to_replay(&mut self, lines: &mut Lines, notes: &mut Notes) -> Result<Option<Line>, String> {
+        loop {
+            if let Some(line) = self.stand_ins.pop() {
+                return Ok(Some(line));
+            }
+            let Some(line) = next_line(lines, notes)? else {
+                self.stand_ins.close(notes);
+                return Ok(self.stand_ins.pop());
+            };
+            let has_open = line.client.is_some_and(|client| self.open.contains_key(&client));
+            self.stand_ins.push(line, has_open, notes);
+        }
+    }
+
     fn take_open(&mut self, client: u64) -> Option<Transaction> {
         self.open.remove(&client).inspect(|open| self.open_bytes -= open.request.bytes.len())
     }
 
     /// The request that `line` completes, if any.
     fn take(&mut self, line: Line, notes: &mut Notes) -> Option<Entry> {
-        let Line { at, database, mut client, is_of_unix_socket, mut words } = line;
+        if let Some(dropped) = line.dropped() {
+            notes.missing = notes.missing.saturating_add(dropped);
+            return None;
+        }
+        let is_shortened = line.lacks_arguments();
+        let Line { at, database, mut client, is_of_unix_socket, is_stand_in, mut words } = line;
+        make_relative(&mut words, at.as_millis() as u64);
         let waits = shorten_wait(&mut words, self.speed);
         let is_detached = waits && is_of_unix_socket;
         notes.has_unix_clients |= is_of_unix_socket;
@@ -139,15 +183,7 @@ impl Monitor {
         let is = |place: usize, name: &str| {
             words.get(place).is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()))
         };
-        if is(0, "monitor") && is(1, "dropped") {
-            notes.missing =
-                notes.missing.saturating_add(words.get(2).and_then(|count| number(count)).unwrap_or(1));
-            return None;
-        }
         let is_end = is(0, "exec") || is(0, "discard");
-        let is_shortened = words
-            .last()
-            .is_some_and(|last| last.starts_with(b"... (") && last.ends_with(b" more arguments)"));
         let skipped = match client {
             // The script itself is replayed.
             None => Some("of scripts"),
@@ -196,7 +232,11 @@ impl Monitor {
             self.open.insert(client, Transaction { request, commands });
             return None;
         }
-        let place = notes.place(if is_end { b"multi" } else { &words[0] });
+        let place = notes.place(match is_end {
+            true if is_stand_in => b"stand-in",
+            true => b"multi",
+            false => &words[0],
+        });
         Some(Entry { at, client, place, request })
     }
 }
@@ -271,7 +311,7 @@ fn split<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> 
     Some((&bytes[..at], &bytes[at + separator.len()..]))
 }
 
-fn parse(text: &[u8]) -> Option<Line> {
+pub(crate) fn parse(text: &[u8]) -> Option<Line> {
     let (time, rest) = split(text, b" [")?;
     let (origin, mut rest) = split(rest, b"] \"")?;
     let (database, client) = split(origin, b" ")?;
@@ -290,6 +330,7 @@ fn parse(text: &[u8]) -> Option<Line> {
                 database: number(database)?,
                 client,
                 is_of_unix_socket,
+                is_stand_in: false,
                 words,
             });
         }
