@@ -1,8 +1,8 @@
 //! `annulus-load record`: saves the keys, the scripts and the traffic of a server in a [folder](super::replay::folder).
 //!
 //! `start` has the server begin a snapshot, and fixes the place in the output of MONITOR at which the recording begins.
-//! Then `traffic` saves that output, and `scripts` the texts that it calls, while `snapshot` receives the keys on another
-//! thread. `link` is a connection to the server, and `files` makes the private files.
+//! Then `traffic` saves that output, and `scripts` the texts that it calls, while `snapshot` receives the keys on
+//! another thread. `link` is a connection to the server, and `files` makes the private files.
 //!
 //! Invariant: no command is sent that changes a key, a script or a setting. A recording gets its manifest only when all
 //! else is on disk.

@@ -32,7 +32,8 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// Whether this program has sent the command. An address would not tell, because all clients of a Unix socket have one.
+    /// Whether this program has sent the command. An address would not tell, because all clients of a Unix socket have
+    /// one.
     pub(super) fn is_own(&mut self, words: &[Vec<u8>]) -> bool {
         matches!(words, [verb, show, digest] if verb == b"SCRIPT" && show == b"SHOW" && self.asked.remove(digest))
     }

@@ -1,11 +1,12 @@
 //! Begins a snapshot and MONITOR, and fixes the line of MONITOR at which the keys are exactly those of the recording.
 //!
-//! Invariant: each write is either in the snapshot and its changes, or behind that line. The line is a *marker*: an INFO
-//! that this program sends.
+//! Invariant: each write is either in the snapshot and its changes, or behind that line. The line is a *marker*: an
+//! INFO that this program sends.
 //!
 //! Valkey and Redis fork at a moment that MONITOR does not show, but they tell its offset in their stream for replicas.
 //! The reply to the marker has an offset too, and the bytes of the stream between the two are the changes. A node of
-//! Annulus has no such stream, so its writes are paused for the moment from the marker to the beginning of the snapshot.
+//! Annulus has no such stream, so its writes are paused for the moment from the marker to the beginning of the
+//! snapshot.
 
 use std::time::{Duration, Instant};
 
@@ -136,5 +137,12 @@ fn begin_paused<'a>(
 /// The answer to the command with this `right`, which asks for a snapshot.
 fn first_line(link: &mut Link<'_>, right: &str) -> Result<String, String> {
     let line = receive_line(&mut link.input).map_err(|error| link.server.lost(&error))?;
-    line.strip_prefix('-').map_or_else(|| Ok(line.clone()), |error| Err(link.server.refusal(right, error)))
+    match line.strip_prefix('-') {
+        None => Ok(line),
+        Some(error) if error.starts_with("ERR") => Err(format!(
+            "{}; without a snapshot, save the output of MONITOR in a file, and replay that with --preload",
+            link.server.refusal(right, error)
+        )),
+        Some(error) => Err(link.server.refusal(right, error)),
+    }
 }

@@ -69,6 +69,7 @@ impl Traffic<'_, '_> {
         let mut ended: Option<Instant> = None;
         self.bar.set_prefix("recording");
         self.bar.reset();
+        self.show(&tally, Duration::ZERO);
         duration.inspect(|duration| self.bar.set_length(duration.as_millis() as u64));
         loop {
             let now = Instant::now();

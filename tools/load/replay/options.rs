@@ -16,8 +16,8 @@ use crate::targets::{Login, Target};
 #[derive(Args)]
 #[command(next_help_heading = "Replay")]
 pub(crate) struct ReplayOptions {
-    /// Send the requests of this recording instead: a folder of `annulus-load record`, whose keys, functions and scripts
-    /// are restored first; the output of MONITOR; or one of Twitter's cache traces. - is standard input.
+    /// Send the requests of this recording instead: a folder of `annulus-load record`, whose keys, functions and
+    /// scripts are restored first; the output of MONITOR; or one of Twitter's cache traces. - is standard input.
     #[arg(long, value_name = "FILE", conflicts_with_all = [
         "rate", "burst", "arrivals", "send", "wait", "workload", "mix", "read_ratio", "command", "keys", "first_key",
         "key_bytes", "distribution",

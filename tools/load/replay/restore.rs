@@ -1,15 +1,18 @@
 //! Brings a server to the start of a recording: its functions, its scripts and its keys.
 //!
-//! Invariant: each key gets the lifetime that it had left then, in a form that the target can read, whichever server has
-//! written the snapshot. Anything that the target refuses is an error. Memory holds one batch, or one large key.
+//! Invariant: each key gets the lifetime that it had left then, in a form that the target can read, whichever server
+//! has written the snapshot. Anything that the target refuses is an error. Memory holds one batch, or one large key.
 
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
+use std::slice::Chunks;
 use std::time::{Duration, SystemTime};
 
 use annulus_backup::{FileEntry, LeftOut, SavedKey, for_clients, read_command};
+use annulus_command::dump::payload::seal;
 use annulus_command::rdb::RdbFormat;
+use annulus_core::config::VALUE_BYTES_MAX_DEFAULT;
 use annulus_core::space::Space;
 use annulus_core::types::{ValueType, WallTime};
 use indicatif::ProgressBar;
@@ -65,8 +68,10 @@ fn restore_on(target: &Target, replay: &Replay, settings: &Settings, stop: &Stop
     for (digest, text) in scripts {
         writer.add(0, &[b"SCRIPT", &b"LOAD"[..], &text], format!("the script {digest}"))?;
     }
-    writer.flush()?;
+    let loaded = writer.flush();
+    // The traffic of a plain file has the texts too, so its user need not have the right to load them.
     let Some(folder) = folder else { return Ok(()) };
+    loaded?;
     writer.empty()?;
     for library in folder.libraries()? {
         let subject = format!("the library {}", library.name());
@@ -74,8 +79,8 @@ fn restore_on(target: &Target, replay: &Replay, settings: &Settings, stop: &Stop
     }
     writer.flush()?;
     let bar = progress_bar("restoring", Some(folder.manifest.keys), settings.is_program);
-    let format = writer.format()?;
-    let database = Keys { folder, format, writer: &mut writer, bar }.write_all()?;
+    let form = writer.form()?;
+    let database = Keys { folder, form, writer: &mut writer, bar }.write_all()?;
     write_changes(folder, database, &mut writer)?;
     writer.flush()
 }
@@ -135,28 +140,41 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// The form of values that the server reads.
-    fn format(&mut self) -> Result<RdbFormat, String> {
+    fn form(&mut self) -> Result<Form, String> {
         let info = self.server.ask(&["INFO", "server"]).map_err(|error| error.to_string())?;
         let release = |field: &str| {
             let release = info.lines().find_map(|line| line.strip_prefix(field))?;
             Some(release.split('.').filter_map(|part| part.parse().ok()).collect::<Vec<u32>>())
         };
-        Ok(match release("annulus_version:") {
-            // A node reads every form, and this one loses nothing.
-            Some(_) => RdbFormat::Valkey9,
-            None => RdbFormat::of_server(
-                release("valkey_version:").as_deref(),
-                release("redis_version:").as_deref(),
-            ),
+        if release("annulus_version:").is_none() {
+            let [valkey, redis] = ["valkey_version:", "redis_version:"].map(release);
+            return Ok(Form::Rdb(RdbFormat::of_server(valkey.as_deref(), redis.as_deref())));
+        }
+        let limit = self.server.call(&[vec!["CONFIG", "GET", "proto-max-bulk-len"]]);
+        let limit = match &limit.map_err(|error| error.to_string())?[..] {
+            [Reply::Array(pair)] => pair.get(1).and_then(|bytes| bytes.text().parse().ok()),
+            _ => None,
+        };
+        Ok(Form::OfNode {
+            value_bytes_max: limit.filter(|bytes| *bytes > 0).unwrap_or(VALUE_BYTES_MAX_DEFAULT),
         })
     }
+}
+
+/// How a target takes a collection.
+#[derive(Clone, Copy)]
+enum Form {
+    Rdb(RdbFormat),
+    /// In the bytes that a node stores, and in parts if they are longer than a value may be.
+    OfNode {
+        value_bytes_max: usize,
+    },
 }
 
 /// Writes the keys of a snapshot.
 struct Keys<'a, 'w> {
     folder: &'a Folder,
-    format: RdbFormat,
+    form: Form,
     writer: &'a mut Writer<'w>,
     bar: ProgressBar,
 }
@@ -187,7 +205,7 @@ impl Keys<'_, '_> {
                 FileEntry::Key(saved) => {
                     let lifetime = saved.expires_at.map(|at| at.0.saturating_sub(began_ms));
                     if lifetime.is_some_and(|ms| ms < BRIEF_MS) == is_brief {
-                        self.write(&saved, only, lifetime)?;
+                        self.write(saved, only, lifetime)?;
                     } else if !is_brief {
                         later.insert((true, only));
                     }
@@ -204,15 +222,11 @@ impl Keys<'_, '_> {
         Ok(snapshot.reader.stream_database)
     }
 
-    fn write(
-        &mut self,
-        saved: &SavedKey,
-        database: Option<u64>,
-        lifetime: Option<u64>,
-    ) -> Result<(), String> {
-        let SavedKey { key, value_type, value, expires_at, .. } = saved;
+    fn write(&mut self, saved: SavedKey, only: Option<u64>, lifetime: Option<u64>) -> Result<(), String> {
+        let SavedKey { key, value_type, mut value, expires_at, .. } = saved;
         self.bar.inc(1);
-        let (space, name) = Space::of(key);
+        let (space, name) = Space::of(&key);
+        let database = only.unwrap_or(space.number().into());
         let subject = format!("the key \"{}\"", name[..name.len().min(200)].escape_ascii());
         let (time, is_absolute) = match lifetime {
             Some(0) => return Ok(()),
@@ -220,21 +234,47 @@ impl Keys<'_, '_> {
             _ => (lifetime, false),
         };
         let ms = time.unwrap_or(0).to_string();
-        let payload;
-        let mut words: Vec<&[u8]>;
-        if *value_type == ValueType::String {
-            words = vec![b"SET", name, value];
-            if time.is_some() {
-                words.extend([if is_absolute { &b"PXAT"[..] } else { b"PX" }, ms.as_bytes()]);
+        match self.form {
+            _ if value_type == ValueType::String => {
+                let lifetime = [if is_absolute { &b"PXAT"[..] } else { b"PX" }, ms.as_bytes()];
+                let words =
+                    [&[b"SET", name, &value], if time.is_some() { &lifetime[..] } else { &[] }].concat();
+                return self.writer.add(database, &words, subject);
             }
-        } else {
-            self.format.check(*value_type, value).map_err(|unfit| format!("{subject} {unfit}"))?;
-            payload =
-                self.format.payload(*value_type, value).map_err(|error| format!("{subject}: {error}"))?;
-            words = vec![b"RESTORE", name, ms.as_bytes(), &payload, b"REPLACE"];
-            words.extend(is_absolute.then_some(&b"ABSTTL"[..]));
+            Form::Rdb(format) => {
+                format.check(value_type, &value).map_err(|unfit| format!("{subject} {unfit}"))?;
+                value = format.payload(value_type, &value).map_err(|error| format!("{subject}: {error}"))?;
+            }
+            Form::OfNode { value_bytes_max } => {
+                seal(value_type, &mut value);
+                if value.len() > value_bytes_max {
+                    self.write_in_parts(database, name, value.chunks(value_bytes_max), &subject)?;
+                    let verb = if is_absolute { &b"PEXPIREAT"[..] } else { b"PEXPIRE" };
+                    return time.map_or(Ok(()), |_| {
+                        self.writer.add(database, &[verb, name, ms.as_bytes()], subject)
+                    });
+                }
+            }
         }
-        self.writer.add(database.unwrap_or(space.number().into()), &words, subject)
+        let mut words: Vec<&[u8]> = vec![b"RESTORE", name, ms.as_bytes(), &value, b"REPLACE"];
+        words.extend(is_absolute.then_some(&b"ABSTTL"[..]));
+        self.writer.add(database, &words, subject)
+    }
+
+    fn write_in_parts(
+        &mut self,
+        database: u64,
+        name: &[u8],
+        parts: Chunks<'_, u8>,
+        subject: &str,
+    ) -> Result<(), String> {
+        let id = fastrand::u64(..);
+        let names = Vec::from_iter((0..parts.len()).map(|number| format!("annulus-load:{id:016x}:{number}")));
+        let names = Vec::from_iter(names.iter().map(String::as_bytes));
+        let mut add = |words: &[&[u8]]| self.writer.add(database, words, subject.to_owned());
+        names.iter().zip(parts).try_for_each(|(name, part)| add(&[b"AT", b"quorum", b"SET", name, part]))?;
+        add(&[&[&b"RESTOREPARTS"[..], b"REPLACE", b"0", name], &names[..]].concat())?;
+        add(&[&[&b"DEL"[..]], &names[..]].concat())
     }
 }
 

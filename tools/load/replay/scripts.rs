@@ -92,8 +92,8 @@ pub(super) struct Scripts {
     sent_again: BTreeSet<String>,
     /// Whether the recording has all functions.
     has_functions: bool,
-    /// The texts in the traffic that are also called by their digests. They are loaded first, because a call may overtake
-    /// the text on another connection.
+    /// The texts in the traffic that are also called by their digests. They are loaded first, because a call may
+    /// overtake the text on another connection.
     sent: Mutex<BTreeMap<String, Arc<[u8]>>>,
     targets: Vec<(Address, Login)>,
     /// Whether the targets have each script or function.

@@ -1,7 +1,8 @@
 //! Replaces the call of a script whose text nobody has by the commands that it has run, as one transaction.
 //!
 //! Invariant: the commands of each recorded call run once, either through the script or through its stand-in. A call
-//! that the recorded server has refused with NOSCRIPT has no commands, and is left out, because its client has repeated it.
+//! that the recorded server has refused with NOSCRIPT has no commands, and is left out, because its client has repeated
+//! it.
 //!
 //! MONITOR shows those commands behind the call, with `lua` as their client. A node with several workers may show
 //! commands of other clients in between, so late ones still count for the latest call.
