@@ -236,9 +236,10 @@ impl Keys<'_, '_> {
         let ms = time.unwrap_or(0).to_string();
         match self.form {
             _ if value_type == ValueType::String => {
-                let lifetime = [if is_absolute { &b"PXAT"[..] } else { b"PX" }, ms.as_bytes()];
-                let words =
-                    [&[b"SET", name, &value], if time.is_some() { &lifetime[..] } else { &[] }].concat();
+                let mut words: Vec<&[u8]> = vec![b"SET", name, &value];
+                if time.is_some() {
+                    words.extend([if is_absolute { &b"PXAT"[..] } else { b"PX" }, ms.as_bytes()]);
+                }
                 return self.writer.add(database, &words, subject);
             }
             Form::Rdb(format) => {
@@ -273,8 +274,8 @@ impl Keys<'_, '_> {
         let names = Vec::from_iter(names.iter().map(String::as_bytes));
         let mut add = |words: &[&[u8]]| self.writer.add(database, words, subject.to_owned());
         names.iter().zip(parts).try_for_each(|(name, part)| add(&[b"AT", b"quorum", b"SET", name, part]))?;
-        add(&[&[&b"RESTOREPARTS"[..], b"REPLACE", b"0", name], &names[..]].concat())?;
-        add(&[&[&b"DEL"[..]], &names[..]].concat())
+        add(&[&[&b"RESTOREPARTS"[..], b"REPLACE", b"0", name][..], &names[..]].concat())?;
+        add(&[&[&b"DEL"[..]][..], &names[..]].concat())
     }
 }
 
