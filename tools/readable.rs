@@ -31,6 +31,12 @@ pub fn rate(per_second: f64) -> String {
     }
 }
 
+/// A multiple of a recording's speed: `12.5x`.
+#[must_use]
+pub fn speed(times: f64) -> String {
+    format!("{}x", significant(times))
+}
+
 /// A share of 1 as a percentage: `12.5%`.
 #[must_use]
 pub fn percent(share: f64) -> String {

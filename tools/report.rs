@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use against::{Against, Finding, Paired, PairedFigure, Pooled};
+pub use against::{Against, ComparedReplies, Finding, Paired, PairedFigure, Pooled, ReplyDifference};
 pub use explanation::{
     CauseGroup, Explanation, HeldBy, HotKey, NodeEvent, RequestGroup, SlowRequest, Stages,
 };
@@ -243,6 +243,9 @@ pub struct Part {
     pub operations: u64,
     /// Operations whose reads all found something.
     pub hits: u64,
+    /// The length of their replies together; absent without any, in merged reports and in those of earlier versions.
+    #[serde(default)]
+    pub hit_bytes: Option<u64>,
     /// Operations with a read that found nothing.
     pub misses: u64,
     /// Successful writes.
@@ -426,6 +429,12 @@ pub struct SearchReport {
     pub steps: Vec<Step>,
     /// The highest rate that met the objective; absent if none did.
     pub found_per_second: Option<f64>,
+    /// The mean rate of a recording, as it was recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recorded_per_second: Option<f64>,
+    /// How many times that rate has met the objective.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub found_speed: Option<f64>,
 }
 
 /// The maximum latency of one percentile.
@@ -455,6 +464,9 @@ pub struct Step {
     pub sent_late: f64,
     /// Whether the step was ended early because its result was certain.
     pub cut_short: bool,
+    /// The keys, connections or messages that the servers have lost in it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<String>,
     /// Each objective, and whether the step met it.
     #[serde(default)]
     pub objectives: Option<Objectives>,

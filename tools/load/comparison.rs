@@ -2,19 +2,21 @@
 //!
 //! Invariant: the repetitions of each of the [`sides`] are shown by their median and range, and a difference is
 //! reported only if its probability by chance is at most 5%. Results of different loads are refused without `--force`.
+//! No time is judged if a run has failed, or has missed, refused or lost more than another side.
 
 use std::fs;
 use std::io::{self, Write};
 
-use crate::report::{LoadSettings, Phase, Report};
+use crate::report::{ComparedReplies, LoadSettings, Phase, Report};
 use thiserror::Error;
 
-use crate::load::marks::marks;
+use crate::load::marks::{marks, of_data};
+use crate::load::outcomes::{may_remove, shortfalls};
 use crate::load::page;
 use crate::load::sections::or_dash;
 use crate::load::sheet::Sheet;
 use crate::load::sides::{Side, is_labelled, sides};
-use crate::readable::{latency, rate};
+use crate::readable::{latency, printable, rate};
 use crate::statistics::rank_sum::p_value;
 use crate::statistics::{Spread, median};
 use crate::table::Table;
@@ -40,17 +42,21 @@ pub(crate) enum Incomparable {
     Write { path: String, source: io::Error },
 }
 
-/// Compares the results in `paths`, prints a table, and writes an HTML page to the path in `html`.
+/// Compares the results in `paths`, prints a table, and writes an HTML page to the path in `html`. Returns
+/// why they do not pass.
 pub(crate) fn compare(
     paths: &[String],
     baseline: Option<&str>,
     html: Option<&str>,
     force: bool,
-) -> Result<(), Incomparable> {
+) -> Result<Vec<String>, Incomparable> {
+    let mut faults = Vec::new();
     let mut names = Vec::new();
     let mut results = Vec::new();
     for path in paths {
         let mut result = read(path)?;
+        let replies = result.against.iter().flat_map(|against| &against.replies);
+        faults.extend(replies.flat_map(ComparedReplies::differences).map(|it| format!("{path}: {it}")));
         let b = result.against.take().map(|against| (format!("B of {path}"), *against.b));
         for (name, result) in [(path.clone(), result)].into_iter().chain(b) {
             names.push(name);
@@ -69,14 +75,54 @@ pub(crate) fn compare(
     }
     let baseline = baseline.map(read).transpose()?;
     let sides = sides(paths, &results);
-    let printed = io::stdout().write_all(text(&sides).as_bytes());
+    faults.extend(self::faults(&sides));
+    let printed = io::stdout().write_all(text(&sides, &faults).as_bytes());
     if let Some(path) = html {
         let baseline_us =
             baseline.as_ref().and_then(|baseline| baseline.measured.as_ref()?.server_cpu_us_per_operation);
-        fs::write(path, page::page(&sides, baseline_us))
+        fs::write(path, page::page_with(&faults, &sides, baseline_us))
             .map_err(|source| Incomparable::Write { path: path.to_owned(), source })?;
     }
-    printed.map_err(|source| Incomparable::Write { path: "the table".to_owned(), source })
+    printed.map_err(|source| Incomparable::Write { path: "the table".to_owned(), source })?;
+    Ok(faults)
+}
+
+/// The runs that have failed, and what a run has missed, refused or lost beyond all runs of another side.
+fn faults(sides: &[Side<'_>]) -> Vec<String> {
+    let mut faults = Vec::new();
+    for (place, side) in sides.iter().enumerate() {
+        for run in &side.runs {
+            let has_failed =
+                run.runs().any(|it| it.failure.is_some() && !run.interrupted || !of_data(it).is_empty());
+            faults.extend(
+                marks(run).first().filter(|_| has_failed).map(|mark| format!("{}: {mark}", side.name)),
+            );
+            let beyond = |(_, other): (usize, &Side<'_>)| {
+                let found = |theirs: &&Report| {
+                    // With --force, the runs may have read other things.
+                    let is_alike = has_same_reads(run, theirs);
+                    Some(shortfalls((&side.name, run), (&other.name, theirs), is_alike))
+                        .filter(|it| !it.is_empty())
+                };
+                other.runs.iter().map(found).collect::<Option<Vec<_>>>()?.pop()
+            };
+            faults.extend(
+                sides.iter().enumerate().filter(|(it, _)| *it != place).find_map(beyond).unwrap_or_default(),
+            );
+        }
+    }
+    faults.iter().map(|fault| printable(fault)).collect()
+}
+
+fn has_same_reads(one: &Report, other: &Report) -> bool {
+    // The earlier steps of a search have written an unknown number of keys.
+    let is_known = |run: &Report| run.search.is_none() || run.preload.is_some() && !may_remove(&run.load.mix);
+    let are_known = is_known(one) && is_known(other);
+    let [one, other] = [&one.load, &other.load];
+    are_known
+        && (one.keys, one.first_key, one.key_bytes) == (other.keys, other.first_key, other.key_bytes)
+        && (&one.mix, &one.distribution, &one.value_bytes)
+            == (&other.mix, &other.distribution, &other.value_bytes)
 }
 
 /// Reads a result of `--json`.
@@ -143,7 +189,7 @@ fn verdict(one: &[f64], other: &[f64]) -> &'static str {
     }
 }
 
-fn table(sides: &[Side<'_>]) -> Table {
+fn table(sides: &[Side<'_>], is_comparable: bool) -> Table {
     let mut table = Table::new(["", "label", "runs", "median", "least", "greatest", "ratio", "verdict"]);
     for &(name, figure, shown) in FIGURES {
         let values = |side: &Side<'_>| -> Vec<f64> {
@@ -156,7 +202,11 @@ fn table(sides: &[Side<'_>]) -> Table {
             let Some(Spread { median, min, max }) = Spread::of(own.iter().copied()) else { continue };
             let [min, max] = [min, max].map(|end| or_dash((own.len() > 1).then(|| shown(end))));
             let ratio = or_dash(unit.map(|unit| format!("{:.3}", median / unit)));
-            let verdict = if place == 0 { "-" } else { verdict(&first, &own) };
+            let verdict = match place {
+                0 => "-",
+                _ if is_comparable => verdict(&first, &own),
+                _ => "not comparable",
+            };
             table.row([
                 name,
                 &side.name,
@@ -172,9 +222,9 @@ fn table(sides: &[Side<'_>]) -> Table {
     table.without_empty_columns()
 }
 
-fn text(sides: &[Side<'_>]) -> String {
+fn text(sides: &[Side<'_>], faults: &[String]) -> String {
     let mut sheet = Sheet::terminal();
-    sheet.table(&table(sides));
+    sheet.table(&table(sides, faults.is_empty()));
     if sides.len() > 2 && sides.iter().any(|side| !is_labelled(side.runs[0])) {
         sheet.line("not pooled", "results without a label; give the repetitions of a run the same --label");
     }
@@ -183,6 +233,7 @@ fn text(sides: &[Side<'_>]) -> String {
             sheet.warning("MARKED", format_args!("{name}: {mark}"));
         }
     }
+    faults.iter().for_each(|fault| sheet.warning("NOT COMPARABLE", fault));
     sheet.finish()
 }
 

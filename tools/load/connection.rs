@@ -154,7 +154,7 @@ pub(crate) struct Connection<D> {
     /// The incomplete reply at the end of the last read.
     partial: Vec<u8>,
     /// Length of the part of that reply that has been parsed, and is no longer in `partial`.
-    forgotten: usize,
+    pub(crate) forgotten: usize,
     /// Outstanding requests; the first has the number `first`. Answered ones after an older outstanding one are `None`.
     under_way: VecDeque<Option<UnderWay>>,
     first: u32,

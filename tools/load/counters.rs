@@ -30,6 +30,8 @@ const UNSENT_AGES_MAX: u64 = 1000;
 pub(crate) struct Replies {
     /// Counters by [`Outcome`], in its order.
     outcomes: [u64; 4],
+    /// The length of the replies that were hits.
+    hit_bytes: u64,
     /// Replies, or shares of them, that came too late to count toward the rate of the measurement.
     pub(crate) overdue: f64,
     /// Requests without a reply.
@@ -44,6 +46,7 @@ impl Replies {
     fn none() -> Self {
         Self {
             outcomes: [0; 4],
+            hit_bytes: 0,
             overdue: 0.0,
             unanswered: 0,
             latency_ns: histogram(),
@@ -55,6 +58,7 @@ impl Replies {
         for (own, others) in self.outcomes.iter_mut().zip(other.outcomes) {
             *own += others;
         }
+        self.hit_bytes += other.hit_bytes;
         self.overdue += other.overdue;
         self.unanswered += other.unanswered;
         add(&mut self.latency_ns, &other.latency_ns);
@@ -66,6 +70,7 @@ impl Replies {
     fn clear(&mut self) {
         if self.count() + self.unanswered > 0 {
             self.outcomes = [0; 4];
+            self.hit_bytes = 0;
             self.overdue = 0.0;
             self.unanswered = 0;
             self.error_latency_ns = None;
@@ -97,6 +102,7 @@ impl Replies {
             name: name.to_owned(),
             operations: self.count(),
             hits: self.of(Outcome::Hit),
+            hit_bytes: (self.hit_bytes > 0).then_some(self.hit_bytes),
             misses: self.of(Outcome::Miss),
             stored: self.of(Outcome::Stored),
             errors: self.of(Outcome::Error),
@@ -176,6 +182,12 @@ impl Counters {
         } else if request.kind != Kind::Wait {
             self.record_latency(target, request, now);
         }
+    }
+
+    /// Records that the reply of a hit was so many `bytes` long.
+    #[inline]
+    pub(crate) fn record_hit(&mut self, target: usize, request: &UnderWay, bytes: usize) {
+        self.replies[target * self.shape.operations + request.place].hit_bytes += bytes as u64;
     }
 
     /// Records a request to `target` that is given up at `now`. Its age is the least that its latency would have been.

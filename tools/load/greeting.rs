@@ -41,6 +41,17 @@ pub(crate) enum Unwelcome {
     Malformed { target: String, source: Malformed },
 }
 
+impl Unwelcome {
+    /// The name of the server.
+    pub(crate) fn target(&self) -> &str {
+        let (Self::Unreachable { target, .. }
+        | Self::Silent { target }
+        | Self::Refused { target, .. }
+        | Self::Malformed { target, .. }) = self;
+        target
+    }
+}
+
 /// What to do about an error of the system.
 fn advice(error: &io::Error) -> &'static str {
     match error.kind() {

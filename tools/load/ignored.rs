@@ -23,6 +23,7 @@ pub(crate) fn notices(command: &Command, matches: &ArgMatches, options: &RunOpti
     let reasons = [
         (work.preload_only, OF_MEASUREMENT, "--preload-only measures nothing"),
         (!search.find_max, "start-rate precision", "it is for --find-max"),
+        (replay.replay.is_some(), "start-rate", "the search of a recording begins at its --speed"),
         (
             replay.replay.is_some() && !work.preload && !work.preload_only,
             "seed",

@@ -12,8 +12,8 @@ use crate::report::{
 /// The marks of a run. With `--against`, those are the marks of the comparison and of both sides.
 pub(crate) fn all(report: &Report) -> Vec<String> {
     let Some(against) = &report.against else { return marks(report) };
-    let mut all = Vec::new();
-    if let Some(limit) = against.fail_above.filter(|_| against.fails()) {
+    let mut all = against.differences.clone();
+    if let Some(limit) = against.fail_above.filter(|_| against.exceeds_limit()) {
         let changes = against.changes(|figure| figure.fails);
         all.push(format!("B is worse than A by more than {}: {changes}", percent(limit)));
     }
@@ -181,13 +181,14 @@ fn unmet(search: &SearchReport) -> Option<String> {
     }
     let lowest =
         search.steps.iter().min_by(|one, other| one.rate_per_second.total_cmp(&other.rate_per_second))?;
-    let reason = lowest.objectives.as_ref().and_then(missed).unwrap_or_else(|| {
-        format!(
-            "{} were answered in time, and {} never",
-            rate(lowest.operations_per_second),
-            count(lowest.unanswered)
-        )
-    });
+    let reason =
+        lowest.fault.clone().or_else(|| lowest.objectives.as_ref().and_then(missed)).unwrap_or_else(|| {
+            format!(
+                "{} were answered in time, and {} never",
+                rate(lowest.operations_per_second),
+                count(lowest.unanswered)
+            )
+        });
     Some(format!(
         "no rate met the objective: at {}, the lowest tried, {reason}",
         rate(lowest.rate_per_second)

@@ -10,7 +10,8 @@
 //! progress, and `environment` records the circumstances. The [`report`](crate::report) is the result, and
 //! its `marks` decide the exit code. Its `sections` are written on a `sheet`, for the terminal or for a `page`.
 //! `against` compares two servers in one run, and `comparison` compares several results,
-//! which `sides` has grouped. `parts` divides a run between several machines, and merges their results.
+//! which `sides` has grouped; `outcomes` judges the replies for both.
+//! `parts` divides a run between several machines, and merges their results.
 //!
 //! `run_file` adds the options of a TOML file, and `ignored` names those without an effect. `rates` describes ramps and
 //! bursts, `replay` supplies recorded requests instead of generated ones, and `objective` judges a result. `primary`
@@ -47,6 +48,7 @@ mod marks;
 mod mix;
 mod objective;
 mod options;
+mod outcomes;
 mod page;
 mod parts;
 mod plan;
@@ -125,7 +127,7 @@ pub fn main() -> ExitCode {
     match command {
         Some(Subcommand::Compare { results, html, baseline, force }) => {
             return match comparison::compare(&results, baseline.as_deref(), html.as_deref(), force) {
-                Ok(()) => ExitCode::SUCCESS,
+                Ok(faults) => faults.first().map_or(ExitCode::SUCCESS, |fault| fail(fault, MISSED)),
                 Err(error) => fail(&error, 1),
             };
         }
@@ -158,7 +160,7 @@ pub enum Error {
     #[error("{0}")]
     Refused(String),
     /// The run ended early, or got error replies. The report has what was counted until then.
-    #[error("{}", .0.failure.as_deref().unwrap_or_default())]
+    #[error("{}", .0.first_failure().unwrap_or_default())]
     Failed(Box<Report>),
     /// A file that the arguments name could not be written.
     #[error("{0}")]
@@ -189,7 +191,7 @@ fn measure_until(arguments: &[&str], stop: &Stop) -> Result<Report, Error> {
     let settings = Settings { is_program: false, arguments: shown(&arguments), ..settings };
     let (report, logged) = watched(&settings, &options.output, stop)?;
     write_files(&report, &options.output).and(logged)?;
-    if report.failure.is_some() { Err(Error::Failed(report.into())) } else { Ok(report) }
+    if report.first_failure().is_some() { Err(Error::Failed(report.into())) } else { Ok(report) }
 }
 
 /// The arguments behind the program's name, as the report shows them.
@@ -240,6 +242,9 @@ fn watched(
 ) -> Result<(Report, Result<(), Error>), Error> {
     let admitted = match safety::admit(settings, stop) {
         Ok(admitted) => admitted,
+        Err(Refusal::Unwelcome(failure)) if let Some(against) = &settings.against => {
+            return Ok((against::not_begun(settings, against, stop, &failure), Ok(())));
+        }
         Err(failure @ (Refusal::Unwelcome(_) | Refusal::Interrupted)) => {
             return Ok((run::not_begun(settings, stop, failure.to_string()), Ok(())));
         }
@@ -266,7 +271,7 @@ fn watched(
 
 /// Prints a line if the run did not go well, and returns the exit code.
 fn outcome(report: &Report) -> ExitCode {
-    if let Some(failure) = &report.failure {
+    if let Some(failure) = &report.first_failure() {
         return fail(failure, if report.interrupted { INTERRUPTED } else { 1 });
     }
     let misses = |side: &Report| side.objectives.as_ref().is_some_and(|objectives| !objectives.met);

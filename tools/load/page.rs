@@ -28,8 +28,14 @@ const STYLE: &str = include_str!("page/style.css");
 
 /// Creates the page. `baseline_us` is the CPU time of annulus-echo, drawn as a line.
 pub(crate) fn page(sides: &[Side<'_>], baseline_us: Option<f64>) -> String {
+    page_with(&[], sides, baseline_us)
+}
+
+/// The same below the `faults` that a comparison of the sides has found.
+pub(crate) fn page_with(faults: &[String], sides: &[Side<'_>], baseline_us: Option<f64>) -> String {
     let plotted = plotted(sides);
     let mut sheet = Sheet::page();
+    faults.iter().for_each(|fault| sheet.verdict(false, &format!("Not comparable: {fault}")));
     for Plotted { name, report, .. } in &plotted {
         marks(report).iter().for_each(|mark| sheet.verdict(false, &format!("{name}: {mark}")));
         let outages = report.measured.iter().flat_map(|phase| &phase.outages);

@@ -4,7 +4,7 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::report::{Bound, Objectives, Phase, Report, SearchReport, Step, Verdict};
+use crate::report::{Objectives, Report};
 
 use crate::load::environment::Beginning;
 use crate::load::parts::clock_behind_ms;
@@ -12,8 +12,8 @@ use crate::load::plan::{Plan, Shared};
 use crate::load::pool::{Failure, Pool, StagePlan, StageResult};
 use crate::load::protocols::connect;
 use crate::load::replay::restore;
-use crate::load::search::Search;
-use crate::load::settings::{SearchSettings, Settings, Until};
+use crate::load::search;
+use crate::load::settings::{Settings, Until};
 use crate::load::stop::Stop;
 use crate::load::verify::unexplained_misses;
 use crate::load::watch::Watch;
@@ -31,6 +31,7 @@ pub(crate) fn run(settings: &Settings, stop: &Stop, watch: &mut Watch<'_>) -> Re
         run.report.losses = pool.losses();
         outcome
     });
+    let outcome = outcome.and_then(|()| search::of_speeds(settings, &shared, stop, watch, &mut report));
     report.verification = shared.verifier.as_ref().map(|verifier| verifier.conclude(settings));
     report.unexplained_misses = unexplained_misses(settings, &report);
     report.interrupted = stop.is_interrupted();
@@ -79,8 +80,11 @@ impl Run<'_, '_> {
         if self.settings.preload_only {
             return Ok(());
         }
-        if let Some(search) = &self.settings.search {
-            return self.search(pool, search);
+        match self.settings.search {
+            // Each step of a recording has connections of its own.
+            Some(_) if self.settings.replay.is_some() => return Ok(()),
+            Some(search) => return search::of_rates(self.settings, search, pool, self.watch, self.report),
+            None => {}
         }
         if let Some((part, report)) = self.settings.part.zip(self.report.part.as_mut()) {
             report.late_ms = part.wait(self.stop)?.as_secs_f64() * 1e3;
@@ -118,48 +122,6 @@ impl Run<'_, '_> {
         let first_error = staged.sum.first_error.as_ref().map(|(_, first)| first.as_str());
         self.settings.objective.judge(staged.phase.as_ref()?, first_error)
     }
-
-    fn search(&mut self, pool: &mut dyn Pool, settings: &SearchSettings) -> Result<(), Failure> {
-        let SearchSettings { length, start_rate, precision } = *settings;
-        let objective = self.settings.objective;
-        let bounds = objective.bounds().map(|(_, percentile, bound)| Bound {
-            percentile: percentile.to_owned(),
-            latency_us: bound.as_secs_f64() * 1e6,
-        });
-        let mut report =
-            SearchReport { bounds: bounds.collect(), precision, steps: Vec::new(), found_per_second: None };
-        let mut outcome = Ok(());
-        let mut search = Search::new(start_rate, objective.least_rate(length), precision);
-        while let Some(rate) = search.next() {
-            let stage_plan = StagePlan {
-                warm_up: self.settings.warm_up,
-                length: Some(length),
-                objective: Some(objective),
-                ..StagePlan::new(Plan::Mix, Some(rate))
-            };
-            let staged = pool.run(&stage_plan, self.watch);
-            let objectives = self.judge(&staged);
-            let verdict = verdict(&staged, objectives.as_ref());
-            if let Some(phase) = &staged.phase {
-                report.steps.push(Step {
-                    objectives: objectives.clone(),
-                    ..step(rate, phase, verdict, staged.cut_short)
-                });
-            }
-            if let Some(failure) = staged.failure {
-                outcome = Err(failure);
-                break;
-            }
-            search.tell(verdict == Verdict::Met);
-            report.found_per_second = search.found();
-            if verdict == Verdict::Met {
-                self.report.measured = staged.phase;
-                self.report.objectives = objectives;
-            }
-        }
-        self.report.search = Some(report);
-        outcome
-    }
 }
 
 /// Adds what is known about the recording to the report, if there is one.
@@ -170,35 +132,8 @@ pub(crate) fn conclude_replay(settings: &Settings, report: &mut Report) -> Resul
     if let Some(measured) = &mut report.measured {
         measured.by_operation.retain(|part| part.operations + part.unanswered > 0);
     }
-    let is_empty = report.measured.is_none();
+    let is_empty = report.measured.is_none() && report.search.is_none();
     let too_short =
         || is_empty.then(|| "the recording has ended within --warm-up; give a shorter one".to_owned());
     failure.or_else(too_short).map(Failure::Recording).map_or(Ok(()), Err)
-}
-
-fn verdict(staged: &StageResult, objectives: Option<&Objectives>) -> Verdict {
-    if staged.failure.is_some() {
-        return Verdict::Unfinished;
-    }
-    let open = staged.phase.as_ref().and_then(|phase| phase.open_loop);
-    let kept_up = open.is_some_and(|open| open.due > 0 && !open.short_of_rate) && !staged.cut_short;
-    // The age of an unanswered request may be within the objective; its latency is not.
-    if kept_up && staged.sum.all().unanswered == 0 && objectives.is_some_and(|objectives| objectives.met) {
-        Verdict::Met
-    } else {
-        Verdict::Missed
-    }
-}
-
-fn step(rate: f64, phase: &Phase, verdict: Verdict, cut_short: bool) -> Step {
-    Step {
-        rate_per_second: rate,
-        verdict,
-        operations_per_second: phase.operations_per_second,
-        latency_us: phase.latency_us,
-        unanswered: phase.unanswered,
-        sent_late: phase.open_loop.map_or(0.0, |open| open.late_share()),
-        cut_short,
-        objectives: None,
-    }
 }

@@ -2,12 +2,16 @@
 //!
 //! Invariant: every step halves the remaining range on a logarithmic scale. A rate counts as missed after two failures,
 //! and the lowest missed rate is tested again at the end, so that a brief disturbance does not determine the result.
-//! This module only chooses rates; the caller runs the steps.
+//! This module only chooses rates; `steps` runs them.
+
+mod steps;
+
+pub(crate) use steps::{of_rates, of_speeds};
 
 use crate::quantities::RATE_MAX;
 
 /// The state of a search.
-pub(crate) struct Search {
+struct Search {
     /// The lowest rate to test.
     least: f64,
     precision: f64,
@@ -23,19 +27,19 @@ pub(crate) struct Search {
 
 impl Search {
     /// Begins with `start`, or `least` if that is higher; `precision` is relative to the rate.
-    pub(crate) fn new(start: f64, least: f64, precision: f64) -> Self {
+    fn new(start: f64, least: f64, precision: f64) -> Self {
         let least = least.min(RATE_MAX);
         let next = Some(start.clamp(least, RATE_MAX));
         Self { least, precision, kept: None, missed: None, next, missed_before: false, confirming: false }
     }
 
     /// The next rate to test.
-    pub(crate) fn next(&self) -> Option<f64> {
+    fn next(&self) -> Option<f64> {
         self.next
     }
 
     /// Records whether the rate met the objective.
-    pub(crate) fn tell(&mut self, is_met: bool) {
+    fn tell(&mut self, is_met: bool) {
         let Some(rate) = self.next else { return };
         if self.confirming {
             // Met after all: the earlier failure was due to chance, and the range above is open again.
@@ -67,7 +71,7 @@ impl Search {
     }
 
     /// The highest rate that has met the objective, if any.
-    pub(crate) fn found(&self) -> Option<f64> {
+    fn found(&self) -> Option<f64> {
         self.kept
     }
 }

@@ -217,6 +217,12 @@ impl RunOptions {
                 sending.burst.is_some() && sending.rate.is_none(),
                 "--burst needs the --rate between the bursts",
             ),
+            (
+                self.search.find_max
+                    && (self.replay.speed == Some(Speed::Max)
+                        || self.replay.replay.as_ref().is_some_and(is_stream)),
+                "--find-max replays the recording at several speeds, so it takes neither a pipe nor --speed max",
+            ),
             (self.replay.speed.is_some() && !is_replay, "--speed needs --replay; otherwise give --rate"),
             (
                 is_replay && servers.protocol == Protocol::Native,
@@ -408,7 +414,11 @@ impl RunOptions {
             key_text,
             counter_text,
             until,
-            warm_up: length.warm_up.unwrap_or(Duration::from_millis(if search.find_max { 500 } else { 0 })),
+            warm_up: length.warm_up.unwrap_or(Duration::from_millis(if find_max && replay.is_none() {
+                500
+            } else {
+                0
+            })),
             interval: output
                 .interval
                 .or_else(|| replay.as_ref()?.interval().filter(|_| length.duration.is_none())),

@@ -497,6 +497,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
         let outstanding = connection.outstanding;
         let mut rest = self.buffer.filled();
         let parsed = loop {
+            let forgotten = connection.forgotten;
             let (reply, answered) = match connection.answer(rest) {
                 Ok(Some(answer)) => answer,
                 Ok(None) => break Ok(()),
@@ -552,6 +553,9 @@ impl<'a, D: Dialect> Worker<'a, D> {
             }
             let overdue = self.measurement.overdue_share(answered.times.due, now);
             self.counters.record(connection.target, &answered, reply.outcome, now, overdue);
+            if reply.outcome == Outcome::Hit {
+                self.counters.record_hit(connection.target, &answered, forgotten + reply.bytes);
+            }
             if self.counters.first_error.is_none()
                 && let Some(error) = &connection.error
             {

@@ -2,6 +2,8 @@
 //!
 //! Invariant: a change is that from A to B, as a fraction of A. This module only defines the format.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::Report;
@@ -19,8 +21,63 @@ pub struct Against {
     pub figures: Vec<PairedFigure>,
     /// The limit of `--fail-above`.
     pub fail_above: Option<f64>,
+    /// What one side has missed, refused, lost or answered otherwise, and the other has not. Any of it fails the run.
+    #[serde(default)]
+    pub differences: Vec<String>,
+    /// How the replies to a recording compare.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replies: Option<ComparedReplies>,
     /// The results of B.
     pub b: Box<Report>,
+}
+
+/// The replies of A and B to each request of a recording. A transaction is one request.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ComparedReplies {
+    /// Why none was compared, if so.
+    pub obstacle: Option<String>,
+    /// Number of the requests with equal replies.
+    pub equal: u64,
+    /// Number of those with different ones.
+    pub different: u64,
+    /// Numbers of those whose replies may rightly differ, by the reason.
+    pub not_compared: BTreeMap<String, u64>,
+    /// Number of the uses of keys that are written and have several clients. In the slices, their results may differ.
+    pub raced: u64,
+    /// The first differences.
+    pub first: Vec<ReplyDifference>,
+    /// If both servers evict, and one has kept far fewer keys: that in words.
+    pub evicted_more: Option<String>,
+}
+
+/// Two replies to one command. All texts are escaped, and cut if they are long.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ReplyDifference {
+    /// The position of the request among those that are replayed, from 1 on.
+    pub request: u64,
+    /// The name of the command, and its script.
+    pub command: String,
+    /// Its database.
+    pub database: u32,
+    /// Its first key.
+    pub key: Option<String>,
+    /// The reply of A, from where it differs.
+    pub a: String,
+    /// That of B.
+    pub b: String,
+}
+
+impl ComparedReplies {
+    /// What fails the comparison.
+    pub(crate) fn differences(&self) -> impl Iterator<Item = String> {
+        let first = self.first.first().map(|ReplyDifference { command, key, a, b, .. }| {
+            let key = key.as_ref().map(|key| format!(" on \"{key}\"")).unwrap_or_default();
+            format!(", first to {command}{key}: A with {a}, and B with {b}")
+        });
+        let count = crate::readable::count(self.different);
+        let different = format!("{count} replies to the recording differ{}", first.unwrap_or_default());
+        (self.different > 0).then_some(different).into_iter().chain(self.evicted_more.clone())
+    }
 }
 
 /// A figure of both sides.
@@ -81,6 +138,8 @@ pub enum Finding {
     Mixed,
     /// There are too few samples.
     Unknown,
+    /// A side has failed, or the sides have answered differently, so their times say nothing about which is better.
+    Incomparable,
 }
 
 impl PairedFigure {
@@ -97,9 +156,14 @@ impl PairedFigure {
 }
 
 impl Against {
-    /// Whether B is worse by more than `--fail-above` in any figure.
+    /// Whether the sides have answered differently, or B is worse than `--fail-above` allows.
     #[must_use]
     pub fn fails(&self) -> bool {
+        !self.differences.is_empty() || self.exceeds_limit()
+    }
+
+    /// Whether B is worse by more than `--fail-above` in any figure.
+    pub(crate) fn exceeds_limit(&self) -> bool {
         self.figures.iter().any(|figure| figure.fails)
     }
 
@@ -123,6 +187,18 @@ impl Report {
     /// This report, and that of B if there is one.
     pub fn sides(&self) -> impl Iterator<Item = &Self> {
         [self].into_iter().chain(self.against.as_ref().map(|against| &*against.b))
+    }
+
+    /// Why the run has ended early. In a comparison, that begins with the name of the side that has failed.
+    #[must_use]
+    pub fn first_failure(&self) -> Option<String> {
+        if self.against.is_none() || self.interrupted {
+            return self.runs().find_map(|run| run.failure.clone());
+        }
+        ['A', 'B'].into_iter().zip(self.sides()).find_map(|(name, side)| {
+            let failure = side.failure.as_ref().or_else(|| side.disturbed.as_ref()?.failure.as_ref())?;
+            Some(format!("{name}: {failure}"))
+        })
     }
 
     /// The reports of all sides, and of their runs with disturbances.

@@ -13,23 +13,17 @@ use crate::report::{Disturbed, Finding, PairedFigure, Pooled, Report};
 const FACTOR_MIN: f64 = 2.0;
 const DIFFERENCE_US_MIN: f64 = 100_000.0;
 
-/// Runs the load with its disturbances on both `sides`, and adds the results to their `reports`. Returns the failure
-/// that has ended them.
-pub(super) fn run_both(
-    sides: &[Settings; 2],
-    reports: [&mut Report; 2],
-    stop: &Stop,
-    watch: &mut Watch<'_>,
-) -> Option<String> {
+/// Runs the load with its disturbances on both `sides`, and adds the results to their `reports`. A failure
+/// ends them.
+pub(super) fn run_both(sides: &[Settings; 2], reports: [&mut Report; 2], stop: &Stop, watch: &mut Watch<'_>) {
     for ((name, settings), report) in ['A', 'B'].into_iter().zip(sides).zip(reports) {
         watch.name_next(format!("{name} disturbed"));
         let disturbed = report.disturbed.insert(run(settings, stop, watch).into());
         disturbed.label.clone_from(&report.label);
-        if let Some(failure) = &disturbed.failure {
-            return Some(failure.clone());
+        if disturbed.failure.is_some() {
+            return;
         }
     }
-    None
 }
 
 /// A figure for each disturbance: the longest latency during it.

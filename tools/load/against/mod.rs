@@ -1,14 +1,19 @@
 //! A against B: sends the same requests to two sides in alternating slices, and compares the slices in pairs.
 //!
+//! `judgement` compares their times, `replies` what they answer to a recording, and `verdict` draws the conclusion.
+//!
 //! Invariant: only one side is under load at a time, and each keeps its connections for the whole run. Both draw their
 //! requests from the same seeds. The first failure of either side ends the run, and its slice is not compared.
 //! In an open loop, a slice overruns until its server has caught up, in all for at most the length of a side.
 
 mod disturbed;
+mod explanations;
 mod judgement;
 mod options;
 mod recording;
+mod replies;
 mod total;
+mod verdict;
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,6 +21,7 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use crate::load::environment::Beginning;
+use crate::load::greeting::Unwelcome;
 use crate::load::plan::{Plan, Shared};
 use crate::load::pool::{Failure, Pool, StagePlan, StageResult};
 use crate::load::protocols::connect;
@@ -23,9 +29,10 @@ use crate::load::replay::ReplaySlice;
 use crate::load::run::conclude_replay;
 use crate::load::settings::{Settings, Until};
 use crate::load::stop::Stop;
+use crate::load::verify::unexplained_misses;
 use crate::load::watch::Watch;
-use crate::report::{Against, Environment, Report};
-use judgement::{CHANCE_MAX, Sample, judge, with_disturbances};
+use crate::report::{Environment, Report};
+use judgement::Sample;
 pub(crate) use options::{AgainstOptions, AgainstSettings};
 use recording::Cutting;
 use total::Total;
@@ -46,6 +53,9 @@ struct Contender<'a> {
     replayed: Duration,
 }
 
+/// A failure, and the index of its side if it has one.
+type SideFailure = (Option<usize>, Failure);
+
 /// Runs both sides. Returns the report of A with that of B in it, even if they fail.
 pub(crate) fn run(a: &Settings, against: &AgainstSettings, stop: &Stop, watch: &mut Watch<'_>) -> Report {
     let beginning = Beginning::now();
@@ -53,67 +63,93 @@ pub(crate) fn run(a: &Settings, against: &AgainstSettings, stop: &Stop, watch: &
     let mut sides = [('A', a, &shared[0]), ('B', &against.b, &shared[1])]
         .map(|(name, settings, shared)| Contender::new(name, settings, shared, against.cutting));
     let mut pairs = Vec::new();
-    let outcome = (sides.iter_mut().try_for_each(|side| side.connect(stop)))
-        .and_then(|()| alternate(&mut sides, against.slices, &mut pairs, watch));
-    let mut failure = outcome.err().map(|failure| failure.to_string());
-    let [mut a, mut b] = sides.map(|side| {
+    let mut replies = None;
+    let outcome = prepare(&mut sides, stop, watch).and_then(|()| {
+        let compare = |it: Cutting| replies::compare([a, &against.b], it.requests(), stop);
+        replies = against.cutting.map(compare).transpose()?;
+        alternate(&mut sides, against.slices, &mut pairs, watch)
+    });
+    let mut reports = sides.map(|side| {
         let settings = side.settings;
-        let environment = beginning.clone().environment(settings, failure.is_none() && a.is_program);
+        let environment = beginning.clone().environment(settings, outcome.is_ok() && a.is_program);
         let mut report = side.report(Environment { arguments: a.arguments.clone(), ..environment });
+        report.unexplained_misses = unexplained_misses(settings, &report);
         let replayed = conclude_replay(settings, &mut report);
-        failure = failure.take().or(replayed.err().map(|failure| failure.to_string()));
+        report.failure = replayed.err().filter(|_| outcome.is_ok()).map(|failure| failure.to_string());
         report
     });
-    if let Some(sides) = against.disturbed.as_ref().filter(|_| failure.is_none()) {
-        failure = disturbed::run_both(sides, [&mut a, &mut b], stop, watch);
+    match outcome {
+        Err((side, failure)) => {
+            let side = side.filter(|_| !stop.is_interrupted()).unwrap_or(0);
+            reports[side].failure = Some(failure.to_string());
+        }
+        Ok(()) => {
+            if let Some(sides) = against.disturbed.as_ref().filter(|_| reports[0].failure.is_none()) {
+                disturbed::run_both(sides, reports.each_mut(), stop, watch);
+            }
+        }
     }
-    let (verdict, mut figures) = judge(&pairs, against.fail_above);
-    let of_disturbances = disturbed::figures([&a, &b], against.fail_above);
-    let verdict = with_disturbances(verdict, of_disturbances.iter().map(|it| it.verdict));
-    figures.extend(of_disturbances);
-    Report {
-        interrupted: stop.is_interrupted(),
-        failure,
-        against: Some(Against {
-            verdict,
-            slices: pairs.len(),
-            confidence: 1.0 - CHANCE_MAX,
-            figures,
-            fail_above: against.fail_above,
-            b: Box::new(b),
-        }),
-        ..a
-    }
+    verdict::report(reports, &pairs, replies, against.fail_above, stop.is_interrupted())
 }
 
-/// Preloads and warms up both sides, then adds so many `slices` of each to `pairs`.
+/// The report of a comparison in which a server has turned away the examination before the run.
+pub(crate) fn not_begun(a: &Settings, against: &AgainstSettings, stop: &Stop, failure: &Unwelcome) -> Report {
+    let mut reports = [a, &against.b]
+        .map(|side| Report { failure: None, ..crate::load::run::not_begun(side, stop, String::new()) });
+    let is_of_a = a.targets.iter().any(|target| target.name == failure.target());
+    reports[usize::from(!is_of_a)].failure = Some(failure.to_string());
+    verdict::report(reports, &[], None, against.fail_above, stop.is_interrupted())
+}
+
+/// Does the same with A and then with B, until it fails.
+fn for_both<'a>(
+    sides: &mut [Contender<'a>; 2],
+    mut act: impl FnMut(&mut Contender<'a>) -> Result<(), Failure>,
+) -> Result<(), SideFailure> {
+    sides.iter_mut().enumerate().try_for_each(|(place, side)| act(side).map_err(|it| (Some(place), it)))
+}
+
+/// Connects and preloads both sides.
+fn prepare<'a>(
+    sides: &mut [Contender<'a>; 2],
+    stop: &'a Stop,
+    watch: &mut Watch<'_>,
+) -> Result<(), SideFailure> {
+    for_both(sides, |side| side.connect(stop))?;
+    if !sides[0].settings.preload {
+        return Ok(());
+    }
+    for_both(sides, |side| {
+        let staged = side.run("preloading", &StagePlan::new(Plan::Preload, None), watch);
+        side.report.preload = staged.phase;
+        side.shared.verifier.iter().for_each(|verifier| verifier.ledger.end_preload());
+        staged.failure.map_or(Ok(()), Err)
+    })
+}
+
+/// Warms up both sides, then adds so many `slices` of each to `pairs`.
 fn alternate(
     sides: &mut [Contender<'_>; 2],
     slices: u32,
     pairs: &mut Vec<[Sample; 2]>,
     watch: &mut Watch<'_>,
-) -> Result<(), Failure> {
-    let Settings { preload, warm_up, load, .. } = sides[0].settings;
-    for side in sides.iter_mut().filter(|_| *preload) {
-        let staged = side.run("preloading", &StagePlan::new(Plan::Preload, None), watch);
-        side.report.preload = staged.phase;
-        side.shared.verifier.iter().for_each(|verifier| verifier.ledger.end_preload());
-        staged.failure.map_or(Ok(()), Err)?;
-    }
-    for side in sides.iter_mut().filter(|_| !warm_up.is_zero()) {
+) -> Result<(), SideFailure> {
+    let Settings { warm_up, load, .. } = sides[0].settings;
+    if !warm_up.is_zero() {
         let mut stage_plan = StagePlan::warming_up(*warm_up, load.rate_per_second);
-        if side.cutting.is_some() {
+        if sides[0].cutting.is_some() {
             stage_plan.plan = Plan::Replay;
             stage_plan.replay_slice = Some(ReplaySlice { from: Duration::ZERO, is_last: false });
         }
-        side.run("warming up", &stage_plan, watch).failure.map_or(Ok(()), Err)?;
+        for_both(sides, |side| side.run("warming up", &stage_plan, watch).failure.map_or(Ok(()), Err))?;
     }
     for (number, order) in (0..slices).zip(orders(load.seed)) {
         let mut pair = [None, None];
         for place in order {
-            let Some(staged) = sides[place].run_slice(number, slices, watch) else { continue };
-            pair[place] = staged.phase.map(|phase| sides[place].total.add(&phase, staged.sum));
-            staged.failure.map_or(Ok(()), Err)?;
+            let side = &mut sides[place];
+            let Some(staged) = side.run_slice(number, slices, watch) else { continue };
+            pair[place] = staged.phase.map(|phase| side.total.add(&phase, staged.sum, side.settings));
+            staged.failure.map_or(Ok(()), |failure| Err((Some(place), failure)))?;
         }
         if let [Some(a), Some(b)] = pair {
             pairs.push([a, b]);

@@ -26,13 +26,14 @@ const SLICE_MIN: Duration = Duration::from_millis(1);
 #[command(next_help_heading = "A against B")]
 pub(crate) struct AgainstOptions {
     /// Compare --target (A) with these servers (B). Both get the same requests, in alternating slices; --duration and
-    /// --requests are those of each side. Each side then meets the disturbances in a run of its own.
+    /// --requests are those of each side. Each side then meets the disturbances in a run of its own. Exits with 3 if
+    /// one side misses, refuses or loses more than the other, or answers a recording differently.
     #[arg(
         long,
         value_delimiter = ',',
         value_name = "HOST:PORT",
         conflicts_with_all = [
-            "find_max", "explain", "slowest", "probe", "hdr_log", "interval", "preload_only", "consume",
+            "find_max", "probe", "hdr_log", "interval", "preload_only", "consume",
         ]
     )]
     against: Vec<String>,

@@ -14,8 +14,9 @@ use crate::load::settings::{Refused, Settings, Until};
 /// How a recording is cut.
 #[derive(Clone, Copy)]
 pub(super) enum Cutting {
-    /// By the time of the replay: the `length` behind the warm-up, which may be all the rest.
-    ByTime { length: Duration, is_whole: bool },
+    /// By the time of the replay: the `length` behind the warm-up, which may be all the rest. The
+    /// `requests` include those of the warm-up.
+    ByTime { length: Duration, is_whole: bool, requests: u64 },
     /// Into equal shares of so many requests.
     ByRequests(u64),
 }
@@ -37,12 +38,18 @@ impl Cutting {
                  --duration and --warm-up",
             ),
             (requests, None) => Ok(Self::ByRequests(requests)),
-            (_, Some(whole)) => {
+            (requests, Some(whole)) => {
                 let rest = whole.saturating_sub(a.warm_up);
                 let limit = limit.filter(|limit| *limit < rest);
-                Ok(Self::ByTime { length: limit.unwrap_or(rest), is_whole: limit.is_none() })
+                Ok(Self::ByTime { length: limit.unwrap_or(rest), is_whole: limit.is_none(), requests })
             }
         }
+    }
+
+    /// The number of requests that each side gets.
+    pub(super) const fn requests(self) -> u64 {
+        let (Self::ByTime { requests, .. } | Self::ByRequests(requests)) = self;
+        requests
     }
 
     /// The length of a side, as that of a load which is generated.
@@ -64,7 +71,7 @@ impl Cutting {
     ) -> Option<StagePlan> {
         let is_last = number + 1 == slices;
         let length = match self {
-            Self::ByTime { length, is_whole } if !(is_last && is_whole) => {
+            Self::ByTime { length, is_whole, .. } if !(is_last && is_whole) => {
                 Some((length * (number + 1) / slices).checked_sub(replayed).filter(|rest| !rest.is_zero())?)
             }
             _ => None,

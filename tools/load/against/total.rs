@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use super::explanations::Explanations;
 use super::judgement::Sample;
 use crate::load::counters::Counters;
 use crate::load::settings::Settings;
@@ -25,11 +26,12 @@ pub(super) struct Total {
     longest_gap_ms: f64,
     server_cpu_us: Option<f64>,
     generator_cpu_us: f64,
+    explanations: Option<Explanations>,
 }
 
 impl Total {
     /// Adds a slice, and returns its figures.
-    pub(super) fn add(&mut self, phase: &Phase, counters: Counters) -> Sample {
+    pub(super) fn add(&mut self, phase: &Phase, counters: Counters, settings: &Settings) -> Sample {
         let all = counters.all();
         let length = Duration::from_secs_f64(phase.duration_ms / 1e3);
         let start_ms = self.duration.as_secs_f64() * 1e3;
@@ -38,6 +40,9 @@ impl Total {
         let of_shard = |it: &ShardOutage| ShardOutage { target: it.target.clone(), time: shifted(&it.time) };
         self.shard_outages.extend(phase.shard_outages.iter().map(of_shard));
         self.generator_pauses.extend(phase.generator_pauses.iter().map(shifted));
+        if let Some((explanation, slowest)) = phase.explanation.as_ref().zip(settings.slowest) {
+            self.explanations.get_or_insert_default().add(explanation, start_ms, slowest);
+        }
         self.duration += length;
         self.longest_gap_ms = self.longest_gap_ms.max(phase.longest_gap_ms);
         let operations = phase.operations as f64;
@@ -72,6 +77,7 @@ impl Total {
         }
         let operations = phase.operations.max(1) as f64;
         Some(Phase {
+            explanation: self.explanations.map(Explanations::joined),
             series: self.series,
             outages: self.outages,
             shard_outages: self.shard_outages,

@@ -42,7 +42,14 @@ fn decoded_if_any(text: Option<&str>) -> Option<Option<Histogram<u64>>> {
 impl Replies {
     /// Only the latencies and the errors of an interval.
     pub(crate) fn of_latencies(latency_ns: Histogram<u64>, errors: u64) -> Self {
-        Self { outcomes: [0, 0, 0, errors], overdue: 0.0, unanswered: 0, latency_ns, error_latency_ns: None }
+        Self {
+            outcomes: [0, 0, 0, errors],
+            hit_bytes: 0,
+            overdue: 0.0,
+            unanswered: 0,
+            latency_ns,
+            error_latency_ns: None,
+        }
     }
 
     fn saved(&self) -> SavedReplies {
@@ -59,6 +66,7 @@ impl Replies {
         saved.outcomes.iter().chain([&saved.unanswered]).all(|count| *count < COUNT_MAX).then_some(())?;
         Some(Self {
             outcomes: saved.outcomes,
+            hit_bytes: 0,
             overdue: saved.overdue,
             unanswered: saved.unanswered,
             latency_ns: decoded(&saved.latency)?,

@@ -72,6 +72,7 @@ const fn finding(finding: Finding) -> (RGBColor, &'static str) {
     match finding {
         Finding::Better => (colour(2), "better"),
         Finding::Worse => (colour(1), "worse"),
+        Finding::Incomparable => (colour(1), "not comparable"),
         _ => (colour(0), "within noise"),
     }
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{io, thread};
 
-use super::{Entry, Notes, Recording, Replay, Speed};
+use super::{Entry, Notes, Recording, Replay};
 use crate::load::dialect::Recorded;
 use crate::load::locked;
 
@@ -85,13 +85,12 @@ impl Feed {
 impl Replay {
     /// Begins to read the recording, and returns the feeds of `workers` once each has its first batch. `routes` has the
     /// worker of each connection, and its number there. The connections of other parts have the worker behind the last.
+    /// A recording that has been dealt has no feeds until it is restarted.
     pub(crate) fn feeds(&self, workers: usize, routes: Vec<(usize, usize)>) -> io::Result<Vec<Feed>> {
-        let recording = locked(&self.recording).take();
-        let recording = recording.ok_or_else(|| io::Error::other("a recording can be replayed only once"))?;
+        let Some(recording) = locked(&self.recording).take() else { return Ok(Vec::new()) };
         let (senders, receivers): (_, Vec<_>) = (0..workers).map(|_| mpsc::sync_channel(BATCHES_MAX)).unzip();
         let dealer = Dealer {
             recording,
-            speed: self.speed,
             last_place: self.names.len() - 1,
             routes,
             clients: HashMap::new(),
@@ -114,7 +113,6 @@ impl Replay {
 /// The reading thread's state.
 struct Dealer {
     recording: Recording,
-    speed: Speed,
     last_place: usize,
     routes: Vec<(usize, usize)>,
     /// The connections of the first clients. Later clients share them.
@@ -183,7 +181,7 @@ impl Dealer {
         };
         let (first, latest) = self.times.get_or_insert((at, at));
         *latest = at.max(*latest);
-        let after = self.speed.factor().map(|times| (*latest - *first).div_f64(times));
+        let after = self.recording.speed.factor().map(|times| (*latest - *first).div_f64(times));
         let (worker, connection) = self.routes[number];
         (worker, Routed { after, connection, place: place.min(self.last_place), request })
     }

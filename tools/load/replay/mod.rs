@@ -3,6 +3,7 @@
 //! `lines` reads the file, `monitor` and `twitter` turn its lines into requests, and `feed` hands these to the workers.
 //! `lifetimes`, `scripts` and `stand_in` adapt what would not run as it was recorded, and `notices` says so. `restore`
 //! gives a server the keys of a folder, and `preload` finds the keys that must be there before a file.
+//! `ordered` reads a recording for a `session`, which sends it without timing, and `rewind` takes that back.
 //!
 //! Invariant: a replay reads its recording once, as a stream, so that may be of any length and come from a pipe. Only
 //! its beginning is read before the run, to choose the number of connections and the names of the results.
@@ -14,9 +15,12 @@ pub(crate) mod lines;
 pub(crate) mod monitor;
 pub(crate) mod notices;
 mod options;
+mod ordered;
 mod preload;
 mod restore;
+mod rewind;
 pub(crate) mod scripts;
+mod session;
 mod stand_in;
 mod twitter;
 
@@ -29,7 +33,10 @@ use std::time::Duration;
 
 pub(crate) use feed::Feed;
 pub(crate) use options::ReplayOptions;
+pub(crate) use ordered::{Command, Ordered, Request};
 pub(crate) use restore::restore;
+pub(crate) use rewind::Start;
+pub(crate) use session::Session;
 
 use crate::Protocol;
 use crate::load::command::is_name;
@@ -159,6 +166,7 @@ enum Format {
 /// The requests of a recording, in order.
 struct Recording {
     lines: Lines,
+    speed: Speed,
     format: Format,
     notes: Notes,
     /// Requests that were read before the run.
@@ -191,7 +199,7 @@ impl Recording {
                 Monitor::new(speed.factor().unwrap_or(f64::INFINITY), Arc::clone(scripts)).into(),
             ),
         };
-        Ok(Self { lines, format, notes: Notes::default(), ahead: VecDeque::new(), left })
+        Ok(Self { lines, speed, format, notes: Notes::default(), ahead: VecDeque::new(), left })
     }
 
     /// Reads the request behind those that are `ahead`.
@@ -293,6 +301,12 @@ impl Replay {
         requests: Option<u64>,
     ) -> Result<Self, String> {
         Self::open(&self.path, self.folder.clone(), Arc::clone(&self.scripts), speed, protocol, requests)
+    }
+
+    /// Lets the next feeds begin the recording anew, at this `speed`.
+    pub(crate) fn restart(&self, speed: Speed, protocol: Protocol) -> Result<(), String> {
+        *locked(&self.recording) = locked(&self.reopen(speed, protocol, None)?.recording).take();
+        Ok(())
     }
 
     /// Whether the recording has the keys of its start.

@@ -15,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::lifetimes::make_relative;
 use super::lines::Lines;
+use super::ordered::Calls;
 use super::preload::{Survey, Use};
 use super::scripts::Scripts;
 use super::stand_in::StandIns;
@@ -112,6 +113,8 @@ pub(super) struct Monitor {
     open_bytes: usize,
     /// Number of the blocking commands that were detached.
     detached: u64,
+    /// The commands of scripts, if they are wanted.
+    pub(super) calls: Option<Calls>,
     /// The clients that have watched keys.
     watching: HashSet<u64>,
     /// How many times as fast as they were recorded the requests are sent.
@@ -121,7 +124,15 @@ pub(super) struct Monitor {
 impl Monitor {
     pub(super) fn new(speed: f64, scripts: Arc<Scripts>) -> Self {
         let stand_ins = StandIns::new(scripts);
-        Self { stand_ins, open: HashMap::new(), open_bytes: 0, detached: 0, watching: HashSet::new(), speed }
+        Self {
+            stand_ins,
+            calls: None,
+            open: HashMap::new(),
+            open_bytes: 0,
+            detached: 0,
+            watching: HashSet::new(),
+            speed,
+        }
     }
 
     /// The next request.
@@ -167,6 +178,7 @@ impl Monitor {
         make_relative(&mut words, at.as_millis() as u64);
         let waits = shorten_wait(&mut words, self.speed);
         let is_detached = waits && is_of_unix_socket;
+        self.calls.iter_mut().filter(|_| client.is_none()).for_each(|calls| calls.add(database, &words));
         notes.has_unix_clients |= is_of_unix_socket;
         if is_detached {
             // No address has such a small hash.

@@ -27,6 +27,7 @@ use crate::load::stop::Stop;
 use crate::resp::{Connection, Reply};
 use crate::targets::Target;
 use reach::Reach;
+pub(crate) use reach::{evicts, info_differs};
 use survey::{Strangers, survey};
 
 /// The least time for which a server may be silent while it is examined.
@@ -144,7 +145,7 @@ fn examine(loads: &[&Settings], target: &Target, stop: &Stop) -> Result<Option<R
 }
 
 fn has_waiters(server: &mut Connection) -> io::Result<bool> {
-    reach::info_differs(server, "clients", "blocked_clients:", "0")
+    info_differs(server, "clients", "blocked_clients:", "0")
 }
 
 fn connect(settings: &Settings, target: &Target) -> io::Result<Connection> {

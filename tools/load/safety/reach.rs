@@ -229,13 +229,13 @@ impl Written {
 }
 
 /// Whether the server says that it removes keys when it is full.
-fn evicts(server: &mut Connection) -> io::Result<bool> {
+pub(crate) fn evicts(server: &mut Connection) -> io::Result<bool> {
     Ok(info_differs(server, "memory", "maxmemory:", "0")?
         && info_differs(server, "memory", "maxmemory_policy:", "noeviction")?)
 }
 
 /// Whether the server shows a field of `INFO` with another value than `usual`.
-pub(super) fn info_differs(
+pub(crate) fn info_differs(
     server: &mut Connection,
     section: &str,
     field: &str,

@@ -1,6 +1,7 @@
 //! The section that compares A with B: each figure with its interval, and the verdict.
 
 use super::circumstances::{self, target};
+use super::{Section, replies, slower};
 use crate::load::page::changes;
 use crate::load::sheet::Sheet;
 use crate::load::sides::is_labelled;
@@ -9,12 +10,28 @@ use crate::report::{Against, Finding, Paired, PairedFigure, Pooled, Report};
 use crate::table::Table;
 
 pub(crate) fn write(report: &Report, sheet: &mut Sheet) {
-    let Some(against) = report.against.as_ref().filter(|_| report.measured.is_some()) else { return };
+    let sections: [Section; 3] = [replies::write, slower::write, figures];
+    if sheet.is_page() {
+        sections.iter().rev().for_each(|section| section(report, sheet));
+    } else {
+        sections.iter().for_each(|section| section(report, sheet));
+    }
+}
+
+fn figures(report: &Report, sheet: &mut Sheet) {
+    let Some(against) = &report.against else { return };
     sheet.heading("A against B");
     for (name, side) in [("A", report), ("B", &against.b)] {
         let label = if is_labelled(side) { format!("{}, ", side.label) } else { String::new() };
         let servers = circumstances::against(&side.environment);
         sheet.line(name, format_args!("{label}{}{servers}", target(&side.load)));
+        if let Some(failure) = side.failure.as_ref().filter(|_| !report.interrupted) {
+            sheet.warning(&format!("{name} FAILED"), failure);
+        }
+    }
+    against.differences.iter().for_each(|difference| sheet.warning("REPLIES DIFFER", difference));
+    if against.slices == 0 {
+        return;
     }
     let is_good = matches!(against.verdict, Finding::NoDifference | Finding::Better);
     if sheet.is_page() {
@@ -41,6 +58,7 @@ fn row(figure: &PairedFigure) -> Vec<String> {
         Finding::Better => "better",
         Finding::NoDifference | Finding::Mixed => "within noise",
         Finding::Unknown => "too few samples",
+        Finding::Incomparable => "not comparable",
     };
     let mut row = vec![figure.title().to_owned(), verdict.to_owned()];
     if let Some(Pooled { a, b, change: whole }) = figure.pooled {
@@ -65,9 +83,13 @@ fn verdict(against: &Against) -> String {
             format!("B is better than A in some figures ({better}) and worse in others ({worse}).")
         }
         Finding::Unknown => return "There are too few samples for a verdict.".to_owned(),
+        Finding::Incomparable => {
+            let why = if against.differences.is_empty() { "one has failed" } else { "their replies differ" };
+            return format!("The times of A and B cannot be compared, because {why}.");
+        }
     };
     let Some(limit) = against.fail_above else { return found };
-    if against.fails() {
+    if against.exceeds_limit() {
         return format!("{found} That exceeds the limit of {}.", percent(limit));
     }
     let may_exceed = |figure: &&PairedFigure| {

@@ -12,7 +12,9 @@ mod machines;
 mod objectives;
 mod parts;
 mod replay;
+mod replies;
 mod search;
+mod slower;
 mod totals;
 mod verification;
 

@@ -3,7 +3,7 @@
 //! A busy machine cannot make up for the delays in these tests. How often small differences are found, and how seldom
 //! none, is a run of `.ci/deep`.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -31,14 +31,24 @@ fn mock_with(
 ) -> String {
     let received = received.cloned();
     let address = serve(move |connection, mut socket| {
-        let mut lines = BufReader::new(socket.try_clone().unwrap()).lines().map_while(Result::ok);
+        let mut bytes = Vec::new();
         let mut number = 0;
-        while lines.nth(2).is_some_and(|command| command == "GET") {
-            number += 1;
-            let key = lines.nth(1).unwrap();
-            received.iter().for_each(|all| all.lock().unwrap().push((name, connection, key.clone())));
-            // The delay that is to be found.
-            thread::sleep(delay(number));
+        // Only the pass that compares the replies to a recording asks for lifetimes.
+        let mut is_timed = true;
+        while let Some(line) = command(&mut socket, &mut bytes) {
+            match line.split_once(' ') {
+                Some(("PTTL", _)) => is_timed = false,
+                Some(("GET", key)) if is_timed => {
+                    number += 1;
+                    received
+                        .iter()
+                        .for_each(|all| all.lock().unwrap().push((name, connection, key.to_owned())));
+                    // The delay that is to be found.
+                    thread::sleep(delay(number));
+                }
+                Some(("GET", _)) => {}
+                _ => break,
+            }
             let _ = socket.write_all(b"$-1\r\n");
         }
         Ok(())
