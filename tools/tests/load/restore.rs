@@ -21,7 +21,9 @@ fn sample() -> PathBuf {
 /// A copy of the sample that may be changed.
 fn copy_of_sample() -> Scratch {
     let copy = Scratch::new();
-    for name in ["recording.json", "keys.rdb", "changes.resp", "traffic.txt"] {
+    fs::create_dir(copy.join("scripts")).unwrap();
+    let script = format!("scripts/{COUNTS_DIGEST}.lua");
+    for name in ["recording.json", "keys.rdb", "changes.resp", "traffic.txt", &script] {
         fs::copy(sample().join(name), copy.join(name)).unwrap();
     }
     copy
