@@ -54,7 +54,7 @@ pub(super) fn survey(folder: &Path, manifest: &mut Manifest) -> Result<Vec<Saved
         match entry {
             FileEntry::Key(_) | FileEntry::LeftOut { why: LeftOut::Database(_), .. } => manifest.keys += 1,
             FileEntry::LeftOut { why, .. } => {
-                *manifest.keys_left_out.entry(why.to_string()).or_default() += 1
+                *manifest.keys_left_out.entry(why.to_string()).or_default() += 1;
             }
             FileEntry::Library(_) | FileEntry::PassedOver(..) => {}
         }
