@@ -223,7 +223,7 @@ fn a_script_is_named_before_the_run_if_nothing_can_stand_in_or_only_one_side_has
 fn a_collection_above_the_limit_of_values_reaches_a_node_and_a_longer_string_is_named() {
     let source = node();
     let mut app = client(&source);
-    for _ in 0..3 {
+    for _ in 0..12 {
         app.call(&["RPUSH", "long", &"v".repeat(500_000)]);
     }
     send(&mut app, "EXPIRE long 3600");
