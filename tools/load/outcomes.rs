@@ -215,7 +215,7 @@ impl<'a> Counted<'a> {
     /// The operations whose hits are shorter than those of `other`.
     pub(crate) fn lengths(self, other: Self) -> impl Iterator<Item = String> {
         self.pairs(other).filter_map(move |(own, others)| {
-            let mean = |it: &Part| Some(it.hit_bytes? as f64 / it.hits as f64).filter(|_| it.hits > 0);
+            let mean = |it: &Part| (it.hits > 0).then_some(it.hit_bytes? as f64 / it.hits as f64);
             let (shorter, longer) = mean(own).zip(mean(others))?;
             let factor = self.length_factor(other, own.hits.min(others.hits))?;
             (longer > shorter * factor).then(|| {

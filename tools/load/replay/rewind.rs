@@ -5,8 +5,9 @@
 //! a private file without a name, and takes bounded memory.
 
 use std::collections::{HashMap, HashSet};
+use std::fmt::Display;
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
+use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 
 use annulus_client::CommandReply;
@@ -78,7 +79,7 @@ fn failure(cause: &str, stop: &Stop) -> Failure {
     Failure::Recording(format!("cannot reset the recording's keys between its replays: {cause}"))
 }
 
-fn of_file(error: io::Error) -> String {
+fn of_file(error: impl Display) -> String {
     format!("a file in {}: {error}", std::env::temp_dir().display())
 }
 
@@ -200,7 +201,7 @@ fn put_back(mut copy: &File, mut session: Session) -> Result<(), String> {
             return Ok(());
         }
         let command = CommandReply::read(&mut commands).map_err(of_file)?;
-        let command = command.ok_or_else(|| of_file(io::ErrorKind::InvalidData.into()))?;
+        let command = command.ok_or_else(|| of_file("it is damaged"))?;
         session.add(&Vec::from_iter(command.items().iter().map(CommandReply::bytes)));
         sent += 1;
     }
