@@ -316,6 +316,9 @@ pub struct TargetLoss {
     pub target: String,
     /// Number of lost connections.
     pub connections: usize,
+    /// Number of those that were lost during the preload, which may therefore lack keys.
+    #[serde(default)]
+    pub in_preload: usize,
     /// Number of successful reconnections.
     #[serde(default)]
     pub reconnected: usize,
@@ -335,6 +338,7 @@ impl TargetLoss {
                 continue;
             };
             sum.connections = sum.connections.saturating_add(loss.connections);
+            sum.in_preload = sum.in_preload.saturating_add(loss.in_preload);
             sum.reconnected = sum.reconnected.saturating_add(loss.reconnected);
             sum.requests = sum.requests.saturating_add(loss.requests);
         }
@@ -498,9 +502,17 @@ impl Phase {
         let pairs = self.latency_us.named().into_iter().zip(open.service_us.named());
         let is_large =
             |us: f64, service_us: f64| us - service_us > LATENESS_US_MAX.max(LATENESS_SHARE_MAX * us);
-        pairs
-            .filter(|((_, us), (_, service_us))| is_large(*us, *service_us))
-            .map(|((name, _), _)| name)
+        // The requests of an outage cannot be sent, and as many again may queue behind them. That is the server's.
+        let outages = || self.outages.iter().map(|outage| outage.duration_ms);
+        let share_in_outages = 2.0 * outages().sum::<f64>() / self.duration_ms;
+        let longest_outage_us = outages().fold(0.0, f64::max) * 1e3;
+        let excused_us =
+            |quantile: f64| if 1.0 - quantile < share_in_outages { longest_outage_us } else { 0.0 };
+        (pairs.zip(PERCENTILES))
+            .filter(|(((_, us), (_, service_us)), (_, quantile))| {
+                is_large(*us, service_us + excused_us(*quantile))
+            })
+            .map(|(_, (name, _))| name)
             .collect()
     }
 
@@ -576,7 +588,7 @@ pub struct Outage {
 /// A time in which a shard of a Redis Cluster did not serve.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ShardOutage {
-    /// Address of its primary at the start of the run.
+    /// Address of its primary before the outage.
     pub target: String,
     /// The time from its last reply until its connections were replaced.
     #[serde(flatten)]

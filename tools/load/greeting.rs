@@ -39,16 +39,23 @@ pub(crate) enum Unwelcome {
     Refused { target: String, says: String },
     #[error("{target}: {source}")]
     Malformed { target: String, source: Malformed },
+    #[error("{target} does not serve: {why}")]
+    NotServing { target: String, why: String },
+    #[error("{0}")]
+    NotFound(String),
 }
 
 impl Unwelcome {
-    /// The name of the server.
-    pub(crate) fn target(&self) -> &str {
-        let (Self::Unreachable { target, .. }
-        | Self::Silent { target }
-        | Self::Refused { target, .. }
-        | Self::Malformed { target, .. }) = self;
-        target
+    /// The name of the server, if one was found.
+    pub(crate) fn target(&self) -> Option<&str> {
+        match self {
+            Self::Unreachable { target, .. }
+            | Self::Silent { target }
+            | Self::Refused { target, .. }
+            | Self::Malformed { target, .. }
+            | Self::NotServing { target, .. } => Some(target),
+            Self::NotFound(_) => None,
+        }
     }
 }
 
@@ -56,6 +63,9 @@ impl Unwelcome {
 fn advice(error: &io::Error) -> &'static str {
     match error.kind() {
         ErrorKind::ConnectionRefused | ErrorKind::NotFound => "; is a server running there?",
+        ErrorKind::AddrNotAvailable => {
+            "; this machine may have no port left: open fewer connections, or widen net.ipv4.ip_local_port_range"
+        }
         _ if error.raw_os_error() == Some(Errno::MFILE.raw_os_error()) => "; raise the limit with ulimit -n",
         _ => "",
     }
@@ -83,7 +93,7 @@ pub(crate) fn connect<D: Dialect>(
     follower: Option<&Arc<Follower>>,
 ) -> Result<Connection<D>, Unwelcome> {
     let login = settings.login.to(server);
-    let name = || settings.targets[target].name.clone();
+    let name = || server.name.clone();
     let unreachable = |source| Unwelcome::Unreachable { target: name(), source };
     let mut socket =
         BlockingSocket::open(server.address, CONNECT_TIMEOUT, login.tls.as_ref()).map_err(unreachable)?;

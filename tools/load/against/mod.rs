@@ -96,8 +96,8 @@ pub(crate) fn run(a: &Settings, against: &AgainstSettings, stop: &Stop, watch: &
 pub(crate) fn not_begun(a: &Settings, against: &AgainstSettings, stop: &Stop, failure: &Unwelcome) -> Report {
     let mut reports = [a, &against.b]
         .map(|side| Report { failure: None, ..crate::load::run::not_begun(side, stop, String::new()) });
-    let is_of_a = a.targets.iter().any(|target| target.name == failure.target());
-    reports[usize::from(!is_of_a)].failure = Some(failure.to_string());
+    let is_of = |side: &Settings| side.targets.iter().any(|it| Some(&*it.name) == failure.target());
+    reports[usize::from(is_of(&against.b) && !is_of(a))].failure = Some(failure.to_string());
     verdict::report(reports, &[], None, against.fail_above, stop.is_interrupted())
 }
 
