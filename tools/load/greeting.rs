@@ -45,6 +45,20 @@ pub(crate) enum Unwelcome {
     NotFound(String),
 }
 
+impl Unwelcome {
+    /// The name of the server, if one was found.
+    pub(crate) fn target(&self) -> Option<&str> {
+        match self {
+            Self::Unreachable { target, .. }
+            | Self::Silent { target }
+            | Self::Refused { target, .. }
+            | Self::Malformed { target, .. }
+            | Self::NotServing { target, .. } => Some(target),
+            Self::NotFound(_) => None,
+        }
+    }
+}
+
 /// What to do about an error of the system.
 fn advice(error: &io::Error) -> &'static str {
     match error.kind() {

@@ -10,13 +10,15 @@
 //! progress, and `environment` records the circumstances. The [`report`](crate::report) is the result, and
 //! its `marks` decide the exit code. Its `sections` are written on a `sheet`, for the terminal or for a `page`.
 //! `against` compares two servers in one run, and `comparison` compares several results,
-//! which `sides` has grouped. `parts` divides a run between several machines, and merges their results.
+//! which `sides` has grouped; `outcomes` judges the replies for both.
+//! `parts` divides a run between several machines, and merges their results.
 //!
 //! `run_file` adds the options of a TOML file, and `ignored` names those without an effect. `rates` describes ramps and
 //! bursts, `replay` supplies recorded requests instead of generated ones, and `objective` judges a result. `primary`
 //! follows a mirror or Sentinels, and `cluster` the `shards` of a Redis Cluster, for the `locator`; `routes` finds
 //! the keys of commands there. `consumers` receive what the load produces. `disturb` does other things to the servers
 //! meanwhile, and `verify` checks that they keep what was written. `safety` refuses a run that may destroy data.
+//! `record` makes a recording.
 //!
 //! Invariant: each error is one line on standard error and a non-zero exit code; earlier results are printed
 //! nevertheless.
@@ -48,6 +50,7 @@ mod marks;
 mod mix;
 mod objective;
 mod options;
+mod outcomes;
 mod page;
 mod parts;
 mod plan;
@@ -58,6 +61,7 @@ mod protocols;
 mod random;
 mod rates;
 mod reconnect;
+mod record;
 mod replay;
 mod routes;
 mod run;
@@ -124,19 +128,21 @@ pub fn main() -> ExitCode {
     match command {
         Some(Subcommand::Compare { results, html, baseline, force }) => {
             return match comparison::compare(&results, baseline.as_deref(), html.as_deref(), force) {
-                Ok(()) => ExitCode::SUCCESS,
+                Ok(faults) => faults.first().map_or(ExitCode::SUCCESS, |fault| fail(fault, MISSED)),
                 Err(error) => fail(&error, 1),
             };
         }
         Some(Subcommand::Merge { results, json, html }) => {
             return merge(&results, &OutputOptions { json, html, ..OutputOptions::default() }, &arguments);
         }
+        Some(Subcommand::Record(options)) => return record::record(&options),
         None => {}
     }
     let settings = options.settings().map_err(|refused| refused.to_string());
     match settings.and_then(|settings| disturb::check_harmless(&settings).map(|()| settings)) {
         Ok(settings) => {
             notices.extend(ignored::notices(&Options::command(), &matches, &options));
+            notices.extend(settings.replay.iter().flat_map(replay::Replay::notices));
             notices.iter().for_each(|notice| eprintln!("annulus-load: {notice}"));
             run(&options, &Settings { arguments: shown(&arguments), ..settings })
         }
@@ -155,7 +161,7 @@ pub enum Error {
     #[error("{0}")]
     Refused(String),
     /// The run ended early, or got error replies. The report has what was counted until then.
-    #[error("{}", .0.failure.as_deref().unwrap_or_default())]
+    #[error("{}", .0.first_failure().unwrap_or_default())]
     Failed(Box<Report>),
     /// A file that the arguments name could not be written.
     #[error("{0}")]
@@ -186,7 +192,7 @@ fn measure_until(arguments: &[&str], stop: &Stop) -> Result<Report, Error> {
     let settings = Settings { is_program: false, arguments: shown(&arguments), ..settings };
     let (report, logged) = watched(&settings, &options.output, stop)?;
     write_files(&report, &options.output).and(logged)?;
-    if report.failure.is_some() { Err(Error::Failed(report.into())) } else { Ok(report) }
+    if report.first_failure().is_some() { Err(Error::Failed(report.into())) } else { Ok(report) }
 }
 
 /// The arguments behind the program's name, as the report shows them.
@@ -237,6 +243,9 @@ fn watched(
 ) -> Result<(Report, Result<(), Error>), Error> {
     let admitted = match safety::admit(settings, stop) {
         Ok(admitted) => admitted,
+        Err(Refusal::Unwelcome(failure)) if let Some(against) = &settings.against => {
+            return Ok((against::not_begun(settings, against, stop, &failure), Ok(())));
+        }
         Err(failure @ (Refusal::Unwelcome(_) | Refusal::Interrupted)) => {
             return Ok((run::not_begun(settings, stop, failure.to_string()), Ok(())));
         }
@@ -263,7 +272,7 @@ fn watched(
 
 /// Prints a line if the run did not go well, and returns the exit code.
 fn outcome(report: &Report) -> ExitCode {
-    if let Some(failure) = &report.failure {
+    if let Some(failure) = &report.first_failure() {
         return fail(failure, if report.interrupted { INTERRUPTED } else { 1 });
     }
     let misses = |side: &Report| side.objectives.as_ref().is_some_and(|objectives| !objectives.met);

@@ -20,7 +20,8 @@ use crate::load::mix::{Mix, Workload};
 use crate::load::objective::ErrorsMax;
 use crate::load::parts::PartOptions;
 use crate::load::rates::{Burst, Rates};
-use crate::load::replay::Speed;
+use crate::load::record::RecordOptions;
+use crate::load::replay::ReplayOptions;
 use crate::load::schedule::Arrivals;
 use crate::load::values::Lengths;
 use crate::load::verify::VerifyOptions;
@@ -49,6 +50,8 @@ pub(crate) struct Options {
 /// Other actions than running a load.
 #[derive(clap::Subcommand)]
 pub(crate) enum Subcommand {
+    /// Records a server for --replay: its keys, functions and scripts, and then its traffic. It changes nothing there.
+    Record(RecordOptions),
     /// Compares results written by --json: ratios to the first, and whether they are larger than the variation between
     /// repetitions.
     Compare {
@@ -295,22 +298,6 @@ pub(crate) struct WorkOptions {
     pub(crate) preload_only: bool,
 }
 
-/// Options of a replay.
-#[derive(Args)]
-#[command(next_help_heading = "Replay")]
-pub(crate) struct ReplayOptions {
-    /// Send the requests of this recording instead: the output of MONITOR, or one of Twitter's cache traces; - is
-    /// standard input.
-    #[arg(long, value_name = "FILE", conflicts_with_all = [
-        "rate", "burst", "arrivals", "send", "wait", "workload", "mix", "read_ratio", "command", "keys", "first_key",
-        "key_bytes", "distribution", "find_max",
-    ])]
-    pub(crate) replay: Option<String>,
-    /// Speed of the replay: a factor such as 0.5 or 10x, or max for a closed loop [default: 1].
-    #[arg(long)]
-    pub(crate) speed: Option<Speed>,
-}
-
 /// Limits that a run must keep.
 #[derive(Args)]
 #[command(next_help_heading = "Objectives", group = ArgGroup::new("objective").multiple(true))]
@@ -390,7 +377,7 @@ fn interval(text: &str) -> Result<Duration, &'static str> {
 }
 
 /// Parses the length of a measured phase.
-fn phase(text: &str) -> Result<Duration, &'static str> {
+pub(crate) fn phase(text: &str) -> Result<Duration, &'static str> {
     match duration(text)? {
         Duration::ZERO => Err("nothing can be measured in no time: expected a duration, as in 500ms or 10s"),
         length => Ok(length),

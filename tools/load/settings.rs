@@ -25,6 +25,7 @@ use crate::load::options::{ObjectiveOptions, RunOptions, ServerOptions, WorkOpti
 use crate::load::parts::{PartSettings, Share};
 use crate::load::primary::{Discovery, Mirror, PrimaryFinder, Sentinels};
 use crate::load::rates::Rates;
+use crate::load::replay::notices::check_scripts;
 use crate::load::replay::{Replay, Speed};
 use crate::load::routes::{self, Route};
 use crate::load::schedule::Arrivals;
@@ -195,7 +196,8 @@ impl RunOptions {
         let length = &self.length;
         let preloads = work.preload || work.preload_only;
         // A file that is missing gets its own error.
-        let is_stream = |path: &String| path == "-" || fs::metadata(path).is_ok_and(|file| !file.is_file());
+        let is_stream =
+            |path: &String| path == "-" || fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir());
         let faults = [
             (
                 sending.arrivals != Arrivals::Fixed && !self.is_open(),
@@ -222,6 +224,12 @@ impl RunOptions {
             (
                 sending.burst.is_some() && sending.rate.is_none(),
                 "--burst needs the --rate between the bursts",
+            ),
+            (
+                self.search.find_max
+                    && (self.replay.speed == Some(Speed::Max)
+                        || self.replay.replay.as_ref().is_some_and(is_stream)),
+                "--find-max replays the recording at several speeds, so it takes neither a pipe nor --speed max",
             ),
             (self.replay.speed.is_some() && !is_replay, "--speed needs --replay; otherwise give --rate"),
             (
@@ -284,13 +292,6 @@ impl RunOptions {
         }
     }
 
-    /// Opens the recording of `--replay`.
-    fn recording(&self) -> Result<Option<Replay>, Refused> {
-        let speed = self.replay.speed.unwrap_or(Speed::Times(1.0));
-        let open = |path| Replay::open(path, speed, self.servers.protocol, self.length.requests);
-        self.replay.replay.as_deref().map(open).transpose().map_err(Refused::Recording)
-    }
-
     /// The number of connections to so many `targets`.
     fn connections(
         &self,
@@ -319,6 +320,7 @@ impl RunOptions {
         settings.routes = routes::find(&settings).map_err(Refused::Targets)?;
         settings.part = self.part.settings(&settings)?;
         let against = self.against(&mut settings)?.map(Box::new);
+        check_scripts(&settings, against.as_ref().map(|against| &against.b))?;
         let disturbances = if self.is_disturbed() { self.disturbances(&self.servers)? } else { Vec::new() };
         Ok(Settings { against, disturbances, replay_preload: self.replay_preload(&settings)?, ..settings })
     }
@@ -367,7 +369,7 @@ impl RunOptions {
         self.check_together(servers)?;
         let Resolved { targets, primary, cluster, login } = servers.resolve()?;
         let Pace { duration, until, mean, rates } = self.pace()?;
-        let replay = self.recording()?;
+        let replay = self.replay.open(servers.protocol, length.requests, &targets, &login)?;
         let Work { mix, mix_text, shape, lengths, key_text, counter_text } =
             work.meant(replay.as_ref(), self.verify.verify)?;
         let find_max = search.find_max;
@@ -418,7 +420,11 @@ impl RunOptions {
             key_text,
             counter_text,
             until,
-            warm_up: length.warm_up.unwrap_or(Duration::from_millis(if search.find_max { 500 } else { 0 })),
+            warm_up: length.warm_up.unwrap_or(Duration::from_millis(if find_max && replay.is_none() {
+                500
+            } else {
+                0
+            })),
             interval: output
                 .interval
                 .or_else(|| replay.as_ref()?.interval().filter(|_| length.duration.is_none())),

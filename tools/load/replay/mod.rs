@@ -1,15 +1,27 @@
-//! Replays a recording: the output of MONITOR, or one of Twitter's cache traces.
+//! Replays a recording: a `folder` that `record` has made, the output of MONITOR, or one of Twitter's cache traces.
 //!
 //! `lines` reads the file, `monitor` and `twitter` turn its lines into requests, and `feed` hands these to the workers.
-//! `preload` finds the keys that must be there before.
+//! `lifetimes`, `scripts` and `stand_in` adapt what would not run as it was recorded, and `notices` says so. `restore`
+//! gives a server the keys of a folder, and `preload` finds the keys that must be there before a file.
+//! `ordered` reads a recording for a `session`, which sends it without timing, and `rewind` takes that back.
 //!
 //! Invariant: a replay reads its recording once, as a stream, so that may be of any length and come from a pipe. Only
 //! its beginning is read before the run, to choose the number of connections and the names of the results.
 
 mod feed;
-mod lines;
-mod monitor;
+pub(crate) mod folder;
+mod lifetimes;
+pub(crate) mod lines;
+pub(crate) mod monitor;
+pub(crate) mod notices;
+mod options;
+mod ordered;
 mod preload;
+mod restore;
+mod rewind;
+pub(crate) mod scripts;
+mod session;
+mod stand_in;
 mod twitter;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
@@ -20,6 +32,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 pub(crate) use feed::Feed;
+pub(crate) use options::ReplayOptions;
+pub(crate) use ordered::{Command, Ordered, Request};
+pub(crate) use restore::restore;
+pub(crate) use rewind::Start;
+pub(crate) use session::Session;
 
 use crate::Protocol;
 use crate::load::command::is_name;
@@ -27,10 +44,12 @@ use crate::load::dialect::Recorded;
 use crate::load::locked;
 use crate::load::pool::usual_interval;
 use crate::load::settings::Settings;
-use crate::report::ReplayReport;
+use crate::report::{ReplayReport, SnapshotReport};
+use folder::Folder;
 use lines::Lines;
 use monitor::Monitor;
 use preload::{Survey, Writes};
+use scripts::Scripts;
 use twitter::Twitter;
 
 /// Maximum number and length of the requests that are read before the run.
@@ -108,6 +127,10 @@ struct Notes {
     is_shared: bool,
     /// Whether it has clients of a Unix socket, which it does not tell apart.
     has_unix_clients: bool,
+    /// The scripts and functions that nobody has, each with the number of its stand-ins.
+    stand_ins: BTreeMap<String, u64>,
+    /// Whether it shows any command that a script has run.
+    has_commands_of_scripts: bool,
     /// Why the recording could not be read to its end.
     failure: Option<String>,
 }
@@ -134,7 +157,7 @@ impl Notes {
 }
 
 enum Format {
-    Monitor(Monitor),
+    Monitor(Box<Monitor>),
     Twitter(Twitter),
     /// The recording has been read to its end, and these are the writes that prepare its replay.
     Preload(Writes),
@@ -143,6 +166,7 @@ enum Format {
 /// The requests of a recording, in order.
 struct Recording {
     lines: Lines,
+    speed: Speed,
     format: Format,
     notes: Notes,
     /// Requests that were read before the run.
@@ -152,7 +176,13 @@ struct Recording {
 }
 
 impl Recording {
-    fn open(path: &str, speed: Speed, protocol: Protocol, left: u64) -> Result<Self, String> {
+    fn open(
+        path: &str,
+        scripts: &Arc<Scripts>,
+        speed: Speed,
+        protocol: Protocol,
+        left: u64,
+    ) -> Result<Self, String> {
         let mut lines = Lines::open(path)?;
         let format = match lines.peek()? {
             Some(first) if !monitor::begins(first) && !twitter::begins(first) => {
@@ -165,9 +195,11 @@ impl Recording {
             Some(_) if protocol != Protocol::Resp => {
                 return Err("the output of MONITOR is replayed over RESP".into());
             }
-            _ => Format::Monitor(Monitor::new(speed.factor().unwrap_or(f64::INFINITY))),
+            _ => Format::Monitor(
+                Monitor::new(speed.factor().unwrap_or(f64::INFINITY), Arc::clone(scripts)).into(),
+            ),
         };
-        Ok(Self { lines, format, notes: Notes::default(), ahead: VecDeque::new(), left })
+        Ok(Self { lines, speed, format, notes: Notes::default(), ahead: VecDeque::new(), left })
     }
 
     /// Reads the request behind those that are `ahead`.
@@ -187,7 +219,11 @@ impl Recording {
 
 /// A recording whose beginning has been read.
 pub(crate) struct Replay {
+    /// The file with the requests.
     pub(crate) path: String,
+    /// The folder around that file, if `record` has made it.
+    pub(crate) folder: Option<Arc<Folder>>,
+    scripts: Arc<Scripts>,
     pub(crate) speed: Speed,
     format: &'static str,
     /// Names of the results.
@@ -205,17 +241,19 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    /// Opens the recording at `path`, of which at most `requests` are sent in `protocol`.
+    /// Opens the requests at `path`, of which at most `requests` are sent in `protocol`.
     ///
     /// # Errors
     /// A line that says what is wrong with the file, and where.
-    pub(crate) fn open(
+    fn open(
         path: &str,
+        folder: Option<Arc<Folder>>,
+        scripts: Arc<Scripts>,
         speed: Speed,
         protocol: Protocol,
         requests: Option<u64>,
     ) -> Result<Self, String> {
-        let mut recording = Recording::open(path, speed, protocol, requests.unwrap_or(u64::MAX))?;
+        let mut recording = Recording::open(path, &scripts, speed, protocol, requests.unwrap_or(u64::MAX))?;
         let mut bytes = 0;
         while recording.ahead.len() < AHEAD_MAX
             && bytes < AHEAD_BYTES_MAX
@@ -225,15 +263,22 @@ impl Replay {
             recording.ahead.push_back(entry);
         }
         let Recording { ahead, notes, left, format, .. } = &recording;
-        let (first, last) =
-            ahead.front().zip(ahead.back()).ok_or(format!("{path} has no request to replay"))?;
-        let span = (*left == 0).then(|| last.at.saturating_sub(first.at));
+        // A file whose only requests are calls of unknown scripts is refused with their names.
+        if ahead.is_empty()
+            && (notes.stand_ins.is_empty() || notes.has_commands_of_scripts || folder.is_some())
+        {
+            return Err(format!("{path} has no request to replay"));
+        }
+        let ends = ahead.front().zip(ahead.back());
+        let span = ends.filter(|_| *left == 0).map(|(first, last)| last.at.saturating_sub(first.at));
         let mut names = notes.names.clone();
         if span.is_none() || ahead.iter().any(|entry| entry.place >= names.len()) {
             names.push("other".to_owned());
         }
         Ok(Self {
             path: path.to_owned(),
+            folder,
+            scripts,
             speed,
             format: if matches!(format, Format::Monitor(_)) { "monitor" } else { "twitter" },
             names,
@@ -243,6 +288,30 @@ impl Replay {
             notes: Arc::new(Mutex::new(notes.clone())),
             recording: Mutex::new(Some(recording)),
         })
+    }
+
+    /// The same recording from its beginning.
+    ///
+    /// # Errors
+    /// As for [`Self::open`].
+    pub(crate) fn reopen(
+        &self,
+        speed: Speed,
+        protocol: Protocol,
+        requests: Option<u64>,
+    ) -> Result<Self, String> {
+        Self::open(&self.path, self.folder.clone(), Arc::clone(&self.scripts), speed, protocol, requests)
+    }
+
+    /// Lets the next feeds begin the recording anew, at this `speed`.
+    pub(crate) fn restart(&self, speed: Speed, protocol: Protocol) -> Result<(), String> {
+        *locked(&self.recording) = locked(&self.reopen(speed, protocol, None)?.recording).take();
+        Ok(())
+    }
+
+    /// Whether the recording has the keys of its start.
+    pub(crate) const fn has_snapshot(&self) -> bool {
+        self.folder.is_some()
     }
 
     /// The writes of the keys that this replay expects to find, as a replay of its own; `None` if there are none.
@@ -256,8 +325,12 @@ impl Replay {
         requests: Option<u64>,
         duration: Option<Duration>,
     ) -> Result<Option<Self>, String> {
+        // A key that the snapshot lacks was absent.
+        if self.has_snapshot() {
+            return Ok(None);
+        }
         let Settings { protocol, targets, load, values, warm_up, .. } = settings;
-        let mut recording = Recording::open(&self.path, self.speed, *protocol, u64::MAX)?;
+        let mut recording = Recording::open(&self.path, &self.scripts, self.speed, *protocol, u64::MAX)?;
         let mut survey = Survey::new(values, load.seed);
         let mut first = None;
         let span =
@@ -275,6 +348,8 @@ impl Replay {
         let writes = survey.writes(*protocol, targets.len(), load.connections);
         Ok((!writes.is_empty()).then(|| Self {
             path: self.path.clone(),
+            folder: None,
+            scripts: Arc::clone(&self.scripts),
             speed: Speed::Max,
             format: self.format,
             names: vec!["set".to_owned()],
@@ -297,7 +372,8 @@ impl Replay {
         requests: Option<u64>,
         length: Option<Duration>,
     ) -> Result<(u64, Option<Duration>), String> {
-        let mut recording = Recording::open(&self.path, self.speed, protocol, requests.unwrap_or(u64::MAX))?;
+        let mut recording =
+            Recording::open(&self.path, &self.scripts, self.speed, protocol, requests.unwrap_or(u64::MAX))?;
         let mut count = 0;
         let mut first = None;
         let mut time = None;
@@ -340,6 +416,12 @@ impl Replay {
             missing: notes.missing,
             shared_connections: notes.is_shared,
             unix_clients: notes.has_unix_clients,
+            stand_ins: notes.stand_ins,
+            snapshot: self.folder.as_ref().map(|folder| SnapshotReport {
+                server: folder.manifest.server.clone(),
+                keys: folder.manifest.keys,
+                keys_left_out: folder.manifest.keys_left_out.clone(),
+            }),
         };
         (report, notes.failure)
     }

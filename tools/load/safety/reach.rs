@@ -127,7 +127,10 @@ impl Reach {
     }
 
     fn add_recording(&mut self, load: &Settings, server: &mut Connection) -> io::Result<()> {
-        let Some(replay) = &load.replay else { return Ok(()) };
+        // The server of a snapshot was found empty.
+        let Some(replay) = load.replay.as_ref().filter(|replay| !replay.has_snapshot()) else {
+            return Ok(());
+        };
         if replay.span.is_none() {
             self.add_everything("change it, because the recording is too long to be examined");
             self.has_libraries = true;
@@ -225,13 +228,13 @@ impl Written {
 }
 
 /// Whether the server says that it removes keys when it is full.
-fn evicts(server: &mut Connection) -> io::Result<bool> {
+pub(crate) fn evicts(server: &mut Connection) -> io::Result<bool> {
     Ok(info_differs(server, "memory", "maxmemory:", "0")?
         && info_differs(server, "memory", "maxmemory_policy:", "noeviction")?)
 }
 
 /// Whether the server shows a field of `INFO` with another value than `usual`.
-pub(super) fn info_differs(
+pub(crate) fn info_differs(
     server: &mut Connection,
     section: &str,
     field: &str,
