@@ -1,6 +1,6 @@
 //! Annulus, the baseline and whatever other servers are installed, under one load, interleaved.
 //!
-//! Without a command it makes a [`comparison`] of standalone servers: [`server`] lists them, a [`peer`] is one that the
+//! Without a command it makes a [`comparison`] of standalone servers: [`server`] lists them, a [`Peer`] is one that the
 //! user names, [`cores`] says where they run, [`memory`] reads resident sets, [`summary`] makes the table and
 //! [`targets`] judges it. `run` measures named [`scenarios`], and [`instructions`] is the guard of the gate.
 //!
@@ -13,7 +13,6 @@ mod comparison;
 mod cores;
 mod instructions;
 mod memory;
-mod peer;
 mod scenarios;
 mod server;
 mod summary;
@@ -25,12 +24,12 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use annulus_tools::interrupt;
+use annulus_tools::servers::peer::{Peer, durability_text};
 use clap::{Parser, Subcommand};
 use serde::Serialize;
 
 use crate::comparison::{Comparison, Settings};
 use crate::instructions::GuardOptions;
-use crate::peer::{Peer, durability_text};
 use crate::scenarios::{RunOptions, ScenarioOptions};
 use crate::server::Kind;
 use crate::summary::{Cell, RowSummary, baseline_line, markdown};

@@ -2,11 +2,10 @@
 //!
 //! Invariant: each serves with one thread, and writes to disk only if it is told to save.
 
+use annulus_tools::servers::peer::Peer;
 use annulus_tools::servers::{Setup, Software, beside_us};
 use clap::ValueEnum;
 use serde::Serialize;
-
-use crate::peer::Peer;
 
 /// The servers that can be compared.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize)]

@@ -2,13 +2,14 @@
 //!
 //! A [`Setup`] says what to start, and [`Servers`] owns the processes. They are kept by [`Nodes`], as those of
 //! `annulus local` are, whose methods kill and signal them. `software` has what differs between programs, and `tls`
-//! makes certificates. CPU time is read by the load generator's code.
+//! makes certificates. A [`peer`] is a program that a user has named. CPU time is read by the load generator's code.
 //!
 //! Invariant: the processes end with their owner, and with this process even if it is killed. Their temporary directory
 //! is removed with their owner; for that to happen on Ctrl-C too, a program calls [`interrupt::install`].
 
 #![expect(clippy::disallowed_methods, reason = "other processes are waited for")]
 
+pub mod peer;
 mod software;
 mod tls;
 

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use annulus_tools::load::words;
 use annulus_tools::report::Report;
+use annulus_tools::servers::peer::Peer;
 use annulus_tools::servers::{Setup, Software, beside_us, find};
 
 use super::findings::Heading;
@@ -15,7 +16,6 @@ use super::rows::CPU;
 use super::{Run, needed};
 use crate::Fallible;
 use crate::cores::{Cores, pinned};
-use crate::peer::Peer;
 
 pub(super) fn own_cost(run: &mut Run<'_>) -> Fallible<()> {
     let theirs = if find("valkey-benchmark").is_some() { "valkey-benchmark" } else { "redis-benchmark" };

@@ -31,6 +31,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use annulus_core::types::Durability;
+use annulus_tools::servers::peer::{Peer, durability_text};
 use annulus_tools::servers::{Servers, Setup, Software, beside_us, find};
 use annulus_tools::table::Table;
 use annulus_tools::{interrupt, quantities};
@@ -41,7 +42,6 @@ use serde::Serialize;
 use self::catalog::{ALIASES, Method, SCENARIOS, Scenario};
 use self::findings::{Finding, Findings, Heading, Measured};
 pub(crate) use self::saving::sync_times;
-use crate::peer::{Peer, durability_text};
 use crate::{Fallible, TARGET_MISSED};
 
 /// What `run` is asked for.

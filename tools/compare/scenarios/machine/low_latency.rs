@@ -7,13 +7,13 @@
 use annulus_core::types::Durability;
 use annulus_protocol::message::topology::ClusterLayout;
 use annulus_tools::report::Phase;
+use annulus_tools::servers::peer::Peer;
 use annulus_tools::servers::{Setup, Software, beside_us};
 use rustix::process::Signal;
 
 use super::Phases;
 use crate::Fallible;
 use crate::cores::{Cores, pinned};
-use crate::peer::Peer;
 use crate::scenarios::findings::Heading;
 use crate::scenarios::tables::KEYS;
 use crate::scenarios::{Run, Started};

@@ -7,26 +7,30 @@ use std::process::Command;
 use std::str::FromStr;
 
 use annulus_core::types::Durability;
-use annulus_tools::servers::{Setup, Software, find};
 use serde::{Serialize, Serializer};
+
+use super::{Setup, Software, find};
 
 /// The command line of Pogocache, unless it is given: one thread, as the other servers have.
 const POGOCACHE_OPTIONS: [&str; 6] = ["-h", "127.0.0.1", "-p", "{port}", "--threads", "1"];
 
 /// A program that serves.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Peer {
+pub struct Peer {
     /// What tables call it.
-    pub(crate) name: String,
-    pub(crate) software: Software,
-    pub(crate) program: PathBuf,
+    pub name: String,
+    /// The kind of program.
+    pub software: Software,
+    /// Its executable.
+    pub program: PathBuf,
     options: Vec<String>,
     /// What it saves, unless a scenario says otherwise.
-    pub(crate) durability: Option<Durability>,
+    pub durability: Option<Durability>,
 }
 
 impl Peer {
-    pub(crate) fn new(name: &str, software: Software, program: impl Into<PathBuf>) -> Self {
+    /// A program without options.
+    pub fn new(name: &str, software: Software, program: impl Into<PathBuf>) -> Self {
         Self {
             name: name.to_owned(),
             software,
@@ -37,7 +41,7 @@ impl Peer {
     }
 
     /// The build of Annulus in a directory.
-    pub(crate) fn other_build(directory: &str) -> Result<Self, String> {
+    pub fn other_build(directory: &str) -> Result<Self, String> {
         Self::new("the other build", Software::Annulus, Path::new(directory).join("annulus")).installed()
     }
 
@@ -51,7 +55,7 @@ impl Peer {
     }
 
     /// What starts `count` processes of it.
-    pub(crate) fn setup(&self, count: usize) -> Setup {
+    pub fn setup(&self, count: usize) -> Setup {
         Setup {
             options: self.options.clone(),
             durability: self.durability,
@@ -60,19 +64,20 @@ impl Peer {
     }
 
     /// Its version, if it is a known program. Another one might begin to serve when it gets `--version`.
-    pub(crate) fn version(&self) -> Option<String> {
+    pub fn version(&self) -> Option<String> {
         let known = ["annulus", "valkey-server", "redis-server", "memcached", "etcd"];
         known.iter().find(|name| self.program.ends_with(name))?;
         let output = Command::new(find(&self.program)?).arg("--version").output().ok()?;
         version_in(&String::from_utf8_lossy(&output.stdout)).map(str::to_owned)
     }
 
-    pub(crate) fn is_pogocache(&self) -> bool {
+    /// Whether it is Pogocache, which lacks replicas and most commands.
+    pub fn is_pogocache(&self) -> bool {
         self.program.ends_with("pogocache") || self.name.eq_ignore_ascii_case("pogocache")
     }
 
     /// Whether we know its options for replicas, saving and TLS.
-    pub(crate) fn is_configurable(&self) -> bool {
+    pub fn is_configurable(&self) -> bool {
         self.software != Software::Other
     }
 }
@@ -84,7 +89,7 @@ fn version_in(text: &str) -> Option<&str> {
 }
 
 /// How reports name a durability, with its counterpart.
-pub(crate) fn durability_text(durability: Option<Durability>) -> &'static str {
+pub fn durability_text(durability: Option<Durability>) -> &'static str {
     match durability {
         None | Some(Durability::None) => "none; Valkey and Redis have appendonly no and write no snapshots",
         Some(Durability::Interval) => {
