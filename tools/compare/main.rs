@@ -61,7 +61,7 @@ struct Options {
     /// Write everything measured as JSON to this file; - for standard output, instead of the table.
     #[arg(long, value_name = "FILE")]
     json: Option<String>,
-    /// Exit with code 3 if Annulus misses a target, or one could not be judged.
+    /// For contributors: show the project's targets, and exit with code 3 if one is missed or could not be judged.
     #[arg(long)]
     check: bool,
 }
@@ -123,7 +123,7 @@ fn compare(options: Options) -> ExitCode {
     let failure = outcome.as_ref().err().map(ToString::to_string);
     let durability = durability_text(settings.durability);
     let results = Results { settings, durability, notes, rows: &rows, cells, verdicts: &verdicts, failure };
-    if let Err(error) = results.print(options.json.as_deref()) {
+    if let Err(error) = results.print(options.json.as_deref(), options.check) {
         return fail(&format_args!("cannot write the results: {error}"));
     }
     let all_reached = !verdicts.is_empty() && verdicts.iter().all(|verdict| verdict.reached);
@@ -135,7 +135,7 @@ fn compare(options: Options) -> ExitCode {
 }
 
 impl Results<'_> {
-    fn print(&self, json: Option<&str>) -> io::Result<()> {
+    fn print(&self, json: Option<&str>, with_targets: bool) -> io::Result<()> {
         let Self { settings, durability, notes, rows, cells, verdicts, .. } = *self;
         if let Some(path) = json {
             let text = serde_json::to_string_pretty(self)?;
@@ -155,7 +155,7 @@ impl Results<'_> {
         for note in notes {
             writeln!(output, "Note: {note}.")?;
         }
-        for verdict in verdicts {
+        for verdict in verdicts.iter().filter(|_| with_targets) {
             writeln!(output, "Target {verdict}.")?;
         }
         Ok(())

@@ -45,7 +45,7 @@ pub(crate) struct Curve {
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Heading {
     pub(crate) name: String,
-    /// What a page calls the row. Rows with one label have the same figures, and differ only in their goals.
+    /// What a user sees as the name of the row. Rows with one label have the same figures, and differ only in their goals.
     #[serde(skip)]
     pub(crate) label: String,
     pub(crate) unit: &'static str,
@@ -141,7 +141,7 @@ impl Finding {
     pub(crate) fn line(&self) -> String {
         let value = self.servers.first().and_then(|figure| figure.value);
         let share = self.servers.get(1).map(|peer| format!(", {} of {}", shown(peer.share), peer.server));
-        format!("{}: {} {}{}", self.heading.name, shown(value), self.heading.unit, share.unwrap_or_default())
+        format!("{}: {} {}{}", self.heading.label, shown(value), self.heading.unit, share.unwrap_or_default())
     }
 }
 
@@ -157,24 +157,25 @@ impl Findings {
         self.rows.iter().any(|row| row.reached == Some(false))
     }
 
-    /// A section of Markdown.
-    pub(crate) fn markdown(&self) -> String {
+    /// A section of Markdown. Only a contributor who has asked for a check gets it `with_goals`.
+    pub(crate) fn markdown(&self, with_goals: bool) -> String {
         let mut text = format!("## {}\n\n{}. Durability: {}.\n\n", self.name, self.about, self.durability);
         match self.rows.first() {
             Some(first) if first.heading.place.is_some() => {
                 for subject in 1.min(first.servers.len() - 1)..first.servers.len() {
-                    text += &(self.grid(subject).markdown() + "\n");
+                    text += &(self.grid(subject, with_goals).markdown() + "\n");
                 }
             }
-            Some(_) => text += &(self.judged_table().markdown() + "\n"),
+            Some(_) if with_goals => text += &(self.judged_table().markdown() + "\n"),
+            Some(_) => text += &(self.plain_table().markdown() + "\n"),
             None => {}
         }
         let goals = self.rows.iter().filter_map(|row| row.reached);
-        if goals.clone().next().is_some() {
+        if with_goals && goals.clone().next().is_some() {
             let missed = goals.clone().filter(|reached| !reached).count();
             text += &format!("Goals missed: {missed} of {}.\n\n", goals.count());
         }
-        for line in self.limit_lines(|heading| &heading.name) {
+        for line in self.limit_lines(if with_goals { |it| &it.name } else { |it| &it.label }) {
             text += &(readable::printable(&line) + "\n\n");
         }
         let notes = self.notes.iter().map(|note| ("Note", note));
@@ -185,7 +186,7 @@ impl Findings {
     }
 
     /// The shares of the figures of one subject; for the first subject, its own figures.
-    fn grid(&self, subject: usize) -> Table {
+    fn grid(&self, subject: usize, with_goals: bool) -> Table {
         let placed = || self.rows.iter().filter_map(|row| Some((row.heading.place?, row)));
         let columns = distinct(placed().map(|(place, _)| place.column));
         let title = match subject {
@@ -197,7 +198,7 @@ impl Findings {
             let cell = |column: &&str| {
                 let (_, row) = placed().find(|(place, _)| (place.row, place.column) == (name, *column))?;
                 let figure = &row.servers[subject];
-                let goal = row.heading.goal.filter(|_| subject == 1);
+                let goal = row.heading.goal.filter(|_| with_goals && subject == 1);
                 let text = shown(if subject == 0 { figure.value } else { figure.share });
                 Some(goal.map_or(text.clone(), |goal| format!("{text}; {}", verdict(goal, row.reached))))
             };
@@ -230,7 +231,7 @@ impl Findings {
         self.rows.iter().filter(|row| seen.insert(&row.heading.label)).collect()
     }
 
-    /// The figures without the project's goals, which mean nothing to the reader of a page.
+    /// The figures without the project's goals, which mean nothing to a user.
     pub(super) fn plain_table(&self) -> Table {
         let mut table = Table::new(self.header());
         for row in self.labelled_rows() {
@@ -316,7 +317,7 @@ mod tests {
         assert_eq!(row(0.49, &measured).reached, Some(false));
         let findings = Findings { rows: vec![row(0.5, &measured)], ..Findings::default() };
         assert!(!findings.misses_a_goal());
-        let text = findings.markdown();
+        let text = findings.markdown(true);
         assert!(text.contains(" 0.50 (0.50 to 9.00) |") && text.contains("0.5, reached"), "{text}");
         assert!(text.contains("as a share of theirs") && !text.contains("as a share of ours"), "{text}");
     }
@@ -327,7 +328,7 @@ mod tests {
             Heading { goal: Some(116.0), wanted: Some(108.0), is_absolute: true, ..Heading::new("a", "B") };
         let measured = vec![("ours".to_owned(), vec![110.0]), ("theirs".to_owned(), vec![110.0])];
         let findings = Findings { rows: vec![Finding::new(heading, measured)], ..Findings::default() };
-        let text = findings.markdown();
+        let text = findings.markdown(true);
         assert!(!findings.misses_a_goal() && text.contains("Goals missed: 0 of 1."), "{text}");
         assert!(text.contains(" must |") && text.contains("| 116, reached | 108, **missed** |"), "{text}");
     }
@@ -341,9 +342,23 @@ mod tests {
         let cells =
             [("GET", "1x1", None, 1.0), ("GET", "hot", Some(2.5), 6.0), ("DEL", "hot", Some(2.5), 4.0)];
         let text =
-            Findings { rows: cells.map(cell).into(), ..Findings::default() }.markdown().replace(' ', "");
+            Findings { rows: cells.map(cell).into(), ..Findings::default() }.markdown(true).replace(' ', "");
         assert!(text.contains("|GET|0.50|3.00;2.5,**missed**|\n|DEL||2.00;2.5,reached|\n"), "{text}");
         assert!(text.contains("|asashareoftheirs|1x1|hot|") && text.contains("Goalsmissed:1of2."), "{text}");
+    }
+
+    #[test]
+    fn neither_a_table_nor_a_grid_shows_goals_without_a_check() {
+        for place in [None, Some(Place { row: "p99", column: "hot" })] {
+            let heading = Heading::new("p99, judged by theirs", "us").judged([0.25, 0.125]);
+            let measured = vec![("ours".to_owned(), vec![1.0]), ("theirs".to_owned(), vec![2.0])];
+            let row = Finding::new(Heading { label: "p99".into(), place, ..heading }, measured);
+            let text = row.line() + &Findings { rows: vec![row], ..Findings::default() }.markdown(false);
+            assert!(text.contains(" 0.50 |"), "{text}");
+            for part in ["judged", "must", "wanted", "missed", "oal", "0.25"] {
+                assert!(!text.contains(part), "{part}: {text}");
+            }
+        }
     }
 
     #[test]

@@ -106,7 +106,7 @@ pub(crate) struct RunOptions {
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     html: Option<String>,
-    /// Exit with code 3 if a goal is missed, or could not be judged.
+    /// For contributors: show the project's goals, and exit with code 3 if one is missed or could not be judged.
     #[arg(long)]
     #[serde(skip)]
     check: bool,
@@ -162,7 +162,7 @@ pub(crate) fn run(asked: &ScenarioOptions) -> Fallible<ExitCode> {
         }
         let findings = Run::measure(scenario, options);
         if path.is_some() || options.json.is_none() {
-            io::stdout().write_all(findings.markdown().as_bytes())?;
+            io::stdout().write_all(findings.markdown(options.check).as_bytes())?;
         }
         results.push(findings);
     }
