@@ -1,9 +1,10 @@
 //! What the command line asks of a bench. All benches get criterion's arguments, also those that do not use criterion.
-#![allow(dead_code, reason = "each bench uses a part of this")]
+#![allow(dead_code, unused_imports, reason = "each bench uses a part of this")]
 
 use std::env;
 use std::time::Duration;
 
+pub(crate) use annulus_tools::bench::{measures, size};
 use criterion::Criterion;
 use regex::Regex;
 
@@ -13,16 +14,6 @@ const SWITCHES: &str = "--bench --discard-baseline --exact --huge-pages --ignore
 
 pub(crate) fn has(switch: &str) -> bool {
     env::args().any(|argument| argument == switch)
-}
-
-/// Whether the cases are measured. Under `cargo test` and with `--test` they only run once, to show that they work.
-pub(crate) fn measures() -> bool {
-    has("--bench") && !has("--test")
-}
-
-/// A size of data: `full` if it is measured, and otherwise one that takes no time.
-pub(crate) fn size(full: u64) -> u64 {
-    if measures() { full } else { full.min(10_000) }
 }
 
 /// Decides whether a bench without criterion runs its one case, and with how many entries. A number among the arguments

@@ -1,215 +1,122 @@
-//! `Engine` beside `dashmap`, `papaya`, `quick_cache` and `moka`, with a million keys of 16 bytes and values of 64.
+//! `Engine` beside `dashmap`, `papaya`, `quick_cache` and `moka`, and with a directory beside `redb` and `fjall`.
 //!
-//! A case is called `WORKLOAD/KEYS/THREADS/MAP`, and its time is that of one operation of all threads together. All
-//! maps have the same hash and allocator. Bytes for each entry and hit rates are printed beside criterion's output.
-//! Only ratios of one run mean anything, and a table of them ends the run.
+//! The loads are those of `annulus_tools::bench`. All maps have the same hash and allocator. Bytes for each entry and
+//! hit rates are printed beside criterion's output. Only ratios of one run mean anything, and a table of them ends it.
 #![allow(clippy::disallowed_methods, missing_docs)]
 
 mod arguments;
 mod engine {
-    pub(crate) mod draws;
+    pub(crate) mod durable;
     pub(crate) mod maps;
-    pub(crate) mod standings;
 }
 mod keys;
 
 use std::cell::LazyCell;
-use std::process::Command;
+use std::hint::black_box;
+use std::path::Path;
+use std::process::{Command, ExitCode};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Barrier, LazyLock};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
-use annulus::Engine;
+use annulus::{Durability, Engine};
+use annulus_tools::bench::{self, BATCH, Draws, Key, Operation, Store, StoreBench, VALUE, Workload, key};
 use criterion::{Criterion, Throughput};
-use engine::{draws, maps, standings};
-use keys::key;
-use maps::{Map, Moka, NAMES, NAMES_WITH_LIFETIMES, Operation, VALUE, look_at};
+use engine::{durable, maps};
 use support::stops::while_stopped;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-static KEYS: LazyLock<u64> = LazyLock::new(|| arguments::size(1_000_000));
-static UNIFORM: LazyLock<Vec<u32>> = LazyLock::new(|| draws::uniform(*KEYS, 4 * *KEYS as usize));
-static ZIPFIAN: LazyLock<Vec<u32>> = LazyLock::new(|| draws::zipfian(*KEYS, 4 * *KEYS as usize));
-static ONE_KEY: LazyLock<Vec<u32>> = LazyLock::new(|| vec![0; BATCH]);
-
-/// Operations that a thread hands to a map at once.
-const BATCH: usize = 32;
-
 /// The variable that has this program print the bytes of an entry of one map.
 const MEASURED: &str = "ENGINE_BENCH_BYTES_OF";
 
-fn filled(map: Arc<dyn Map>, keys: u64) -> Arc<dyn Map> {
-    (0..keys).for_each(|number| _ = map.run(&[Operation::Write(key(number))]));
-    map.settle();
-    map
-}
-
-/// One thread, and then twice as many up to all cores.
-fn thread_counts() -> Vec<usize> {
-    let cores = thread::available_parallelism().map_or(1, usize::from);
-    (0..).map(|power| 1 << power).take_while(|count| *count < cores).chain([cores]).collect()
-}
-
-/// The time that the threads take for so many operations. Each passes batches of drawn numbers to `run`.
-fn time(threads: usize, operations: u64, draws: &[u32], run: impl Fn(&[u32; BATCH]) + Sync) -> Duration {
-    let batches = operations.div_ceil((threads * BATCH) as u64);
-    let begin = Barrier::new(threads);
-    let work = || {
-        let (all, _) = draws.as_chunks();
-        let own = all.iter().cycle().skip(fastrand::usize(..all.len())).take(batches as usize);
-        begin.wait();
-        let begun = Instant::now();
-        own.for_each(&run);
-        begun.elapsed()
-    };
-    let longest = thread::scope(|scope| {
-        let threads = Vec::from_iter((0..threads).map(|_| scope.spawn(work)));
-        threads.into_iter().map(|thread| thread.join().expect("it does not panic")).max()
-    });
-    longest.unwrap_or_default().mul_f64(operations as f64 / (batches as usize * threads * BATCH) as f64)
-}
-
-/// Reads and overwrites of keys that are there, and churn: a key is removed, and stored again a little later.
-fn operation(workload: &str, numbers: &[u32; BATCH], place: usize) -> Operation {
-    let own = key(numbers[place].into());
-    match workload {
-        "reads" => Operation::Read(own),
-        "95:5" if (numbers[0] as usize + place).is_multiple_of(20) => Operation::Write(own),
-        "95:5" => Operation::Read(own),
-        "50:50" if place.is_multiple_of(2) => Operation::Read(own),
-        "churn" if place < BATCH / 2 => Operation::Remove(own),
-        "churn" => Operation::Write(key(numbers[place - BATCH / 2].into())),
-        _ => Operation::Write(own),
+fn lifetimes(bench: &mut StoreBench) {
+    let maps = maps::with_lifetimes();
+    for workload in [Workload::Reads, Workload::Overwrites] {
+        bench.compare(" with lifetimes", workload, Draws::Zipfian, &maps);
     }
 }
 
-/// A map that is filled when its first case runs.
-type NamedMap<'n, F> = (&'n str, LazyCell<Arc<dyn Map>, F>);
-
-/// Measures each map under one workload, with each number of threads. `name` begins the names of the cases.
-fn compare<F: FnOnce() -> Arc<dyn Map>>(
-    criterion: &mut Criterion,
-    name: &str,
-    workload: &str,
-    draws: &LazyLock<Vec<u32>>,
-    maps: &[NamedMap<'_, F>],
-) {
-    for threads in thread_counts() {
-        let case = format!("{name}/{threads}");
-        let mut group = criterion.benchmark_group(&case);
-        for (name, map) in maps {
-            group.throughput(Throughput::Elements(1)).bench_function(*name, |bencher| {
-                let map: &dyn Map = &***map;
-                // Criterion would count the time to draw them when it plans its samples, and make those too short.
-                let draws: &[u32] = draws;
-                let run = |numbers: &_| {
-                    map.run(&std::array::from_fn::<_, BATCH, _>(|at| operation(workload, numbers, at)));
-                };
-                standings::measure(bencher, &case, name, |operations| time(threads, operations, draws, run));
-            });
+/// The files are below the target directory, because the temporary one may be in memory.
+fn saved(bench: &mut StoreBench) {
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("engine-{}", std::process::id()));
+    fs::create_dir_all(&directory).expect("the target directory can be written");
+    for durability in [Durability::Interval, Durability::Always] {
+        let stores = durable::all(durability, &directory);
+        for workload in [Workload::Reads, Workload::Overwrites, Workload::MostlyReads] {
+            bench.compare(&format!(" at {}", durability.name()), workload, Draws::Uniform, &stores);
         }
     }
+    fs::remove_dir_all(directory).expect("the stores are closed");
 }
 
-fn workloads(criterion: &mut Criterion) {
-    let maps = NAMES.map(|name| (name, LazyCell::new(move || filled(maps::named(name), *KEYS))));
-    compare(criterion, "reads/one key", "reads", &ONE_KEY, &maps);
-    for workload in ["reads", "overwrites", "95:5", "50:50", "churn"] {
-        for (keys, draws) in [("uniform", &UNIFORM), ("zipfian", &ZIPFIAN)] {
-            compare(criterion, &format!("{workload}/{keys}"), workload, draws, &maps);
-        }
-    }
+fn is_value(value: Option<&[u8]>) -> bool {
+    value.is_some_and(|value| black_box(value) == VALUE)
 }
 
-fn lifetimes(criterion: &mut Criterion) {
-    let maps = NAMES_WITH_LIFETIMES
-        .map(|name| (name, LazyCell::new(move || filled(maps::with_lifetimes(name), *KEYS))));
-    for workload in ["reads", "overwrites"] {
-        compare(criterion, &format!("{workload} with lifetimes/zipfian"), workload, &ZIPFIAN, &maps);
-    }
-}
+/// One call of the engine for a batch of keys. It returns whether each read has found its value.
+type BatchCall = fn(&Engine, [Key; BATCH]) -> bool;
 
-/// One call of the engine for a batch of keys.
-type BatchCall = fn(&Engine, [maps::Key; BATCH]);
-
-const BATCH_CALLS: [(&str, &str, BatchCall); 3] = [
-    ("reads", "get_many", |engine, keys| {
-        let values = engine.get_many(&keys).expect("strings");
-        assert_eq!(values.iter().map(|value| look_at(value.as_deref())).sum::<usize>(), BATCH);
+const BATCH_CALLS: [(Workload, &str, BatchCall); 3] = [
+    (Workload::Reads, "engine/get_many", |engine, keys| {
+        engine.get_many(&keys).expect("strings").iter().filter(|value| is_value(value.as_deref())).count()
+            == BATCH
     }),
-    ("reads", "read_each", |engine, keys| {
+    (Workload::Reads, "engine/read_each", |engine, keys| {
         let mut found = 0;
-        engine.read_each(&keys, |value| found += look_at(value)).expect("strings");
-        assert_eq!(found, BATCH);
+        engine.read_each(&keys, |value| found += usize::from(is_value(value))).expect("strings");
+        found == BATCH
     }),
-    ("overwrites", "put_each", |engine, keys| {
-        engine.put_each(&keys.map(|key| (key, &VALUE))).expect("there is room");
+    (Workload::Overwrites, "engine/put_each", |engine, keys| {
+        engine.put_each(&keys.map(|key| (key, &VALUE))).is_ok()
     }),
 ];
 
-fn batches(criterion: &mut Criterion) {
+fn batches(bench: &mut StoreBench) {
     let engine = LazyCell::new(|| {
-        let engine = Arc::new(Engine::builder().open().expect("a thread"));
-        filled(Arc::clone(&engine) as _, *KEYS);
+        let engine = maps::engine();
+        engine.fill((0..bench::keys()).map(key), &VALUE);
         engine
     });
     for (workload, name, call) in BATCH_CALLS {
-        for (keys, draws) in [("uniform", &UNIFORM), ("zipfian", &ZIPFIAN)] {
-            for threads in thread_counts() {
-                let case = format!("{workload}/{keys}/{threads}");
-                let mut group = criterion.benchmark_group(format!("{case}/engine"));
-                group.throughput(Throughput::Elements(1)).bench_function(name, |bencher| {
-                    let engine: &Engine = &engine;
-                    let run = |numbers: &[u32; BATCH]| call(engine, numbers.map(|number| key(number.into())));
-                    let time = |operations| time(threads, operations, draws, run);
-                    standings::measure(bencher, &case, &format!("engine/{name}"), time);
-                });
-            }
+        for draws in [Draws::Uniform, Draws::Zipfian] {
+            bench.measure(workload.name(), draws, &[name], |_| {
+                let engine: &Engine = &engine;
+                Ok(move |numbers: &[u32; BATCH]| call(engine, numbers.map(|number| key(number.into()))))
+            });
         }
     }
 }
 
 /// A cache for about a tenth of the keys. A read that misses is followed by a write, and both count as one operation.
-fn caches(criterion: &mut Criterion) {
-    let caches = LazyCell::new(|| {
-        let engine = Arc::new(maps::engine_cache((*KEYS * 12).max(1 << 20)));
-        filled(Arc::clone(&engine) as _, *KEYS);
-        let entries = engine.len() as u64;
-        [
-            filled(Arc::new(Moka::new(Some(entries))), *KEYS),
-            filled(Arc::new(maps::quick_cache(entries)), *KEYS),
-            engine,
-        ]
+fn caches(bench: &mut StoreBench) {
+    let caches = maps::caches(bench::keys(), (bench::keys() * 12).max(1 << 20));
+    let names = caches.each_ref().map(bench::Subject::name);
+    let mut hit_percents = [None; 3];
+    bench.measure("cache", Draws::Zipfian, &names, |place| {
+        let run = caches[place].runner()?;
+        let misses = move |numbers: &[u32]| {
+            let keys = numbers.iter().map(|number| key((*number).into()));
+            keys.filter(|own| run(&[Operation::Read(*own)]) == 0 && run(&[Operation::Write(*own)]) == 0)
+                .count()
+        };
+        hit_percents[place].get_or_insert_with(|| {
+            // The rate is that of draws which the cache has not seen.
+            let all = Draws::Zipfian.numbers();
+            let (first, second) = all.split_at(all.len() / 2);
+            let [_, missed] = [first, second].map(&misses);
+            100.0 - 100.0 * missed as f64 / second.len() as f64
+        });
+        Ok(move |numbers: &[u32; BATCH]| {
+            misses(numbers);
+            true
+        })
     });
-    for threads in thread_counts() {
-        let case = format!("cache/zipfian/{threads}");
-        let mut group = criterion.benchmark_group(&case);
-        for (place, name) in ["moka", "quick_cache", "engine"].into_iter().enumerate() {
-            let mut is_warm = false;
-            let mut hit_percent = None;
-            group.throughput(Throughput::Elements(1)).bench_function(name, |bencher| {
-                let cache: &dyn Map = &*caches[place];
-                let misses = |number: &&u32| {
-                    let own = key((**number).into());
-                    cache.run(&[Operation::Read(own)]) == 0 && cache.run(&[Operation::Write(own)]) == 0
-                };
-                if !std::mem::replace(&mut is_warm, true) {
-                    // The rate is that of draws which the cache has not seen.
-                    let (first, second) = ZIPFIAN.split_at(ZIPFIAN.len() / 2);
-                    let [_, missed] = [first, second].map(|numbers| numbers.iter().filter(misses).count());
-                    hit_percent = Some(100.0 - 100.0 * missed as f64 / second.len() as f64);
-                }
-                let run = |numbers: &[u32; BATCH]| _ = numbers.iter().filter(misses).count();
-                standings::measure(bencher, &case, name, |operations| {
-                    time(threads, operations, &ZIPFIAN, run)
-                });
-            });
-            if let Some(percent) = hit_percent.filter(|_| threads == 1) {
-                println!("hit rate/{name}: {percent:.1}%");
-            }
+    for (name, percent) in names.into_iter().zip(hit_percents) {
+        if let Some(percent) = percent {
+            println!("hit rate/{name}: {percent:.1}%");
         }
     }
 }
@@ -218,22 +125,22 @@ fn caches(criterion: &mut Criterion) {
 fn beside_a_stopped_writer(criterion: &mut Criterion) {
     let reads: [Operation; 64] = std::array::from_fn(|number| Operation::Read(key(number as u64)));
     let mut group = criterion.benchmark_group("reads beside a stopped writer");
-    for name in NAMES {
-        group.throughput(Throughput::Elements(reads.len() as u64)).bench_function(name, |bencher| {
-            let map = filled(maps::named(name), 64);
+    for map in maps::all(64) {
+        group.throughput(Throughput::Elements(reads.len() as u64)).bench_function(map.name(), |bencher| {
+            let run = map.runner().expect("it is a map");
             let state = Arc::new((AtomicU64::new(0), AtomicBool::new(false)));
-            let own_map = Arc::clone(&map);
+            let own_run = Arc::clone(&run);
             let own_state = Arc::clone(&state);
             let writer = thread::spawn(move || {
                 let writes: [_; 64] = std::array::from_fn(|number| Operation::Write(key(number as u64)));
                 while !own_state.1.load(Ordering::Relaxed) {
-                    own_map.run(&writes);
+                    own_run(&writes);
                     own_state.0.fetch_add(1, Ordering::Relaxed);
                 }
             });
             let read = || {
                 let begun = Instant::now();
-                assert_eq!(map.run(&reads), reads.len());
+                assert_eq!(run(&reads), reads.len());
                 begun.elapsed()
             };
             let stop = |_| {
@@ -259,7 +166,8 @@ fn resident_bytes() -> u64 {
 
 /// The growth of the resident memory, in a process for each map.
 fn bytes_of_entries() {
-    for name in NAMES {
+    for map in maps::all(0) {
+        let name = map.name();
         let Some(keys) = arguments::entries_of(&format!("bytes/{name}"), 1_000_000) else { continue };
         let mut own = Command::new(env::current_exe().expect("it exists"));
         // Memory that a map has freed does not count.
@@ -268,27 +176,26 @@ fn bytes_of_entries() {
     }
 }
 
-fn main() {
+fn main() -> ExitCode {
     if let Some((name, keys)) = env::var(MEASURED).ok().as_ref().and_then(|it| it.split_once(' ')) {
         let keys = keys.parse().expect("a number");
         let before = resident_bytes();
-        let _map = filled(maps::named(name), keys);
+        let map = maps::all(keys).into_iter().find(|map| map.name() == name).expect("a map has this name");
+        map.runner().expect("it is a map");
         thread::sleep(Duration::from_millis(300)); // The engine frees its former tables meanwhile.
-        return println!(
-            "bytes/{name}: {:.1} for each entry",
-            (resident_bytes() - before) as f64 / keys as f64
-        );
+        println!("bytes/{name}: {:.1} for each entry", (resident_bytes() - before) as f64 / keys as f64);
+        return ExitCode::SUCCESS;
     }
     bytes_of_entries();
+    let mut bench = StoreBench::new(bench::criterion!());
+    bench.compare_all(&maps::all(bench::keys()));
+    batches(&mut bench);
+    lifetimes(&mut bench);
+    caches(&mut bench);
+    saved(&mut bench);
     let mut criterion =
         arguments::sampling(10, Duration::from_millis(600)).nresamples(2000).configure_from_args();
-    workloads(&mut criterion);
-    batches(&mut criterion);
-    lifetimes(&mut criterion);
-    caches(&mut criterion);
     beside_a_stopped_writer(&mut criterion);
     criterion.final_summary();
-    if arguments::measures() {
-        standings::print();
-    }
+    bench.finish()
 }

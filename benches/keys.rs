@@ -1,4 +1,4 @@
-//! The keys of the benches of maps, and their hash.
+//! The hash of the keys in the benches of maps.
 
 use annulus::types::KeyHash;
 
@@ -23,14 +23,4 @@ impl std::hash::Hasher for Xxh3Hasher {
     fn finish(&self) -> u64 {
         self.0
     }
-}
-
-pub(crate) fn key(number: u64) -> [u8; 16] {
-    let mut key = *b"key:000000000000";
-    let mut rest = number;
-    for digit in key[4..].iter_mut().rev() {
-        *digit = b'0' + (rest % 10) as u8;
-        rest /= 10;
-    }
-    key
 }

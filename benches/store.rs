@@ -18,9 +18,10 @@ use annulus::hybrid_clock::HybridClock;
 use annulus::message::{Condition, ExpiryChange};
 use annulus::store::{LiveCell, Store};
 use annulus::types::{WallTime, WriterId};
+use annulus_tools::bench::key;
 use criterion::{Bencher, Criterion, Throughput, criterion_group, criterion_main};
 use dashmap::DashMap;
-use keys::{Xxh3, key};
+use keys::Xxh3;
 
 static STORED: LazyLock<u64> = LazyLock::new(|| arguments::size(1_000_000));
 const VALUE: [u8; 64] = [b'v'; 64];

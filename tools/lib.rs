@@ -1,5 +1,7 @@
 //! The load generator as a library, and what the tools share: its options and its report format.
 
+#[cfg(feature = "bench")]
+pub mod bench;
 pub mod interrupt;
 pub mod load;
 pub mod quantities;

@@ -1,36 +1,46 @@
 //! The cases of the bench, in one group for each dimension. Each differs little from [`Case::usual`].
 
+use std::env;
+use std::path::Path;
 use std::time::Duration;
 
 use annulus::cli::Durability;
 use annulus::message::topology::ClusterLayout;
-use criterion::Throughput;
+use annulus_tools::bench::{self, Iteration, Server, Work};
+use annulus_tools::servers::Setup;
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+
+/// The number of keys, unless their values would take more than [`VALUES_BYTES_MAX`].
+const KEYS: u64 = 100_000;
+const VALUES_BYTES_MAX: u64 = 32 << 20;
 
 /// The servers of a case.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Shape {
-    pub(crate) nodes: usize,
-    pub(crate) durability: Option<Durability>,
-    pub(crate) tls: bool,
-    pub(crate) layout: ClusterLayout,
-    pub(crate) workers: usize,
+struct Shape {
+    nodes: usize,
+    durability: Option<Durability>,
+    tls: bool,
+    layout: ClusterLayout,
+    workers: usize,
     /// What a round trip between two nodes takes beyond loopback.
-    pub(crate) delay: Duration,
+    delay: Duration,
 }
 
 /// One load on one kind of servers.
 pub(crate) struct Case {
     /// The two parts of its `BenchmarkId`: a line of the plot, and the place on that line.
-    pub(crate) line: String,
-    pub(crate) parameter: String,
-    pub(crate) shape: Shape,
-    pub(crate) connections: u64,
-    pub(crate) pipeline: u64,
-    pub(crate) value_bytes: u64,
+    line: String,
+    parameter: String,
+    shape: Shape,
+    connections: u64,
+    pipeline: u64,
+    value_bytes: u64,
     /// Further options of the generator.
-    pub(crate) options: Vec<String>,
+    options: Vec<String>,
     /// What an iteration of the wall time stands for. Criterion plots over this number, so it is the parameter.
-    pub(crate) iteration: Throughput,
+    iteration: Iteration,
+    /// The requests per second, if the case is an open loop.
+    rate: Option<f64>,
 }
 
 /// The name of servers, their number and their layout.
@@ -42,13 +52,13 @@ const KINDS: [Kind<'_>; 3] = [
     ("mirror", 3, ClusterLayout::Mirror),
 ];
 
-/// The rules of the restricted user, and the word that stands for the file with its password.
-pub(crate) const USER: &str = "app on >bench-password ~key:* +@all -@dangerous";
-pub(crate) const PASSWORD_FILE: &str = "PASSWORD_FILE";
+/// The password of the restricted user, and the word that stands for the file with it.
+pub(crate) const PASSWORD: &str = "bench-password";
+const PASSWORD_FILE: &str = "PASSWORD_FILE";
 
 /// The scripts of a job queue, each with the word that stands for its SHA-1. As in real queues, a job is a hash whose
 /// name only the script knows.
-pub(crate) const SCRIPTS: [(&str, &str); 2] = [
+const SCRIPTS: [(&str, &str); 2] = [
     (
         "ADD_JOB",
         "local id = redis.call('INCR', KEYS[1])
@@ -91,7 +101,8 @@ impl Case {
             pipeline: 16,
             value_bytes: 64,
             options: Vec::new(),
-            iteration: Throughput::Elements(1),
+            iteration: Iteration::Operations(1),
+            rate: None,
         }
     }
 
@@ -100,13 +111,60 @@ impl Case {
         self
     }
 
-    /// The number of operations in an iteration of the wall time.
-    pub(crate) const fn operations(&self) -> u64 {
-        match self.iteration {
-            Throughput::Elements(operations) => operations,
-            _ => 1,
+    /// The case as the bench runs it. `password_file` holds [`PASSWORD`].
+    pub(crate) fn described(self, password_file: &Path) -> bench::Case {
+        let Self { connections, pipeline, value_bytes, .. } = self;
+        let keys = bench::size(KEYS).min(VALUES_BYTES_MAX / value_bytes);
+        let of_all = [format!("--value-bytes={value_bytes}"), "--reply-timeout=30s".to_owned()];
+        let own = [format!("--connections={connections}"), format!("--pipeline={pipeline}")];
+        let filled = |option: &String| {
+            let option =
+                SCRIPTS.iter().fold(option.clone(), |it, (word, source)| it.replace(word, &sha1(source)));
+            option.replace(PASSWORD_FILE, &password_file.to_string_lossy())
+        };
+        let work = Work {
+            options: self.options.iter().chain(&own).chain(&of_all).map(filled).collect(),
+            preload: Some([&of_all[..], &[format!("--keys={keys}")]].concat()),
+            keys,
+            outstanding: connections * pipeline,
+            threads: 1,
+            rate: self.rate,
+            ..Work::default()
+        };
+        // A line such as `mirror_get` names its operation too.
+        let (servers, variant) = self.line.split_at(self.line.find('_').unwrap_or(self.line.len()));
+        bench::Case {
+            servers: servers.to_owned(),
+            variant: variant.to_owned(),
+            parameter: Some(self.parameter),
+            server: self.shape.server(),
+            work,
+            iteration: self.rate.is_none().then_some(self.iteration),
         }
     }
+}
+
+impl Shape {
+    /// These nodes, with the user and the scripts of the cases.
+    fn server(self) -> Server {
+        let Self { nodes, durability, tls, layout, workers, delay } = self;
+        let program = env::current_exe().expect("Linux tells it");
+        let setup = Setup { durability, tls, layout, workers, delay, ..Setup::annulus(program, nodes) };
+        let words = |line: &str| Vec::from_iter(line.split(' ').map(str::to_owned));
+        let user = words(&format!("ACL SETUSER app on >{PASSWORD} ~key:* +@all -@dangerous"));
+        // A push and a pop of an empty list cancel out, and nothing would be replicated.
+        let mut commands = vec![user, words("LPUSH jobs first second")];
+        commands.extend(SCRIPTS.map(|(_, source)| ["SCRIPT", "LOAD", source].map(str::to_owned).into()));
+        Server::Started { setup: Box::new(setup), commands }
+    }
+}
+
+fn sha1(source: &str) -> String {
+    digest(&SHA1_FOR_LEGACY_USE_ONLY, source.as_bytes())
+        .as_ref()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
 }
 
 /// The case of each parameter for a standalone node, and then those for a ring and for a mirror.
@@ -123,32 +181,33 @@ fn on_a_network(layout: ClusterLayout, parameter: &str) -> Case {
 
 const LAYOUTS: [ClusterLayout; 2] = [ClusterLayout::Mirror, ClusterLayout::Ring];
 
-/// The cases whose p99 is measured in an open loop, each with its requests per second.
-pub(crate) fn open_loops() -> Vec<(Case, u64)> {
-    let on_loopback = KINDS.map(|kind| (Case::usual(kind, &"loopback"), 10_000));
-    on_loopback.into_iter().chain(LAYOUTS.map(|layout| (on_a_network(layout, "1ms"), 5000))).collect()
+/// The cases whose p99 is measured in an open loop.
+fn open_loops() -> Vec<Case> {
+    let on_loopback = KINDS.map(|kind| Case { rate: Some(10_000.0), ..Case::usual(kind, &"loopback") });
+    let apart = LAYOUTS.map(|layout| Case { rate: Some(5000.0), ..on_a_network(layout, "1ms") });
+    on_loopback.into_iter().chain(apart).collect()
 }
 
-/// All groups, with their names.
-pub(crate) fn groups() -> [(&'static str, Vec<Case>); 10] {
+/// All groups, with their names. That of the open loops is only called `p99`.
+pub(crate) fn groups() -> [(&'static str, Vec<Case>); 11] {
     let network = LAYOUTS.into_iter().flat_map(|layout| {
         ON_A_NETWORK.map(|(name, command)| on_a_network(layout, name).with("command", command))
     });
     let pipelines = on_each(&[1, 16, 64], |kind, pipeline| Case {
         pipeline,
-        iteration: Throughput::Elements(pipeline),
+        iteration: Iteration::Operations(pipeline),
         ..Case::usual(kind, &pipeline)
     });
     let connections = on_each(&[1, 16, 256], |kind, connections| Case {
         connections,
         pipeline: 1,
-        iteration: Throughput::Elements(connections),
+        iteration: Iteration::Operations(connections),
         ..Case::usual(kind, &connections)
     });
     let values = on_each(&[64, 1024, 16_384], |kind, value_bytes| Case {
         value_bytes,
         pipeline: 4,
-        iteration: Throughput::Bytes(value_bytes),
+        iteration: Iteration::Bytes(value_bytes),
         ..Case::usual(kind, &value_bytes)
     });
     let levels = KINDS[1..].iter().flat_map(|kind| ["get", "set"].map(|operation| (*kind, operation)));
@@ -179,7 +238,7 @@ pub(crate) fn groups() -> [(&'static str, Vec<Case>); 10] {
         let case = Case::usual(kind, &workers);
         Case {
             shape: Shape { workers, ..case.shape },
-            iteration: Throughput::Elements(workers as u64),
+            iteration: Iteration::Operations(workers as u64),
             ..case
         }
     });
@@ -194,5 +253,6 @@ pub(crate) fn groups() -> [(&'static str, Vec<Case>); 10] {
         ("user", users),
         ("workers", workers),
         ("network", network.collect()),
+        ("", open_loops()),
     ]
 }

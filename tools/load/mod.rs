@@ -63,6 +63,8 @@ mod routes;
 mod run;
 mod run_file;
 mod safety;
+#[cfg(feature = "bench")]
+pub(crate) mod sampled;
 mod schedule;
 mod search;
 mod sections;

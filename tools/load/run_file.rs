@@ -193,11 +193,14 @@ fn scalar(value: &Value) -> Result<String, String> {
 fn check(command: &Command, own: &[String]) -> Result<(), String> {
     let arguments = std::iter::once("annulus-load").chain(own.iter().map(String::as_str));
     match command.clone().try_get_matches_from(arguments) {
-        Err(error) if error.kind() != ErrorKind::MissingRequiredArgument => {
-            let text = error.to_string();
-            let reason = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
-            Err(reason.split_whitespace().map(without_logins).collect::<Vec<_>>().join(" "))
-        }
+        Err(error) if error.kind() != ErrorKind::MissingRequiredArgument => Err(reason_of(&error)),
         _ => Ok(()),
     }
+}
+
+/// An error of the arguments as one line, without the usage of the command line.
+pub(crate) fn reason_of(error: &clap::Error) -> String {
+    let text = error.to_string();
+    let reason = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
+    reason.split_whitespace().map(without_logins).collect::<Vec<_>>().join(" ")
 }

@@ -49,7 +49,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const WATCHED: &str = r#"exec 3<&0; (read -r _ <&3; kill -s KILL -- -$$) & exec "$@" 3<&-"#;
 
 /// What to start.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Setup {
     /// The kind of program.
     pub software: Software,

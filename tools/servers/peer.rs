@@ -101,16 +101,20 @@ pub fn durability_text(durability: Option<Durability>) -> &'static str {
     }
 }
 
+/// Splits `[NAME=]LINE`.
+pub(crate) fn name_and_line(text: &str) -> (Option<&str>, &str) {
+    match text.split_once('=') {
+        Some((name, line)) if !name.is_empty() && !name.contains([' ', '/']) => (Some(name), line),
+        _ => (None, text),
+    }
+}
+
 impl FromStr for Peer {
     type Err = String;
 
     /// Parses `[NAME=]PROGRAM [OPTION...]`.
     fn from_str(text: &str) -> Result<Self, String> {
-        let is_name = |name: &str| !name.is_empty() && !name.contains([' ', '/']);
-        let (name, line) = match text.split_once('=') {
-            Some((name, line)) if is_name(name) => (Some(name), line),
-            _ => (None, text),
-        };
+        let (name, line) = name_and_line(text);
         // The path of a program without options may contain spaces.
         let words: Vec<&str> =
             if Path::new(line).is_file() { vec![line] } else { line.split_whitespace().collect() };
