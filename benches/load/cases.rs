@@ -126,7 +126,7 @@ impl Case {
             options: self.options.iter().chain(&own).chain(&of_all).map(filled).collect(),
             preload: Some([&of_all[..], &[format!("--keys={keys}")]].concat()),
             keys,
-            outstanding: connections * pipeline,
+            operations_min: 2 * connections * pipeline,
             threads: 1,
             rate: self.rate,
             ..Work::default()

@@ -77,10 +77,15 @@ impl LoadBench {
     pub fn compare(&mut self, name: &str, cases: &[Case]) {
         let Self { harness, testbed, standings, failures } = self;
         let group = |figure: &str| format!("{figure}/{name}").trim_end_matches('/').to_owned();
+        // At a low rate, the iterations of an open loop take longer than a slice.
+        let rates = cases.iter().filter_map(|case| case.work.rate);
+        let slices =
+            rates.map(|rate| open_requests(rate) as f64 / rate / SLICE.as_secs_f64()).fold(1.0, f64::max);
+        let open = Sampling { time: SAMPLING.time.mul_f64(slices), ..SAMPLING };
         // The groups are open together, so that servers are started once for all three.
         harness.group(&group("throughput"), &SAMPLING, |throughput| {
             harness.group(&group("server_cpu"), &SAMPLING, |server_cpu| {
-                harness.group(&group("p99"), &SAMPLING, |p99| {
+                harness.group(&group("p99"), &open, |p99| {
                     for case in cases {
                         let row = [name, case.parameter.as_deref().unwrap_or_default()].join("/");
                         let row = row.trim_matches('/').to_owned() + &case.variant;
@@ -109,7 +114,7 @@ impl LoadBench {
         let servers = servers_of(peers)?;
         for (name, work) in works_at(path)? {
             let case = |(servers, server): &(String, Server)| Case {
-                servers: servers.clone(),
+                servers: printable(servers),
                 variant: String::new(),
                 parameter: None,
                 server: server.clone(),
@@ -137,6 +142,11 @@ impl LoadBench {
         }
         self.failures.conclude()
     }
+}
+
+/// The number of requests in an iteration of an open loop.
+fn open_requests(rate: f64) -> u64 {
+    ((rate * SLICE.as_secs_f64()) as u64).max(OPEN_REQUESTS_MIN)
 }
 
 fn servers_of(peers: &[&str]) -> Result<Vec<(String, Server)>, String> {
@@ -242,10 +252,10 @@ impl Sampler<'_> {
         Ok(sampler.samples)
     }
 
-    /// Sends so many operations in a closed loop, but at least enough to fill all pipelines twice.
+    /// Sends so many operations in a closed loop, but at least those that the work needs.
     fn closed_loop(&mut self, operations: u64) -> Result<Phase, String> {
         let work = &self.case.work;
-        let phase = self.testbed.run(work, operations.max(2 * work.outstanding), &[])?;
+        let phase = self.testbed.run(work, operations.max(work.operations_min), &[])?;
         self.samples.add_closed(&phase);
         Ok(phase)
     }
@@ -283,7 +293,7 @@ impl Routine for Sampler<'_> {
             }
             Figure::P99(rate) => {
                 let work = &self.case.work;
-                let requests = ((rate * SLICE.as_secs_f64()) as u64).max(OPEN_REQUESTS_MIN) * slices;
+                let requests = open_requests(rate) * slices;
                 let options = [&work.open_options[..], &[format!("--rate={rate}")]].concat();
                 let phase = self.testbed.run(work, requests, &options)?;
                 self.samples.add_open(&phase);

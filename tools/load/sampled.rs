@@ -38,6 +38,9 @@ const WHOLE_READS: &str = "get mget exists type hgetall hlen hkeys hvals smember
 const KEEPING: &str = "set mset setnx append incr incrby decr decrby hset hmset hincrby hget hmget sadd sismember \
     lpush rpush lrange zadd zincrby zscore zrank zrevrank zrange multi exec ping";
 
+/// The fewest operations of a verified sample, which fails if it has no write.
+const VERIFIED_MIN: u64 = 2000;
+
 const ALLOW_DATA_LOSS: &str = "--allow-data-loss";
 
 /// What the servers of a case are sent, as options of `annulus-load`.
@@ -51,8 +54,8 @@ pub struct Work {
     pub preload: Option<Vec<String>>,
     /// The number of keys.
     pub keys: u64,
-    /// The number of requests that fill all pipelines.
-    pub outstanding: u64,
+    /// The fewest operations of a sample in a closed loop. They should fill all pipelines twice.
+    pub operations_min: u64,
     /// The number of the generator's threads.
     pub threads: usize,
     /// The requests per second at which the latency is measured, if it is.
@@ -134,15 +137,16 @@ impl RunFile {
             Vec::from_iter(names.filter(|name| !used.iter().any(|it| has(it, name))).map(str::to_owned));
         left_out.dedup();
         left_out
-            .extend(settings.rates.as_ref().map(|_| "the changes of the rate, and uses its mean".to_owned()));
+            .extend(settings.rates.as_ref().map(|_| "the changes of the rate (it uses the mean)".to_owned()));
         let may_miss = may_miss(&settings);
         let flushes = verbs(&settings.commands).any(|verb| has("flushdb flushall swapdb", &verb));
+        let twice_full = 2 * (settings.load.connections * settings.load.pipeline) as u64;
         let work = Work {
             options: only(&[OF_SAMPLES]),
             open_options: only(&[OF_OPEN_LOOP]),
             preload: settings.preload.then(|| only(&[OF_PRELOAD])),
             keys: settings.load.keys,
-            outstanding: (settings.load.connections * settings.load.pipeline) as u64,
+            operations_min: if settings.verify.is_some() { twice_full.max(VERIFIED_MIN) } else { twice_full },
             threads: settings.load.threads,
             rate: settings.load.rate_per_second,
             needs_canaries: settings.preload && !may_miss.is_empty() && !flushes,

@@ -128,6 +128,14 @@ fn the_misses_that_a_file_causes_itself_fail_nothing() {
 }
 
 #[test]
+fn a_verified_file_with_few_writes_has_some_in_each_sample() {
+    let theirs = node();
+    let folder = folder(&[("a", "preload = true\nverify = true\nmix = 'get=98,set=2'\npipeline = 8")]);
+    let (timed, failures) = measure(&folder, &[&peer(&theirs)], |_| {});
+    assert_eq!((timed.len(), &*failures), (1, ""));
+}
+
+#[test]
 fn each_sample_inserts_new_keys() {
     let theirs = node();
     let (_, failures) = measure(&folder(&[("a", "mix = 'insert=1'")]), &[&peer(&theirs)], |_| {});
