@@ -55,7 +55,7 @@ impl Shares {
             return String::new();
         }
         format!(
-            "\nThe time of a store for an operation, and as a share of the others'. Below 1, that store is ahead.\n\n{}",
+            "\nThe time of a store for an operation, and as a share of the others'. Below 1, it is ahead.\n\n{}",
             table.without_empty_columns().text()
         )
     }

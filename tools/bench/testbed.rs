@@ -103,7 +103,7 @@ impl Testbed {
         if let Some(part) = phase.by_operation.iter().find(is_loss) {
             let [misses, all] = [part.misses, part.operations].map(count);
             return Err(format!(
-                "keys are lost: {misses} of {all} operations {} missed a preloaded key",
+                "keys are lost: {misses} of {all} operations called {:?} missed a preloaded key",
                 part.name
             ));
         }

@@ -45,7 +45,7 @@ pub(crate) struct Curve {
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Heading {
     pub(crate) name: String,
-    /// What a user sees as the name of the row. Rows with one label have the same figures, and differ only in their goals.
+    /// The name that users see. Rows with one label have the same figures, and differ only in their goals.
     #[serde(skip)]
     pub(crate) label: String,
     pub(crate) unit: &'static str,
