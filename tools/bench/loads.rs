@@ -134,7 +134,6 @@ impl LoadBench {
     }
 
     /// Stops the servers, prints the table of results, and returns the exit code.
-    #[must_use]
     pub fn finish(mut self) -> ExitCode {
         self.testbed.clear();
         if measures() {

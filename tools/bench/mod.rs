@@ -32,7 +32,7 @@ pub use self::harness::{Bencher, Group, Label, Sampling};
 pub use self::harness::{Harness, Iteration};
 pub use self::loads::{Case, LoadBench};
 pub use self::server::{Server, is_node};
-pub use self::store::{Operation, Store, Subject, VALUE};
+pub use self::store::{Operation, Runner, Store, Subject, VALUE};
 pub use self::stores::{BATCH, StoreBench, Workload};
 #[doc(inline)]
 pub use crate::__criterion as criterion;

@@ -85,7 +85,7 @@ impl Store for Engine {
 }
 
 /// [`Store::run`] of a filled store.
-pub(super) type Runner = Arc<dyn Fn(&[Operation]) -> usize + Send + Sync>;
+pub type Runner = Arc<dyn Fn(&[Operation]) -> usize + Send + Sync>;
 type Opening = Box<dyn FnOnce() -> Result<Runner, String>>;
 
 /// A store with its name. It is opened and filled when its first case runs, and dropped with this value.
@@ -131,7 +131,7 @@ impl Subject {
     ///
     /// # Errors
     /// The store does not behave as a map.
-    pub fn runner(&self) -> Result<Arc<dyn Fn(&[Operation]) -> usize + Send + Sync>, String> {
+    pub fn runner(&self) -> Result<Runner, String> {
         (*self.runner).clone()
     }
 }

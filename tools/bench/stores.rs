@@ -157,7 +157,6 @@ impl StoreBench {
     }
 
     /// Prints the table of results, and returns the exit code.
-    #[must_use]
     pub fn finish(self) -> ExitCode {
         if measures() {
             print!("{}", self.shares.text());
