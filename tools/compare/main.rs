@@ -1,6 +1,6 @@
 //! Annulus, the baseline and whatever other servers are installed, under one load, interleaved.
 //!
-//! Without a command it makes a [`comparison`] of standalone servers: [`server`] lists them, a [`peer`] is one that the
+//! Without a command it makes a [`comparison`] of standalone servers: [`server`] lists them, a [`Peer`] is one that the
 //! user names, [`cores`] says where they run, [`memory`] reads resident sets, [`summary`] makes the table and
 //! [`targets`] judges it. `run` measures named [`scenarios`], and [`instructions`] is the guard of the gate.
 //!
@@ -13,7 +13,6 @@ mod comparison;
 mod cores;
 mod instructions;
 mod memory;
-mod peer;
 mod scenarios;
 mod server;
 mod summary;
@@ -25,12 +24,12 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use annulus_tools::interrupt;
+use annulus_tools::servers::peer::{Peer, durability_text};
 use clap::{Parser, Subcommand};
 use serde::Serialize;
 
 use crate::comparison::{Comparison, Settings};
 use crate::instructions::GuardOptions;
-use crate::peer::{Peer, durability_text};
 use crate::scenarios::{RunOptions, ScenarioOptions};
 use crate::server::Kind;
 use crate::summary::{Cell, RowSummary, baseline_line, markdown};
@@ -62,7 +61,7 @@ struct Options {
     /// Write everything measured as JSON to this file; - for standard output, instead of the table.
     #[arg(long, value_name = "FILE")]
     json: Option<String>,
-    /// Exit with code 3 if Annulus misses a target, or one could not be judged.
+    /// For contributors: show the project's targets, and exit with code 3 if one is missed or could not be judged.
     #[arg(long)]
     check: bool,
 }
@@ -124,7 +123,7 @@ fn compare(options: Options) -> ExitCode {
     let failure = outcome.as_ref().err().map(ToString::to_string);
     let durability = durability_text(settings.durability);
     let results = Results { settings, durability, notes, rows: &rows, cells, verdicts: &verdicts, failure };
-    if let Err(error) = results.print(options.json.as_deref()) {
+    if let Err(error) = results.print(options.json.as_deref(), options.check) {
         return fail(&format_args!("cannot write the results: {error}"));
     }
     let all_reached = !verdicts.is_empty() && verdicts.iter().all(|verdict| verdict.reached);
@@ -136,7 +135,7 @@ fn compare(options: Options) -> ExitCode {
 }
 
 impl Results<'_> {
-    fn print(&self, json: Option<&str>) -> io::Result<()> {
+    fn print(&self, json: Option<&str>, with_targets: bool) -> io::Result<()> {
         let Self { settings, durability, notes, rows, cells, verdicts, .. } = *self;
         if let Some(path) = json {
             let text = serde_json::to_string_pretty(self)?;
@@ -156,7 +155,7 @@ impl Results<'_> {
         for note in notes {
             writeln!(output, "Note: {note}.")?;
         }
-        for verdict in verdicts {
+        for verdict in verdicts.iter().filter(|_| with_targets) {
             writeln!(output, "Target {verdict}.")?;
         }
         Ok(())
