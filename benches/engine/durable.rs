@@ -115,7 +115,7 @@ impl Store for Fjall {
     fn fill(&self, keys: impl Iterator<Item = Key>, value: &[u8]) {
         for some in Vec::from_iter(keys).chunks(10_000) {
             self.commit_synced(|batch| {
-                some.iter().for_each(|key| batch.insert(&self.keyspace, &key[..], value))
+                some.iter().for_each(|key| batch.insert(&self.keyspace, &key[..], value));
             });
         }
     }

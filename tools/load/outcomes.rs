@@ -361,6 +361,7 @@ mod tests {
             target: String::new(),
             connections: 1,
             reconnected: 1,
+            in_preload: 0,
             requests: 0,
             reason: String::new(),
         };

@@ -92,7 +92,7 @@ impl PrimaryFinder {
                 Ok(primary) => break primary,
                 Err(NoPrimary(Failure::Silent, _)) if patience == PATIENCE => {}
                 Err(NoPrimary(Failure::Outdated, _)) if began.elapsed() < OUTDATED_MAX => {
-                    thread::sleep(PAUSE);
+                    thread::sleep(PAUSE); // No reply tells when the nodes agree again.
                 }
                 Err(NoPrimary(_, why)) => return Err(why),
             }

@@ -23,7 +23,7 @@ use crate::targets::without_logins;
 /// The options of a run file that each sample gets, those that only an open loop gets, and those of the preload.
 const OF_SAMPLES: &str = "workload mix read-ratio command consume consumers first-key key-bytes value-bytes \
     distribution connections reconnect-every pipeline send threads pin reply-timeout resp3 database protocol level \
-    wait verify verify-ttl";
+    wait verify verify-ttl allow-stale";
 const OF_OPEN_LOOP: &str = "arrivals";
 const OF_PRELOAD: &str =
     "preload-command workload keys first-key key-bytes value-bytes reply-timeout database";

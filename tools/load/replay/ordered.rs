@@ -10,8 +10,7 @@ use annulus_protocol::codec::resp::request::{Argument, Arguments};
 
 use super::{Entry, Format, Recording, Replay, Speed};
 use crate::Protocol;
-use crate::load::dialect::without_level;
-use crate::load::routes::elements;
+use crate::load::dialect::{elements, without_level};
 
 /// Number and length of the requests that are read ahead. A node with several workers may show them between a script
 /// and its calls.

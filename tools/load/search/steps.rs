@@ -170,7 +170,7 @@ fn fault(settings: &Settings, phase: &Phase, first_met: Option<&Phase>, lost: us
         return None;
     }
     // Each server has all preloaded keys, and only its own inserted ones.
-    let is_spread = mix.has(Operation::Insert) && settings.targets.len() > 1 && settings.shards.is_none();
+    let is_spread = mix.has(Operation::Insert) && settings.targets.len() > 1 && settings.cluster.is_none();
     let is_of_commands = !settings.commands.is_empty() || preload_command.is_some() || replay.is_some();
     if settings.preload && !settings.allows_stale && !is_of_commands && !is_spread && phase.misses > 0 {
         return Some(format!("{} reads missed keys that were preloaded", count(phase.misses)));

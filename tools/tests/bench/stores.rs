@@ -27,7 +27,7 @@ struct Faulty {
 
 impl Store for Faulty {
     fn read<T>(&self, key: &[u8], look: impl FnOnce(Option<&[u8]>) -> T) -> T {
-        match Some(self.fault).filter(|_| self.is_late.load(Ordering::Relaxed)) {
+        match self.is_late.load(Ordering::Relaxed).then_some(self.fault) {
             Some(Fault::LosesKeys) => look(None),
             Some(Fault::DamagesValues) => look(Some(b"damaged")),
             _ => Store::read(&self.engine, key, look),
