@@ -120,7 +120,9 @@ fn a_stop_is_named_as_the_reason_in_every_report() {
     let mut states = follow(http).1.lines().map(Result::unwrap).filter_map(parse);
     let state = states.find(|state| state["answers"] == true).unwrap();
     assert!(state["stalls"].as_array().unwrap().iter().any(|it| it["reason"] == "stopped"), "{state}");
-    assert!(state["latency"]["p999_us"].is_number(), "{state}");
+    // The console counts the requests that follow its first state.
+    call(client, "PING");
+    assert!(states.take(60).any(|state| state["traffic"]["latency"]["p99_us"].is_number()));
 }
 
 /// Checks that the most frequent key of a cache stands out among others that are used too.

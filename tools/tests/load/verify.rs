@@ -249,8 +249,7 @@ fn the_evictions_of_a_mirror_are_seen_through_each_member() {
     }
     let line = "--preload --keys 3k --value-bytes 2000 --requests 500 --connections 4 --reply-timeout 60s";
     for node in 0..3 {
-        let (code, found, said) =
-            verify(&nodes.address(node).to_string(), &format!("{line} --allow-data-loss"));
+        let (code, found, said) = verify(&nodes.address(node).to_string(), line);
         assert!(code == 0 && found.evicted > 0, "{said} {found:?}");
     }
 }
