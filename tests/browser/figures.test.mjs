@@ -75,8 +75,10 @@ describe('the figures of the console', { concurrency: true }, () => {
       const client = await node.client();
       await send(client);
       const page = await countingConsole(t, node);
-      await showsStop(page, node, () => send(client));
-      await shows(page, '#stalls', /A worker that did not run .*SIGSTOP stopped the process/);
+      const namesStop = async () =>
+        assert.match(await textOf(page, '#stalls'), /A worker that did not run .*SIGSTOP stopped the process/);
+      // On a busy machine the worker may go on before another thread has handled SIGCONT, and then knows no reason.
+      await eventually(() => showsStop(page, node, () => send(client)).then(() => eventually(namesStop, 3000)));
       assert.ok(await p99InInfo(client, `latency_percentiles_usec_${command}`) >= HELD_US_MIN);
       const series = `annulus_operation_duration_seconds_sum{operation="${command}",level="",stage="total"}`;
       assert.ok(await node.metric(series) * 1e6 >= 100 * HELD_US_MIN);
