@@ -2,7 +2,11 @@
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "these are tests of real threads")]
 
 mod calls;
+mod changes;
+mod compute;
 mod directory;
+mod listener;
+mod statistics;
 
 fn number_in(value: Option<&[u8]>) -> u64 {
     value.map_or(0, |bytes| u64::from_le_bytes(bytes.try_into().unwrap()))

@@ -3,10 +3,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 use std::{env, thread};
 
-use annulus::{Durability, Engine, EngineError};
+use annulus::{Change, Durability, Engine, EngineError, WriteBatch};
+
+use crate::scratch::Scratch;
 
 pub const HOUR: Duration = Duration::from_secs(3600);
 
@@ -30,4 +33,40 @@ pub const CHILD: &str = "ENGINE_DIRECTORY";
 pub fn this_test() -> [String; 4] {
     let (program, name) = (env::current_exe().unwrap(), thread::current().name().unwrap().to_owned());
     [program.to_str().unwrap(), "--exact", &name, "--nocapture"].map(String::from)
+}
+
+/// Passes an empty directory to `test`, in a new process.
+pub fn alone(test: impl FnOnce(&Path)) {
+    alone_under(|_| Some(Vec::new()), test);
+}
+
+/// The same behind the variables and the program that `prefix` returns. Without any, the test is skipped.
+pub fn alone_under(prefix: impl FnOnce(&Path) -> Option<Vec<String>>, test: impl FnOnce(&Path)) {
+    if let Some(directory) = env::var_os(CHILD) {
+        return test(Path::new(&directory));
+    }
+    let directory = Scratch::new();
+    let Some(prefix) = prefix(&directory) else { return };
+    let output = Command::new("env").args(prefix).args(this_test()).env(CHILD, &*directory).output().unwrap();
+    let said = [output.stdout, output.stderr].concat();
+    let said = String::from_utf8_lossy(&said);
+    assert!(output.status.success() && said.contains("1 passed"), "{said}");
+}
+
+/// The results of all kinds of writes of a key.
+pub fn every_write(engine: &Engine, key: &str) -> [Result<(), EngineError>; 12] {
+    [
+        engine.put(key, "new"),
+        engine.put_for(key, vec![7; 100_000], HOUR),
+        engine.put_each(&[(key, "new")]),
+        engine.compare_and_set(key, None, None).map(drop),
+        engine.update(key, |_| Change::Remove).map(drop),
+        engine.remove(key).map(drop),
+        engine.apply(WriteBatch::new().put(key, "new")),
+        engine.apply(WriteBatch::new().remove(key)),
+        engine.increment(key, 1).map(drop),
+        engine.set_lifetime(key, Some(Duration::ZERO)).map(drop),
+        engine.retain(|_, _| false).map(drop),
+        engine.clear().map(drop),
+    ]
 }

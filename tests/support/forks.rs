@@ -5,7 +5,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::harness::DEADLINE;
+use crate::waiting::DEADLINE;
 
 /// Such a child.
 #[must_use]

@@ -9,7 +9,6 @@ pub mod decoders;
 #[cfg(feature = "node")]
 pub mod disk;
 pub mod engine;
-#[cfg(feature = "node")]
 pub mod forks;
 #[cfg(feature = "node")]
 pub mod harness;

@@ -12,8 +12,7 @@ use annulus::{Durability, EmbeddedNode, Engine, EngineError};
 use support::forks::ForkedChild;
 use support::harness::{StopOnDrop, wait_until};
 
-use super::process::alone;
-use super::{every_write, files, in_memory, open};
+use super::{alone, every_write, files, in_memory, open};
 
 #[test]
 fn a_child_of_fork_reads_and_leaves_the_directory_to_its_parent() {

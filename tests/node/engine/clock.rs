@@ -7,8 +7,8 @@ use std::time::Duration;
 use annulus::{Change, Engine, WriteBatch};
 use support::harness::wait_until;
 
-use super::process::{alone_under, own_clock, set_clock};
-use super::{HOUR, files, open};
+use super::process::{own_clock, set_clock};
+use super::{HOUR, alone_under, files, open};
 
 const DAY_S: i64 = 86_400;
 const MOMENT: Duration = Duration::from_millis(1);

@@ -155,3 +155,33 @@ fn on_a_full_disk_it_refuses_values_until_keys_are_removed_and_loses_nothing() {
     assert!((0..12_u32).all(|number| engine.get(number.to_le_bytes()).unwrap().as_ref() == Some(&value)));
     assert!(engine.len() <= 13);
 }
+
+#[test]
+fn collections_other_databases_and_the_keys_of_an_import_stay_as_they_are() {
+    let directory = Scratch::unused();
+    let arguments = ["--data-dir", directory.to_str().unwrap(), "--durability", "interval"];
+    let mut node = Process::start(&arguments);
+    let mut client = Client::connect(node.address);
+    let position = str::from_utf8(IMPORT_KEY).unwrap();
+    client.call(&["SET", position, "2 position"]);
+    let imported = format!("SET imported 1 PXAT {}", WallTime::HELD_MS + 1000);
+    for line in [&imported, "SET a 1", "SET b 1", "HSET hash f v", "SELECT 1", "SET other v"] {
+        assert!(!matches!(call(&mut client, line), Reply::Error(_)), "{line}");
+    }
+    node.end(Signal::TERM);
+
+    let engine = open(&directory).unwrap();
+    let errors = |key| [engine.increment(key, 1).unwrap_err(), engine.set_lifetime(key, None).unwrap_err()];
+    assert!(matches!(errors("hash"), [EngineError::WrongType, EngineError::WrongType]));
+    for key in ["imported", position] {
+        assert!(matches!(errors(key), [EngineError::OfImport, EngineError::OfImport]));
+    }
+    assert_eq!(engine.retain(|key, _| key == b"a").unwrap(), 1);
+    assert_eq!(engine.clear().unwrap(), 1);
+    drop(engine);
+
+    let node = Process::start(&arguments);
+    let mut client = Client::connect(node.address);
+    let replies = ["DBSIZE", "SELECT 1", "DBSIZE"].map(|line| call(&mut client, line));
+    assert_eq!(replies, [Reply::Integer(3), Reply::ok(), Reply::Integer(1)]);
+}

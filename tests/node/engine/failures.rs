@@ -10,8 +10,8 @@ use support::harness::wait_until;
 use support::needs::Need;
 use support::scratch::Scratch;
 
-use super::process::{alone, alone_under, failing};
-use super::{every_write, files, open};
+use super::process::failing;
+use super::{alone, alone_under, every_write, files, open};
 
 /// Checks that every write is refused, and leaves a key with the value `saved` as it is.
 fn assert_stopped(engine: &Engine, key: &str) {

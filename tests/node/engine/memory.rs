@@ -4,7 +4,7 @@ use std::{fs, thread};
 
 use annulus::{Engine, EngineError, Eviction, WriteBatch};
 
-use super::process::alone;
+use super::alone;
 
 /// A field of the process's status.
 fn kib(field: &str) -> u64 {

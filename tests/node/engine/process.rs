@@ -1,30 +1,9 @@
-//! Runs a test in a process of its own, because it forks, or changes the limits, the clock or the system calls.
+//! Changes the clock or the system calls of a test that runs in a process of its own.
 
+use std::fs;
 use std::path::Path;
-use std::process::Command;
-use std::{env, fs};
 
-use support::engine::{CHILD, this_test};
 use support::needs::{Need, faketime};
-use support::scratch::Scratch;
-
-/// Passes an empty directory to `test`, in a new process.
-pub(super) fn alone(test: impl FnOnce(&Path)) {
-    alone_under(|_| Some(Vec::new()), test);
-}
-
-/// The same behind the variables and the program that `prefix` returns. Without any, the test is skipped.
-pub(super) fn alone_under(prefix: impl FnOnce(&Path) -> Option<Vec<String>>, test: impl FnOnce(&Path)) {
-    if let Some(directory) = env::var_os(CHILD) {
-        return test(Path::new(&directory));
-    }
-    let directory = Scratch::new();
-    let Some(prefix) = prefix(&directory) else { return };
-    let output = Command::new("env").args(prefix).args(this_test()).env(CHILD, &*directory).output().unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
-    assert!(output.status.success() && said.contains("1 passed"), "{said}");
-}
 
 /// The prefix that gives a process the clock of [`set_clock`], which is right at first.
 pub(super) fn own_clock(directory: &Path) -> Option<Vec<String>> {

@@ -7,12 +7,12 @@ use std::sync::{Arc, Barrier, OnceLock, Weak};
 use std::time::Duration;
 use std::{fs, thread};
 
-use annulus::{Durability, Engine, EngineBuilder, EngineEvent, Eviction, WriteBatch};
+use annulus_core::config::{Durability, Eviction};
+use annulus_engine::{Engine, EngineBuilder, EngineEvent, WriteBatch};
+use support::engine::alone;
 use support::forks::ForkedChild;
-use support::harness::{DEADLINE, wait_until};
 use support::scratch::Scratch;
-
-use super::process::alone;
+use support::waiting::{DEADLINE, wait_until};
 
 const MOMENT: Duration = Duration::from_millis(1);
 

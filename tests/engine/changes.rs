@@ -4,13 +4,11 @@ use std::panic::catch_unwind;
 use std::time::Duration;
 use std::{fs, thread};
 
-use annulus::space::IMPORT_KEY;
-use annulus::{Engine, EngineError, Eviction, WallTime};
-use rustix::process::Signal;
-use support::harness::{Client, Process, Reply, call, wait_until};
+use annulus_core::config::Eviction;
+use annulus_engine::{Engine, EngineError};
+use support::engine::{HOUR, in_memory, open};
 use support::scratch::Scratch;
-
-use super::{HOUR, in_memory, open};
+use support::waiting::wait_until;
 
 #[test]
 fn increments_of_several_threads_add_up_and_keep_the_lifetime() {
@@ -102,34 +100,4 @@ fn a_failure_in_the_middle_of_retain_does_not_claim_that_nothing_has_changed() {
     });
     assert!(matches!(failed, Err(EngineError::Unsaved(_))), "{failed:?}");
     assert_eq!(Some(engine.len()), left);
-}
-
-#[test]
-fn collections_other_databases_and_the_keys_of_an_import_stay_as_they_are() {
-    let directory = Scratch::unused();
-    let arguments = ["--data-dir", directory.to_str().unwrap(), "--durability", "interval"];
-    let mut node = Process::start(&arguments);
-    let mut client = Client::connect(node.address);
-    let position = str::from_utf8(IMPORT_KEY).unwrap();
-    client.call(&["SET", position, "2 position"]);
-    let imported = format!("SET imported 1 PXAT {}", WallTime::HELD_MS + 1000);
-    for line in [&imported, "SET a 1", "SET b 1", "HSET hash f v", "SELECT 1", "SET other v"] {
-        assert!(!matches!(call(&mut client, line), Reply::Error(_)), "{line}");
-    }
-    node.end(Signal::TERM);
-
-    let engine = open(&directory).unwrap();
-    let errors = |key| [engine.increment(key, 1).unwrap_err(), engine.set_lifetime(key, None).unwrap_err()];
-    assert!(matches!(errors("hash"), [EngineError::WrongType, EngineError::WrongType]));
-    for key in ["imported", position] {
-        assert!(matches!(errors(key), [EngineError::OfImport, EngineError::OfImport]));
-    }
-    assert_eq!(engine.retain(|key, _| key == b"a").unwrap(), 1);
-    assert_eq!(engine.clear().unwrap(), 1);
-    drop(engine);
-
-    let node = Process::start(&arguments);
-    let mut client = Client::connect(node.address);
-    let replies = ["DBSIZE", "SELECT 1", "DBSIZE"].map(|line| call(&mut client, line));
-    assert_eq!(replies, [Reply::Integer(3), Reply::ok(), Reply::Integer(1)]);
 }

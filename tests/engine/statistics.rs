@@ -4,13 +4,12 @@ use std::sync::Barrier;
 use std::time::Duration;
 use std::{fs, thread};
 
-use annulus::{Change, Durability, Engine, EngineError, Eviction, WriteBatch};
+use annulus_core::config::{Durability, Eviction};
+use annulus_engine::{Change, Engine, EngineError, WriteBatch};
+use support::engine::{alone, every_write, in_memory};
 use support::forks::ForkedChild;
-use support::harness::wait_until;
 use support::scratch::Scratch;
-
-use super::process::alone;
-use super::{every_write, in_memory};
+use support::waiting::wait_until;
 
 fn lookups(engine: &Engine) -> (u64, u64) {
     let statistics = engine.statistics().unwrap();

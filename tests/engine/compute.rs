@@ -8,13 +8,12 @@ use std::thread::{Scope, ScopedJoinHandle};
 use std::time::Duration;
 use std::{fs, thread};
 
-use annulus::{Change, Engine, EngineError, Eviction, WriteBatch};
+use annulus_core::config::Eviction;
+use annulus_engine::{Change, Engine, EngineError, WriteBatch};
+use support::engine::{HOUR, alone, in_memory, open};
 use support::forks::ForkedChild;
-use support::harness::wait_until;
 use support::scratch::Scratch;
-
-use super::process::alone;
-use super::{HOUR, in_memory, open};
+use support::waiting::wait_until;
 
 type Computed = Result<Vec<u8>, EngineError>;
 
