@@ -161,7 +161,7 @@ impl Counters {
         }
     }
 
-    /// Records the reply to a request that arrived at `now` from `target`.
+    /// Records the reply to a request that arrived from `target` at `now`, which is `latency` after it was due.
     #[inline]
     pub(crate) fn record(
         &mut self,
@@ -169,18 +169,16 @@ impl Counters {
         request: &UnderWay,
         outcome: Outcome,
         now: Instant,
+        latency: Duration,
         overdue: f64,
     ) {
         let replies = &mut self.replies[target * self.shape.operations + request.place];
         replies.outcomes[outcome as usize] += 1;
         replies.overdue += overdue;
         if outcome == Outcome::Error {
-            replies
-                .error_latency_ns
-                .get_or_insert_with(histogram)
-                .saturating_record(nanos(now - request.times.due));
+            replies.error_latency_ns.get_or_insert_with(histogram).saturating_record(nanos(latency));
         } else if request.kind != Kind::Wait {
-            self.record_latency(target, request, now);
+            self.record_latency(target, request, now, latency);
         }
     }
 
@@ -193,13 +191,13 @@ impl Counters {
     /// Records a request to `target` that is given up at `now`. Its age is the least that its latency would have been.
     pub(crate) fn record_unanswered(&mut self, target: usize, request: &UnderWay, now: Instant) {
         self.replies[target * self.shape.operations + request.place].unanswered += 1;
-        self.record_latency(target, request, now);
+        self.record_latency(target, request, now, now - request.times.due);
     }
 
     #[inline]
-    fn record_latency(&mut self, target: usize, request: &UnderWay, now: Instant) {
+    fn record_latency(&mut self, target: usize, request: &UnderWay, now: Instant, latency: Duration) {
         let replies = &mut self.replies[target * self.shape.operations + request.place];
-        replies.latency_ns.saturating_record(nanos(now - request.times.due));
+        replies.latency_ns.saturating_record(nanos(latency));
         if let Some(service_ns) = &mut self.service_ns {
             service_ns.saturating_record(nanos(now - request.times.sent));
         }
@@ -377,9 +375,9 @@ mod tests {
         let at = |us| due + Duration::from_micros(us);
         let times = Times { due, sent: at(1) };
         let request = |place| UnderWay::new(times, 0, place);
-        one.record(0, &request(0), Outcome::Hit, at(100), 0.0);
-        one.record(1, &request(2), Outcome::Stored, at(200), 0.0);
-        other.record(1, &request(0), Outcome::Miss, at(300), 0.0);
+        one.record(0, &request(0), Outcome::Hit, at(100), Duration::from_micros(100), 0.0);
+        one.record(1, &request(2), Outcome::Stored, at(200), Duration::from_micros(200), 0.0);
+        other.record(1, &request(0), Outcome::Miss, at(300), Duration::from_micros(300), 0.0);
         other.first_error = Some((1, "no".to_owned()));
         one.add(&other);
         assert_eq!((one.answered(), one.all().count()), (3, 3));

@@ -98,21 +98,20 @@ impl Measurement {
         due >= self.from
     }
 
-    /// Notes a reply at `now`, and returns the share of it that is too late to count toward the rate.
+    /// Notes a reply at `now` with this `latency`, and returns the share of it that is too late to count toward the rate.
     ///
     /// In an open loop, a server that keeps up, but is 100 ms away, answers the last requests 100 ms after the end.
     /// Only replies that come later than its shortest latency explains are a backlog. In a closed loop, a request has
     /// kept its connection from sending others, so only its time before the end counts.
     #[inline]
-    pub(crate) fn overdue_share(&mut self, due: Instant, now: Instant) -> f64 {
+    pub(crate) fn overdue_share(&mut self, latency: Duration, now: Instant) -> f64 {
         match self.until {
             Some(until) if self.is_open => {
                 return (now > until + self.least_latency.unwrap_or_default()).into();
             }
-            Some(until) => return (now - until).div_duration_f64(now - due).min(1.0),
+            Some(until) => return (now - until).div_duration_f64(latency).min(1.0),
             None => {}
         }
-        let latency = now - due;
         self.least_latency = Some(self.least_latency.map_or(latency, |least| least.min(latency)));
         0.0
     }

@@ -583,8 +583,9 @@ impl<'a, D: Dialect> Worker<'a, D> {
             {
                 windows.record(answered.times.due, now);
             }
-            let overdue = self.measurement.overdue_share(answered.times.due, now);
-            self.counters.record(connection.target, &answered, reply.outcome, now, overdue);
+            let latency = now - answered.times.due;
+            let overdue = self.measurement.overdue_share(latency, now);
+            self.counters.record(connection.target, &answered, reply.outcome, now, latency, overdue);
             if reply.outcome == Outcome::Hit {
                 self.counters.record_hit(connection.target, &answered, forgotten + reply.bytes);
             }
