@@ -24,7 +24,7 @@ jobs:
           curl --proto '=https' -sSf -o /tmp/rustup.sh https://sh.rustup.rs
           sh /tmp/rustup.sh -y --profile minimal
           echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: deploy/package
       - name: Check that the tag names this version
         run: test "$(target/release/annulus --version)" = "annulus ${GITHUB_REF_NAME#v}"
@@ -33,7 +33,7 @@ jobs:
           mkdir files
           mv target/archive/*.tar.gz target/debian/*.deb files
           deploy/image target/release/annulus "files/annulus-${GITHUB_REF_NAME#v}-$(uname -m)-image.tar"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: files
@@ -45,7 +45,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           merge-multiple: true
       - run: sha256sum annulus* >SHA256SUMS
