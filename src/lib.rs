@@ -50,7 +50,8 @@ pub use annulus_cli::main;
 pub use annulus_core::config::{Durability, Eviction};
 #[cfg(feature = "engine")]
 pub use annulus_engine::{
-    Change, Engine, EngineBuilder, EngineError, EngineEvent, Entries, Latencies, Statistics, WriteBatch,
+    Change, Computed, Engine, EngineBuilder, EngineError, EngineEvent, Entries, Latencies, Statistics,
+    WriteBatch,
 };
 #[cfg(feature = "tls")]
 pub use annulus_protocol::tls::{IdentityError, TlsOptions};

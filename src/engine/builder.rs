@@ -3,14 +3,19 @@
 use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::Engine;
 use crate::clock::wall_time;
-use crate::config::engine::{BYTES_PER_SHARD, MEMORY_BYTES_LEAST, SHARDS_LEAST};
+use crate::computations::Computations;
+use crate::config::engine::{
+    BYTES_PER_SHARD, LIFETIME_MAX, MEMORY_BYTES_LEAST, RECOMPUTE_AFTER_DEFAULT, SHARDS_LEAST,
+};
 use crate::directory::Directory;
 use crate::error::EngineError;
 use crate::events::Events;
 use crate::fork::Origin;
+use crate::housekeeping::{Housekeeping, StoreKeeper};
 use crate::listener::{EngineEvent, EventSender, Listener};
 use crate::log::Log;
 use crate::maintenance::Maintenance;
@@ -25,6 +30,8 @@ use annulus_store::{GuestMemory, Store};
 pub struct EngineBuilder {
     store: StoreConfig,
     directory: Option<(PathBuf, Durability)>,
+    time_to_idle: Option<Duration>,
+    recompute_after: Option<Duration>,
     has_statistics: bool,
     has_latencies: bool,
     listener: Option<Listener>,
@@ -44,6 +51,22 @@ impl EngineBuilder {
     #[must_use]
     pub const fn eviction(mut self, eviction: Eviction) -> Self {
         self.store.eviction = eviction;
+        self
+    }
+
+    /// Removes a key that was neither read nor written for this time, also if its lifetime is longer. That counts as
+    /// its expiry. The time is approximate: a key stays for up to a third longer, and all times begin anew in `open`.
+    #[must_use]
+    pub const fn time_to_idle(mut self, time: Duration) -> Self {
+        self.time_to_idle = Some(time);
+        self
+    }
+
+    /// Sets how long the callers of [`Engine::get_or_compute`] wait for another one's closure at most, before one of
+    /// them runs its own closure too. The default is 5 seconds.
+    #[must_use]
+    pub const fn recompute_after(mut self, time: Duration) -> Self {
+        self.recompute_after = Some(time);
         self
     }
 
@@ -80,7 +103,19 @@ impl EngineBuilder {
     /// `fork`.
     #[must_use]
     pub fn listener(mut self, listener: impl Fn(EngineEvent) + Send + Sync + 'static) -> Self {
-        self.listener = Some(Listener(Arc::new(listener)));
+        self.listener =
+            Some(Listener { call: Arc::new(move |event, _| listener(event)), wants_values: false });
+        self
+    }
+
+    /// Does what [`listener`](Self::listener) does, and also passes the value that the key has had. That is `None` for
+    /// a collection, and for an event without a key. Values count toward the bytes that may wait.
+    #[must_use]
+    pub fn listener_with_values(
+        mut self,
+        listener: impl Fn(EngineEvent, Option<Vec<u8>>) + Send + Sync + 'static,
+    ) -> Self {
+        self.listener = Some(Listener { call: Arc::new(listener), wants_values: true });
         self
     }
 
@@ -100,8 +135,8 @@ impl EngineBuilder {
         // With a secret seed, nobody can choose keys that are all in one shard.
         let config = StoreConfig { hash_seed: RandomState::new().hash_one(()), shards, ..self.store };
         let memory = GuestMemory::begin(config.memory_bytes_max);
-        let (mut state, snapshots) = match self.directory {
-            None => (State::new(Store::new(&config), None, memory), None),
+        let (store, log, snapshots) = match self.directory {
+            None => (Store::new(&config), None, None),
             Some((path, durability)) => {
                 let directory = Directory::open(&path)?;
                 let now = wall_time();
@@ -115,18 +150,24 @@ impl EngineBuilder {
                 store.loading().remove_expired(now);
                 store.cache().evict_only_plain_strings();
                 let snapshots = Snapshots::new(directory, loaded.snapshot, &store, &log);
-                (State::new(store, Some(log), memory), Some(snapshots))
+                (store, Some(log), Some(snapshots))
             }
         };
-        state.meter = self.has_statistics.then(|| Meter::new(self.has_latencies));
-        if self.has_statistics || self.listener.is_some() {
-            let sender = self.listener.map(|listener| EventSender::start(listener, origin));
-            let sender = sender.transpose().map_err(EngineError::Thread)?;
-            state.events = Some(Box::new(Events::begin(&state.store, sender).into()));
-        }
+        let sender = self.listener.map(|listener| EventSender::start(listener, origin));
+        let sender = sender.transpose().map_err(EngineError::Thread)?;
+        let is_observed = self.has_statistics || sender.is_some();
+        let state = Arc::new(State {
+            computations: Computations::new(self.recompute_after.unwrap_or(RECOMPUTE_AFTER_DEFAULT)),
+            housekeeping: Housekeeping::begin(&store, self.time_to_idle.map(|time| time.min(LIFETIME_MAX))),
+            meter: self.has_statistics.then(|| Meter::new(self.has_latencies)),
+            events: is_observed.then(|| Box::new(Events::begin(&store, sender).into())),
+            store,
+            log,
+            _memory: memory,
+        });
+        state.store.set_keeper(StoreKeeper(Arc::downgrade(&state)));
         state.now();
-        let state = Arc::new(state);
-        let maintenance = Maintenance::start(Arc::clone(&state), snapshots).map_err(EngineError::Thread)?;
+        let maintenance = Maintenance::start(&state, snapshots).map_err(EngineError::Thread)?;
         Ok(Engine { state, maintenance: Some(maintenance), origin })
     }
 
@@ -142,6 +183,9 @@ impl EngineBuilder {
                 "with `Durability::None` nothing would be saved: choose another, or leave the directory out",
             ),
             (_, Some((path, _))) if path.as_os_str().is_empty() => Err("the path of the directory is empty"),
+            _ if self.time_to_idle == Some(Duration::ZERO) => {
+                Err("with a time to idle of 0 no key would stay: choose a longer one, or leave it out")
+            }
             _ => Ok(()),
         }
     }

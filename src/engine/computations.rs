@@ -1,155 +1,274 @@
-//! The computations of missing values that are running, and the threads that wait for them.
+//! The computations of missing values, with the calls that run their closures and those that wait.
 //!
-//! Invariant: a key has at most one computation, and no thread waits for one that in turn waits for that thread. A
-//! thread may take these locks while it has a shard, and never takes a shard while it has one of them. The store is
-//! left to the caller.
+//! A call may wait for a closure that in turn waits for it, or for its thread: a pool such as rayon runs other tasks
+//! within a closure, and a future may never be polled again. The engine cannot see such waits, so no wait is endless.
+//! When the *patience* has run out, one waiter runs its own closure too, and the first run to end ends the computation.
+//! The patience falls when such a run has won, and rises again when it was needless.
+//!
+//! Invariant: a key has at most one computation that new calls join. A thread takes a shard, a part and a computation's
+//! lock in this order, and wakes nobody under them. The store is left to the caller.
 
 use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::task::{Context, Poll, Waker};
 use std::thread::{self, ThreadId};
+use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use crossbeam::utils::CachePadded;
+use slab::Slab;
 
-use crate::config::engine::COMPUTATION_PARTS;
+use crate::config::engine::{COMPUTATION_PARTS, NESTED_RUNS_MAX, PATIENCE_MIN, PATIENCE_RUNS};
 use crate::error::EngineError;
 use crate::fork::Origin;
+use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::KeyHash;
 use annulus_store::Absence;
 
-/// What each waiting thread waits for. All engines share this, because a cycle may lead through several of them.
-static WAITS: Mutex<HashMap<ThreadId, Arc<Computation>, BuildHasherDefault<DefaultHasher>>> =
-    Mutex::new(HashMap::with_hasher(BuildHasherDefault::new()));
+type Part = HashMap<KeyHash, Vec<Arc<Computation>>>;
 
-type Part = Mutex<Vec<Arc<Computation>>>;
+/// The computations of an engine that have a run.
+pub(crate) struct Computations {
+    parts: OnceLock<Box<[CachePadded<Mutex<Part>>]>>,
+    patience: Mutex<Duration>,
+    patience_max: Duration,
+}
 
-/// The running computations of an engine.
-#[derive(Default)]
-pub(crate) struct Computations(OnceLock<Box<[CachePadded<Part>]>>);
-
-/// One run of a user's closure.
 pub(crate) struct Computation {
-    hash: KeyHash,
-    key: Box<[u8]>,
-    thread: ThreadId,
+    pub(crate) hash: KeyHash,
+    pub(crate) key: Box<[u8]>,
     origin: Origin,
     /// The store reports each creation of the key here, so a `put` need not know of computations.
     absence: OnceLock<Absence>,
     /// The store keeps no trace of the removal of an absent key, so the engine records that itself.
     is_removed: AtomicBool,
-    /// It is set at the end, and has no value after a failure.
-    outcome: OnceLock<Option<Vec<u8>>>,
+    progress: Mutex<Progress>,
 }
 
-/// What a thread does that has missed a key.
+struct Progress {
+    end: Option<End>,
+    runs: usize,
+    /// When the last run began, and how long a waiter had waited for the one before it.
+    last_run: (Instant, Duration),
+    /// The thread of each run whose closure is executing.
+    threads: Vec<ThreadId>,
+    is_cyclic: bool,
+    waiters: Slab<Option<Waker>>,
+}
+
+/// What the waiters of a computation learn.
+#[derive(Clone)]
+pub(crate) enum End {
+    Value(Bytes),
+    Failure,
+    /// Its runs were cancelled, or have found the key present.
+    Abandoned,
+}
+
+/// What a call does that has missed a key.
 pub(crate) enum Role<'c> {
-    Computes(Running<'c>),
-    Waits(Arc<Computation>),
+    Runs(Run<'c>),
+    Waits(Waiter<'c>),
 }
 
-/// The computation of this thread, which ends when this is dropped.
-pub(crate) struct Running<'c> {
-    part: &'c Part,
+/// The right to run a closure. If the last one is dropped without an end, the waiters begin anew.
+pub(crate) struct Run<'c> {
+    computations: &'c Computations,
     computation: Arc<Computation>,
+    /// When it began, unless it is the first one.
+    overtaking_since: Option<Instant>,
+}
+
+/// Resolves to the end of a computation, or to a further run of it.
+pub(crate) struct Waiter<'c> {
+    computations: &'c Computations,
+    computation: Arc<Computation>,
+    place: usize,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn part_of(parts: &[CachePadded<Part>], hash: KeyHash) -> &Part {
-    &parts[hash.0 as usize % COMPUTATION_PARTS]
-}
-
 impl Computations {
+    pub(crate) fn new(patience_max: Duration) -> Self {
+        Self { parts: OnceLock::new(), patience: Mutex::new(patience_max), patience_max }
+    }
+
+    /// How long the waiters of a computation let its first run go on alone.
+    pub(crate) fn patience(&self) -> Duration {
+        *lock(&self.patience)
+    }
+
+    fn part_of(&self, hash: KeyHash) -> MutexGuard<'_, Part> {
+        let parts =
+            self.parts.get_or_init(|| (0..COMPUTATION_PARTS).map(|_| CachePadded::default()).collect());
+        lock(&parts[hash.0 as usize % COMPUTATION_PARTS])
+    }
+
     /// Finds the computation of a key, or begins one.
-    pub(crate) fn join(&self, (hash, key): (KeyHash, &[u8])) -> Role<'_> {
-        let parts = self.0.get_or_init(|| (0..COMPUTATION_PARTS).map(|_| CachePadded::default()).collect());
-        let part = part_of(parts, hash);
-        let mut running = lock(part);
-        // In the child of a `fork`, the thread of an inherited computation may not exist.
-        if let Some(other) =
-            running.iter().find(|other| other.is_of(hash, key) && !other.origin.is_ancestor())
-        {
-            return Role::Waits(Arc::clone(other));
-        }
-        let computation = Arc::new(Computation {
-            hash,
-            key: key.into(),
-            thread: thread::current().id(),
-            origin: Origin::present(),
-            absence: OnceLock::new(),
-            is_removed: AtomicBool::new(false),
-            outcome: OnceLock::new(),
-        });
-        running.push(Arc::clone(&computation));
-        Role::Computes(Running { part, computation })
-    }
-
-    /// Outdates the computation of a key that is being removed, under the lock of its shard.
-    #[inline(always)]
-    pub(crate) fn on_removal(&self, hash: KeyHash, key: &[u8]) {
-        if let Some(parts) = self.0.get() {
-            outdate(part_of(parts, hash), hash, key);
-        }
-    }
-
-    /// Outdates all computations, and returns the hashes of their keys.
-    pub(crate) fn outdate_all(&self) -> Vec<KeyHash> {
-        let mut hashes = Vec::new();
-        for part in self.0.get().into_iter().flatten() {
-            for computation in lock(part).iter() {
-                computation.is_removed.store(true, Ordering::Release);
-                hashes.push(computation.hash);
+    pub(crate) fn join(&self, (hash, key): (KeyHash, &[u8])) -> Result<Role<'_>, EngineError> {
+        let mut part = self.part_of(hash);
+        let others = part.entry(hash).or_default();
+        let thread = thread::current().id();
+        let mut depth = 0;
+        // The computations are in the order of their beginnings, and only the last one can be joined.
+        for other in others.iter().filter(|other| other.is_of(key)) {
+            let mut progress = lock(&other.progress);
+            let own_runs = progress.threads.iter().filter(|it| **it == thread).count();
+            depth += own_runs;
+            // Without the mark, a closure that needs its key twice would run for each of countless paths.
+            progress.is_cyclic |= depth >= NESTED_RUNS_MAX;
+            if progress.is_cyclic && own_runs > 0 {
+                return Err(EngineError::Cycle);
+            }
+            if progress.end.is_none() && !other.is_outdated() {
+                return Ok(match depth {
+                    0 => Role::Waits(self.wait_for(other, &mut progress)),
+                    // The closure below this call cannot end before it.
+                    _ => Role::Runs(self.overtake(other, &mut progress, Duration::ZERO)),
+                });
             }
         }
-        hashes
+        let computation = Arc::new(Computation::begin(hash, key));
+        others.push(Arc::clone(&computation));
+        Ok(Role::Runs(Run { computations: self, computation, overtaking_since: None }))
     }
-}
 
-#[cold]
-#[inline(never)]
-fn outdate(part: &Part, hash: KeyHash, key: &[u8]) {
-    for computation in lock(part).iter().filter(|computation| computation.is_of(hash, key)) {
-        computation.is_removed.store(true, Ordering::Release);
+    fn wait_for(&self, computation: &Arc<Computation>, progress: &mut Progress) -> Waiter<'_> {
+        Waiter {
+            computations: self,
+            computation: Arc::clone(computation),
+            place: progress.waiters.insert(None),
+        }
+    }
+
+    fn overtake(&self, computation: &Arc<Computation>, progress: &mut Progress, waited: Duration) -> Run<'_> {
+        let now = Instant::now();
+        progress.runs += 1;
+        progress.last_run = (now, waited);
+        Run { computations: self, computation: Arc::clone(computation), overtaking_since: Some(now) }
+    }
+
+    /// Outdates the computations of a key that is being removed, under the lock of its shard.
+    #[inline(always)]
+    pub(crate) fn on_removal(&self, hash: KeyHash, key: &[u8]) {
+        if self.parts.get().is_some() {
+            self.outdate(hash, key);
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn outdate(&self, hash: KeyHash, key: &[u8]) {
+        seeded_bug!(RemovalOutdatesNothing => return);
+        let part = self.part_of(hash);
+        part.get(&hash).into_iter().flatten().filter(|it| it.is_of(key)).for_each(|it| it.outdate());
+    }
+
+    /// The computations that are not outdated.
+    pub(crate) fn current(&self) -> Vec<Arc<Computation>> {
+        let mut all = Vec::new();
+        for part in self.parts.get().into_iter().flatten() {
+            all.extend(lock(part).values().flatten().cloned());
+        }
+        all.retain(|computation| !computation.origin.is_ancestor() && !computation.is_outdated());
+        all
+    }
+
+    /// Wakes the waiters whose patience has run out, because a future has no timer.
+    pub(crate) fn wake_overdue(&self) {
+        let patience = self.patience();
+        for part in self.parts.get().into_iter().flatten() {
+            let mut wakers = Vec::new();
+            for mut progress in lock(part).values().flatten().map(|it| lock(&it.progress)) {
+                if !progress.waiters.is_empty() && progress.overdue(patience).is_some() {
+                    wakers.extend(progress.take_wakers());
+                }
+            }
+            wakers.into_iter().for_each(Waker::wake);
+        }
     }
 }
 
 impl Computation {
-    fn is_of(&self, hash: KeyHash, key: &[u8]) -> bool {
-        self.hash == hash && *self.key == *key
+    fn begin(hash: KeyHash, key: &[u8]) -> Self {
+        let progress = Progress {
+            end: None,
+            runs: 1,
+            last_run: (Instant::now(), Duration::ZERO),
+            threads: Vec::new(),
+            is_cyclic: false,
+            waiters: Slab::new(),
+        };
+        Self {
+            hash,
+            key: key.into(),
+            origin: Origin::present(),
+            absence: OnceLock::new(),
+            is_removed: AtomicBool::new(false),
+            progress: Mutex::new(progress),
+        }
+    }
+
+    /// In the child of a `fork`, the threads of an inherited computation may not exist.
+    fn is_of(&self, key: &[u8]) -> bool {
+        *self.key == *key && !self.origin.is_ancestor()
+    }
+
+    /// Keeps its value out of the store, and later calls from waiting for it.
+    pub(crate) fn outdate(&self) {
+        self.is_removed.store(true, Ordering::Release);
     }
 
     /// Whether its key was written or removed since it began.
     fn is_outdated(&self) -> bool {
         self.is_removed.load(Ordering::Acquire) || self.absence.get().is_some_and(|absence| !absence.lasts())
     }
+}
 
-    /// Waits for its end. Returns its value, unless it has failed, or was outdated before this call.
-    pub(crate) fn wait(self: Arc<Self>) -> Result<Option<Vec<u8>>, EngineError> {
-        let is_outdated = self.is_outdated();
-        let this_thread = thread::current().id();
-        let mut waits = lock(&WAITS);
-        let mut next = Some(&self);
-        while let Some(awaited) = next.filter(|awaited| awaited.outcome.get().is_none()) {
-            if awaited.thread == this_thread {
-                return Err(EngineError::Cycle);
-            }
-            next = waits.get(&awaited.thread);
-        }
-        waits.insert(this_thread, Arc::clone(&self));
-        drop(waits);
-        let outcome = self.outcome.wait();
-        lock(&WAITS).remove(&this_thread);
-        Ok(if is_outdated { None } else { outcome.clone() })
+impl Progress {
+    /// The wait that has run out, if one has. Each is twice as long as the last one, so a slow source gets few runs.
+    fn overdue(&self, patience: Duration) -> Option<Duration> {
+        let (begun, waited) = self.last_run;
+        Some(patience.max(waited.saturating_mul(2))).filter(|wait| begun.elapsed() >= *wait)
+    }
+
+    fn take_wakers(&mut self) -> Vec<Waker> {
+        self.waiters.iter_mut().filter_map(|(_, waker)| waker.take()).collect()
     }
 }
 
-impl Running<'_> {
-    /// Lets each later creation of the key outdate the computation.
+impl<'c> Future for Waiter<'c> {
+    type Output = Result<End, Run<'c>>;
+
+    fn poll(self: std::pin::Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let patience = self.computations.patience();
+        let mut progress = lock(&self.computation.progress);
+        if let Some(end) = &progress.end {
+            return Poll::Ready(Ok(end.clone()));
+        }
+        if let Some(waited) = progress.overdue(patience) {
+            return Poll::Ready(Err(self.computations.overtake(&self.computation, &mut progress, waited)));
+        }
+        progress.waiters[self.place] = Some(context.waker().clone());
+        Poll::Pending
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        let waker = lock(&self.computation.progress).waiters.remove(self.place);
+        // The last handle of a task may drop another waiter.
+        drop(waker);
+    }
+}
+
+impl Run<'_> {
+    /// Lets each later creation of the key outdate the computation, unless another run has done that already.
     pub(crate) fn watch(&self, absence: Absence) {
-        assert!(self.computation.absence.set(absence).is_ok(), "a computation watches its key once");
+        self.computation.absence.get_or_init(|| absence);
     }
 
     /// Whether the key was written or removed meanwhile. The answer lasts while the key's shard is locked.
@@ -157,22 +276,88 @@ impl Running<'_> {
         self.computation.is_outdated()
     }
 
-    /// Ends the computation, and passes its value to the threads that wait.
-    pub(crate) fn succeed(self, value: &[u8]) {
-        self.end(Some(value));
+    /// Executes the user's closure, or polls its future. A panic there is a failure of the computation.
+    pub(crate) fn enter<R>(&self, execute: impl FnOnce() -> R) -> R {
+        let mut entered = Entered { run: self, thread: thread::current().id(), has_returned: false };
+        lock(&self.computation.progress).threads.push(entered.thread);
+        let result = execute();
+        entered.has_returned = true;
+        result
     }
 
-    fn end(&self, value: Option<&[u8]>) {
-        self.computation.outcome.get_or_init(|| {
-            lock(self.part).retain(|other| !Arc::ptr_eq(other, &self.computation));
-            let is_awaited = Arc::strong_count(&self.computation) > 1;
-            value.filter(|_| is_awaited).map(<[u8]>::to_vec)
-        });
+    /// Passes a value to the waiters, unless another run has ended before.
+    pub(crate) fn succeed(&self, value: &[u8]) {
+        let mut progress = lock(&self.computation.progress);
+        if progress.end.is_some() {
+            return;
+        }
+        if progress.runs > 1 {
+            self.adapt_patience(progress.last_run.1);
+        }
+        let is_awaited = !progress.waiters.is_empty();
+        progress.end =
+            Some(End::Value(if is_awaited { Bytes::copy_from_slice(value) } else { Bytes::new() }));
+        wake_all(progress);
+    }
+
+    /// The same for a failure.
+    pub(crate) fn fail(&self) {
+        let mut progress = lock(&self.computation.progress);
+        progress.end.get_or_insert(End::Failure);
+        wake_all(progress);
+    }
+
+    /// This run has won against others, the last of which has begun after such a wait.
+    fn adapt_patience(&self, waited: Duration) {
+        let mut patience = lock(&self.computations.patience);
+        *patience = match self.overtaking_since {
+            Some(begun) => (*patience).min((begun.elapsed() * PATIENCE_RUNS).max(PATIENCE_MIN)),
+            None => (*patience).max(waited.saturating_mul(2)).min(self.computations.patience_max),
+        };
     }
 }
 
-impl Drop for Running<'_> {
+fn wake_all(mut progress: MutexGuard<'_, Progress>) {
+    let wakers = progress.take_wakers();
+    drop(progress);
+    wakers.into_iter().for_each(Waker::wake);
+}
+
+impl Drop for Run<'_> {
     fn drop(&mut self) {
-        self.end(None);
+        let computation = &self.computation;
+        let mut part = self.computations.part_of(computation.hash);
+        let mut progress = lock(&computation.progress);
+        progress.runs -= 1;
+        if progress.runs > 0 {
+            return;
+        }
+        let all = part.get_mut(&computation.hash).expect("a computation is listed while it has a run");
+        all.retain(|other| !Arc::ptr_eq(other, computation));
+        if all.is_empty() {
+            part.remove(&computation.hash);
+        }
+        drop(part);
+        progress.end.get_or_insert(End::Abandoned);
+        wake_all(progress);
+    }
+}
+
+/// The time in which a thread is within a user's closure.
+struct Entered<'r> {
+    run: &'r Run<'r>,
+    thread: ThreadId,
+    has_returned: bool,
+}
+
+impl Drop for Entered<'_> {
+    fn drop(&mut self) {
+        let mut progress = lock(&self.run.computation.progress);
+        let place = progress.threads.iter().rposition(|thread| *thread == self.thread);
+        progress.threads.swap_remove(place.expect("the thread has entered"));
+        drop(progress);
+        if !self.has_returned {
+            self.run.fail();
+        }
     }
 }

@@ -39,18 +39,28 @@ pub enum EngineError {
     /// The disk of the directory has less than 128 MiB free. Keys can still be read and removed.
     #[error("the disk of the directory is nearly full: free some space")]
     DiskFull,
-    /// The closure of an [update](crate::Engine::update) has tried to write.
-    #[error("the closure of an update may run several times, so it must not write: write after the update")]
+    /// The closure of an [update](crate::Engine::update) has written in each of many tries, and its key has changed
+    /// each time. The writes of the closure stay.
+    #[error("the closure of an update writes, and so keeps changing the key: write after the update")]
     NestedWrite,
     /// Other threads have changed the key each time that the closure of an [update](crate::Engine::update) ran.
     #[error(
         "the key has changed during each of many tries of an update: make its closure faster, or try again"
     )]
     Contended,
-    /// The closure of a [computation](crate::Engine::get_or_compute) needs its own key, perhaps through other keys and
-    /// other threads.
+    /// A key of a [batch](crate::WriteBatch::require) lacks the value that the batch requires.
+    #[error("a key lacks the value that the batch requires: read it again, and make a new batch")]
+    Conflict,
+    /// The closure of a [computation](crate::Engine::get_or_compute) needs its own key again and again, perhaps through
+    /// other keys.
     #[error("the computation of a key needs that key itself: compute it only from keys that do not need it")]
     Cycle,
+    /// The call has waited for the closure of another one, which has failed or panicked. That call has the reason.
+    #[error("the computation for which this call has waited has failed: see the error of its own caller")]
+    ComputationFailed,
+    /// The closure of another call has not ended [within the given time](crate::Engine::get_or_compute_within).
+    #[error("another call is still computing the value: try again later, or wait longer")]
+    TimedOut,
     /// A change is in memory, and may be missing when the directory is opened again. After a lack of space, of file
     /// descriptors or of the system's memory, it is saved when that lack ends. After any other error, further writes
     /// are [refused](Self::Stopped).

@@ -28,6 +28,9 @@ impl Events {
         // The store counts evictions by itself, so only a listener needs their events.
         let classes: &[u8] = if sender.is_some() { b"Exe" } else { b"Ex" };
         store.listeners().set_announced(EventClasses::parse(classes).expect("these classes exist"));
+        if sender.as_ref().is_some_and(EventSender::wants_values) {
+            store.listeners().announcements().keep_values();
+        }
         Self { collected: Mutex::default(), sender }
     }
 
@@ -44,15 +47,16 @@ impl Events {
             return;
         }
         let Collected { list, expirations } = &mut *self.collected();
-        announcements.take(list);
+        let mut values = announcements.take_with_values(list).into_iter();
         list.drain(|key, event, _| {
+            let value = values.next().flatten();
             if Space::of(key).0 != Space::DEFAULT {
                 return;
             }
             let is_expired = event == KeyEvent::Expired;
             *expirations += u64::from(is_expired);
             if let Some(sender) = &self.sender {
-                sender.send(key, if is_expired { EngineEvent::Expired } else { EngineEvent::Evicted });
+                sender.send(key, value, if is_expired { EngineEvent::Expired } else { EngineEvent::Evicted });
             }
         });
     }

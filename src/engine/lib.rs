@@ -21,6 +21,7 @@ mod each;
 mod error;
 mod events;
 mod fork;
+mod housekeeping;
 mod lifetimes;
 mod listener;
 mod lock;
@@ -40,6 +41,7 @@ use std::sync::Arc;
 
 pub use batch::WriteBatch;
 pub use builder::EngineBuilder;
+pub use compute::Computed;
 pub use error::EngineError;
 pub use listener::EngineEvent;
 pub use read::Entries;
@@ -136,7 +138,7 @@ impl Engine {
             std::mem::forget((maintenance, Arc::clone(&self.state)));
             return self.state.log.as_ref().map_or(Ok(()), |_| Err(EngineError::Forked));
         }
-        maintenance.stop();
+        maintenance.stop(&self.state);
         let Some(log) = &self.state.log else { return Ok(()) };
         let handed_over = self.state.hand_over_lifetimes();
         self.state.collect_events();

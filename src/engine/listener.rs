@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::{io, mem, thread};
 
+use bytes::Bytes;
+
 use crate::config::engine::{EVENT_BYTES, QUEUED_EVENT_BYTES_MAX};
 use crate::fork::Origin;
 
@@ -17,7 +19,7 @@ use crate::fork::Origin;
 pub enum EngineEvent {
     /// This key was removed to make room.
     Evicted(Vec<u8>),
-    /// The lifetime of this key has ended.
+    /// The lifetime of this key has ended, or its time to idle.
     Expired(Vec<u8>),
     /// So many events are missing at this place, because the listener was too slow.
     Dropped(u64),
@@ -25,7 +27,15 @@ pub enum EngineEvent {
 
 /// The closure of a user.
 #[derive(Clone)]
-pub(crate) struct Listener(pub(crate) Arc<dyn Fn(EngineEvent) + Send + Sync>);
+pub(crate) struct Listener {
+    pub(crate) call: Arc<Call>,
+    pub(crate) wants_values: bool,
+}
+
+type Call = dyn Fn(EngineEvent, Option<Vec<u8>>) + Send + Sync;
+
+/// A long value is copied only by the listener's thread.
+type EventWithValue = (EngineEvent, Option<Bytes>);
 
 // Only the listener's own thread calls it, so a panic of a builder's owner leaves nothing of it half done.
 impl RefUnwindSafe for Listener {}
@@ -42,6 +52,7 @@ pub(crate) struct EventSender {
     queue: Arc<Queue>,
     origin: Origin,
     dropped: AtomicU64,
+    wants_values: bool,
 }
 
 #[derive(Default)]
@@ -52,7 +63,7 @@ struct Queue {
 
 #[derive(Default)]
 struct Waiting {
-    events: Vec<EngineEvent>,
+    events: Vec<EventWithValue>,
     bytes: usize,
     /// The number of events that were dropped behind those.
     dropped: u64,
@@ -65,14 +76,14 @@ impl Queue {
     }
 
     /// Waits for events, and takes all. Returns `None` when no more can come.
-    fn take(&self) -> Option<Vec<EngineEvent>> {
+    fn take(&self) -> Option<Vec<EventWithValue>> {
         let is_idle = |waiting: &mut Waiting| waiting.events.is_empty() && !waiting.is_closed;
         let waiting = self.has_changed.wait_while(self.waiting(), is_idle);
         let mut waiting = waiting.unwrap_or_else(PoisonError::into_inner);
         let mut events = mem::take(&mut waiting.events);
         waiting.bytes = 0;
         if waiting.dropped > 0 {
-            events.push(EngineEvent::Dropped(mem::take(&mut waiting.dropped)));
+            events.push((EngineEvent::Dropped(mem::take(&mut waiting.dropped)), None));
         }
         (!events.is_empty()).then_some(events)
     }
@@ -82,18 +93,27 @@ impl EventSender {
     /// Starts the thread of a listener.
     pub(crate) fn start(listener: Listener, origin: Origin) -> io::Result<Self> {
         let queue = Arc::new(Queue::default());
-        let sender = Self { queue: Arc::clone(&queue), origin, dropped: AtomicU64::new(0) };
+        let sender = Self {
+            queue: Arc::clone(&queue),
+            origin,
+            dropped: AtomicU64::new(0),
+            wants_values: listener.wants_values,
+        };
         thread::Builder::new().name("annulus-events".into()).spawn(move || {
-            for event in std::iter::from_fn(|| queue.take()).flatten() {
+            for (event, value) in std::iter::from_fn(|| queue.take()).flatten() {
                 // The panic hook has reported a panic, which costs only this event.
-                let _ = catch_unwind(AssertUnwindSafe(|| (listener.0)(event)));
+                let _ = catch_unwind(AssertUnwindSafe(|| (listener.call)(event, value.map(Vec::from))));
             }
         })?;
         Ok(sender)
     }
 
+    pub(crate) const fn wants_values(&self) -> bool {
+        self.wants_values
+    }
+
     /// Adds the event that `make` makes of a key, or drops it.
-    pub(crate) fn send(&self, key: &[u8], make: fn(Vec<u8>) -> EngineEvent) {
+    pub(crate) fn send(&self, key: &[u8], value: Option<Bytes>, make: fn(Vec<u8>) -> EngineEvent) {
         if self.origin.is_ancestor() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
@@ -106,8 +126,8 @@ impl EventSender {
             return;
         }
         let was_empty = waiting.events.is_empty();
-        waiting.bytes += key.len() + EVENT_BYTES;
-        waiting.events.push(make(key.to_vec()));
+        waiting.bytes += key.len() + value.as_ref().map_or(0, Bytes::len) + EVENT_BYTES;
+        waiting.events.push((make(key.to_vec()), value));
         drop(waiting);
         if was_empty {
             self.queue.has_changed.notify_one();

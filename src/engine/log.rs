@@ -181,7 +181,6 @@ impl Log {
     }
 
     /// Returns when this group is saved.
-    #[inline(never)]
     pub(crate) fn save(&self, store: &Store, group: u64) -> Result<(), EngineError> {
         self.check_process()?;
         let Some(mut writer) = self.take(|| store.journal().saved() >= group)? else { return Ok(()) };

@@ -26,7 +26,8 @@ macro_rules! operations {
 operations! {
     Read "read", GetMany "get_many", ReadEach "read_each", TimeToLive "time_to_live", GetOrCompute "get_or_compute",
     Put "put", PutEach "put_each", Remove "remove", CompareAndSet "compare_and_set", Update "update", Apply "apply",
-    Increment "increment", SetLifetime "set_lifetime", Retain "retain", Clear "clear", Sync "sync"
+    Increment "increment", SetLifetime "set_lifetime", Retain "retain", Clear "clear", Sync "sync",
+    ContainsKey "contains_key", Take "take"
 }
 
 /// Which numbers of slots belong to a thread. A thread has the same number in all engines.
@@ -68,11 +69,16 @@ impl Slot {
 pub(crate) struct Meter {
     slots: Box<[OnceLock<Box<CachePadded<Slot>>>]>,
     measures_latencies: bool,
+    pub(crate) unstored_values: AtomicU64,
 }
 
 impl Meter {
     pub(crate) fn new(measures_latencies: bool) -> Self {
-        Self { slots: (0..=METERED_THREADS_MAX).map(|_| OnceLock::new()).collect(), measures_latencies }
+        Self {
+            slots: (0..=METERED_THREADS_MAX).map(|_| OnceLock::new()).collect(),
+            measures_latencies,
+            unstored_values: AtomicU64::new(0),
+        }
     }
 
     fn own_slot(&self) -> &Slot {
@@ -98,7 +104,10 @@ impl Meter {
 
     /// The hits, misses and latencies of all threads.
     pub(crate) fn total(&self) -> Statistics {
-        let mut total = Statistics::default();
+        let mut total = Statistics {
+            unstored_values: self.unstored_values.load(Ordering::Relaxed),
+            ..Statistics::default()
+        };
         for slot in self.slots.iter().filter_map(OnceLock::get) {
             total.hits += slot.hits.load(Ordering::Relaxed);
             total.misses += slot.misses.load(Ordering::Relaxed);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::Engine;
 use crate::error::EngineError;
 use crate::meter::Operation;
-use crate::state::expiry_after;
+use crate::state::{State, expiry_after};
 use annulus_store::LiveCell;
 use annulus_value::mutation::{Mutation, NewValue};
 use annulus_value::string::parse_integer;
@@ -20,17 +20,17 @@ impl Engine {
     /// [`EngineError::NotAnInteger`], [`EngineError::Overflow`], [`EngineError::WrongType`], [`EngineError::OfImport`],
     /// and those of [`put`](Self::put).
     pub fn increment(&self, key: impl AsRef<[u8]>, amount: i64) -> Result<i64, EngineError> {
-        let _timer = self.state.time(Operation::Increment);
-        let state = &self.state;
-        let key = key.as_ref();
-        state.change((state.hash(key)?, key), |cell| {
-            let number = match cell {
-                Some(cell) => parse_integer(state.own_string(cell)?).ok_or(EngineError::NotAnInteger)?,
-                None => 0,
-            };
-            let sum = number.checked_add(amount).ok_or(EngineError::Overflow)?;
-            Ok((Mutation::string(NewValue::Integer(sum), cell.and_then(LiveCell::expires_at)), sum))
-        })
+        self.state.increment(key.as_ref(), amount, None)
+    }
+
+    /// Does what [`increment`](Self::increment) does, but a key that was absent expires after `lifetime`.
+    pub fn increment_for(
+        &self,
+        key: impl AsRef<[u8]>,
+        amount: i64,
+        lifetime: Duration,
+    ) -> Result<i64, EngineError> {
+        self.state.increment(key.as_ref(), amount, Some(lifetime))
     }
 
     /// Lets a key expire after `lifetime` from now, or never if that is `None`. Returns whether the key exists.
@@ -69,12 +69,32 @@ impl Engine {
                 Ok(Some(exists)) => return Ok(exists),
                 // Another thread has written the key since the copy was made.
                 Ok(None) => {}
-                // An expiry time takes a few bytes, and the store evicts only for a new value.
-                Err(EngineError::MemoryFull) if !rewrites && state.store.cache().evictor().evicts() => {
+                // An expiry time takes a few bytes, and the store makes room only for a new value.
+                Err(EngineError::MemoryFull) if !rewrites && state.store.cache().may_make_room() => {
                     rewrites = true;
                 }
                 Err(error) => return Err(error),
             }
         }
+    }
+}
+
+impl State {
+    #[inline]
+    fn increment(&self, key: &[u8], amount: i64, lifetime: Option<Duration>) -> Result<i64, EngineError> {
+        let _timer = self.time(Operation::Increment);
+        let key = (self.hash(key)?, key);
+        let first_expiry = lifetime.map(|lifetime| expiry_after(self.now_for_saving(), lifetime));
+        self.change(key, |cell| {
+            let number = match cell {
+                Some(cell) => parse_integer(self.own_string(cell)?).ok_or(EngineError::NotAnInteger)?,
+                None => 0,
+            };
+            let sum = number.checked_add(amount).ok_or(EngineError::Overflow)?;
+            Ok((
+                Mutation::string(NewValue::Integer(sum), cell.map_or(first_expiry, LiveCell::expires_at)),
+                sum,
+            ))
+        })
     }
 }

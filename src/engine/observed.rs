@@ -7,7 +7,6 @@ use std::cell::Cell;
 use crate::error::EngineError;
 use crate::meter::Operation;
 use crate::state::{State, check_value, clock};
-use annulus_core::notification::KeyEvent;
 use annulus_core::types::{KeyHash, WallTime};
 use annulus_store::access::accessor::Precedence;
 use annulus_store::{LiveCell, LockMode, OutOfMemory, is_long};
@@ -66,20 +65,21 @@ impl State {
     ) -> Result<R, OutOfMemory> {
         let accessor = self.store.accessor(LockMode::Sleeps, Precedence::Normal);
         loop {
-            let events = Cell::new([None]);
-            let updated = accessor.update_with_events::<true, _, 1>(key, &mut clock(), &events, |cell| {
-                // The store has announced a cell that has expired by its own time, but the clock may be further.
-                let live = cell.filter(|cell| self.lasts(*cell));
-                let (mutation, answer) = decide(live);
-                if cell.is_some() && live.is_none() && !matches!(mutation, Mutation::Keep) {
-                    events.set([Some(KeyEvent::Expired)]);
-                }
-                (mutation, answer)
-            });
+            let updated =
+                accessor.update_with_events::<true, _, 0>(key, &mut clock(), &Cell::new([]), |cell| {
+                    // The clock may be further than the store's time was. The next try then has the store announce the cell.
+                    if cell.is_some_and(|cell| !self.lasts(cell)) {
+                        return (Mutation::Keep, None);
+                    }
+                    let (mutation, answer) = decide(cell);
+                    (mutation, Some(answer))
+                });
             self.collect_events();
-            // Otherwise the write has had to unlock its shard to evict, and has room now.
-            if let Ok(updated) = updated {
-                return updated.map(|updated| updated.answer);
+            // After the outer error, the write has had to unlock its shard to make room.
+            if let Ok(updated) = updated
+                && let Some(answer) = updated?.answer
+            {
+                return Ok(answer);
             }
         }
     }

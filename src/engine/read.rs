@@ -44,6 +44,29 @@ impl Engine {
         self.state.read((self.state.hash(key)?, key), |found| read(found.map(|(_, value)| value)))
     }
 
+    /// Whether the key exists, also as a collection. That does not renew its
+    /// [time to idle](crate::EngineBuilder::time_to_idle).
+    pub fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool, EngineError> {
+        let _timer = self.state.time(Operation::ContainsKey);
+        let state = &self.state;
+        let key = key.as_ref();
+        let key = (state.hash(key)?, key);
+        let keys = state.store.accessor(LockMode::Sleeps, Precedence::Normal);
+        let lasts = |cell: Option<LiveCell<'_>>| cell.map(|cell| state.lasts(cell));
+        // Every read without a lock counts as a use.
+        let unlocked = (!state.housekeeping.removes_idle_keys())
+            .then(|| keys.read(key, (WallTime(0), Need::Head), lasts));
+        let exists = match unlocked {
+            Some(Ok(None)) => false,
+            Some(Ok(Some(true))) => true,
+            _ => keys
+                .uses(key, state.now())
+                .expect("it sleeps on shards, and an engine locks no key")
+                .is_some(),
+        };
+        state.await_saved().map(|()| exists)
+    }
+
     /// The time until the key expires: `None` if it is absent, and [`Duration::MAX`] if it never expires. A key
     /// of an unfinished import stays when that time has run out, as it does in a node.
     pub fn time_to_live(&self, key: impl AsRef<[u8]>) -> Result<Option<Duration>, EngineError> {

@@ -3,6 +3,8 @@
 //! Invariant: only the engine's [own strings](State::own_string) are shown and removed. The removals of a page are
 //! saved before the user's closure runs again.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use crate::Engine;
 use crate::config::engine::{PAGE_BYTES, PAGE_KEYS};
 use crate::error::EngineError;
@@ -24,6 +26,9 @@ impl Engine {
     /// gets another value after the closure has seen it stays. The closure holds up no other thread, and may use the
     /// engine. It sees no collection, no other database and no key of an import, and these all stay.
     ///
+    /// It also sees each key whose value is [being computed](Self::get_or_compute), with an empty value. If it then
+    /// returns `false` or panics, that value is not stored.
+    ///
     /// # Errors
     /// Those of [`remove`](Self::remove). After [`EngineError::Unsaved`], some keys may be gone.
     pub fn retain(&self, mut keeps: impl FnMut(&[u8], &[u8]) -> bool) -> Result<usize, EngineError> {
@@ -32,7 +37,7 @@ impl Engine {
     }
 
     /// Removes all keys that [`retain`](Self::retain) would see, one by one, and returns their number. A key that is
-    /// added meanwhile may stay.
+    /// added meanwhile may stay, but no value that is being computed is stored.
     ///
     /// # Errors
     /// Those of [`retain`](Self::retain).
@@ -45,7 +50,12 @@ impl Engine {
 impl State {
     fn remove_unless(&self, mut keeps: Option<Keeps<'_>>) -> Result<usize, EngineError> {
         self.admit_write()?;
-        self.outdate_computations();
+        // A closure that decodes values may not expect an empty one.
+        self.outdate_computations(|key| {
+            keeps
+                .as_mut()
+                .is_some_and(|keeps| catch_unwind(AssertUnwindSafe(|| keeps(key, &[]))).unwrap_or(false))
+        });
         let mut removed = 0;
         let mut cursor = 0;
         loop {

@@ -59,6 +59,11 @@ impl Snapshots {
         Ok(())
     }
 
+    /// Whether all changes are synced, and neither a snapshot nor a full disk needs further polls.
+    pub(crate) fn is_idle(&self, store: &Store) -> bool {
+        self.writing.is_none() && self.log.synced >= store.journal().last() && !store.journal().is_full()
+    }
+
     /// The time until the next [`poll`](Self::poll) is due.
     pub(crate) fn until_poll(&self, log: &Log) -> Duration {
         Duration::from_nanos(self.poll_at.nanos_since(log.now()))

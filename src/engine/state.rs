@@ -12,6 +12,7 @@ use crate::computations::Computations;
 use crate::config::engine::LIFETIME_MAX;
 use crate::error::EngineError;
 use crate::events::Events;
+use crate::housekeeping::Housekeeping;
 use crate::log::Log;
 use crate::meter::{Meter, Operation, Timer};
 use annulus_core::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX_BOUND};
@@ -24,18 +25,15 @@ pub(crate) struct State {
     pub(crate) store: Store,
     pub(crate) log: Option<Log>,
     pub(crate) computations: Computations,
+    pub(crate) housekeeping: Housekeeping,
     pub(crate) meter: Option<Meter>,
     /// In a box, so that a collection does not write to a cache line that every read needs.
     pub(crate) events: Option<Box<CachePadded<Events>>>,
     /// It is the last field, so that it is dropped after the store.
-    _memory: GuestMemory,
+    pub(crate) _memory: GuestMemory,
 }
 
 impl State {
-    pub(crate) fn new(store: Store, log: Option<Log>, memory: GuestMemory) -> Self {
-        Self { store, log, computations: Computations::default(), meter: None, events: None, _memory: memory }
-    }
-
     /// Whether calls take the [longer paths](crate::observed) that count and announce what they do.
     #[inline(always)]
     pub(crate) const fn is_observed(&self) -> bool {
@@ -133,9 +131,17 @@ impl State {
     #[inline(always)]
     pub(crate) fn save(&self, group: Option<u64>) -> Result<(), EngineError> {
         match (group, &self.log) {
-            (Some(group), Some(log)) => log.save(&self.store, group),
+            (Some(group), Some(log)) => self.save_in(log, group),
             _ => Ok(()),
         }
+    }
+
+    #[inline(never)]
+    fn save_in(&self, log: &Log, group: u64) -> Result<(), EngineError> {
+        let saved = log.save(&self.store, group);
+        // The writer may have stood still for long since it has reported, and its change needs a sync.
+        self.housekeeping.end_rest();
+        saved
     }
 }
 

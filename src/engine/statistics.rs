@@ -11,7 +11,7 @@ use hdrhistogram::Histogram;
 pub struct Statistics {
     /// The keys that `get`, `read`, `get_many`, `read_each` and `get_or_compute` have found.
     pub hits: u64,
-    /// The keys that these methods have not found. A call that waits for another thread's computation counts here.
+    /// The keys that these methods have not found. A call that waits for another one's computation counts here.
     pub misses: u64,
     /// The keys that were removed to make room.
     pub evictions: u64,
@@ -20,8 +20,10 @@ pub struct Statistics {
     /// The events that the [listener](crate::EngineBuilder::listener) does not get, because it was too slow or this
     /// process is a child of `fork`.
     pub dropped_events: u64,
+    /// The computed values that have reached their callers, but could not be stored or saved.
+    pub unstored_values: u64,
     /// The [latencies](crate::EngineBuilder::latencies) of each method that was called, by its name. `get` counts as
-    /// `read`, `put_for` as `put`, and `get_or_compute_for` as `get_or_compute`.
+    /// `read`, and a form of a method, such as `put_for` or `get_or_compute_async`, as that method.
     pub latencies: BTreeMap<&'static str, Latencies>,
 }
 

@@ -4,6 +4,7 @@
 //! that the closure has seen.
 
 use std::cell::Cell;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crossbeam::utils::Backoff;
@@ -11,9 +12,11 @@ use crossbeam::utils::Backoff;
 use crate::Engine;
 use crate::config::engine::UPDATE_TRIES;
 use crate::error::EngineError;
+use crate::log::Log;
 use crate::meter::Operation;
 use crate::state::{State, check_value, clock, expiry_after, string_of};
 use annulus_core::config::KEY_BYTES_MAX;
+use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
 use annulus_store::{LiveCell, LongCopy, OutOfMemory, is_long};
 use annulus_value::mutation::{Mutation, NewValue};
@@ -39,23 +42,8 @@ enum Expiry {
     At(WallTime),
 }
 
-thread_local!(static IS_UPDATING: Cell<bool> = const { Cell::new(false) });
-
-/// Refuses the writes of this thread until it is dropped. One of the updated key would have the update repeat for ever.
-struct Updating;
-
-impl Updating {
-    fn begin() -> Self {
-        IS_UPDATING.set(true);
-        Self
-    }
-}
-
-impl Drop for Updating {
-    fn drop(&mut self) {
-        IS_UPDATING.set(false);
-    }
-}
+// It only tells why an update has given up. A pool may run other calls within a closure, so it must refuse nothing.
+thread_local!(static HAS_WRITTEN: Cell<bool> = const { Cell::new(false) });
 
 impl Engine {
     /// Stores a value that never expires, in the place of whatever the key has.
@@ -82,15 +70,16 @@ impl Engine {
     /// Removes a key, and returns whether it existed.
     pub fn remove(&self, key: impl AsRef<[u8]>) -> Result<bool, EngineError> {
         let _timer = self.state.time(Operation::Remove);
-        let state = &self.state;
-        let key = key.as_ref();
-        let existed = Cell::new(false);
-        state.write_if((state.hash(key)?, key), None, |cell| {
-            existed.set(cell.is_some());
-            // The removal of a cell that has just expired is saved too, so that no wrong clock brings it back.
-            Ok(cell.is_some() || state.log.is_some())
-        })?;
-        Ok(existed.get())
+        Ok(self.state.remove(key.as_ref(), |_| Ok(()))?.is_some())
+    }
+
+    /// Removes a key, and returns the value that it has had. A collection stays, with [`EngineError::WrongType`].
+    pub fn take(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, EngineError> {
+        let _timer = self.state.time(Operation::Take);
+        Ok(self
+            .state
+            .remove(key.as_ref(), |cell| string_of(cell).map(|_| cell.share_whole()))?
+            .map(Vec::from))
     }
 
     /// Gives the key the `new` value if it has the `expected` one, and returns whether it had. `None` stands for an
@@ -111,8 +100,9 @@ impl Engine {
     /// Passes the key's value to `decide`, and makes the change that it returns, with no other write of the key in
     /// between. Returns that change.
     ///
-    /// The closure holds up no other thread, and runs again if another one changes the key meanwhile. It may read. Its
-    /// writes, to any engine, fail with [`EngineError::NestedWrite`]. If it panics, nothing is changed.
+    /// The closure holds up no other thread, and runs again if the key changes meanwhile. It may use the engine, but
+    /// its writes are then repeated too, and one of its own key ends in [`EngineError::NestedWrite`]. If it panics,
+    /// nothing is changed.
     pub fn update(
         &self,
         key: impl AsRef<[u8]>,
@@ -124,12 +114,14 @@ impl Engine {
         let key = key.as_ref();
         let backoff = Backoff::new();
         let key = (state.hash(key)?, key);
+        let mut has_always_written = true;
         for _ in 0..UPDATE_TRIES {
+            HAS_WRITTEN.set(false);
             let (version, change) = state.read(key, |found| {
-                let _updating = Updating::begin();
                 let (version, value) = found.unzip();
                 (version, decide(value))
             })?;
+            has_always_written &= HAS_WRITTEN.get();
             let new = match &change {
                 Change::Keep => return Ok(change),
                 Change::Set(value) => Some((&value[..], Expiry::Kept)),
@@ -138,25 +130,50 @@ impl Engine {
                 }
                 Change::Remove => None,
             };
-            let is_unchanged = |cell: Option<LiveCell<'_>>| Ok(cell.map(LiveCell::version) == version);
+            let is_unchanged = |cell: Option<LiveCell<'_>>| {
+                seeded_bug!(UpdateIgnoresVersion => return Ok(cell.is_some() == version.is_some()));
+                Ok(cell.map(LiveCell::version) == version)
+            };
             if state.write_if(key, new, is_unchanged)? {
                 return Ok(change);
             }
             backoff.snooze();
         }
-        Err(EngineError::Contended)
+        Err(if has_always_written { EngineError::NestedWrite } else { EngineError::Contended })
     }
 }
 
 impl State {
-    /// Refuses a write that is nested in an update or that can never be saved, before it takes any lock.
+    /// Refuses a write that can never be saved, before it takes any lock.
     #[inline(always)]
     pub(crate) fn admit_write(&self) -> Result<(), EngineError> {
-        match &self.log {
-            _ if IS_UPDATING.get() => Err(EngineError::NestedWrite),
-            Some(log) if log.is_barred() => Err(log.refusal()),
-            _ => Ok(()),
+        HAS_WRITTEN.set(true);
+        self.log.as_ref().map_or(Ok(()), |log| self.admit_saved_write(log))
+    }
+
+    #[inline(never)]
+    fn admit_saved_write(&self, log: &Log) -> Result<(), EngineError> {
+        if self.housekeeping.is_resting.load(Ordering::Relaxed) && !log.is_barred() {
+            // The thread has not looked for the files for a while. The log keeps the error.
+            let _ = log.check_files(&self.store);
         }
+        if log.is_barred() { Err(log.refusal()) } else { Ok(()) }
+    }
+
+    /// Removes a key unless `look` refuses its cell, and returns what that has found.
+    #[inline(always)]
+    fn remove<R>(
+        &self,
+        key: &[u8],
+        look: impl Fn(LiveCell<'_>) -> Result<R, EngineError>,
+    ) -> Result<Option<R>, EngineError> {
+        let found = Cell::new(None);
+        self.write_if((self.hash(key)?, key), None, |cell| {
+            found.set(cell.map(&look).transpose()?);
+            // The removal of a cell that has just expired is saved too, so that no wrong clock brings it back.
+            Ok(cell.is_some() || self.log.is_some())
+        })?;
+        Ok(found.into_inner())
     }
 
     fn put(&self, key: &[u8], value: &[u8], expires_at: Option<WallTime>) -> Result<(), EngineError> {
@@ -213,7 +230,10 @@ impl State {
     /// A copy of a long value, unless that exceeds the memory limit: the store refuses such a value without a copy.
     pub(crate) fn copy_long(&self, value: &[u8]) -> Option<LongCopy> {
         let may_fit = self.store.memory().bytes_max().is_none_or(|max| value.len() as u64 <= max);
-        may_fit.then(|| LongCopy::of(value))
+        may_fit.then(|| {
+            self.assist_for(1, value.len());
+            LongCopy::of(value)
+        })
     }
 
     /// Waits until a write, or what it has seen, is saved.

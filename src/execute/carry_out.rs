@@ -554,7 +554,7 @@ fn take_place_in_order<'s>(
 #[cold]
 fn again_with_room(store: &Store, lack: (OutOfMemory, usize)) -> Result<Option<Again>, CommandError> {
     match lack {
-        (OutOfMemory::Values, bytes) if store.cache().evictor().evicts() => Ok(Some(Again::Room(bytes))),
+        (OutOfMemory::Values, bytes) if store.cache().may_make_room() => Ok(Some(Again::Room(bytes))),
         (full, _) => Err(full.into()),
     }
 }

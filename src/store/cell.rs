@@ -37,7 +37,7 @@ use crate::allocation::guest::copy_long;
 use crate::allocation::slabs;
 use crate::cell::segments::ExternalValue;
 use crate::cell::sharing::Shareable;
-use crate::lock_free::slots::ADDRESS_BITS;
+use crate::lock_free::slots::{ADDRESS_BITS, FINGERPRINT_BITS};
 use crate::lock_free::word::{address, pointer};
 use annulus_core::cell_size::{
     EXPIRY_BYTES, HEADER_BYTES, INLINE_VALUE_BYTES_MAX, SLAB_BLOCK_BYTES_MAX, WIDE_BYTES,
@@ -71,6 +71,10 @@ const _: () = assert!(TAGS < ALIGNMENT);
 /// The bits of the pointer above the address belong to its slot. The top ones count the uses of the key in cache mode.
 const USES_SHIFT: u32 = 61;
 pub(crate) const USES_MAX: u8 = (usize::MAX >> USES_SHIFT) as u8;
+/// The two below them count the [passes](crate::expiry::idle) since its last use.
+const AGE_SHIFT: u32 = ADDRESS_BITS + FINGERPRINT_BITS;
+pub(crate) const AGE_MAX: u8 = (1 << (USES_SHIFT - AGE_SHIFT)) - 1;
+pub(crate) const AGE_UNIT: u64 = 1 << AGE_SHIFT;
 const ADDRESS: usize = ((1 << ADDRESS_BITS) - 1) & !TAGS;
 
 /// A bit of a wide cell's references, which is never cleared: it may be changed in place, so only a thread that holds
@@ -81,6 +85,12 @@ const EDITED: u32 = 1 << 31;
 #[inline]
 pub(crate) const fn with_uses(word: u64, uses: u8) -> u64 {
     word & ((1 << USES_SHIFT) - 1) | (uses as u64) << USES_SHIFT
+}
+
+/// The word of a cell that is used now, with its new count of uses.
+#[inline]
+pub(crate) const fn just_used(word: u64, uses: u8) -> u64 {
+    word & (AGE_UNIT - 1) | (uses as u64) << USES_SHIFT
 }
 
 /// Why a cell has no value.
@@ -288,7 +298,7 @@ impl Cell {
     pub(crate) fn into_word(self) -> u64 {
         let cell = ManuallyDrop::new(self);
         assert!(
-            cell.tagged.addr().get() << (u64::BITS - USES_SHIFT) >> (u64::BITS - USES_SHIFT + ADDRESS_BITS)
+            cell.tagged.addr().get() << (u64::BITS - AGE_SHIFT) >> (u64::BITS - AGE_SHIFT + ADDRESS_BITS)
                 == 0
         );
         cell.lend().word()
@@ -390,7 +400,19 @@ impl Cell {
         (self.tagged.addr().get() >> USES_SHIFT) as u8
     }
 
-    /// Sets that count. Writes only the pointer.
+    /// The number of passes since the last use of its key, up to [`AGE_MAX`]. Reads only the pointer.
+    #[inline]
+    pub(crate) fn age(&self) -> u8 {
+        (self.tagged.addr().get() >> AGE_SHIFT) as u8 & AGE_MAX
+    }
+
+    /// Whether a further use would change neither that nor its count of uses.
+    #[inline]
+    pub(crate) fn is_fully_used(&self) -> bool {
+        self.tagged.addr().get() >> AGE_SHIFT == usize::from(USES_MAX) << (USES_SHIFT - AGE_SHIFT)
+    }
+
+    /// Sets its count of uses. Writes only the pointer.
     #[inline]
     pub(crate) fn set_uses(&mut self, uses: u8) {
         let counted =
@@ -461,7 +483,7 @@ impl Cell {
 
     /// Whether the cell belongs to `key`. Most keys are short, and for them a call of `memcmp` would cost more than
     /// this comparison.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn has_key(&self, key: &[u8]) -> bool {
         let own = self.key();
         if own.len() != key.len() {

@@ -24,6 +24,7 @@
 //! | `memory` | the accounts and the limits of memory, and the counts of cells | [`Store::memory`] |
 //! | `observe` | whoever must learn of changes: the journal, captures, read sets and watches | [`Store::journal`] |
 //! | `key_locks` | the keys that are kept for a woken client or a large command | [`Store::key_locks`] |
+//! | `keeper` | the housekeeping that an engine shares with its writers | [`Keeper`] |
 //! | `table` | the shards, and the changes of their slots | [`Store::listeners`] |
 //! | `cache` | eviction | [`Store::cache`] |
 //! | `access` | the ways to keys | [`Store::accessor`], [`Store::read_sets`], [`Store::captures`] |
@@ -40,6 +41,7 @@ mod cell;
 pub mod config;
 pub mod defragmentation;
 pub mod expiry;
+mod keeper;
 pub mod key_locks;
 mod load;
 #[doc(hidden)]
@@ -71,6 +73,7 @@ pub use crate::cell::segments::UnreadValue;
 pub use crate::cell::sharing::{Shareable, is_long};
 pub use crate::expiry::cursor::Sweeper;
 pub use crate::expiry::sweep::Garbage;
+pub use crate::keeper::Keeper;
 pub use crate::lock_free::grace::{Pinned, allow_light_pins, barriers};
 pub use crate::memory::space_counts::CellCounts;
 pub use crate::observe::absences::Absence;
@@ -81,6 +84,7 @@ pub use crate::observe::changes::{Changes, KeyChange};
 pub use crate::observe::journal::swap_thread_state;
 pub use crate::observe::journal::{Journal, Records};
 pub use crate::observe::read_sets::{ReadSet, ReadSetId};
+pub use crate::shard_lock::congestion::Chore;
 pub use annulus_core::encoding::record::Generation;
 pub use cell::SharedCell;
 pub use cell::copying::Need;
@@ -88,10 +92,12 @@ pub use load::{ExpiredValues, Followed, KeyFilter, Loader, Wanted};
 pub use memory::OutOfMemory;
 pub use table::defragmenting::{Defragmented, Defragmenter};
 pub use table::settling::Settler;
+pub use table::sweeping::Swept;
 pub use table::{Access, LockMode, ShardWouldBlock};
 
 use crate::cache::evict::Unstored;
 use crate::cell::unresolved::Unresolved;
+use crate::expiry::reclaim::Reclaimer;
 use crate::replica::floors::Floors;
 use crate::replica::promises::Promises;
 use crate::table::entry::{Entry, Freed};
@@ -121,6 +127,7 @@ pub struct Store {
     floors: Floors,
     seed: u64,
     evictor: Evictor,
+    reclaimer: Box<CachePadded<Reclaimer>>,
     unresolved: Unresolved,
     time_ms: CachePadded<AtomicU64>,
 }
@@ -247,6 +254,7 @@ impl Store {
             floors: Floors::default(),
             seed: config.hash_seed,
             evictor: Evictor::default(),
+            reclaimer: Box::default(),
             unresolved: Unresolved::default(),
             time_ms: CachePadded::default(),
         };
@@ -471,7 +479,7 @@ impl Store {
         self.len() == 0
     }
 
-    /// Charges the change of a client's write. In cache mode, other keys may be removed for it.
+    /// Charges the change of a client's write. Expired keys may be removed for it, and in cache mode others too.
     #[inline]
     fn charge(&self, key: &[u8], exchange: &Exchange) -> Result<(), Unstored> {
         let charged = self.memory.exchange(exchange, Source::Client);

@@ -39,6 +39,7 @@ pub(crate) use self::sampling::{Evictable, Search, sample_number};
 pub(crate) use self::several::{Locked, ShardGuards};
 use crate::cell::{Cell, CellRef};
 use crate::config::store::QUEUE_PASSES_MAX;
+use crate::keeper::Keeper;
 use crate::key_locks::table::KeyLocks;
 use crate::lock_free::processor::prefetch;
 use crate::lock_free::slots::{Slot, keys_max};
@@ -87,11 +88,8 @@ pub(crate) struct Table {
     pub(crate) flushes: [AtomicU64; Spaces::PLACES],
     pub(crate) seed: u64,
     arcs: Arcs,
-    /// What a writer that may sleep does before it locks a shard of a congested table.
-    pub(crate) assist: OnceLock<Assist>,
+    pub(crate) keeper: OnceLock<Box<dyn Keeper>>,
 }
-
-type Assist = Box<dyn Fn(&Table) + Send + Sync>;
 
 impl Table {
     /// Creates a table with `shards` shards, a power of two above 1.
@@ -108,7 +106,7 @@ impl Table {
             announcements: Announcements::default(),
             read_sets: ReadSets::default(),
             key_locks: OnceLock::new(),
-            assist: OnceLock::new(),
+            keeper: OnceLock::new(),
             captures: Captures::default(),
             uses: CachePadded::default(),
             absences: Arc::default(),

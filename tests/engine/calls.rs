@@ -25,6 +25,11 @@ fn it_returns_what_was_stored_at_any_length() {
                     == [Some(value.clone()), None, Some(value)]
             );
         }
+        for value in [vec![1; 5], vec![2; 5000], vec![3; 100_000]] {
+            engine.put("taken", &value).unwrap();
+            assert!(engine.contains_key("taken").unwrap());
+            assert!([(); 2].map(|()| engine.take("taken").unwrap()) == [Some(value), None]);
+        }
         assert_eq!([(); 2].map(|()| engine.remove(&key).unwrap()), [true, false]);
     }
     assert!(engine.is_empty() && engine.get_many::<&str>(&[]).unwrap().is_empty());
@@ -78,6 +83,8 @@ fn a_key_expires_for_every_call_and_its_memory_is_freed_without_one() {
     assert_eq!(engine.get_many(&[expire()]).unwrap(), [None]);
     assert_eq!(engine.time_to_live(expire()).unwrap(), None);
     assert!(!engine.remove(expire()).unwrap());
+    assert!(!engine.contains_key(expire()).unwrap() && engine.take(expire()).unwrap().is_none());
+    engine.apply(WriteBatch::new().require(expire(), None)).unwrap();
     assert_eq!((expire(), engine.scan().count()), ("k", 0));
     assert!(engine.compare_and_set(expire(), None, Some(b"new")).unwrap());
     assert_eq!(engine.time_to_live("k").unwrap(), Some(Duration::MAX));
@@ -122,16 +129,14 @@ fn a_closure_may_panic_or_call_the_engine() {
         assert!(value == Some(&[1; 5000]) && engine.remove("k").unwrap());
     };
     engine.read("k", replace).unwrap();
-    let nest = |_: Option<&[u8]>| {
-        let writes = [
-            engine.put("k", "v").err(),
-            engine.update("k", |_| Change::Keep).err(),
-            engine.apply(&WriteBatch::new()).err(),
-        ];
-        assert!(writes.iter().all(|error| matches!(error, Some(EngineError::NestedWrite))));
-        Change::Set(engine.get("k").unwrap().unwrap_or(b"absent".into()))
+    let write_other =
+        |_: Option<&[u8]>| Change::Set(engine.increment("tries", 1).unwrap().to_string().into());
+    assert_eq!(engine.update("k", write_other).unwrap(), Change::Set(b"1".into()));
+    let write_own = |_: Option<&[u8]>| {
+        engine.put("k", "own").unwrap();
+        Change::Remove
     };
-    assert_eq!(engine.update("k", nest).unwrap(), Change::Set(b"absent".into()));
+    assert!(matches!(engine.update("k", write_own), Err(EngineError::NestedWrite)));
     let outdate = |_: Option<&[u8]>| {
         thread::scope(|scope| _ = scope.spawn(|| engine.put("k", "other").unwrap()));
         Change::Remove
@@ -205,11 +210,6 @@ fn a_write_of_many_keys_says_how_far_it_has_come() {
             && engine.get(&pairs[stored].0).unwrap().is_none()
     );
     assert!(matches!(engine.put_each(&pairs[stored..2000]), Err(EngineError::MemoryFull)));
-    let nested = |_: Option<&[u8]>| {
-        assert!(matches!(engine.put_each(&pairs[..1]), Err(EngineError::NestedWrite)));
-        Change::Keep
-    };
-    engine.update("key", nested).unwrap();
 }
 
 #[test]
@@ -241,5 +241,34 @@ fn a_batch_may_take_the_room_that_it_frees() {
         engine.apply(WriteBatch::new().put("a", &value).remove("b").put("c", &value)).unwrap();
         let refused = engine.apply(WriteBatch::new().put("a", &value).put("b", &value));
         assert!(matches!(refused, Err(EngineError::MemoryFull)) && engine.len() == 2);
+    }
+}
+
+#[test]
+fn transfers_by_batches_with_conditions_keep_the_sum() {
+    let engine = in_memory();
+    let accounts = ["a", "b", "c"];
+    engine.put("a", 1000_u64.to_le_bytes()).unwrap();
+    let transfer = |from: &str, to: &str| {
+        let [source, target] = [from, to].map(|key| engine.get(key).unwrap());
+        let [source, target] = [source.as_deref(), target.as_deref()];
+        let amount = number_in(source) / 2;
+        thread::yield_now();
+        let mut batch = WriteBatch::new();
+        batch.require(from, source).put(from, (number_in(source) - amount).to_le_bytes());
+        batch.require(to, target).put(to, (number_in(target) + amount).to_le_bytes());
+        let applied = engine.apply(&batch);
+        assert!(matches!(applied, Ok(()) | Err(EngineError::Conflict)));
+        let balances = engine.get_many(&accounts).unwrap();
+        assert_eq!(balances.iter().map(|it| number_in(it.as_deref())).sum::<u64>(), 1000);
+    };
+    let transfers =
+        |first: usize| (first..5000).for_each(|n| transfer(accounts[n % 3], accounts[(n + 1) % 3]));
+    thread::scope(|scope| (0..4).for_each(|first| _ = scope.spawn(move || transfers(first))));
+    assert_eq!(engine.len(), 3);
+    for (key, value) in [("a", None), ("a", Some(&b"other"[..])), ("absent", Some(b""))] {
+        let refused =
+            engine.apply(WriteBatch::new().require("new", None).require(key, value).put("new", "v"));
+        assert!(matches!(refused, Err(EngineError::Conflict)) && engine.len() == 3);
     }
 }

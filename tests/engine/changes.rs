@@ -101,3 +101,18 @@ fn a_failure_in_the_middle_of_retain_does_not_claim_that_nothing_has_changed() {
     assert!(matches!(failed, Err(EngineError::Unsaved(_))), "{failed:?}");
     assert_eq!(Some(engine.len()), left);
 }
+
+#[test]
+fn only_a_new_counter_gets_the_lifetime_of_its_increment() {
+    let engine = in_memory();
+    engine.put("lasting", "1").unwrap();
+    engine.put_for("ended", "7", Duration::ZERO).unwrap();
+    for lifetime in [HOUR, 9 * HOUR] {
+        ["new", "lasting", "ended"]
+            .iter()
+            .for_each(|key| _ = engine.increment_for(key, 1, lifetime).unwrap());
+    }
+    let left = |key| engine.time_to_live(key).unwrap().unwrap();
+    assert!(["new", "ended"].map(left).iter().all(|left| (HOUR / 2..=HOUR).contains(left)));
+    assert!(left("lasting") == Duration::MAX && engine.get("ended").unwrap().unwrap() == b"2");
+}

@@ -171,3 +171,29 @@ fn the_clones_of_a_builder_share_its_listener_and_keep_their_traits() {
         assert_eq!(events.recv_timeout(DEADLINE).unwrap(), expired(key));
     }
 }
+
+#[test]
+fn it_gets_the_values_of_evicted_expired_and_idle_keys_if_it_asks_for_them() {
+    let value_of = |key: &[u8]| vec![key[0]; [1, 3000, 100_000][usize::from(key[0] % 3)]];
+    let open = |builder: EngineBuilder| {
+        let (sender, events) = channel();
+        let listen = move |event, value| _ = sender.send((event, value));
+        (builder.listener_with_values(listen).open().unwrap(), events)
+    };
+    let (cache, events) = open(cache());
+    (0..60).for_each(|key| cache.put([key], value_of(&[key])).unwrap());
+    for _ in cache.len()..60 {
+        let (EngineEvent::Evicted(key), value) = events.recv_timeout(DEADLINE).unwrap() else { panic!() };
+        assert!(value == Some(value_of(&key)));
+    }
+    let (engine, events) = open(Engine::builder().time_to_idle(50 * MOMENT));
+    for key in 0..9 {
+        let lifetime = if key < 6 { Duration::ZERO } else { Duration::MAX };
+        engine.put_for([key], value_of(&[key]), lifetime).unwrap();
+    }
+    (0..3).for_each(|key| assert!(!engine.remove([key]).unwrap()));
+    for _ in 0..9 {
+        let (EngineEvent::Expired(key), value) = events.recv_timeout(DEADLINE).unwrap() else { panic!() };
+        assert!(value == Some(value_of(&key)));
+    }
+}

@@ -99,14 +99,16 @@ fn each_method_has_a_histogram_of_its_own_calls() {
     engine.get_many(&["k", "k"]).unwrap();
     engine.read_each(&["k", "k"], |_| ()).unwrap();
     engine.time_to_live("k").unwrap();
+    engine.contains_key("k").unwrap();
     engine.sync().unwrap();
     let latencies = engine.statistics().unwrap().latencies;
     assert!(latencies["read"].quantile(0.5) < pause && latencies["read"].quantile(1.0) >= pause);
     let counts = Vec::from_iter(latencies.iter().map(|(name, calls)| format!("{name} {}", calls.count())));
     assert_eq!(
         counts.join(", "),
-        "apply 2, clear 1, compare_and_set 1, get_many 1, get_or_compute 1, increment 1, put 2, put_each 1, \
-         read 100, read_each 1, remove 1, retain 1, set_lifetime 1, sync 1, time_to_live 1, update 1"
+        "apply 3, clear 1, compare_and_set 1, contains_key 1, get_many 1, get_or_compute 1, increment 2, put 2, \
+         put_each 1, read 100, read_each 1, remove 1, retain 1, set_lifetime 1, sync 1, take 1, time_to_live 1, \
+         update 1"
     );
 }
 

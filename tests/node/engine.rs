@@ -7,6 +7,7 @@ mod failures;
 mod guide;
 mod memory;
 mod process;
+mod rest;
 mod seeded;
 
 use support::engine::{HOUR, alone, alone_under, every_write, files, in_memory, open};

@@ -55,6 +55,6 @@ fn each_seeded_bug_breaks_production_code() {
 
 #[test]
 fn each_seeded_bug_has_a_test_that_finds_it() {
-    let tests = ["simulation", "durability"].map(|folder| sources(folder.as_ref())).concat();
+    let tests = ["simulation", "durability", "engine"].map(|folder| sources(folder.as_ref())).concat();
     assert_eq!(missing(&tests, "SeededBug::"), [""; 0]);
 }

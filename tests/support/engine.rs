@@ -54,7 +54,7 @@ pub fn alone_under(prefix: impl FnOnce(&Path) -> Option<Vec<String>>, test: impl
 }
 
 /// The results of all kinds of writes of a key.
-pub fn every_write(engine: &Engine, key: &str) -> [Result<(), EngineError>; 12] {
+pub fn every_write(engine: &Engine, key: &str) -> [Result<(), EngineError>; 15] {
     [
         engine.put(key, "new"),
         engine.put_for(key, vec![7; 100_000], HOUR),
@@ -62,9 +62,12 @@ pub fn every_write(engine: &Engine, key: &str) -> [Result<(), EngineError>; 12] 
         engine.compare_and_set(key, None, None).map(drop),
         engine.update(key, |_| Change::Remove).map(drop),
         engine.remove(key).map(drop),
+        engine.take(key).map(drop),
+        engine.apply(WriteBatch::new().require(key, None).put(key, "new")),
         engine.apply(WriteBatch::new().put(key, "new")),
         engine.apply(WriteBatch::new().remove(key)),
         engine.increment(key, 1).map(drop),
+        engine.increment_for(key, 1, HOUR).map(drop),
         engine.set_lifetime(key, Some(Duration::ZERO)).map(drop),
         engine.retain(|_, _| false).map(drop),
         engine.clear().map(drop),

@@ -15,6 +15,8 @@ pub mod harness;
 #[cfg(feature = "node")]
 pub mod histories;
 #[cfg(feature = "node")]
+pub mod locked_memory;
+#[cfg(feature = "node")]
 pub mod mocks;
 #[cfg(feature = "node")]
 pub mod needs;
@@ -23,7 +25,7 @@ pub mod power;
 #[cfg(feature = "node")]
 pub mod programs;
 pub mod scratch;
-#[cfg(all(feature = "simulation", debug_assertions))]
+#[cfg(all(feature = "seeded-bugs", debug_assertions))]
 pub mod seeded_bug;
 #[cfg(feature = "node")]
 pub mod shortage;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: each has the name of a `seeded_bug!` statement in `src`. Tests check that in both directions.
 
-use annulus::seeded_bug::{id_of, with_id};
+use annulus_core::seeded_bug::{id_of, with_id};
 
 /// Calls `run` with `bug` switched on for this thread, and switches the bug off when `run` returns or panics.
 pub fn with_bug<R>(bug: SeededBug, run: impl FnOnce() -> R) -> R {
@@ -903,4 +903,8 @@ pub enum SeededBug {
     BulkySessionAwaited,
     /// Writes run although much waits for a commit, and are refused beyond a bound.
     BurstRefused,
+    /// An engine stores a computed value although its key was removed while the closure ran.
+    RemovalOutdatesNothing,
+    /// An update of an engine checks only that its key still exists, or is still absent.
+    UpdateIgnoresVersion,
 }

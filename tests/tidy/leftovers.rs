@@ -16,7 +16,7 @@ const FORBIDDEN_IN_COMMENTS: [&str; 2] = ["FIXME", "XXX"];
 const NEED_A_REASON: [&str; 2] = ["#[ignore", "thread::sleep"];
 
 /// Files that may hold `unsafe`. Each block in them has its `SAFETY:` comment, which clippy demands.
-const UNSAFE_FILES: [&str; 40] = [
+const UNSAFE_FILES: [&str; 41] = [
     "src/engine/clock.rs",
     "src/engine/fork.rs",
     "src/program/script/state.rs",
@@ -56,6 +56,7 @@ const UNSAFE_FILES: [&str; 40] = [
     "tests/lock_free/model.rs",
     "tests/simulation/machines/system/threads.rs",
     "tests/support/forks.rs",
+    "tests/support/locked_memory.rs",
     "tests/support/stops.rs",
 ];
 

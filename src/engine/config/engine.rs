@@ -27,7 +27,32 @@ pub const PAGE_BYTES: usize = 1 << 20;
 /// The longest time for which the engine's thread does one kind of work.
 pub const STEP_TIME_MAX: Duration = Duration::from_millis(5);
 
-/// How often it looks for sparse slabs.
+/// It rests after so many rounds without writes and without work, …
+pub const QUIET_ROUNDS: u32 = 4;
+/// … for at most this time, after which it notices a step of the clock.
+pub const REST_MAX: Duration = Duration::from_secs(3);
+
+/// Writers help to sweep while more than one of so many keys has expired, which keeps far below twice the live keys.
+pub const URGENT_YIELD: u64 = 4;
+/// They help with a pass over idle keys when that has taken its period divided by this.
+pub const AGING_LATE_SHARE: u32 = 8;
+
+/// A writer's share of either ends after so many cells, …
+pub const SHARE_CELLS: u64 = 256;
+/// … or shards.
+pub const SHARE_SHARDS: u32 = 64;
+/// Its share of closing holes ends after this time.
+pub const DEFRAGMENTING_SHARE_TIME: Duration = Duration::from_micros(250);
+
+/// A large write does a further share for so many keys, …
+pub const SHARE_KEYS: usize = 16;
+/// … or bytes.
+pub const SHARE_BYTES: usize = 32 << 10;
+
+/// How long a write that waits for a sweep sleeps, before it looks for room again.
+pub const SWEEP_WAIT: Duration = Duration::from_millis(1);
+
+/// How often the thread looks for sparse slabs.
 pub const MEASURING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often it checks that the files of the directory are still there.
@@ -45,10 +70,23 @@ pub const IGNORED_LEAD: Duration = Duration::from_millis(500);
 /// The running computations are divided among so many locks.
 pub const COMPUTATION_PARTS: usize = 64;
 
+/// The longest patience of those who wait for a computation, unless the builder sets another one.
+pub const RECOMPUTE_AFTER_DEFAULT: Duration = Duration::from_secs(5);
+/// After a further run has overtaken the first one, the patience is so many times its duration, …
+pub const PATIENCE_RUNS: u32 = 4;
+/// … but at least this.
+pub const PATIENCE_MIN: Duration = Duration::from_millis(1);
+/// A thread that waits looks at the patience again after this time at the latest.
+pub const PATIENCE_TICK: Duration = Duration::from_millis(100);
+
+/// A call fails as a cycle if its thread is within so many closures of its key. A pool that runs other tasks within a
+/// closure nests a few, and a cycle nests them without end.
+pub const NESTED_RUNS_MAX: usize = 32;
+
 /// So many threads of a process have counters of their own at a time.
 pub const METERED_THREADS_MAX: usize = 1024;
 
 /// Events are dropped while so many bytes of them wait for the listener, …
 pub const QUEUED_EVENT_BYTES_MAX: usize = 4 << 20;
-/// … where each counts as its key and so many bytes more.
+/// … where each counts as its key, its value if that is wanted, and so many bytes more.
 pub const EVENT_BYTES: usize = 64;

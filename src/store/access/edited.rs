@@ -83,7 +83,7 @@ impl Store {
         error: OutOfMemory,
     ) -> Result<(), OutOfMemory> {
         let Store { evictor, table, memory, .. } = self;
-        if entitlement.has_made_room && error == OutOfMemory::Values {
+        if entitlement.has_made_room && evictor.evicts() && error == OutOfMemory::Values {
             memory.charge_anyway(bytes);
             return Ok(());
         }
@@ -93,7 +93,7 @@ impl Store {
         }
         // The shard of an evicted key is unlocked at once, so its record must not wait for those of the writes.
         let was_together = table.journal.end_together();
-        let charged = evictor.make_room(table, memory, &Exchange::of_values(bytes), error);
+        let charged = self.cache().charge_at_limit(&Exchange::of_values(bytes), error);
         if was_together {
             table.journal.begin_together();
         }

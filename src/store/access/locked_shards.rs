@@ -23,8 +23,8 @@ pub struct LockedShards<'s> {
 pub struct Entitlement {
     /// Their share of the reserve.
     pub share: Portion,
-    /// Whether `Cache::make_room` has evicted keys for them. They are then stored even if
-    /// others have taken that room.
+    /// Whether `Cache::make_room` has succeeded for them. A cache then stores them even if others have taken that
+    /// room.
     pub has_made_room: bool,
 }
 

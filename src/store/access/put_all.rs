@@ -38,7 +38,7 @@ impl<R: Rules> Accessor<'_, R> {
             let bytes: usize = store.prefetching(hashes).zip(pairs.clone()).map(growth).sum();
             match self.store.charge_writes(bytes as i64, entitlement) {
                 Ok(()) => break (shards, bytes as i64),
-                Err(OutOfMemory::Values) if store.evictor.evicts() => drop(shards),
+                Err(OutOfMemory::Values) if store.cache().may_make_room() => drop(shards),
                 Err(full) => return Ok(Err(full)),
             }
             if let Err(full) = store.cache().try_make_room(bytes, self.lock_mode)? {

@@ -3,7 +3,9 @@
 //! Invariant: an expired cell is announced by whoever removes it, which is the sweep or the next write of its key.
 
 use crate::access::accessor::{Accessor, Rules, follow};
+use crate::cell::Cell;
 use crate::key_locks::WouldBlock;
+use crate::table::entry::Freed;
 use crate::table::{Access, Locked};
 use crate::{LiveCell, LockedShards, OutOfMemory, Store, Updated, is_live};
 use annulus_core::hybrid_clock::HybridClock;
@@ -16,8 +18,10 @@ impl Store {
         let entry = locked.entry(hash, key);
         if let Some(stamp) = entry.cell().filter(|cell| !is_live(cell, now)).map(|cell| cell.version().stamp)
         {
-            self.remove(entry, stamp);
-            self.listeners().announcements().add(key, KeyEvent::Expired);
+            let announce = |cell: &Cell| self.table.announcements.add_loss(cell, KeyEvent::Expired, || ());
+            let Freed { values, dead } = entry.remove_and(stamp, announce);
+            self.memory.release(values);
+            self.memory.release_dead(dead);
         }
     }
 }

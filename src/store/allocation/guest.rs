@@ -25,6 +25,11 @@ static KEPT_BYTES_MAX: AtomicUsize = AtomicUsize::new(0);
 /// The kept buffers, the oldest first.
 static KEPT: Mutex<VecDeque<Buffer>> = Mutex::new(VecDeque::new());
 
+/// Whether a store of this process is the guest of another program.
+pub(super) fn has_guest() -> bool {
+    KEPT_BYTES_MAX.load(Ordering::Relaxed) > 0
+}
+
 /// While one of these exists, the memory of freed long values goes back to the system. Drop it after its store, and
 /// that of the store's slabs goes back too.
 #[derive(Debug)]
@@ -45,10 +50,10 @@ impl GuestMemory {
 
 impl Drop for GuestMemory {
     fn drop(&mut self) {
-        KEPT_BYTES_MAX.fetch_sub(self.kept_bytes, Ordering::Relaxed);
         let kept = std::mem::take(&mut *KEPT.lock().unwrap_or_else(PoisonError::into_inner));
         drop(kept);
         slabs::purge_all();
+        KEPT_BYTES_MAX.fetch_sub(self.kept_bytes, Ordering::Relaxed);
     }
 }
 
@@ -90,7 +95,7 @@ impl Drop for LongCopy {
 
 /// Copies the parts of a long value, one after another.
 pub(crate) fn copy_long(parts: &[&[u8]]) -> Bytes {
-    if KEPT_BYTES_MAX.load(Ordering::Relaxed) == 0 {
+    if !has_guest() {
         return parts.concat().into();
     }
     // A buffer serves only its own size class, so it has no more memory than its value is charged.

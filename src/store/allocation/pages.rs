@@ -7,6 +7,8 @@ const ADVICE: libc::c_int = if cfg!(target_os = "linux") { libc::MADV_DONTNEED }
 
 /// Frees the whole pages among so many bytes. A failure leaves the memory as it is.
 ///
+/// A node locks its memory in order to keep it, so only a guest frees locked pages, which needs Linux 5.18.
+///
 /// # Safety
 /// The caller owns the bytes, and does not need what they hold.
 pub(super) unsafe fn discard(start: *mut u8, bytes: usize) {
@@ -17,7 +19,12 @@ pub(super) unsafe fn discard(start: *mut u8, bytes: usize) {
         let end = (start.addr() + bytes) / page_bytes * page_bytes;
         if first < end {
             // SAFETY: the pages lie within the caller's bytes.
-            _ = unsafe { libc::madvise(start.with_addr(first).cast(), end - first, ADVICE) };
+            let advise =
+                |advice| unsafe { libc::madvise(start.with_addr(first).cast(), end - first, advice) };
+            if advise(ADVICE) != 0 && super::guest::has_guest() {
+                #[cfg(target_os = "linux")]
+                advise(libc::MADV_DONTNEED_LOCKED);
+            }
         }
     }
     let _ = (start, bytes);

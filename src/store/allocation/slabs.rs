@@ -26,6 +26,7 @@ use std::thread::Thread;
 use crossbeam::utils::CachePadded;
 
 use crate::allocation::domain::own_domain;
+use crate::allocation::guest::has_guest;
 use crate::allocation::pages::discard;
 use crate::config::defragmentation::SPARSE_SHARE;
 use crate::config::store::{DOMAINS, IDLE_SLAB_BYTES_MAX, LONG_BLOCK_DOMAINS, SHORT_BLOCK_BYTES_MAX};
@@ -53,6 +54,9 @@ const NONE: u32 = u32::MAX;
 
 /// How often a thread tries the lock of a class or a pool, which is held only for a moment.
 const LOCK_TRIES: usize = 64;
+
+/// A thread that takes the lock of a class releases at most so many deferred blocks.
+const RELEASED_DEFERRED_MAX: usize = 16;
 
 const _: () = assert!(SMALL_BLOCK_BYTES_MAX * 4 <= SMALL_SLAB_BYTES - RECORDS_BYTES);
 const _: () = assert!(SLAB_BLOCK_BYTES_MAX * 4 <= LARGE_SLAB_BYTES - RECORDS_BYTES);
@@ -86,8 +90,6 @@ struct Slab {
     /// Bytes that are available for blocks.
     room: u32,
     domain: AtomicU8,
-    /// Whether pages from `fresh` on may be resident, because the slab was idle.
-    has_stale_pages: Cell<bool>,
     /// Whether a spare pool has made it. It returns there, or that pool would have to make ever more.
     is_spare: bool,
     next: Cell<Option<&'static Slab>>,
@@ -136,17 +138,21 @@ impl Slab {
 }
 
 /// Slabs of one class and domain with free blocks.
-struct Open(Option<&'static Slab>);
+struct Open {
+    first: Option<&'static Slab>,
+    /// The slab that was opened last, if it was idle, so that its pages from `fresh` on may be resident.
+    untrimmed: Option<&'static Slab>,
+}
 
 impl Open {
     #[inline]
     fn link(&mut self, slab: &'static Slab) {
         slab.previous.set(None);
-        slab.next.set(self.0);
-        if let Some(next) = self.0 {
+        slab.next.set(self.first);
+        if let Some(next) = self.first {
             next.previous.set(Some(slab));
         }
-        self.0 = Some(slab);
+        self.first = Some(slab);
     }
 
     #[inline]
@@ -155,7 +161,7 @@ impl Open {
         let next = slab.next.get();
         match previous {
             Some(previous) => previous.next.set(next),
-            None => self.0 = next,
+            None => self.first = next,
         }
         if let Some(next) = next {
             next.previous.set(previous);
@@ -164,7 +170,7 @@ impl Open {
 
     #[inline]
     fn allocate(&mut self, domain: usize, bytes: usize) -> NonNull<u8> {
-        let slab = match self.0 {
+        let slab = match self.first {
             Some(slab) => slab,
             None => self.open(domain, bytes),
         };
@@ -187,7 +193,8 @@ impl Open {
 
     #[cold]
     fn open(&mut self, domain: usize, bytes: usize) -> &'static Slab {
-        let slab = pool_of(domain, bytes).take();
+        let (slab, was_idle) = pool_of(domain, bytes).take();
+        self.untrimmed = was_idle.then_some(slab);
         slab.domain.store(domain as u8, Ordering::Relaxed);
         self.link(slab);
         slab
@@ -204,8 +211,20 @@ impl Open {
         let used = slab.used.get() - bytes as u32;
         slab.used.set(used);
         if used == 0 {
-            self.unlink(slab);
-            close(slab, bytes);
+            self.close(slab, bytes);
+        }
+    }
+
+    /// Returns an empty slab, which had blocks of `bytes`, to the pool.
+    #[cold]
+    fn close(&mut self, slab: &'static Slab, bytes: usize) {
+        self.unlink(slab);
+        self.untrimmed.take_if(|untrimmed| std::ptr::eq(*untrimmed, slab));
+        let pool = pool_of(slab.domain.load(Ordering::Relaxed).into(), bytes);
+        let has_room = |stock: &Stock| stock.idle_count * pool.slab_bytes < IDLE_SLAB_BYTES_MAX;
+        match pool.try_lock().filter(|stock| !slab.is_spare && has_room(stock)) {
+            Some(mut stock) => stock.add_idle(slab),
+            None => purge_into(pool, slab),
         }
     }
 }
@@ -218,7 +237,7 @@ struct Class {
 }
 
 impl Class {
-    /// Takes the lock if it is free, and releases the deferred blocks first.
+    /// Takes the lock if it is free, and releases some deferred blocks first.
     #[inline]
     fn try_lock(&self, bytes: usize) -> Option<MutexGuard<'_, Open>> {
         let mut open = self.open.try_lock().ok()?;
@@ -228,12 +247,16 @@ impl Class {
         Some(open)
     }
 
+    /// Any number of blocks may have been deferred while a holder of the lock stood still, so this takes only a few.
     #[cold]
     fn release_deferred(&self, open: &mut Open, bytes: usize) {
-        let mut first = self.deferred.swap(null_mut(), Ordering::Acquire);
-        while let Some(block) = NonNull::new(first) {
-            // SAFETY: `defer` wrote the address of the next block there; this thread took the list and owns its blocks.
-            first = unsafe { block.cast::<*mut u8>().read() };
+        let purges_before = purges();
+        for _ in (0..RELEASED_DEFERRED_MAX).take_while(|_| purges() == purges_before) {
+            // SAFETY: `defer` wrote the address of the next block there. Only the holder of the lock takes blocks from
+            // the list, so the first one stays in it meanwhile.
+            let next = |first| NonNull::new(first).map(|block| unsafe { block.cast::<*mut u8>().read() });
+            let taken = self.deferred.try_update(Ordering::Acquire, Ordering::Acquire, next);
+            let Some(block) = taken.ok().and_then(NonNull::new) else { return };
             open.release(Slab::of(block, slab_bytes(bytes)), block, bytes);
         }
     }
@@ -260,8 +283,12 @@ impl Class {
 
 static CLASSES: [CachePadded<[Class; SIZE_CLASSES]>; DOMAINS + 1] = [const {
     CachePadded::new(
-        [const { Class { open: Mutex::new(Open(None)), deferred: AtomicPtr::new(null_mut()) } };
-            SIZE_CLASSES],
+        [const {
+            Class {
+                open: Mutex::new(Open { first: None, untrimmed: None }),
+                deferred: AtomicPtr::new(null_mut()),
+            }
+        }; SIZE_CLASSES],
     )
 }; DOMAINS + 1];
 
@@ -346,7 +373,8 @@ impl Pool {
         }
     }
 
-    fn take(&'static self) -> &'static Slab {
+    /// An empty slab, and whether it was idle.
+    fn take(&'static self) -> (&'static Slab, bool) {
         let (pool, mut stock) = Self::lock_either([self, self.spare()]);
         let idle = stock.take_idle();
         let was_idle = idle.is_some();
@@ -354,10 +382,9 @@ impl Pool {
         let slab =
             idle.or_else(|| stock.take_purged()).or_else(of_spare).unwrap_or_else(|| stock.carve(pool));
         drop(stock);
-        slab.has_stale_pages.set(was_idle);
         slab.free.set(NONE);
         slab.fresh.set(0);
-        slab
+        (slab, was_idle)
     }
 
     /// The regions that it has made so far, each with the bytes of its slabs.
@@ -396,6 +423,10 @@ impl Stock {
             if self.region.is_null() {
                 handle_alloc_error(layout);
             }
+            if has_guest() {
+                // SAFETY: the region is new. A host that has called `mlockall` gets all of it resident.
+                unsafe { discard(self.region, REGION_BYTES) };
+            }
             self.region_bytes = REGION_BYTES;
         }
         let start = self.region;
@@ -412,7 +443,6 @@ impl Stock {
                 blocks: NonNull::new_unchecked(start.add(records_bytes)),
                 room: (slab_bytes - records_bytes) as u32,
                 domain: AtomicU8::new(0),
-                has_stale_pages: Cell::new(false),
                 is_spare: pool.spare.is_none(),
                 next: Cell::new(None),
                 previous: Cell::new(None),
@@ -435,20 +465,19 @@ impl Stock {
     }
 }
 
-/// Returns an empty slab, which had blocks of `bytes`, to the pool.
-#[cold]
-fn close(slab: &'static Slab, bytes: usize) {
-    let pool = pool_of(slab.domain.load(Ordering::Relaxed).into(), bytes);
-    let has_room = |stock: &Stock| stock.idle_count * pool.slab_bytes < IDLE_SLAB_BYTES_MAX;
-    match pool.try_lock().filter(|stock| !slab.is_spare && has_room(stock)) {
-        Some(mut stock) => stock.add_idle(slab),
-        None => purge_into(pool, slab),
-    }
+thread_local!(static PURGES: Cell<u64> = const { Cell::new(0) });
+
+/// The number of slabs whose memory this thread has returned to the system. Each takes a system call, and after a mass
+/// removal every freed block may be the last one of its slab. So a thread that frees many blocks watches this number.
+#[inline]
+pub(crate) fn purges() -> u64 {
+    PURGES.get()
 }
 
 /// Returns the memory of an empty slab, which is in no list, to the system, and the slab to its pool.
 fn purge_into(pool: &'static Pool, slab: &'static Slab) {
     slab.purge();
+    PURGES.set(purges() + 1);
     let (_, mut stock) =
         Pool::lock_either(if slab.is_spare { [pool.spare(), pool] } else { [pool, pool.spare()] });
     slab.next.set(stock.purged.replace(slab));
@@ -469,21 +498,23 @@ fn classes() -> impl Iterator<Item = (&'static Class, usize)> {
     sizes.flat_map(|bytes| CLASSES.iter().map(move |domain| (&domain[size_class(bytes)], bytes)))
 }
 
-/// Returns the pages that open slabs have not reached yet to the system. They are resident if the slab was idle.
-pub(crate) fn trim_open() {
-    for open in classes().filter_map(|(class, bytes)| class.try_lock(bytes)) {
-        let slabs = std::iter::successors(open.0, |slab| slab.next.get());
-        for slab in slabs.filter(|slab| slab.has_stale_pages.take()) {
-            let fresh = slab.fresh.get() as usize;
-            // SAFETY: no block from `fresh` on is in use, and none is taken while this thread has the lock.
-            unsafe { discard(slab.blocks.as_ptr().add(fresh), slab.room as usize - fresh) }
-        }
-    }
+/// Returns the pages that open slabs have not reached yet to the system, those of one slab in each step.
+pub(crate) fn trim_open() -> impl Iterator<Item = ()> + Send {
+    classes().filter_map(|(class, bytes)| {
+        let mut open = class.try_lock(bytes)?;
+        let slab = open.untrimmed.take()?;
+        let fresh = slab.fresh.get() as usize;
+        // SAFETY: no block from `fresh` on is in use, and none is taken while this thread has the lock.
+        unsafe { discard(slab.blocks.as_ptr().add(fresh), slab.room as usize - fresh) };
+        Some(())
+    })
 }
 
 /// Returns the memory of all empty slabs to the system, also of those whose last blocks were deferred.
 pub(super) fn purge_all() {
-    classes().for_each(|(class, bytes)| drop(class.try_lock(bytes)));
+    for (class, bytes) in classes() {
+        while !class.deferred.load(Ordering::Relaxed).is_null() && class.try_lock(bytes).is_some() {}
+    }
     // Other stores may go on emptying slabs.
     let _ = (0..IDLE_SLABS_MAX).all(|_| purge_idle());
 }
@@ -584,7 +615,7 @@ pub(crate) unsafe fn destination(block: NonNull<u8>, bytes: usize) -> Result<Opt
     let own = usize::from(slab.domain.load(Ordering::Relaxed));
     let class = size_class(bytes);
     let open = spin_for(|| CLASSES[own][class].try_lock(bytes)).ok_or(InUse)?;
-    let Some(first) = open.0.filter(|_| !slab.is_full(bytes)) else { return Ok(None) };
+    let Some(first) = open.first.filter(|_| !slab.is_full(bytes)) else { return Ok(None) };
     if !std::ptr::eq(first, slab) {
         // A table stays in the domain of tables, whichever domain its thread has.
         return Ok(Some(own % DOMAINS));
@@ -594,7 +625,8 @@ pub(crate) unsafe fn destination(block: NonNull<u8>, bytes: usize) -> Result<Opt
     }
     drop(open);
     // The last open slabs of the domains are merged too: downwards, so that no block moves back and forth.
-    Ok((0..own).find(|domain| CLASSES[*domain][class].try_lock(bytes).is_some_and(|open| open.0.is_some())))
+    Ok((0..own)
+        .find(|domain| CLASSES[*domain][class].try_lock(bytes).is_some_and(|open| open.first.is_some())))
 }
 
 /// What the slabs of the process hold.
@@ -610,19 +642,30 @@ impl SlabUsage {
     /// Reads the record of every slab, while other threads go on: about 16,000 records for each GiB.
     #[must_use]
     pub fn measure() -> Self {
-        let mut usage = Self::default();
-        for pool in POOLS.into_iter().chain([&SMALL_SPARE, &LARGE_SPARE]) {
-            for (first, carved_bytes) in pool.regions() {
-                for offset in (0..carved_bytes).step_by(pool.slab_bytes) {
+        Self::of_regions().fold(Self::default(), Self::and)
+    }
+
+    /// The same in steps, each of which reads at most 512 records.
+    pub(crate) fn of_regions() -> impl Iterator<Item = Self> + Send {
+        POOLS.into_iter().chain([&SMALL_SPARE, &LARGE_SPARE]).flat_map(|pool| {
+            pool.regions().map(|(first, carved_bytes)| {
+                let usages = (0..carved_bytes).step_by(pool.slab_bytes).map(|offset| {
                     // SAFETY: the address lies in a slab of this region, whose record was written before its bytes
                     // were counted.
                     let slab = Slab::of(unsafe { first.blocks.add(offset) }, pool.slab_bytes);
-                    usage.used_bytes += u64::from(slab.used.get());
-                    usage.hole_bytes += u64::from(slab.hole_bytes());
-                }
-            }
+                    Self { used_bytes: slab.used.get().into(), hole_bytes: slab.hole_bytes().into() }
+                });
+                usages.fold(Self::default(), Self::and)
+            })
+        })
+    }
+
+    /// The sum of both.
+    pub(crate) const fn and(self, other: Self) -> Self {
+        Self {
+            used_bytes: self.used_bytes + other.used_bytes,
+            hole_bytes: self.hole_bytes + other.hole_bytes,
         }
-        usage
     }
 }
 

@@ -66,7 +66,7 @@ pub struct Victim {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Unstored {
     Full(OutOfMemory),
-    /// Keys must be evicted for so many bytes, and their shards are locked.
+    /// Keys must be removed for so many bytes, which the write cannot do while it holds its shards.
     EvictionBlocked(i64),
 }
 

@@ -16,12 +16,14 @@ use crate::config::cache::{
     WAITS_BELOW_PERCENT,
 };
 use crate::config::store::EVICTED_ON_WORKER_BYTES_MAX;
+use crate::expiry::reclaim::Otherwise;
 use crate::memory::{Exchange, OutOfMemory};
 use crate::observe::flags::Observers;
 use crate::table::shard::Found;
 use crate::table::uses::Uses;
 use crate::table::{LockMode, Search, ShardWouldBlock, slept};
 use annulus_core::cell_size::cell_bytes;
+use annulus_core::cells::Source;
 use annulus_core::config::Eviction;
 use annulus_core::types::KeyHash;
 
@@ -66,6 +68,41 @@ impl<'s> Cache<'s> {
         bytes <= self.evicted_bytes_max().unwrap_or(0)
             || self.store.memory.bytes_max().is_none()
             || self.store.memory.has_room(bytes as i64)
+            || self.store.memory.bytes_max() >= Some(bytes as u64) && self.has_expired()
+    }
+
+    /// Whether [`make_room`](Self::make_room) may help a write that was refused under the locks of its shards.
+    #[must_use]
+    pub fn may_make_room(self) -> bool {
+        self.store.evictor.evicts() || self.store.expiry().had_expiring()
+    }
+
+    fn has_expired(self) -> bool {
+        let expiry = self.store.expiry();
+        expiry.is_due(expiry.present_time())
+    }
+
+    /// What happens to a write of so many bytes if it has no room.
+    fn otherwise(self, bytes: i64) -> Otherwise {
+        let is_evicted_for = self.evicted_bytes_max().is_some_and(|max| bytes <= max as i64);
+        if is_evicted_for { Otherwise::Evicts } else { Otherwise::Refused }
+    }
+
+    /// Charges the change of a client's write, which was refused with `error`, after removing expired keys for it, or
+    /// else evicting others. The caller may hold locks of shards.
+    pub(crate) fn charge_at_limit(self, exchange: &Exchange, error: OutOfMemory) -> Result<(), Unstored> {
+        let Store { evictor, table, memory, .. } = self.store;
+        let expiry = self.store.expiry();
+        if expiry.had_expiring() && error == OutOfMemory::Values {
+            let bytes = exchange.values_bytes();
+            let charge = || memory.exchange(exchange, Source::Client).is_ok();
+            match expiry.reclaim(self.otherwise(bytes), LockMode::Skips, &charge) {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                Err(ShardWouldBlock) => return Err(Unstored::EvictionBlocked(bytes)),
+            }
+        }
+        evictor.make_room(table, memory, exchange, error)
     }
 
     /// How near this replica is to its limits, if it is to store `wanted_bytes` more. All replicas are about as near
@@ -180,11 +217,11 @@ impl<'s> Cache<'s> {
         }
     }
 
-    /// In cache mode, makes room for cells that are about to be stored under the locks of their shards, in which no
-    /// keys can be removed any more. `bytes` is their size. The caller holds no shard, because this may sleep on any.
+    /// Makes room for cells that are about to be stored under the locks of their shards, in which no keys can be
+    /// removed any more. `bytes` is their size. The caller holds no shard, because this may sleep on any.
     ///
     /// # Errors
-    /// [`OutOfMemory`] if no room can be made; then nothing was removed.
+    /// [`OutOfMemory`] if no room can be made; then no live key was removed.
     pub fn make_room(self, bytes: usize) -> Result<(), OutOfMemory> {
         slept(self.try_make_room(bytes, LockMode::Sleeps))
     }
@@ -199,8 +236,12 @@ impl<'s> Cache<'s> {
         lock_mode: LockMode,
     ) -> Result<Result<(), OutOfMemory>, ShardWouldBlock> {
         let bytes = bytes as i64;
-        if self.store.evictor.policy() == Eviction::Never || self.store.memory.has_room(bytes) {
+        let has_room = || self.store.memory.has_room(bytes);
+        if has_room() || self.store.expiry().reclaim(self.otherwise(bytes), lock_mode, &has_room)? {
             return Ok(Ok(()));
+        }
+        if !self.store.evictor.evicts() {
+            return Ok(Err(OutOfMemory::Values));
         }
         let free = |()| self.store.evictor.free_for(&self.store.table, &self.store.memory, bytes, lock_mode);
         match self.store.journal().check_space().and_then(free) {
@@ -218,7 +259,7 @@ impl<'s> Cache<'s> {
         exchange: &Exchange,
         error: OutOfMemory,
     ) -> Result<(), Unstored> {
-        match self.store.evictor.make_room(&self.store.table, &self.store.memory, exchange, error) {
+        match self.charge_at_limit(exchange, error) {
             Err(Unstored::EvictionBlocked(bytes))
                 if self.store.evictor.credits.redeem(self.store.hash(key), bytes) =>
             {
@@ -244,7 +285,9 @@ impl<'s> Cache<'s> {
                 if let Err(full) = self.make_room(bytes as usize) {
                     return Ok(full);
                 }
-                self.store.evictor.credits.grant(hash, bytes);
+                if self.store.evictor.evicts() {
+                    self.store.evictor.credits.grant(hash, bytes);
+                }
             }
             Unstored::EvictionBlocked(_) => {}
         }
@@ -260,8 +303,8 @@ impl<'s> Cache<'s> {
             && (bytes - EVICTED_ON_WORKER_BYTES_MAX) as i64 > self.store.memory.free_bytes()
     }
 
-    /// In cache mode, removes a key if more memory is in use than the limit allows; returns whether it has. Only a
-    /// standalone node may call this.
+    /// In cache mode, removes a key, or some expired ones, if more memory is in use than the limit allows; returns
+    /// whether it has. Only a standalone node may call this.
     ///
     /// # Errors
     /// [`ShardWouldBlock`], unless it sleeps.
@@ -270,6 +313,11 @@ impl<'s> Cache<'s> {
             || self.store.memory().used_bytes() <= self.store.memory.max_in_force().cast_unsigned()
         {
             return Ok(false);
+        }
+        let expiry = self.store.expiry();
+        let used_bytes = self.store.memory().used_bytes();
+        if expiry.reclaim(Otherwise::Evicts, lock_mode, &|| self.store.memory().used_bytes() < used_bytes)? {
+            return Ok(true);
         }
         let evicted = self
             .store

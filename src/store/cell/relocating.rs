@@ -51,7 +51,7 @@ impl Cell {
                 new.add(shape.handle_offset()).cast().write(value.twin());
             }
         }
-        let tags = self.lend().word() as usize & (super::TAGS | !0 << super::USES_SHIFT);
+        let tags = self.lend().word() as usize & (super::TAGS | !0 << super::AGE_SHIFT);
         Ok(Relocation::Moved(Self { tagged: new.map_addr(|address| address | tags) }, bytes))
     }
 }

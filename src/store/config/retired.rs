@@ -7,6 +7,12 @@ pub const BATCH_ITEMS: usize = 128;
 /// See [`BATCH_ITEMS`].
 pub const BATCH_BYTES: usize = 128 << 10;
 
+/// A thread stops freeing when it has returned so many slabs for each batch to the system. The bytes of a batch fill
+/// two slabs, so that keeps up.
+pub const PURGES_PER_BATCH: u64 = 4;
+/// It looks at that number after so many items.
+pub const FREED_TOGETHER_ITEMS: usize = 16;
+
 /// A step of the periodic work frees about so many batches, which takes less than a millisecond.
 pub const FREED_BATCHES_MAX: usize = 64;
 

@@ -2,13 +2,15 @@
 //!
 //! Writers can leave holes much faster than one thread closes them, and a pass returns most of its memory only at its
 //! end. So under a memory limit they measure the holes themselves, and take steps of a pass that has fallen behind:
-//! its share of the shards must match the share of the holes that may arise during one pass.
+//! its share of the shards must match the share of the excess that may arise during one pass. The *excess* is the part
+//! of the holes that does not fit into the limit, so a mass removal causes none.
 //!
-//! Invariant: a thread that waits for the passes, or advances them, holds no shard.
+//! Invariant: a thread that waits for the passes, or advances them, holds no shard. Each step is short, whatever the
+//! size of the store.
 
 use std::mem::take;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use super::PassPlanner;
 use crate::allocation::slabs;
@@ -16,19 +18,29 @@ use crate::config::defragmentation::{
     BLOCKED_PAUSE, HOLE_BYTES_MIN, LIMITED_GROWTH_SHARE, LIMITED_HOLE_SHARE, MEASURING_BYTES_MIN,
     MEASURING_SHARE, MEASURING_SHARE_IN_PASS, PASS_GROWTH_SHARE, PATIENT_TRIES_MAX, TRIMMING_SHARE,
 };
-use crate::table::Table;
-use crate::{Defragmented, Defragmenter, SlabUsage, Store};
+use crate::{Chore, Defragmented, Defragmenter, SlabUsage, Store};
 use annulus_core::types::Timestamp;
 
 /// The passes over a store, which a background thread advances with the help of the writers.
-pub struct AssistedPasses(Arc<Mutex<Passes>>);
+pub struct AssistedPasses(Mutex<Passes>);
+
+/// Work that is done an item at a time, by any threads.
+type Steps<T> = Box<dyn Iterator<Item = T> + Send>;
 
 #[derive(Default)]
 struct Passes {
     planner: PassPlanner,
-    pass: Defragmenter,
+    /// The running pass, until its last step.
+    pass: Option<Defragmenter>,
+    /// Whether the pass that has just ended has moved or skipped something. The planner learns that with a measurement.
+    ended: Option<bool>,
+    /// The rest of a measurement, and its sum so far.
+    measuring: Option<(Steps<SlabUsage>, SlabUsage)>,
+    trimming: Option<Steps<()>>,
     limit_bytes: Option<u64>,
-    /// The holes that have arisen during the pass. What it has closed meanwhile does not count against them.
+    /// The excess at the last measurement.
+    excess_bytes: u64,
+    /// The excess that has arisen during the pass. What the pass has closed meanwhile does not count against that.
     grown_bytes: u64,
     /// About so many bytes were freed since the open slabs were trimmed.
     untrimmed_bytes: u64,
@@ -36,121 +48,135 @@ struct Passes {
     now: Timestamp,
 }
 
-fn lock(passes: &Mutex<Passes>) -> MutexGuard<'_, Passes> {
-    passes.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl AssistedPasses {
-    /// Has the writers of the store help from now on, if it has a memory limit.
+    /// Has the store ask its writers for measurements from now on, if it has a memory limit.
     #[must_use]
     pub fn begin(store: &Store) -> Self {
-        let limit_bytes = store.memory().bytes_max();
-        let passes = Arc::new(Mutex::new(Passes { limit_bytes, ..Passes::default() }));
-        if let Some(limit_bytes) = limit_bytes {
-            let shared = Arc::clone(&passes);
-            store.table.assist.get_or_init(|| Box::new(move |table| assist(&shared, table, limit_bytes)));
-            set_interval(&store.table, limit_bytes / MEASURING_SHARE);
-        }
-        Self(passes)
+        let passes = Passes { limit_bytes: store.memory().bytes_max(), ..Passes::default() };
+        passes.set_interval(store);
+        Self(Mutex::new(passes))
     }
 
-    /// Measures the slabs, and begins a pass if one is due.
-    pub fn plan(&self, store: &Store, now: Timestamp) {
+    /// Has the next steps measure the slabs, and begin a pass if one is due.
+    pub fn plan(&self, now: Timestamp) {
         if let Ok(mut passes) = self.0.try_lock() {
             passes.now = now;
-            passes.plan(&store.table);
+            passes.begin_measuring();
         }
     }
 
-    /// Takes a step of the running pass, unless a writer does. Returns `None` if it took none.
+    /// Takes a step, or returns `None` if there is none to take.
     pub fn step(&self, store: &Store) -> Option<Defragmented> {
-        self.0.try_lock().ok()?.step(&store.table)
+        let Ok(mut passes) = self.0.try_lock() else { return Some(Defragmented::Blocked) };
+        passes.step(store)
     }
-}
 
-/// Does what is due of a writer that is about to lock a shard.
-fn assist(passes: &Mutex<Passes>, table: &Table, limit_bytes: u64) {
-    let congestion = &table.outlets.retired.congestion;
-    if !congestion.take_measurement() {
-        if congestion.is_defragmenting() {
-            drop(lock(passes));
+    /// Does what the store asks of a writer. `begin` is called when it is the turn of this one, and its result tells
+    /// after each step whether the writer takes another one.
+    pub fn assist<F: FnMut() -> bool>(&self, store: &Store, begin: impl FnOnce() -> F) {
+        let measures = store.ask(Chore::Measure, false);
+        if !measures && !store.is_asked(Chore::Defragment) {
+            return;
         }
-        return;
+        // The writer waits for its turn, or it would leave further holes while the one before it has lost its core.
+        let mut passes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if measures {
+            passes.on_freed(store);
+        }
+        let mut goes_on = begin();
+        while passes.is_behind(store) {
+            if passes.step(store) == Some(Defragmented::Blocked) {
+                #[expect(clippy::disallowed_methods, reason = "the holder of the lock may need this core")]
+                std::thread::sleep(BLOCKED_PAUSE);
+            }
+            if !goes_on() {
+                break;
+            }
+        }
+        store.ask(Chore::Defragment, passes.is_behind(store));
     }
-    let mut passes = lock(passes);
-    passes.untrimmed_bytes += table.outlets.retired.measuring_interval_bytes.load(Ordering::Relaxed) as u64;
-    if passes.untrimmed_bytes >= limit_bytes / TRIMMING_SHARE {
-        passes.untrimmed_bytes = 0;
-        slabs::trim_open();
-    }
-    passes.plan(table);
-    // The time of a measurement grows with the slabs of all stores in the process.
-    let bytes = limit_bytes.max(passes.planner.usage.used_bytes);
-    set_interval(table, bytes / if passes.is_running() { MEASURING_SHARE_IN_PASS } else { MEASURING_SHARE });
-    let allowed_bytes = (limit_bytes / PASS_GROWTH_SHARE).max(HOLE_BYTES_MIN);
-    let due_shards = (table.shards() as u64 * passes.grown_bytes / allowed_bytes) as usize;
-    if passes.pass.passed_shards() < due_shards {
-        congestion.while_defragmenting(|| passes.catch_up(table, due_shards));
-    }
-}
-
-fn set_interval(table: &Table, bytes: u64) {
-    let interval_bytes = bytes.max(MEASURING_BYTES_MIN);
-    table.outlets.retired.measuring_interval_bytes.store(interval_bytes as usize, Ordering::Relaxed);
 }
 
 impl Passes {
-    fn is_running(&self) -> bool {
-        self.planner.begun_with.is_some()
+    fn is_behind(&self, store: &Store) -> bool {
+        let allowed_bytes = (self.limit_bytes.unwrap_or(0) / PASS_GROWTH_SHARE).max(HOLE_BYTES_MIN);
+        let due_shards = store.shard_count() as u64 * self.grown_bytes / allowed_bytes;
+        self.measuring.is_some()
+            || self.trimming.is_some()
+            || self.pass.as_ref().is_some_and(|pass| (pass.passed_shards() as u64) < due_shards)
     }
 
-    /// Retired cells count as holes. Otherwise each move would close a hole at first, and open one later.
-    fn measure(&mut self, table: &Table) {
-        self.planner.usage = SlabUsage::measure();
-        self.planner.usage.hole_bytes += table.outlets.retired.bytes() as u64;
+    fn begin_measuring(&mut self) {
+        self.measuring.get_or_insert_with(|| (Box::new(SlabUsage::of_regions()), SlabUsage::default()));
     }
 
-    fn plan(&mut self, table: &Table) {
-        let before = self.planner.usage;
-        self.measure(table);
-        if self.is_running() {
-            self.grown_bytes += self.planner.usage.hole_bytes.saturating_sub(before.hole_bytes);
-            return;
+    /// Another interval of bytes was freed.
+    fn on_freed(&mut self, store: &Store) {
+        self.begin_measuring();
+        let interval_bytes = &store.table.outlets.retired.measuring_interval_bytes;
+        self.untrimmed_bytes += interval_bytes.load(Ordering::Relaxed) as u64;
+        if self.limit_bytes.is_some_and(|bytes| self.untrimmed_bytes >= bytes / TRIMMING_SHARE) {
+            self.untrimmed_bytes = 0;
+            self.trimming.get_or_insert_with(|| Box::new(slabs::trim_open()));
         }
-        let has_begun = match self.limit_bytes {
+    }
+
+    fn set_interval(&self, store: &Store) {
+        let Some(limit_bytes) = self.limit_bytes else { return };
+        // The time of a measurement grows with the slabs of all stores in the process.
+        let bytes = limit_bytes.max(self.planner.usage.used_bytes);
+        let share = if self.pass.is_some() { MEASURING_SHARE_IN_PASS } else { MEASURING_SHARE };
+        let interval_bytes = (bytes / share).max(MEASURING_BYTES_MIN) as usize;
+        store.table.outlets.retired.measuring_interval_bytes.store(interval_bytes, Ordering::Relaxed);
+    }
+
+    fn step(&mut self, store: &Store) -> Option<Defragmented> {
+        if let Some((mut regions, sum)) = self.measuring.take() {
+            match regions.next() {
+                Some(usage) => self.measuring = Some((regions, sum.and(usage))),
+                None => self.on_measured(store, sum),
+            }
+            return Some(Defragmented::Partly);
+        }
+        if let Some(mut trimming) = self.trimming.take() {
+            self.trimming = trimming.next().map(|()| trimming);
+            return Some(Defragmented::Partly);
+        }
+        let step = store.defragment(self.pass.as_mut()?);
+        if step != Defragmented::Wholly {
+            return Some(step);
+        }
+        self.ended = self.pass.take().map(|last| last.moved > 0 || last.has_skipped);
+        self.begin_measuring();
+        Some(Defragmented::Partly)
+    }
+
+    fn on_measured(&mut self, store: &Store, mut usage: SlabUsage) {
+        // Retired cells count as holes. Otherwise each move would close a hole at first, and open one later.
+        usage.hole_bytes += store.memory().retired_bytes();
+        self.planner.usage = usage;
+        let excess_bytes = usage.hole_bytes.saturating_sub(store.memory.free_bytes().max(0).cast_unsigned());
+        let growth_bytes =
+            excess_bytes.saturating_sub(std::mem::replace(&mut self.excess_bytes, excess_bytes));
+        if let Some(has_found_work) = self.ended.take() {
+            self.planner.end(has_found_work, self.now);
+            // About half of the new holes lie behind the pass, and count towards the next one.
+            self.planner.least_bytes =
+                self.planner.least_bytes.saturating_sub(take(&mut self.grown_bytes) / 2);
+        } else if self.pass.is_some() {
+            self.grown_bytes += growth_bytes;
+        } else if self.begins() {
+            self.pass = Some(Defragmenter::with_tries(PATIENT_TRIES_MAX));
+        }
+        self.set_interval(store);
+    }
+
+    fn begins(&mut self) -> bool {
+        match self.limit_bytes {
             Some(bytes) => {
                 self.planner.begin_above(bytes / LIMITED_HOLE_SHARE, bytes / LIMITED_GROWTH_SHARE, self.now)
             }
             None => self.planner.begin(self.now),
-        };
-        if has_begun {
-            self.pass = Defragmenter::with_tries(PATIENT_TRIES_MAX);
         }
-    }
-
-    fn catch_up(&mut self, table: &Table, due_shards: usize) {
-        while self.pass.passed_shards() < due_shards
-            && let Some(step) = self.step(table)
-        {
-            if step == Defragmented::Blocked {
-                #[expect(clippy::disallowed_methods, reason = "the holder of the lock may need this core")]
-                std::thread::sleep(BLOCKED_PAUSE);
-            }
-        }
-    }
-
-    /// `None` if no pass runs.
-    fn step(&mut self, table: &Table) -> Option<Defragmented> {
-        self.planner.begun_with?;
-        let step = table.defragment(&mut self.pass);
-        if step == Defragmented::Wholly {
-            let last = take(&mut self.pass);
-            self.measure(table);
-            self.planner.end(last.moved > 0 || last.has_skipped, self.now);
-            // About half of the new holes lie behind the pass, and count towards the next one.
-            self.planner.least_bytes =
-                self.planner.least_bytes.saturating_sub(take(&mut self.grown_bytes) / 2);
-        }
-        Some(step)
     }
 }

@@ -2,4 +2,6 @@
 
 pub(crate) mod cursor;
 pub mod expired_fields;
+pub mod idle;
+pub(crate) mod reclaim;
 pub(crate) mod sweep;

@@ -13,7 +13,7 @@ use crate::config::store::FREED_AT_ONCE_MAX;
 use crate::expiry::cursor::{Step, Sweeper};
 use crate::memory::Memory;
 use crate::table::spaces::{FlushedBytes, FlushedCells};
-use crate::table::sweeping::Replaced;
+use crate::table::sweeping::{Replaced, Swept};
 use crate::table::{LockMode, ShardWouldBlock, slept};
 use crate::{Access, Store};
 use annulus_core::notification::KeyEvent;
@@ -170,18 +170,30 @@ impl Expiry<'_> {
     pub fn sweep(self, sweeper: &mut Sweeper, now: WallTime, slots_max: usize) -> u64 {
         let is_due = |shard| self.store.table.notes.may_have_expired(shard, now);
         sweeper.advance(self.store.shard_count(), slots_max, is_due, |shard, lock_mode| {
-            let swept = self.store.table.sweep(shard, now, lock_mode, |cell| {
-                self.record_expired(cell);
-                true
-            })?;
-            self.store.memory.release(-swept.bytes);
+            let swept = self.sweep_shard(shard, now, u32::MAX, lock_mode)?;
             Ok(Step { slots: swept.slots, cells: swept.cells, stopped: false })
         })
     }
 
+    /// Removes up to `cells_max` expired cells of one shard.
+    pub(crate) fn sweep_shard(
+        self,
+        shard: usize,
+        now: WallTime,
+        cells_max: u32,
+        lock_mode: LockMode,
+    ) -> Result<Swept, ShardWouldBlock> {
+        let swept = self.store.table.sweep(shard, now, cells_max, lock_mode, |cell| {
+            self.record_expired(cell);
+            true
+        })?;
+        self.store.memory.release(-swept.bytes);
+        Ok(swept)
+    }
+
     /// Records the removal of an expired cell if the log may end with a patch of it. A snapshot that lacks the cell
     /// would otherwise leave that patch without a base. A mirror records every one. Every removal is announced.
-    fn record_expired(self, cell: &Cell) {
+    pub(crate) fn record_expired(self, cell: &Cell) {
         let is_needed = cell.value().len() > PATCHED_BYTES_ABOVE || self.store.journal().records_all_expiry();
         seeded_bug!(ExpiryNotMirrored => let is_needed = cell.value().len() > PATCHED_BYTES_ABOVE);
         if self.store.journal().is_on() && is_needed {
@@ -191,7 +203,7 @@ impl Expiry<'_> {
                 cell.version().stamp,
             );
         }
-        self.store.table.announcements.add(cell.key(), KeyEvent::Expired);
+        self.store.table.announcements.add_loss(cell, KeyEvent::Expired, || ());
     }
 
     /// Frees the values of cells that expired at `before` or earlier, within the limits of [`sweep`](Self::sweep), and

@@ -35,7 +35,7 @@ impl Sweeps {
     /// Removes the cells of a shard that have expired by this time, and returns their bytes.
     fn remove_expired(&self, store: &Store, shard: usize, by: WallTime) -> i64 {
         let bytes = Cell::new(0);
-        let swept = store.table.sweep(shard, by, LockMode::Spins, |cell| {
+        let swept = store.table.sweep(shard, by, u32::MAX, LockMode::Spins, |cell| {
             // The log may end with a patch of a long value, so its removal needs a record. A log with patches has these
             // records. The record of a transaction is needed to resolve its locks.
             let stays = self.has_met_patch && cell.value().len() > PATCHED_BYTES_ABOVE

@@ -26,7 +26,8 @@ const REMOVED: u64 = 1;
 
 /// The word of a cell has its address below this bit, and then some bits of its hash, which spare most comparisons.
 pub const ADDRESS_BITS: u32 = 48;
-const FINGERPRINT: u64 = ((1 << 13) - 1) << ADDRESS_BITS;
+pub(crate) const FINGERPRINT_BITS: u32 = 11;
+const FINGERPRINT: u64 = ((1 << FINGERPRINT_BITS) - 1) << ADDRESS_BITS;
 
 /// A table has so many buckets for each recent slot, which costs a byte for each bucket.
 const BUCKETS_PER_RECENT: usize = 8;
@@ -493,10 +494,11 @@ impl<W: Word> Published<W> {
     unsafe fn search<'v>(&self, hash: u64, is_key: impl Fn(u64) -> bool + Copy) -> Option<(&'v W, u64)> {
         // SAFETY: the caller's promise is passed on.
         let view = unsafe { self.view() }?;
-        // A key that the guess has missed is most likely recent, if any is. The count only decides the order.
+        // The count rises within the commit of a new key, so a reader who misses that finds its seqlock changed.
         if view.recent_used.load(Relaxed) == 0 {
-            return view.find(hash, is_key);
+            return view.find_settled(hash, is_key);
         }
+        // A key that the guess has missed is most likely recent.
         view.find_recent(hash, is_key).or_else(|| view.find_settled(hash, is_key))
     }
 

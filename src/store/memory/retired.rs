@@ -11,12 +11,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use crossbeam::utils::CachePadded;
 
 use crate::allocation::domain::own_domain;
+use crate::allocation::slabs;
 use crate::cell::Cell;
-use crate::config::retired::{BATCH_BYTES, BATCH_ITEMS, BYTES_MAX, BYTES_MIN, KEPT_ITEMS_MAX, SHARE};
+use crate::config::retired::{
+    BATCH_BYTES, BATCH_ITEMS, BYTES_MAX, BYTES_MIN, FREED_TOGETHER_ITEMS, KEPT_ITEMS_MAX, PURGES_PER_BATCH,
+    SHARE,
+};
 use crate::config::store::DOMAINS;
-use crate::lock_free::grace::Grace;
+use crate::lock_free::grace::{Grace, is_simulated};
 use crate::lock_free::slots::{OwnedView, bytes_of};
-use crate::shard_lock::congestion::Congestion;
+use crate::shard_lock::congestion::{Chore, Congestion};
 
 /// Memory that a reader may still look at.
 pub(crate) enum Retiree {
@@ -66,7 +70,7 @@ pub(crate) struct Retired {
     /// A writer measures the holes of the slabs whenever so many bytes were freed; with 0 none does.
     pub(crate) measuring_interval_bytes: AtomicUsize,
     unmeasured_bytes: CachePadded<AtomicUsize>,
-    /// Says whether the bytes in batches have passed the bound, and whether a measurement is due.
+    /// Says whether the bytes in batches have passed the bound, and which chores are asked of writers.
     pub(crate) congestion: Congestion,
 }
 
@@ -81,6 +85,12 @@ impl Default for Retired {
             congestion: Congestion::default(),
         }
     }
+}
+
+/// The number of this thread's purges at which it stops freeing so many batches.
+fn purges_after(batches: usize) -> u64 {
+    // The course of a simulation must not depend on the slabs, which other tests share.
+    if is_simulated() { u64::MAX } else { slabs::purges() + batches as u64 * PURGES_PER_BATCH }
 }
 
 impl Retired {
@@ -113,7 +123,7 @@ impl Retired {
         }
         if batches > 0 {
             retirees.shrink_to(KEPT_ITEMS_MAX);
-            self.free_batches(&mut queue, batches + 1, Grace::has_passed);
+            self.free_batches(&mut queue, batches + 1, Grace::has_passed, purges_after(batches + 1));
         }
     }
 
@@ -134,18 +144,35 @@ impl Retired {
         }
     }
 
-    /// Frees up to `count` batches whose periods have passed; returns how many.
-    fn free_batches(&self, queue: &mut Queue, count: usize, has_passed: fn(Grace) -> bool) -> usize {
-        let mut freed = 0;
-        while freed < count
-            && let Some((_, amount)) = queue.batches.pop_front_if(|(grace, _)| has_passed(*grace))
+    /// Frees up to `count` batches whose periods have passed, but stops within one when the thread's
+    /// [purges](slabs::purges) reach `purges_end`. Returns the number of batches that it has begun.
+    fn free_batches(
+        &self,
+        queue: &mut Queue,
+        count: usize,
+        has_passed: fn(Grace) -> bool,
+        purges_end: u64,
+    ) -> usize {
+        let mut begun = 0;
+        while begun < count
+            && slabs::purges() < purges_end
+            && let Some((grace, amount)) = queue.batches.front_mut()
+            && has_passed(*grace)
         {
-            queue.items.drain(..amount.items);
+            begun += 1;
+            while amount.items > 0 {
+                if slabs::purges() >= purges_end {
+                    return begun;
+                }
+                let items = amount.items.min(FREED_TOGETHER_ITEMS);
+                queue.items.drain(..items);
+                amount.items -= items;
+            }
             self.bytes.fetch_sub(amount.bytes, Ordering::Relaxed);
             self.count_unmeasured(amount.bytes);
-            freed += 1;
+            queue.batches.pop_front();
         }
-        freed
+        begun
     }
 
     fn count_unmeasured(&self, freed_bytes: usize) {
@@ -154,17 +181,18 @@ impl Retired {
             && self.unmeasured_bytes.fetch_add(freed_bytes, Ordering::Relaxed) >= interval_bytes
         {
             self.unmeasured_bytes.store(0, Ordering::Relaxed);
-            self.congestion.ask_for_measurement();
+            self.congestion.ask(Chore::Measure, true);
         }
     }
 
     /// Frees a batch of each domain if it can; returns how many it has freed. It never waits.
     pub(crate) fn free_some(&self) -> usize {
+        let purges_end = purges_after(2);
         let free = |mut queue: MutexGuard<'_, Queue>| {
             if queue.open.items > 0 {
                 self.end_batch(&mut queue, Grace::begin());
             }
-            let freed = self.free_batches(&mut queue, 1, Grace::try_to_pass);
+            let freed = self.free_batches(&mut queue, 1, Grace::try_to_pass, purges_end);
             if queue.items.is_empty() {
                 queue.items.shrink_to(8 * BATCH_ITEMS);
                 queue.batches.shrink_to(BATCH_ITEMS);

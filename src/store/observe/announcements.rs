@@ -7,6 +7,9 @@
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use bytes::Bytes;
+
+use crate::cell::Cell;
 use annulus_core::notification::{EventClasses, EventList, KeyEvent};
 
 /// The setting of keyspace notifications, and the events that wait.
@@ -18,10 +21,14 @@ pub struct Announcements {
     waiting: Box<Waiting>,
 }
 
+/// The value of each expired or evicted key, unless it is a collection.
+type Values = Vec<Option<Bytes>>;
+
 #[derive(Default)]
 struct Waiting {
     is_filled: AtomicBool,
-    events: Mutex<EventList>,
+    keeps_values: AtomicBool,
+    events: Mutex<(EventList, Values)>,
 }
 
 impl Announcements {
@@ -46,7 +53,7 @@ impl Announcements {
         !self.classes().is_empty()
     }
 
-    fn events(&self) -> MutexGuard<'_, EventList> {
+    fn events(&self) -> MutexGuard<'_, (EventList, Values)> {
         self.waiting.events.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -69,10 +76,31 @@ impl Announcements {
         let mut events = events.into_iter().flatten().filter(|event| classes.include(*event)).peekable();
         if events.peek().is_some() {
             let mut waiting = self.events();
-            events.for_each(|event| waiting.push(key, event, None));
+            events.for_each(|event| waiting.0.push(key, event, None));
             self.waiting.is_filled.store(true, Ordering::Release);
             show();
         }
+    }
+
+    /// Does the same for the event of a cell that has expired or is evicted.
+    #[inline]
+    pub(crate) fn add_loss(&self, cell: &Cell, event: KeyEvent, show: impl FnOnce()) {
+        if !self.classes().include(event) {
+            return;
+        }
+        let keeps_values = self.waiting.keeps_values.load(Ordering::Relaxed);
+        let value = keeps_values
+            .then(|| (!cell.value_type().is_collection()).then(|| cell.share_value(cell.value())));
+        let (events, values) = &mut *self.events();
+        events.push(cell.key(), event, None);
+        values.extend(value);
+        self.waiting.is_filled.store(true, Ordering::Release);
+        show();
+    }
+
+    /// Keeps the values of expired and evicted keys from now on, for [`take_with_values`](Self::take_with_values).
+    pub fn keep_values(&self) {
+        self.waiting.keeps_values.store(true, Ordering::Relaxed);
     }
 
     /// Whether events wait.
@@ -83,8 +111,14 @@ impl Announcements {
 
     /// Exchanges the events that wait for an `empty` list.
     pub fn take(&self, empty: &mut EventList) {
-        let mut events = self.events();
-        std::mem::swap(&mut *events, empty);
+        self.take_with_values(empty);
+    }
+
+    /// Does the same, and returns the values that were kept, in the order of their events.
+    pub fn take_with_values(&self, empty: &mut EventList) -> Values {
+        let (events, values) = &mut *self.events();
+        std::mem::swap(events, empty);
         self.waiting.is_filled.store(false, Ordering::Release);
+        std::mem::take(values)
     }
 }

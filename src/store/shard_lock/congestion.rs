@@ -7,12 +7,24 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The bit that says that the retired memory is over its bound.
 const OVER_BOUND: u32 = 1;
-/// So much was freed that a writer should measure the holes of the slabs.
-const UNMEASURED: u32 = 2;
-/// A writer is closing holes, and the others wait for it.
-const DEFRAGMENTING: u32 = 4;
-/// The bits from this one on count sleepers.
-const SLEEPER: u32 = 8;
+/// The bits from this one on count sleepers, and those between are the chores.
+const SLEEPER: u32 = 64;
+const CHORES: u32 = SLEEPER - 1 - OVER_BOUND;
+
+/// What a store's [keeper](crate::Keeper) may ask of the next writers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Chore {
+    /// To report that the store is in use.
+    Report = 2,
+    /// To remove expired keys.
+    Sweep = 4,
+    /// To remove idle keys.
+    Age = 8,
+    /// To measure the holes of the slabs, because much was freed.
+    Measure = 16,
+    /// To close those holes.
+    Defragment = 32,
+}
 
 #[derive(Default)]
 pub(crate) struct Congestion(AtomicU32);
@@ -36,25 +48,28 @@ impl Congestion {
         }
     }
 
-    pub(crate) fn ask_for_measurement(&self) {
-        self.0.fetch_or(UNMEASURED, Ordering::Relaxed);
+    /// Whether it is clear, apart from chores.
+    pub(crate) fn is_calm(&self) -> bool {
+        self.0.load(Ordering::Relaxed) & !CHORES == 0
     }
 
-    /// Whether a measurement was asked for. Of several threads, one gets `true`.
-    pub(crate) fn take_measurement(&self) -> bool {
-        self.0.load(Ordering::Relaxed) & UNMEASURED != 0
-            && self.0.fetch_and(!UNMEASURED, Ordering::Relaxed) & UNMEASURED != 0
+    pub(crate) fn has_chores(&self) -> bool {
+        self.0.load(Ordering::Relaxed) & CHORES != 0
     }
 
-    pub(crate) fn is_defragmenting(&self) -> bool {
-        self.0.load(Ordering::Relaxed) & DEFRAGMENTING != 0
+    pub(crate) fn is_asked(&self, chore: Chore) -> bool {
+        self.0.load(Ordering::Relaxed) & chore as u32 != 0
     }
 
-    /// Says so while `defragment` runs. Only one thread at a time may call this.
-    pub(crate) fn while_defragmenting(&self, defragment: impl FnOnce()) {
-        self.0.fetch_or(DEFRAGMENTING, Ordering::Relaxed);
-        defragment();
-        self.0.fetch_and(!DEFRAGMENTING, Ordering::Relaxed);
+    /// Asks for a chore, or takes that back. Returns whether it was asked for. Every lock reads the word, so only a
+    /// change writes it.
+    pub(crate) fn ask(&self, chore: Chore, is_asked: bool) -> bool {
+        let before = match is_asked {
+            _ if self.is_asked(chore) == is_asked => return is_asked,
+            true => self.0.fetch_or(chore as u32, Ordering::SeqCst),
+            false => self.0.fetch_and(!(chore as u32), Ordering::SeqCst),
+        };
+        before & chore as u32 != 0
     }
 
     /// Has all threads heed the queues of the shards while `sleep` runs.

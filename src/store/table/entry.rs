@@ -287,7 +287,13 @@ impl<'t, G: Exclusive> Entry<'t, G> {
 
     /// Removes the cell, if there is one, at `stamp`.
     #[inline]
-    pub(crate) fn remove(mut self, stamp: Stamp) -> Freed {
+    pub(crate) fn remove(self, stamp: Stamp) -> Freed {
+        self.remove_and(stamp, |_| ())
+    }
+
+    /// Does the same, and then passes the cell to `look`.
+    #[inline]
+    pub(crate) fn remove_and(mut self, stamp: Stamp, look: impl FnOnce(&Cell)) -> Freed {
         self.table.notes.record_removed(self.index, stamp);
         let Some(found @ Found { cell, .. }) = self.found else { return Freed::default() };
         let mut writer = self.lock.writer();
@@ -298,6 +304,7 @@ impl<'t, G: Exclusive> Entry<'t, G> {
             }
         }
         writer.remove(self.hash, found);
+        look(&cell);
         let bytes = signed(cell.charged_bytes());
         let table_bytes = -writer.shrink_if_sparse();
         match cell.is_dead() {

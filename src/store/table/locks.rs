@@ -273,7 +273,7 @@ impl Table {
     }
 
     /// Keeps a writer that holds no lock from retiring more memory while a reader that stands still holds too much.
-    /// One that may sleep also [assists](Self::assist) here.
+    /// One that may sleep also [assists](crate::Keeper::assist) here.
     #[cold]
     pub(super) fn admit_writer(&self, lock_mode: LockMode) -> Result<(), ShardWouldBlock> {
         while !self.outlets.retired.admits_writer() {
@@ -283,8 +283,11 @@ impl Table {
             #[expect(clippy::disallowed_methods, reason = "a reader tells nobody when it unpins")]
             std::thread::sleep(WRITER_PAUSE);
         }
-        if let Some(assist) = self.assist.get().filter(|_| lock_mode == LockMode::Sleeps) {
-            assist(self);
+        if self.outlets.retired.congestion.has_chores()
+            && lock_mode == LockMode::Sleeps
+            && let Some(keeper) = self.keeper.get()
+        {
+            keeper.assist();
         }
         Ok(())
     }

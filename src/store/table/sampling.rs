@@ -34,7 +34,7 @@ impl Evictable {
     }
 
     /// Whether a cell is such a value of a client, and no transaction holds it.
-    fn includes(self, cell: &Cell) -> bool {
+    pub(crate) fn includes(self, cell: &Cell) -> bool {
         self.may_include(cell)
             && cell.space().is_database()
             && !is_locked(Some(cell))
@@ -212,7 +212,7 @@ impl Table {
                 self.journal.record_dropped(hash, cell.key(), cell.version().stamp);
             }
             writer.remove(hash, found);
-            self.announcements.add_showing(cell.key(), [Some(KeyEvent::Evicted)], || writer.show());
+            self.announcements.add_loss(cell, KeyEvent::Evicted, || writer.show());
             signed(cell.charged_bytes()) - writer.shrink_if_sparse()
         })
     }

@@ -89,7 +89,13 @@ impl Settler {
 impl Table {
     /// Settles a shard unless it is taken or has changed, and returns its number of buckets.
     fn settle_if_quiet(&self, index: usize) -> Option<usize> {
-        let mut lock = self.is_uncongested().then(|| self.exclusive(index, LockMode::Skips))?.ok()?;
+        let mut lock = self
+            .outlets
+            .retired
+            .congestion
+            .is_calm()
+            .then(|| self.exclusive(index, LockMode::Skips))?
+            .ok()?;
         let mut writer = lock.writer();
         let buckets = writer.shard().view().filter(|view| view.should_settle())?.buckets();
         writer.settle(buckets);

@@ -7,7 +7,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::cell::{Cell, CellRef, with_uses};
+use crate::cell::{AGE_UNIT, Cell, CellRef, just_used, with_uses};
 use crate::config::store::SHRINK_BUCKETS_MIN;
 use crate::lock_free::processor::{CACHE_LINE_BYTES, prefetch};
 use crate::lock_free::slots::{
@@ -95,17 +95,23 @@ impl<'s> Found<'s> {
         Self { slot, cell: unsafe { CellRef::of_word(word) } }
     }
 
-    /// Sets the count of uses, unless the slot has changed since it was read.
+    /// Sets the count of uses and clears the age, unless the slot has changed since it was read.
     #[inline]
     pub(crate) fn set_uses(self, uses: u8) {
         let word = self.cell.word();
-        let _ = self.slot.compare_exchange(word, with_uses(word, uses), Ordering::Relaxed, Ordering::Relaxed);
+        let _ = self.slot.compare_exchange(word, just_used(word, uses), Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    /// The same under the exclusive lock, at the cost of a plain store.
+    /// Sets only the count under the exclusive lock, at the cost of a plain store.
     #[inline]
     pub(crate) fn overwrite_uses(self, uses: u8) {
         View::exchange(self.slot, with_uses(self.cell.word(), uses));
+    }
+
+    /// Raises an age that is below its maximum, unless the key was used since the slot was read.
+    pub(crate) fn raise_age(self) {
+        let word = self.cell.word();
+        let _ = self.slot.compare_exchange(word, word + AGE_UNIT, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
 
@@ -211,12 +217,24 @@ impl Shard {
         self.slots().map(|found| found.cell)
     }
 
-    /// The same for a walk that reads each cell.
-    pub(crate) fn prefetched_cells(&self) -> impl Iterator<Item = CellRef<'_>> {
-        let mut ahead = self.cells();
+    /// The slots, for a walk that reads each cell for which `is_read` holds by its pointer.
+    pub(crate) fn prefetched_slots(
+        &self,
+        is_read: impl Fn(&Cell) -> bool + Copy,
+    ) -> impl Iterator<Item = Found<'_>> {
+        let mut ahead = self.cells().filter(move |cell| is_read(cell));
         let mut prefetch_next = move || ahead.next().into_iter().for_each(|cell| prefetch(cell.address()));
         (0..WALKED_AHEAD).for_each(|_| prefetch_next());
-        self.cells().inspect(move |_| prefetch_next())
+        self.slots().inspect(move |found| {
+            if is_read(&found.cell) {
+                prefetch_next();
+            }
+        })
+    }
+
+    /// The cells, for a walk that reads each of them.
+    pub(crate) fn prefetched_cells(&self) -> impl Iterator<Item = CellRef<'_>> {
+        self.prefetched_slots(|_| true).map(|found| found.cell)
     }
 
     /// One of its cells, each with the same chance. It must have one.

@@ -1,20 +1,27 @@
-//! The table's part in sweeps: removes or replaces the expired and dead cells of one shard.
+//! The table's part in sweeps: removes or replaces the expired, idle and dead cells of one shard.
 //!
 //! Invariant: the notes about the shard are true again when it is unlocked. The caller adjusts the memory account.
 //! A shard without anything to do is not locked.
 
-use super::{LockMode, ShardWouldBlock, Table};
-use crate::cell::Cell;
+use super::{LockMode, ShardWouldBlock, Table, Writing};
+use crate::cell::{AGE_MAX, Cell};
 use crate::observe::flags::Fate;
-use crate::table::writer::{Exclusive, signed};
+use crate::table::shard::Found;
+use crate::table::writer::{Exclusive, Writer, signed};
 use annulus_core::types::{Token, WallTime};
 
 /// The result of sweeping one shard.
-#[derive(Default)]
-pub(crate) struct Swept {
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Swept {
     pub(crate) slots: usize,
-    pub(crate) cells: u32,
+    /// The number of cells that the sweep has passed, and of those that it has had to read.
+    pub passed: u32,
+    pub(crate) read: u32,
+    /// The number of removed cells.
+    pub cells: u32,
     pub(crate) bytes: i64,
+    /// Whether the sweep has stopped at its bound, so that the shard may have further such cells.
+    pub(crate) has_stopped: bool,
 }
 
 /// The result of replacing cells of one shard.
@@ -53,40 +60,91 @@ impl Table {
         Ok((swept, writer.shrink_if_sparse()))
     }
 
-    /// Removes the cells of a shard that have expired `by` this time, if `gone` agrees. Returns the number of visited
-    /// slots, the removed cells and the change in bytes.
+    /// Removes up to `cells_max` cells of a shard that have expired `by` this time, if `gone` agrees.
     pub(crate) fn sweep(
         &self,
         index: usize,
         by: WallTime,
+        cells_max: u32,
         lock_mode: LockMode,
         gone: impl Fn(&Cell) -> bool,
     ) -> Result<Swept, ShardWouldBlock> {
         if !self.notes.may_have_expired(index, by) {
             return Ok(Swept::default());
         }
-        self.simulate_contention(lock_mode)?;
-        // A reader that stands still must not hold up the thread of an engine, which also syncs the log.
-        self.admit_writer(LockMode::Skips)?;
-        let mut lock = self.exclusive(index, lock_mode)?;
+        let mut lock = self.lock_to_sweep(index, lock_mode)?;
         let mut writer = lock.writer();
         let mut soonest = WallTime(u64::MAX);
         let mut swept = Swept { slots: writer.shard().places(), ..Swept::default() };
-        for found in writer.shard().slots() {
+        for found in writer.shard().prefetched_slots(Cell::expires) {
+            swept.passed += 1;
             let (cell, Some(at)) = (&*found.cell, found.cell.expires_at()) else { continue };
+            swept.read += 1;
+            if at <= by && swept.cells == cells_max {
+                swept.has_stopped = true;
+                break;
+            }
             if at > by || self.is_covered(cell.key()) || !gone(cell) {
                 soonest = soonest.min(at);
                 continue;
             }
-            self.notify_observers(writer.commit, cell, Fate::Lost);
-            swept.cells += 1;
-            swept.bytes -= signed(cell.charged_bytes());
-            self.notes.record_removed(index, cell.version().stamp);
-            writer.remove(writer.hash_of(cell), found);
+            self.lose(&mut writer, found, &mut swept);
         }
-        self.notes.set_soonest(index, soonest);
+        if !swept.has_stopped {
+            self.notes.set_soonest(index, soonest);
+        }
         swept.bytes += writer.shrink_if_sparse();
         Ok(swept)
+    }
+
+    /// Removes up to `cells_max` cells of a shard that have the greatest age, if `gone` agrees. Unless it stops at that
+    /// number, all other cells then get older.
+    pub(crate) fn sweep_idle(
+        &self,
+        index: usize,
+        cells_max: u32,
+        lock_mode: LockMode,
+        gone: impl Fn(&Cell) -> bool,
+    ) -> Result<Swept, ShardWouldBlock> {
+        if self.is_vacant(index) {
+            return Ok(Swept::default());
+        }
+        let mut lock = self.lock_to_sweep(index, lock_mode)?;
+        let mut writer = lock.writer();
+        let mut swept = Swept::default();
+        let is_idle = |cell: &Cell| cell.age() == AGE_MAX;
+        for found in writer.shard().prefetched_slots(is_idle) {
+            swept.passed += 1;
+            if is_idle(&found.cell) && swept.cells == cells_max {
+                swept.has_stopped = true;
+                break;
+            }
+            if is_idle(&found.cell) && gone(&found.cell) {
+                self.lose(&mut writer, found, &mut swept);
+            }
+        }
+        if !swept.has_stopped {
+            writer.shard().slots().filter(|found| !is_idle(&found.cell)).for_each(Found::raise_age);
+        }
+        swept.bytes += writer.shrink_if_sparse();
+        Ok(swept)
+    }
+
+    fn lock_to_sweep(&self, index: usize, lock_mode: LockMode) -> Result<Writing<'_>, ShardWouldBlock> {
+        self.simulate_contention(lock_mode)?;
+        // A reader that stands still must not hold up the thread of an engine, which also syncs the log.
+        self.admit_writer(LockMode::Skips)?;
+        self.exclusive(index, lock_mode)
+    }
+
+    #[inline(always)]
+    fn lose(&self, writer: &mut Writer<'_>, found: Found<'_>, swept: &mut Swept) {
+        let cell = &*found.cell;
+        self.notify_observers(writer.commit, cell, Fate::Lost);
+        swept.cells += 1;
+        swept.bytes -= signed(cell.charged_bytes());
+        self.notes.record_removed(writer.index, cell.version().stamp);
+        writer.remove(writer.hash_of(cell), found);
     }
 
     /// Replaces the cells of a shard that have expired `by` this time, at most `cells_max` of them. `replace` gets each

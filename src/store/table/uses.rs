@@ -30,18 +30,18 @@ pub(crate) struct Uses {
 }
 
 impl Uses {
-    /// Whether a use would raise the count of this cell.
+    /// Whether a use would change the slot of this cell.
     pub(crate) fn would_count(cell: &Cell) -> bool {
-        cell.uses() < USES_MAX && !cell.is_dead()
+        !cell.is_fully_used() && !cell.is_dead()
     }
 
-    /// The count of a cell after a use, if that raises it.
+    /// The count of a cell after a use, if that changes its slot.
     #[inline]
     fn raised(&self, hash: KeyHash, cell: &Cell) -> Option<u8> {
         if cell.uses() == 0 && !cell.is_dead() {
             self.observe(hash, WHOLE);
         }
-        Self::would_count(cell).then(|| cell.uses() + 1)
+        Self::would_count(cell).then(|| (cell.uses() + 1).min(USES_MAX))
     }
 
     /// Counts a use of a cell. It reads only the slot.

@@ -173,11 +173,24 @@ fn collections_other_databases_and_the_keys_of_an_import_stay_as_they_are() {
     let engine = open(&directory).unwrap();
     let errors = |key| [engine.increment(key, 1).unwrap_err(), engine.set_lifetime(key, None).unwrap_err()];
     assert!(matches!(errors("hash"), [EngineError::WrongType, EngineError::WrongType]));
+    let required = engine.apply(WriteBatch::new().require("hash", None).remove("a"));
+    assert!(matches!(
+        (engine.take("hash"), required),
+        (Err(EngineError::WrongType), Err(EngineError::WrongType))
+    ));
+    assert!(engine.contains_key("hash").unwrap());
     for key in ["imported", position] {
         assert!(matches!(errors(key), [EngineError::OfImport, EngineError::OfImport]));
     }
     assert_eq!(engine.retain(|key, _| key == b"a").unwrap(), 1);
     assert_eq!(engine.clear().unwrap(), 1);
+    drop(engine);
+    let idle = Engine::builder()
+        .directory(&*directory, Durability::Interval)
+        .time_to_idle(Duration::from_millis(10));
+    let engine = idle.open().unwrap();
+    engine.put("idle", "v").unwrap();
+    wait_until("it is removed", || !engine.contains_key("idle").unwrap());
     drop(engine);
 
     let node = Process::start(&arguments);

@@ -4,6 +4,8 @@ use std::{fs, thread};
 
 use annulus::{Engine, EngineError, Eviction, WriteBatch};
 
+use support::waiting::wait_until;
+
 use super::alone;
 
 /// A field of the process's status.
@@ -68,4 +70,25 @@ fn a_cache_returns_the_memory_of_long_values() {
 #[test]
 fn writers_close_the_holes_that_values_of_another_length_leave() {
     alone(|_| assert_memory_follows_the_limit(Eviction::Never, &[3000, 20_000, 70_000, 5000]));
+}
+
+#[test]
+fn a_host_that_has_locked_its_memory_gets_it_back_too() {
+    alone(|_| {
+        if !support::locked_memory::lock_all() {
+            return eprintln!("skipped: this user may not lock so much memory");
+        }
+        let before = kib("RssAnon:");
+        let engine = Engine::builder().open().unwrap();
+        let fill = || (0..30_000_u32).for_each(|key| engine.put(key.to_le_bytes(), [7; 3000]).unwrap());
+        fill();
+        // The allocator has locked memory of its own for the engine's thread.
+        let (full, returned) = (kib("RssAnon:"), 70 << 10);
+        assert!(full > before + returned);
+        engine.clear().unwrap();
+        wait_until("it has returned", || kib("RssAnon:") < full - returned);
+        fill();
+        drop(engine);
+        assert!(kib("RssAnon:") < full - returned);
+    });
 }
