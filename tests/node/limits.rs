@@ -3,6 +3,7 @@
 mod all_or_none;
 mod budget;
 mod cache;
+mod expired;
 mod outside_the_store;
 mod resident;
 

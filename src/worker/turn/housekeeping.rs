@@ -5,12 +5,14 @@
 //! A polling worker serves clients between the [slices](super::slices) of a round.
 //! A round skips the shards that are locked, and leaves those that are always taken to a [helper](overdue).
 
+mod backlog;
 mod overdue;
 
 use std::mem;
 use std::sync::atomic::Ordering;
 use std::task::{Poll, ready};
 
+use self::backlog::ExpiryBacklog;
 use self::overdue::{OverdueJob, OverdueWork};
 use crate::clients::connection::is_late;
 use crate::config::turn::{
@@ -71,6 +73,8 @@ struct Round {
     continues: bool,
     /// Whether those have freed much.
     has_freed: bool,
+    /// Whether a sweep has found many expired keys or fields.
+    has_backlog: bool,
 }
 
 /// The state of the periodic work.
@@ -83,6 +87,7 @@ pub(super) struct Housekeeping {
     round: Round,
     slices: Slices,
     sweeper: Sweeper,
+    backlog: ExpiryBacklog,
     /// When it next looks for expired cells. Rounds that other work brings forward do not.
     sweeps_at: Timestamp,
     settler: Settler,
@@ -117,6 +122,7 @@ impl Housekeeping {
             round: Round::default(),
             slices: Slices::default(),
             sweeper: Sweeper::new(index, workers),
+            backlog: ExpiryBacklog::default(),
             sweeps_at: Timestamp::default(),
             settler: Settler::new(index, workers),
             settles_at: Timestamp::default(),
@@ -157,6 +163,7 @@ impl Housekeeping {
             let continues = ready!(continues);
             self.round.continues |= continues;
             self.round.has_freed |= continues && matches!(work, Work::Expiry | Work::Eviction);
+            self.round.has_backlog |= continues && matches!(stage, Stage::FreeExpired | Stage::RemoveFields);
             self.round.is_fruitful = false;
             self.round.stages = Some(place + 1);
             self.slices.end_stage();
@@ -201,10 +208,13 @@ impl Housekeeping {
 
     fn end_round(&mut self, worker: &mut WorkerContext, connections: &mut Connections, layout: &Layout) {
         let idle_until = worker.now.after(turn::HOUSEKEEPING_INTERVAL);
-        self.next_at = if mem::take(&mut self.round).continues {
-            // Writes wait for a crowded store, whatever the budget says.
+        let round = mem::take(&mut self.round);
+        let store = &worker.shared.store;
+        let is_outrun = self.backlog.is_outrun(round.has_backlog.then(|| store.live_len()), worker.now);
+        self.next_at = if round.continues {
+            // Writes wait for a crowded store, and share the time with a sweep that they outrun, whatever the budget says.
             let budget = || worker.shared.background.next(self.job, worker.now);
-            let next_at = if worker.shared.store.cache().is_crowded() { worker.now } else { budget() };
+            let next_at = if is_outrun || store.cache().is_crowded() { worker.now } else { budget() };
             next_at.max(worker.now.after(turn::SWEEP_PAUSE)).min(idle_until)
         } else if layout.ring().is_none() && self.may_rest(worker, connections) {
             worker.now.after(RESTING_INTERVAL)
@@ -340,6 +350,7 @@ impl Housekeeping {
     /// Removes expired cells or, in a cluster, frees their values; returns `true` if many had expired, so that it
     /// should continue soon.
     fn free_expired(&mut self, worker: &mut WorkerContext, frees: Frees) -> Poll<bool> {
+        worker.recorder.totals.expired += worker.shared.store.expiry().take_reclaimed();
         let is_due = worker.shared.store.expiry().had_expiring() && worker.now >= self.sweeps_at;
         if !is_due || frees == Frees::Nothing {
             return Poll::Ready(false);
