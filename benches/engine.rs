@@ -2,6 +2,9 @@
 //!
 //! The loads are those of `annulus_tools::bench`. All maps have the same hash and allocator. Bytes for each entry and
 //! hit rates are printed beside criterion's output. Only ratios of one run mean anything, and a table of them ends it.
+//!
+//! The allocator is the system's, as in most programs, so only the engine has huge pages. With the GNU C library,
+//! `GLIBC_TUNABLES=glibc.malloc.hugetlb=1` gives them to all maps.
 #![allow(clippy::disallowed_methods, missing_docs)]
 
 mod arguments;
@@ -25,9 +28,6 @@ use annulus_tools::bench::{self, BATCH, Draws, Key, Operation, Store, StoreBench
 use criterion::{Criterion, Throughput};
 use engine::{durable, maps};
 use support::stops::while_stopped;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The variable that has this program print the bytes of an entry of one map.
 const MEASURED: &str = "ENGINE_BENCH_BYTES_OF";
@@ -170,8 +170,7 @@ fn bytes_of_entries() {
         let name = map.name();
         let Some(keys) = arguments::entries_of(&format!("bytes/{name}"), 1_000_000) else { continue };
         let mut own = Command::new(env::current_exe().expect("it exists"));
-        // Memory that a map has freed does not count.
-        own.env(MEASURED, format!("{name} {keys}")).env("MIMALLOC_PURGE_DELAY", "0");
+        own.env(MEASURED, format!("{name} {keys}"));
         assert!(own.status().expect("it starts").success());
     }
 }
