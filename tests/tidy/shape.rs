@@ -10,7 +10,7 @@ use crate::source::{Source, line_of, word_offsets};
 /// Characters of a line.
 const COLUMNS_MAX: usize = 120;
 
-/// Lines of a crate, with its tests. A larger one is slow to build, and has more than one job.
+/// Lines of a crate, without its tests. A larger one is slow to build, and has more than one job.
 const CRATE_LINES_MAX: usize = 25_000;
 
 /// Names that say nothing of what a module does.
@@ -37,7 +37,8 @@ pub(crate) fn large_crates(sources: &[(String, Source)]) -> Vec<Violation> {
     let mut lines: BTreeMap<&str, usize> = BTreeMap::new();
     for (path, source) in sources {
         if let Some((name, _)) = path.strip_prefix("src/").and_then(|below| below.split_once('/')) {
-            *lines.entry(name).or_default() += source.code.lines().count();
+            *lines.entry(name).or_default() +=
+                source.tests_line().map_or(source.code.lines().count(), |line| line - 1);
         }
     }
     lines.retain(|_, count| *count > CRATE_LINES_MAX);
@@ -122,6 +123,11 @@ mod tests {
             vec![]
         );
         assert_eq!(large_crates(&["src/core/a.rs", "src/core/b/c.rs"].map(file)).len(), 1);
+        let tests = (
+            "src/core/tests.rs".to_owned(),
+            Source::of_file("src/core/tests.rs", &"a\n".repeat(CRATE_LINES_MAX)),
+        );
+        assert_eq!(large_crates(&[file("src/core/a.rs"), tests]), vec![]);
     }
 
     #[test]
