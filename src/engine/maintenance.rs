@@ -147,7 +147,7 @@ impl Rounds {
             thread::park_timeout(rest);
         }
         housekeeping.is_resting.store(false, Ordering::Relaxed);
-        // If the clock was set back meanwhile, to make up for the rest would shorten the lifetimes that have just begun.
+        // If the clock was set back meanwhile, to make up for the rest would shorten lifetimes that have just begun.
         if rest > SYNC_INTERVAL {
             self.time = (self.state.now(), Instant::now());
         }

@@ -67,7 +67,7 @@ impl State {
         loop {
             let updated =
                 accessor.update_with_events::<true, _, 0>(key, &mut clock(), &Cell::new([]), |cell| {
-                    // The clock may be further than the store's time was. The next try then has the store announce the cell.
+                    // The clock may be further than the store's time was. The next try then announces the cell.
                     if cell.is_some_and(|cell| !self.lasts(cell)) {
                         return (Mutation::Keep, None);
                     }

@@ -18,6 +18,7 @@ use support::scratch::Scratch;
 use support::waiting::wait_until;
 
 pub(crate) type Outcome = Result<Vec<u8>, EngineError>;
+type Compute<'c> = &'c dyn Fn() -> Result<Computed, EngineError>;
 type Call<'e> = Pin<Box<dyn Future<Output = Outcome> + Send + 'e>>;
 
 pub(crate) fn value(text: &str) -> Outcome {
@@ -57,7 +58,7 @@ fn calls_that_miss_together_share_one_value_even_if_it_is_not_stored() {
     let engine = Engine::builder().memory_limit(1 << 20).statistics().open().unwrap();
     let long = vec![7; 2 << 20];
     let removing = || engine.remove("k").map(|_| Computed::from("first"));
-    let cases: [(&dyn Fn() -> Result<Computed, EngineError>, &[u8]); 3] = [
+    let cases: [(Compute<'_>, &[u8]); 3] = [
         (&removing, b"first"),
         (&|| Ok(Computed::DoNotStore(b"fleeting".into())), b"fleeting"),
         (&|| Ok(long.clone().into()), &long),
@@ -154,7 +155,7 @@ fn closures_that_wait_for_each_other_through_threads_and_engines_all_end() {
         })
     };
     thread::scope(|scope| {
-        (0..3).for_each(|place| _ = scope.spawn(move || assert_eq!(call(place).unwrap(), b"v")))
+        (0..3).for_each(|place| _ = scope.spawn(move || assert_eq!(call(place).unwrap(), b"v")));
     });
 }
 

@@ -10,6 +10,8 @@ use support::engine::{HOUR, in_memory, open};
 use support::scratch::Scratch;
 use support::waiting::wait_until;
 
+type Use = fn(&Engine, &str);
+
 const MOMENT: Duration = Duration::from_millis(1);
 
 #[test]
@@ -100,7 +102,7 @@ fn many_writers_of_short_lived_keys_are_not_refused_and_evict_no_lasting_key() {
         engine.put_each(&lasting).unwrap();
         let write = |thread: u64| {
             (0..10_000).for_each(|key| {
-                engine.put_for((thread << 32 | key).to_le_bytes(), [7; 200], MOMENT).unwrap()
+                engine.put_for((thread << 32 | key).to_le_bytes(), [7; 200], MOMENT).unwrap();
             });
         };
         thread::scope(|scope| (0..16).for_each(|thread| _ = scope.spawn(move || write(thread))));
@@ -114,7 +116,7 @@ fn an_idle_key_goes_but_not_early_and_each_kind_of_use_keeps_one() {
     let directory = Scratch::unused();
     let builder = Engine::builder().directory(&*directory, Durability::Interval);
     let engine = builder.time_to_idle(time).statistics().open().unwrap();
-    let uses: [(&str, fn(&Engine, &str)); 6] = [
+    let uses: [(&str, Use); 6] = [
         ("get", |engine, key| _ = engine.get(key).unwrap()),
         ("long", |engine, key| _ = engine.get(key).unwrap()),
         ("get_many", |engine, key| _ = engine.get_many(&[key, key]).unwrap()),
@@ -138,4 +140,33 @@ fn an_idle_key_goes_but_not_early_and_each_kind_of_use_keeps_one() {
     assert_eq!(open(&directory).unwrap().len(), uses.len());
     assert!(matches!(Engine::builder().time_to_idle(Duration::ZERO).open(), Err(EngineError::Setting(_))));
     Engine::builder().time_to_idle(Duration::MAX).open().unwrap().put("k", "v").unwrap();
+}
+
+#[test]
+#[ignore = "slow"] // It takes all cores for seconds, so tests/slow runs it, also in the gate.
+fn a_single_read_keeps_a_key_although_writers_copy_its_table() {
+    let time = Duration::from_millis(1500);
+    let engine = Engine::builder().time_to_idle(time).open().unwrap();
+    let keys = Vec::from_iter((0..50_000).map(|key| format!("read:{key}")));
+    let mut used_at = vec![Instant::now(); keys.len()];
+    keys.iter().for_each(|key| engine.put(key, "v").unwrap());
+    let begun = Instant::now();
+    let write = || {
+        while begun.elapsed() < 3 * time {
+            engine.put(fastrand::u64(..).to_le_bytes(), "v").unwrap();
+        }
+    };
+    thread::scope(|scope| {
+        (0..8).for_each(|_| _ = scope.spawn(write));
+        while begun.elapsed() < 3 * time {
+            thread::sleep(time * 2 / 3); // One use that is lost would leave a key idle.
+            for (key, used_at) in keys.iter().zip(&mut used_at) {
+                let before = std::mem::replace(used_at, Instant::now());
+                if engine.get(key).unwrap().is_none() {
+                    assert!(before.elapsed() >= time, "{key} is gone after {:?}", before.elapsed());
+                    engine.put(key, "v").unwrap();
+                }
+            }
+        }
+    });
 }

@@ -5,8 +5,7 @@
 //! first one since the last pass.
 //!
 //! Invariant: a pass raises the ages of a shard once. The owner lets a period go by between two passes, so a key is
-//! removed only after [`IDLE_PERIODS`] periods without a use. An age is a hint, like a count of uses: it is not saved,
-//! and a read that meets a writer's copy of its table may go unnoticed.
+//! removed only after [`IDLE_PERIODS`] periods without a use. Ages are not saved.
 
 use crate::cell::AGE_MAX;
 use crate::expiry::reclaim::STEP_CELLS_MAX;
@@ -30,8 +29,8 @@ impl Expiry<'_> {
         self.store.table.journal.observers.set(Observers::USES, true);
     }
 
-    /// Takes the next step of a pass, or returns `None` after its end. Keys that are never evicted stay, and so do those that an
-    /// import keeps from expiring.
+    /// Takes the next step of a pass, or returns `None` after its end. Keys that are never evicted stay, and so do
+    /// those that an import keeps from expiring.
     ///
     /// # Errors
     /// [`ShardWouldBlock`]. The next step then tries the same shard.
@@ -43,8 +42,13 @@ impl Expiry<'_> {
         if pass.shard == self.store.shard_count() {
             return Ok(None);
         }
+        let table = &self.store.table;
+        if let Some(hash) = table.uses.unconfirmed.pop() {
+            table.repeat_use(hash, lock_mode).inspect_err(|_| table.uses.unconfirmed.push(hash))?;
+            return Ok(Some(Swept::default()));
+        }
         let evictable = self.store.evictor.evictable(false);
-        let swept = self.store.table.sweep_idle(pass.shard, STEP_CELLS_MAX, lock_mode, |cell| {
+        let swept = table.sweep_idle(pass.shard, STEP_CELLS_MAX, lock_mode, |cell| {
             let goes = evictable.includes(cell) && cell.expires_at().is_none_or(|at| at.unheld() == at);
             if goes {
                 self.record_expired(cell);

@@ -8,7 +8,7 @@ use crate::cell::{AGE_MAX, Cell};
 use crate::observe::flags::Fate;
 use crate::table::shard::Found;
 use crate::table::writer::{Exclusive, Writer, signed};
-use annulus_core::types::{Token, WallTime};
+use annulus_core::types::{KeyHash, Token, WallTime};
 
 /// The result of sweeping one shard.
 #[derive(Clone, Copy, Default, Debug)]
@@ -128,6 +128,13 @@ impl Table {
         }
         swept.bytes += writer.shrink_if_sparse();
         Ok(swept)
+    }
+
+    /// Counts a read of the key with this hash again, under the lock of its shard.
+    pub(crate) fn repeat_use(&self, hash: KeyHash, lock_mode: LockMode) -> Result<(), ShardWouldBlock> {
+        let shard = self.shared(self.shard_of(hash.token()), lock_mode)?;
+        shard.find_by(hash, |_| true).into_iter().for_each(|found| found.set_uses(found.cell.uses()));
+        Ok(())
     }
 
     fn lock_to_sweep(&self, index: usize, lock_mode: LockMode) -> Result<Writing<'_>, ShardWouldBlock> {

@@ -4,7 +4,7 @@
 //! a reference that it has added to one. The journal is asked after the read, and so knows of the change that was seen.
 #![allow(unsafe_code)]
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering, fence};
 
 use super::Table;
 use crate::cell::CellRef;
@@ -160,10 +160,30 @@ impl Table {
             }
             if let Some(slot) = slot.filter(|_| self.has(Observers::USES)) {
                 // SAFETY: the caller's promises are passed on, and only the word is read.
-                self.uses.count(hash, unsafe { Found::of(slot) });
+                let found = unsafe { Found::of(slot) };
+                if self.uses.count(hash, found) && found.cell.age() > 0 {
+                    self.confirm_use(hash);
+                }
             }
         }
         true
+    }
+
+    /// A writer may have copied the slot before a reader has cleared its age, and the key would then be removed as
+    /// idle. If that cannot be ruled out, the next pass learns of the use.
+    #[cold]
+    #[inline(never)]
+    fn confirm_use(&self, hash: KeyHash) {
+        let (_, _, head, lock) = self.parts_of(hash);
+        let _pinned = pin();
+        fence(Ordering::SeqCst);
+        let is_written = lock.is_locked_exclusive();
+        fence(Ordering::Acquire);
+        // SAFETY: the thread is pinned, and only the word is read.
+        let age = unsafe { head.published.find(hash.0, |_| true).map(|slot| Found::of(slot).cell.age()) };
+        if is_written || age > Some(0) {
+            self.uses.unconfirmed.push(hash);
+        }
     }
 
     /// Whether an observer must learn of a read under the lock.

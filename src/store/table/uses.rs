@@ -10,6 +10,8 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use crossbeam::queue::SegQueue;
+
 use crate::cell::{Cell, USES_MAX};
 use crate::config::cache::{
     AGED_SAMPLE_INTERVAL, CHOSEN_MAX, OBSERVED_EVENTS, OBSERVED_KEY_INTERVAL, SAMPLE_STEPS_MAX,
@@ -27,6 +29,8 @@ const WHOLE: u32 = 1 << 16;
 pub(crate) struct Uses {
     /// A moving average: the share of first uses among first uses and new keys, in parts of [`WHOLE`].
     first_uses: AtomicU32,
+    /// Keys that were read without a lock, and whose ages may not show that.
+    pub(crate) unconfirmed: Box<SegQueue<KeyHash>>,
 }
 
 impl Uses {
@@ -44,12 +48,10 @@ impl Uses {
         Self::would_count(cell).then(|| (cell.uses() + 1).min(USES_MAX))
     }
 
-    /// Counts a use of a cell. It reads only the slot.
+    /// Counts a use of a cell. It reads only the slot, and returns whether it has tried to change that.
     #[inline]
-    pub(crate) fn count(&self, hash: KeyHash, found: Found<'_>) {
-        if let Some(uses) = self.raised(hash, &found.cell) {
-            found.set_uses(uses);
-        }
+    pub(crate) fn count(&self, hash: KeyHash, found: Found<'_>) -> bool {
+        self.raised(hash, &found.cell).map(|uses| found.set_uses(uses)).is_some()
     }
 
     /// Counts that `new` takes the place of `present`.

@@ -212,7 +212,7 @@ impl Housekeeping {
         let store = &worker.shared.store;
         let is_outrun = self.backlog.is_outrun(round.has_backlog.then(|| store.live_len()), worker.now);
         self.next_at = if round.continues {
-            // Writes wait for a crowded store, and share the time with a sweep that they outrun, whatever the budget says.
+            // Writes wait for a crowded store, and for a sweep that they outrun, whatever the budget says.
             let budget = || worker.shared.background.next(self.job, worker.now);
             let next_at = if is_outrun || store.cache().is_crowded() { worker.now } else { budget() };
             next_at.max(worker.now.after(turn::SWEEP_PAUSE)).min(idle_until)

@@ -83,7 +83,7 @@ impl<'e> Caller<'e> {
             |values: Vec<Option<Value>>| keys.into_iter().zip(values.into_iter().map(Effect::Read)).collect();
         let effect = match self.random.u8(..6) {
             0 => Effect::Read(value_in(engine.get(key).unwrap())),
-            1 => Effect::Read(engine.read(key, |bytes| value_in(bytes)).unwrap()),
+            1 => Effect::Read(engine.read(key, |bytes| bytes.map(Value::of)).unwrap()),
             2 => Effect::Exists(engine.contains_key(key).unwrap()),
             3 => {
                 let left = engine.time_to_live(key).unwrap();
