@@ -2,8 +2,8 @@
 //!
 //! `cargo bench --bench engine_housekeeping` fills engines with one and with ten million keys (`-- KEYS` another
 //! number), up to their memory limit. Nine of ten keys expire together. Meanwhile 16 threads overwrite the others, and
-//! add keys of another length that live for 100 ms. Each call is timed by the CPU clock of its thread, which also counts
-//! interrupts and the stops of a virtual machine. The longest read shows how long those are, because it has no other work.
+//! add keys of another length that live for 100 ms. Each call is timed by the CPU clock of its thread, which also
+//! counts interrupts and the stops of a virtual machine. A read has no other work, so the longest one shows those.
 #![allow(clippy::disallowed_methods, missing_docs)]
 
 mod arguments;

@@ -98,7 +98,7 @@ impl Measurement {
         due >= self.from
     }
 
-    /// Notes a reply at `now` with this `latency`, and returns the share of it that is too late to count toward the rate.
+    /// Notes a reply at `now`, and returns the share of it that is too late to count toward the rate.
     ///
     /// In an open loop, a server that keeps up, but is 100 ms away, answers the last requests 100 ms after the end.
     /// Only replies that come later than its shortest latency explains are a backlog. In a closed loop, a request has

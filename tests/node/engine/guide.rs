@@ -4,7 +4,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus::{Change, Durability, Engine, EngineEvent};
+use annulus::{Change, Durability, Engine, EngineError, EngineEvent, WriteBatch};
 use support::scratch::Scratch;
 
 use super::in_memory;
@@ -20,14 +20,19 @@ fn the_guide_shows_the_code_that_runs_here() {
         "Compute a missing value",
         "Statistics",
         "Evicted and expired keys",
-        "Typed values",
-        "From tokio",
+        "Change several keys together",
+        "What an engine lacks",
+        "From async code",
         "With a directory",
     ];
     for heading in headings {
         let (_, section) = guide.split_once(&format!("## {heading}\n")).unwrap();
-        let example = section.split("```").nth(1).unwrap().strip_prefix("rust").unwrap();
-        assert!(tested.contains(&dense(example)), "{example}");
+        let section = section.split("\n## ").next().unwrap();
+        let examples = Vec::from_iter(section.split("```").filter_map(|part| part.strip_prefix("rust")));
+        assert!(
+            !examples.is_empty() && examples.iter().all(|it| tested.contains(&dense(it))),
+            "{examples:?}"
+        );
     }
 }
 
@@ -37,6 +42,37 @@ fn a_page_is_computed() -> Outcome {
     let render = |number: u32| -> Outcome<String> { Ok(format!("page {number}")) };
     let page = cache.get_or_compute_for("page:7", Duration::from_secs(60), || render(7))?;
     assert_eq!(page, b"page 7");
+    Ok(())
+}
+
+#[test]
+fn a_task_computes_a_page() -> Outcome {
+    let cache = in_memory();
+    let fetch = async |number: u32| -> Outcome<String> { Ok(format!("page {number}")) };
+    tokio::runtime::Builder::new_current_thread().build()?.block_on(async {
+        let page = cache.get_or_compute_async("page:7", fetch(7)).await?;
+        assert_eq!(page, b"page 7");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_job_moves_to_another_key() -> Outcome {
+    let engine = in_memory();
+    engine.put("waiting", "job")?;
+    let start = || -> Outcome {
+        while let Some(job) = engine.get("waiting")? {
+            let mut batch = WriteBatch::new();
+            batch.require("waiting", Some(&job)).remove("waiting").put("running", &job);
+            match engine.apply(&batch) {
+                Err(EngineError::Conflict) => continue,
+                applied => return Ok(applied?),
+            }
+        }
+        Err("no job waits".into())
+    };
+    start()?;
+    assert_eq!(engine.get_many(&["waiting", "running"])?, [None, Some(b"job".into())]);
     Ok(())
 }
 
