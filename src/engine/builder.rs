@@ -8,9 +8,7 @@ use std::time::Duration;
 use crate::Engine;
 use crate::clock::wall_time;
 use crate::computations::Computations;
-use crate::config::engine::{
-    BYTES_PER_SHARD, LIFETIME_MAX, MEMORY_BYTES_LEAST, RECOMPUTE_AFTER_DEFAULT, SHARDS_LEAST,
-};
+use crate::config::engine::{BYTES_PER_SHARD, LIFETIME_MAX, MEMORY_BYTES_LEAST, SHARDS_LEAST};
 use crate::directory::Directory;
 use crate::error::EngineError;
 use crate::events::Events;
@@ -55,15 +53,15 @@ impl EngineBuilder {
     }
 
     /// Removes a key that was neither read nor written for this time, also if its lifetime is longer. That counts as
-    /// its expiry. The time is approximate: a key stays for up to a third longer, and all times begin anew in `open`.
+    /// its expiry. The time is approximate: a key may stay a third longer, and all times begin anew in `open`.
     #[must_use]
     pub const fn time_to_idle(mut self, time: Duration) -> Self {
         self.time_to_idle = Some(time);
         self
     }
 
-    /// Sets how long the callers of [`Engine::get_or_compute`] wait for another one's closure at most, before one of
-    /// them runs its own closure too. The default is 5 seconds.
+    /// Sets how long the callers of [`Engine::get_or_compute`] wait for another one's closure, before one of them
+    /// runs its own closure too. By default that is 5 seconds, or less after such a run has overtaken the first one.
     #[must_use]
     pub const fn recompute_after(mut self, time: Duration) -> Self {
         self.recompute_after = Some(time);
@@ -157,7 +155,7 @@ impl EngineBuilder {
         let sender = sender.transpose().map_err(EngineError::Thread)?;
         let is_observed = self.has_statistics || sender.is_some();
         let state = Arc::new(State {
-            computations: Computations::new(self.recompute_after.unwrap_or(RECOMPUTE_AFTER_DEFAULT)),
+            computations: Computations::new(self.recompute_after),
             housekeeping: Housekeeping::begin(&store, self.time_to_idle.map(|time| time.min(LIFETIME_MAX))),
             meter: self.has_statistics.then(|| Meter::new(self.has_latencies)),
             events: is_observed.then(|| Box::new(Events::begin(&store, sender).into())),

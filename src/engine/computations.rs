@@ -3,12 +3,13 @@
 //! A call may wait for a closure that in turn waits for it, or for its thread: a pool such as rayon runs other tasks
 //! within a closure, and a future may never be polled again. The engine cannot see such waits, so no wait is endless.
 //! When the *patience* has run out, one waiter runs its own closure too, and the first run to end ends the computation.
-//! The patience falls when such a run has won, and rises again when it was needless.
+//! The default patience falls when such a run has won, and rises again when it was needless.
 //!
 //! Invariant: a key has at most one computation that new calls join. A thread takes a shard, a part and a computation's
 //! lock in this order, and wakes nobody under them. The store is left to the caller.
 
 use std::collections::HashMap;
+use std::panic::catch_unwind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -19,7 +20,7 @@ use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 use slab::Slab;
 
-use crate::config::engine::{COMPUTATION_PARTS, NESTED_RUNS_MAX, PATIENCE_MIN, PATIENCE_RUNS};
+use crate::config::engine::{COMPUTATION_PARTS, NESTED_RUNS_MAX, PATIENCE_MAX, PATIENCE_MIN, PATIENCE_RUNS};
 use crate::error::EngineError;
 use crate::fork::Origin;
 use annulus_core::seeded_bug::seeded_bug;
@@ -32,7 +33,8 @@ type Part = HashMap<KeyHash, Vec<Arc<Computation>>>;
 pub(crate) struct Computations {
     parts: OnceLock<Box<[CachePadded<Mutex<Part>>]>>,
     patience: Mutex<Duration>,
-    patience_max: Duration,
+    /// Whether the user has set the patience, which then stays.
+    is_patience_fixed: bool,
 }
 
 pub(crate) struct Computation {
@@ -92,8 +94,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Computations {
-    pub(crate) fn new(patience_max: Duration) -> Self {
-        Self { parts: OnceLock::new(), patience: Mutex::new(patience_max), patience_max }
+    pub(crate) fn new(patience: Option<Duration>) -> Self {
+        let is_patience_fixed = patience.is_some();
+        Self {
+            parts: OnceLock::new(),
+            patience: Mutex::new(patience.unwrap_or(PATIENCE_MAX)),
+            is_patience_fixed,
+        }
     }
 
     /// How long the waiters of a computation let its first run go on alone.
@@ -187,7 +194,8 @@ impl Computations {
                     wakers.extend(progress.take_wakers());
                 }
             }
-            wakers.into_iter().for_each(Waker::wake);
+            // The panic of an executor must not end the engine's thread.
+            wakers.into_iter().for_each(|waker| _ = catch_unwind(|| waker.wake()));
         }
     }
 }
@@ -303,16 +311,23 @@ impl Run<'_> {
     /// The same for a failure.
     pub(crate) fn fail(&self) {
         let mut progress = lock(&self.computation.progress);
+        // A further run that fails quickly may be part of a cycle, which says nothing of the patience.
+        if progress.end.is_none() && progress.runs > 1 && self.overtaking_since.is_none() {
+            self.adapt_patience(progress.last_run.1);
+        }
         progress.end.get_or_insert(End::Failure);
         wake_all(progress);
     }
 
     /// This run has won against others, the last of which has begun after such a wait.
     fn adapt_patience(&self, waited: Duration) {
+        if self.computations.is_patience_fixed {
+            return;
+        }
         let mut patience = lock(&self.computations.patience);
         *patience = match self.overtaking_since {
             Some(begun) => (*patience).min((begun.elapsed() * PATIENCE_RUNS).max(PATIENCE_MIN)),
-            None => (*patience).max(waited.saturating_mul(2)).min(self.computations.patience_max),
+            None => (*patience).max(waited.saturating_mul(2)).min(PATIENCE_MAX),
         };
     }
 }

@@ -133,7 +133,8 @@ impl State {
         if store.is_asked(Chore::Sweep) && !(self.may_remove() && self.sweep_share()) {
             store.ask(Chore::Sweep, false);
         }
-        if store.is_asked(Chore::Age) {
+        // The child of a `fork` may have inherited the lock of the passes.
+        if store.is_asked(Chore::Age) && !self.housekeeping.origin.is_ancestor() {
             self.age_share(LockMode::Skips);
         }
         self.collect_events();

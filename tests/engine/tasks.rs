@@ -4,13 +4,14 @@ use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::Poll;
+use std::task::{Context, Poll, Wake};
 use std::thread;
 use std::time::Duration;
 
 use annulus_engine::{Engine, EngineError};
 use futures_executor::block_on;
 use support::engine::{HOUR, in_memory};
+use support::waiting::{DEADLINE, wait_until};
 use tokio::time::{sleep, timeout};
 
 use crate::compute::{Outcome, begin, never, value};
@@ -40,7 +41,7 @@ fn under_tokio_a_call_that_is_aborted_or_times_out_passes_its_work_to_one_waiter
     let timed_out = spawn(HOUR, 10 * moment);
     aborted.abort();
     runtime.block_on(async { sleep(moment).await });
-    let waiters = Vec::from_iter((0..40).map(|_| spawn(moment, support::waiting::DEADLINE)));
+    let waiters = Vec::from_iter((0..40).map(|_| spawn(moment, DEADLINE)));
     runtime.block_on(async {
         assert!(aborted.await.unwrap_err().is_cancelled() && timed_out.await.unwrap().is_err());
         for waiter in waiters {
@@ -52,7 +53,7 @@ fn under_tokio_a_call_that_is_aborted_or_times_out_passes_its_work_to_one_waiter
 
 /// Lets other threads and tasks run so many times.
 async fn pause(mut times: u32) {
-    let yield_once = |context: &mut std::task::Context<'_>| {
+    let yield_once = |context: &mut Context<'_>| {
         thread::yield_now();
         context.waker().wake_by_ref();
         times.checked_sub(1).map(|left| times = left).map_or(Poll::Ready(()), |()| Poll::Pending)
@@ -116,4 +117,32 @@ fn a_future_that_needs_its_own_key_without_end_fails() {
         engine.get_or_compute_async("k", async { Box::pin(recurse(engine)).await }).await
     }
     assert!(matches!(block_on(recurse(&in_memory())), Err(EngineError::Cycle)));
+}
+
+#[test]
+fn a_patience_that_was_set_stays_after_a_run_has_overtaken_another() {
+    let engine = patient();
+    engine.get_or_compute("nested", || engine.get_or_compute("nested", || value("v"))).unwrap();
+    let _computing = begin(&engine, pending());
+    let waited = engine.get_or_compute_within("k", Duration::from_millis(200), never);
+    assert!(matches!(waited, Err(EngineError::TimedOut)));
+}
+
+#[test]
+fn a_waker_that_panics_does_not_end_the_housekeeping() {
+    struct Panics(AtomicUsize);
+    impl Wake for Panics {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+            panic!("in a waker");
+        }
+    }
+    let engine = Engine::builder().recompute_after(Duration::from_secs(1)).open().unwrap();
+    let _computing = begin(&engine, pending());
+    let waker = Arc::new(Panics(AtomicUsize::new(0)));
+    let mut waiter = pin!(engine.get_or_compute_async("k", pending::<Outcome>()));
+    assert!(waiter.as_mut().poll(&mut Context::from_waker(&Arc::clone(&waker).into())).is_pending());
+    wait_until("it is woken", || waker.0.load(Ordering::Relaxed) > 0);
+    engine.put_for("short", "v", Duration::ZERO).unwrap();
+    wait_until("it is swept", || engine.is_empty());
 }

@@ -70,8 +70,8 @@ pub const IGNORED_LEAD: Duration = Duration::from_millis(500);
 /// The running computations are divided among so many locks.
 pub const COMPUTATION_PARTS: usize = 64;
 
-/// The longest patience of those who wait for a computation, unless the builder sets another one.
-pub const RECOMPUTE_AFTER_DEFAULT: Duration = Duration::from_secs(5);
+/// The first and longest patience of those who wait for a computation, unless the builder sets one.
+pub const PATIENCE_MAX: Duration = Duration::from_secs(5);
 /// After a further run has overtaken the first one, the patience is so many times its duration, …
 pub const PATIENCE_RUNS: u32 = 4;
 /// … but at least this.

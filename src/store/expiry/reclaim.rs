@@ -149,15 +149,19 @@ impl Expiry<'_> {
             Lap::Fruitless if otherwise == Otherwise::Evicts => {}
             _ if lock_mode != LockMode::Sleeps => return Err(ShardWouldBlock),
             Lap::Blocked | Lap::Fruitless => {
-                while self.store.table.keeper.get().is_some_and(|keeper| keeper.await_sweep())
-                    && self.is_due(now)
-                {
+                let keeper = self.store.table.keeper.get();
+                while keeper.is_some_and(|keeper| keeper.await_sweep()) && self.is_due(now) {
                     if takes_room() {
                         return Ok(true);
                     }
                 }
-                if self.lap(now, u64::MAX, lock_mode, takes_room) == Lap::Room {
-                    return Ok(true);
+                loop {
+                    match self.lap(now, u64::MAX, lock_mode, takes_room) {
+                        Lap::Room => return Ok(true),
+                        // A reader that stands still holds too much retired memory. A keeper's thread must go on.
+                        Lap::Blocked if keeper.is_none() => self.store.table.admit_writer(lock_mode)?,
+                        _ => break,
+                    }
                 }
             }
         }
@@ -194,7 +198,9 @@ impl Expiry<'_> {
         let reclaimer = &self.store.reclaimer;
         reclaimer.uncounted.fetch_add(cells.into(), Ordering::Relaxed);
         let saved_from = now.0.saturating_sub(SAVED_MS_MAX).saturating_mul(READS_PER_MS);
-        let spend = |until: u64| until.max(saved_from).saturating_add(reads.min(READS_PER_WRITE_MAX));
+        // A write that would be refused looks in any case, so the debt needs a bound.
+        let until_max = now.0.saturating_mul(READS_PER_MS).saturating_add(READS_PER_WRITE_MAX);
+        let spend = |until: u64| until.max(saved_from).saturating_add(reads).min(until_max);
         reclaimer.spent_until.update(Ordering::Relaxed, Ordering::Relaxed, spend);
         end
     }

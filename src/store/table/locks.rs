@@ -275,7 +275,7 @@ impl Table {
     /// Keeps a writer that holds no lock from retiring more memory while a reader that stands still holds too much.
     /// One that may sleep also [assists](crate::Keeper::assist) here.
     #[cold]
-    pub(super) fn admit_writer(&self, lock_mode: LockMode) -> Result<(), ShardWouldBlock> {
+    pub(crate) fn admit_writer(&self, lock_mode: LockMode) -> Result<(), ShardWouldBlock> {
         while !self.outlets.retired.admits_writer() {
             if lock_mode != LockMode::Sleeps {
                 return Err(ShardWouldBlock);

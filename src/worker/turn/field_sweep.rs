@@ -31,6 +31,8 @@ pub(crate) struct FieldSweep {
     /// The expired fields that it has found in this round, and the cells that it has examined.
     fields: usize,
     cells: usize,
+    /// Whether its last round has found many.
+    pub(crate) was_fruitful: bool,
     local: LocalRemovals,
     proposed: ProposedRemovals,
 }
@@ -43,6 +45,7 @@ impl FieldSweep {
             next_at: Timestamp::default(),
             fields: 0,
             cells: 0,
+            was_fruitful: false,
             local: LocalRemovals::default(),
             proposed: ProposedRemovals::default(),
         }
@@ -97,8 +100,8 @@ impl FieldSweep {
             is_unfinished = !self.sweeper.has_come_round();
             is_unfinished
         }));
-        let is_fruitful = mem::take(&mut self.fields) * CELLS_PER_FIELD_MAX > mem::take(&mut self.cells);
-        let continues = awaits_removals || is_fruitful || is_announced && is_unfinished;
+        self.was_fruitful = mem::take(&mut self.fields) * CELLS_PER_FIELD_MAX > mem::take(&mut self.cells);
+        let continues = awaits_removals || self.was_fruitful || is_announced && is_unfinished;
         if continues {
             worker.shared.background.spent(job, worked.until, worked.ns);
         } else {

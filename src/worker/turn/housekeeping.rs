@@ -163,7 +163,11 @@ impl Housekeeping {
             let continues = ready!(continues);
             self.round.continues |= continues;
             self.round.has_freed |= continues && matches!(work, Work::Expiry | Work::Eviction);
-            self.round.has_backlog |= continues && matches!(stage, Stage::FreeExpired | Stage::RemoveFields);
+            self.round.has_backlog |= match stage {
+                Stage::FreeExpired => self.round.is_fruitful,
+                Stage::RemoveFields => continues && self.fields.was_fruitful,
+                _ => false,
+            };
             self.round.is_fruitful = false;
             self.round.stages = Some(place + 1);
             self.slices.end_stage();
