@@ -45,20 +45,16 @@ fn expired_keys_go_before_any_kind_of_write_is_refused_or_evicts() {
 #[test]
 fn one_expired_key_is_found_among_many_whose_lifetimes_were_renewed() {
     let engine = Engine::builder().memory_limit(16 << 20).open().unwrap();
-    engine.put("large", vec![7; 100_000]).unwrap();
+    engine.put_for("large", vec![7; 100_000], HOUR).unwrap();
+    let fill = |key: &u32| engine.put_for(key.to_le_bytes(), "v", HOUR).is_ok();
+    assert!((0..).take_while(fill).count() > 100_000);
+    assert!(matches!(engine.put("next", vec![7; 90_000]), Err(EngineError::MemoryFull)));
     // Each shard then seems to have an expired key.
-    let renew = |key: u32| {
-        engine.put_for(key.to_le_bytes(), "v", Duration::ZERO)?;
-        engine.put_for(key.to_le_bytes(), "v", HOUR)
-    };
-    let stored = (0..).take_while(|key| engine.put_for(u32::to_le_bytes(*key), "v", HOUR).is_ok()).count();
-    for key in (0..10_000).step_by(2) {
-        engine.remove(u32::to_le_bytes(key)).unwrap();
-        renew(key + 1).unwrap();
+    for (key, lifetime) in (0..2000_u32).flat_map(|key| [(key, 10 * MOMENT), (key, HOUR)]) {
+        engine.set_lifetime(key.to_le_bytes(), Some(lifetime)).unwrap();
     }
-    let filling = vec![7; 20_000];
-    (0_u8..).take_while(|key| engine.put([*key], &filling).is_ok()).count();
-    assert!(stored > 100_000 && engine.set_lifetime("large", Some(Duration::ZERO)).unwrap());
+    assert!(engine.set_lifetime("large", Some(10 * MOMENT)).unwrap());
+    thread::sleep(11 * MOMENT); // The engine's own thread does not notice so soon.
     engine.put("next", vec![7; 90_000]).unwrap();
 }
 
