@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use crate::Engine;
 use crate::computations::{End, Role, Run};
+use crate::computed::Computed;
 use crate::config::engine::{PATIENCE_MIN, PATIENCE_TICK};
 use crate::error::EngineError;
 use crate::meter::Operation;
@@ -22,25 +23,6 @@ use annulus_core::types::KeyHash;
 use annulus_store::access::accessor::Precedence;
 use annulus_store::{LockMode, is_long};
 use annulus_value::mutation::{Mutation, NewValue};
-
-/// What the closure of a [computation](Engine::get_or_compute) has made. Anything that converts into a `Vec<u8>`
-/// converts into [`Store`](Self::Store).
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub enum Computed {
-    /// This value is stored, with the lifetime of the call if that has one.
-    Store(Vec<u8>),
-    /// This value is stored, and expires after this time.
-    StoreFor(Vec<u8>, Duration),
-    /// This value only goes to the caller, and to those who wait for it.
-    DoNotStore(Vec<u8>),
-}
-
-impl<V: Into<Vec<u8>>> From<V> for Computed {
-    fn from(value: V) -> Self {
-        Self::Store(value.into())
-    }
-}
 
 impl Engine {
     /// A copy of the key's value. If the key is absent, `compute` makes the value, which is stored and never expires,

@@ -15,6 +15,7 @@ mod builder;
 mod clock;
 mod computations;
 mod compute;
+mod computed;
 pub mod config;
 mod directory;
 mod each;
@@ -41,7 +42,7 @@ use std::sync::Arc;
 
 pub use batch::WriteBatch;
 pub use builder::EngineBuilder;
-pub use compute::Computed;
+pub use computed::Computed;
 pub use error::EngineError;
 pub use listener::EngineEvent;
 pub use read::Entries;

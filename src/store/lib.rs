@@ -18,13 +18,12 @@
 //! | folder | subject | interface |
 //! |---|---|---|
 //! | `lock_free` | what lets a thread read a shard without its lock | |
-//! | `shard_lock` | how a thread waits for that lock | [`LockMode`] |
+//! | `shard_lock` | how a thread waits for that lock, and what it does first | [`LockMode`], [`Keeper`] |
 //! | `allocation` | slabs, mappings, and the allocator of a node | |
 //! | `cell` | one key with its value, in one allocation | [`LiveCell`] |
 //! | `memory` | the accounts and the limits of memory, and the counts of cells | [`Store::memory`] |
 //! | `observe` | whoever must learn of changes: the journal, captures, read sets and watches | [`Store::journal`] |
 //! | `key_locks` | the keys that are kept for a woken client or a large command | [`Store::key_locks`] |
-//! | `keeper` | the housekeeping that an engine shares with its writers | [`Keeper`] |
 //! | `table` | the shards, and the changes of their slots | [`Store::listeners`] |
 //! | `cache` | eviction | [`Store::cache`] |
 //! | `access` | the ways to keys | [`Store::accessor`], [`Store::read_sets`], [`Store::captures`] |
@@ -38,10 +37,10 @@ mod allocation;
 mod bulk;
 mod cache;
 mod cell;
+mod chores;
 pub mod config;
 pub mod defragmentation;
 pub mod expiry;
-mod keeper;
 pub mod key_locks;
 mod load;
 #[doc(hidden)]
@@ -73,7 +72,6 @@ pub use crate::cell::segments::UnreadValue;
 pub use crate::cell::sharing::{Shareable, is_long};
 pub use crate::expiry::cursor::Sweeper;
 pub use crate::expiry::sweep::Garbage;
-pub use crate::keeper::Keeper;
 pub use crate::lock_free::grace::{Pinned, allow_light_pins, barriers};
 pub use crate::memory::space_counts::CellCounts;
 pub use crate::observe::absences::Absence;
@@ -85,6 +83,7 @@ pub use crate::observe::journal::swap_thread_state;
 pub use crate::observe::journal::{Journal, Records};
 pub use crate::observe::read_sets::{ReadSet, ReadSetId};
 pub use crate::shard_lock::congestion::Chore;
+pub use crate::shard_lock::keeper::Keeper;
 pub use annulus_core::encoding::record::Generation;
 pub use cell::SharedCell;
 pub use cell::copying::Need;
@@ -97,7 +96,7 @@ pub use table::{Access, LockMode, ShardWouldBlock};
 
 use crate::cache::evict::Unstored;
 use crate::cell::unresolved::Unresolved;
-use crate::expiry::reclaim::Reclaimer;
+use crate::expiry::cursor::Reclaimer;
 use crate::replica::floors::Floors;
 use crate::replica::promises::Promises;
 use crate::table::entry::{Entry, Freed};

@@ -4,6 +4,8 @@
 //! that it has skipped a few times in a row is *overdue*, and a thread that may sleep then waits for it in its queue.
 //! So a bounded number of requests pass the work on a shard.
 
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+
 use crate::config::store::{SKIPS_MAX, SLOTS_PER_SKIP};
 use crate::shard_lock::mode::{LockMode, ShardWouldBlock};
 
@@ -23,6 +25,18 @@ pub struct Sweeper {
     has_overdue: bool,
     may_sleep: bool,
     visits_only_overdue: bool,
+}
+
+/// The way of the steps that any thread may take, and their budget.
+#[derive(Default)]
+pub(crate) struct Reclaimer {
+    pub(super) cursor: AtomicUsize,
+    /// No shard was due at this time. A new key expires later, so none is until the time has advanced.
+    pub(super) clean_at_ms: AtomicU64,
+    /// The budget is spent until this time, whose unit is the time in which it grows by one read.
+    pub(super) spent_until: AtomicU64,
+    /// The cells that writes have removed, and that the owner has not counted yet.
+    pub(super) uncounted: AtomicU64,
 }
 
 /// The result of sweeping a shard.

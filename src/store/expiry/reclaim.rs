@@ -8,7 +8,7 @@
 //! Invariant: all threads share one cursor, so a step takes the shard that was swept the longest ago. A replica of a
 //! ring has the time 0, at which no shard counts as due.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
 use crate::config::store::SKIPPED_SHARDS_MAX;
 use crate::expiry::sweep::Expiry;
@@ -33,18 +33,6 @@ const CELLS_PER_WRITE_MAX: u32 = 4 * STEP_CELLS_MAX;
 const READS_PER_MS: u64 = 2 << 10;
 /// … and what it has not used of them in so many milliseconds.
 const SAVED_MS_MAX: u64 = 100;
-
-/// What the threads share.
-#[derive(Default)]
-pub(crate) struct Reclaimer {
-    cursor: AtomicUsize,
-    /// No shard was due at this time. A new key expires later, so none is until the time has advanced.
-    clean_at_ms: AtomicU64,
-    /// The budget is spent until this time, in the unit of [`READS_PER_MS`].
-    spent_until: AtomicU64,
-    /// The cells that writes have removed, and that the owner has not counted yet.
-    uncounted: AtomicU64,
-}
 
 /// What happens to a write if expired keys leave it no room.
 #[derive(Clone, Copy, PartialEq, Eq)]
