@@ -135,11 +135,12 @@ pub struct View<W> {
     settled: Settled<W>,
     /// Searched by linear probing.
     recent: Box<[W]>,
-    /// The numbers of keys, and of recent slots that are not empty. They are changed under the shard's lock.
-    len: AtomicU32,
-    recent_used: AtomicU32,
-    /// The second number, as the background work saw it last.
+    /// The number of recent slots that are not empty. Readers rely on it, so it changes only within a commit.
+    recent_used: W,
+    /// That number, as the background work saw it last.
     recent_seen: AtomicU32,
+    /// The number of keys. It is changed under the shard's lock.
+    len: AtomicU32,
 }
 
 impl<W: Word> View<W> {
@@ -214,9 +215,14 @@ impl<W: Word> View<W> {
     /// Puts a word, which has its fingerprint, into a [vacancy](Self::vacancy).
     #[inline]
     pub fn fill(&self, slot: &W, word: u64) {
-        add(&self.recent_used, i32::from(slot.load(Relaxed) == EMPTY));
+        self.count_recent(i64::from(slot.load(Relaxed) == EMPTY));
         add(&self.len, 1);
         Self::exchange(slot, word);
+    }
+
+    #[inline(always)]
+    fn count_recent(&self, by: i64) {
+        self.recent_used.store(self.recent_used.load(Relaxed).wrapping_add_signed(by), Relaxed);
     }
 
     /// Gives a slot another word of the same key.
@@ -236,7 +242,7 @@ impl<W: Word> View<W> {
         if place <= mask && self.recent[(place + 1) & mask].load(Relaxed) == EMPTY {
             while self.recent[place].load(Relaxed) == REMOVED {
                 self.recent[place].store(EMPTY, Relaxed);
-                add(&self.recent_used, -1);
+                self.count_recent(-1);
                 place = place.wrapping_sub(1) & mask;
             }
         }
@@ -299,7 +305,7 @@ impl<W: Word> View<W> {
 
     /// Whether it has recent keys, as many as at the last call, and its table has room for them.
     pub(crate) fn should_settle(&self) -> bool {
-        let used = self.recent_used.load(Relaxed);
+        let used = self.recent_used.load(Relaxed) as u32;
         let is_steady = self.recent_seen.load(Relaxed) == used;
         if !is_steady {
             self.recent_seen.store(used, Relaxed);
@@ -367,7 +373,7 @@ impl<W: Word> OwnedView<W> {
     pub fn of(table: Settled<W>) -> Self {
         let recent = zeros(recent_slots(table.buckets()));
         let len = AtomicU32::new(table.len() as u32);
-        let view = View { settled: table, recent, len, recent_used: 0.into(), recent_seen: 0.into() };
+        let view = View { settled: table, recent, len, recent_used: W::default(), recent_seen: 0.into() };
         Self(NonNull::from(Box::leak(Box::new(view))))
     }
 
@@ -494,7 +500,7 @@ impl<W: Word> Published<W> {
     unsafe fn search<'v>(&self, hash: u64, is_key: impl Fn(u64) -> bool + Copy) -> Option<(&'v W, u64)> {
         // SAFETY: the caller's promise is passed on.
         let view = unsafe { self.view() }?;
-        // The count rises within the commit of a new key, so a reader who misses that finds its seqlock changed.
+        // A reader who sees the count of another state than its own finds its seqlock changed.
         if view.recent_used.load(Relaxed) == 0 {
             return view.find_settled(hash, is_key);
         }
