@@ -19,6 +19,9 @@ use rustix::time::{ClockId, clock_gettime};
 const WRITERS: u64 = 16;
 const SHORT_LIFETIME: Duration = Duration::from_millis(100);
 
+/// The keys expire after this time for each of them, so that even a slow machine has stored them all.
+const FILLING_TIME_PER_KEY: Duration = Duration::from_micros(3);
+
 /// What a key of 8 bytes and a value of 100 need with their slot, and a little more.
 const BYTES_PER_KEY: u64 = 156;
 
@@ -78,7 +81,7 @@ fn run(keys: u64, eviction: Eviction, second: Duration) {
     let builder = Engine::builder().memory_limit((keys * BYTES_PER_KEY).max(1 << 20)).eviction(eviction);
     let engine = builder.open().expect("the settings are valid");
     let lasting_key = || (fastrand::u64(..keys.div_ceil(10)) * 10).to_le_bytes();
-    let expiry = Instant::now() + second + Duration::from_nanos(keys * 1500);
+    let expiry = Instant::now() + second + FILLING_TIME_PER_KEY * keys as u32;
     let until = |moment: Instant| moment.saturating_duration_since(Instant::now());
     let mut calls = Calls::new();
     let fill = |writer, calls: &mut Calls| {
@@ -88,6 +91,11 @@ fn run(keys: u64, eviction: Eviction, second: Duration) {
         }
     };
     calls.of_writers(fill, || ());
+    if Instant::now() >= expiry {
+        return println!(
+            "{keys} keys, eviction {eviction:?}: not measured, because they expired before all were stored"
+        );
+    }
     let next_key = AtomicU64::new(keys);
     let write = |_, calls: &mut Calls| {
         while Instant::now() < expiry + 6 * second {
