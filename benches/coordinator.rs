@@ -66,9 +66,7 @@ impl Effects for Replicas {
                     ReplicaTask::ReadVersion => Asked::Version,
                     ReplicaTask::Write(_) | ReplicaTask::Repair(_) => Asked::Write,
                     ReplicaTask::Prepare { .. } | ReplicaTask::Offer { .. } => Asked::Promise,
-                    ReplicaTask::Accept { .. } | ReplicaTask::AcceptOver { .. } | ReplicaTask::Splice => {
-                        Asked::Acceptance
-                    }
+                    ReplicaTask::Accept { .. } | ReplicaTask::AcceptOver { .. } => Asked::Acceptance,
                     ReplicaTask::Patch { .. } | ReplicaTask::CatchUp { .. } => {
                         unreachable!("values are short")
                     }

@@ -137,7 +137,6 @@ impl Replica {
                 let promised = |room| ReplicaResult::Promised(Promise { summary, value: None, room });
                 room.map_or(ReplicaResult::Summary(summary), promised)
             }),
-            ReplicaTask::Splice => ReplicaResult::Refused(ReplicaRefusal::NeedsWhole),
             ReplicaTask::Patch { base, cell, next } => {
                 answer(cells.accept_patch(request.key, base, cell, next), cell.version, next)
             }

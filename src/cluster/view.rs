@@ -12,7 +12,6 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{Epoch, NodeNumber, Token, Version, WallTime};
 use annulus_protocol::message::peer::ReplicaRequest;
-use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_protocol::ring::{Ring, lacks, pairs};
 
 /// The cluster as one node sees it.
@@ -24,8 +23,6 @@ pub struct RoutingView {
     pub flushed: Epoch,
     /// The same for each space that has had one; empty if every flush was of all keys.
     pub flushed_spaces: BTreeMap<Space, Epoch>,
-    /// The version of the protocol that all nodes speak.
-    pub protocol: u8,
     /// The owners of keys in this epoch.
     pub ring: Arc<Ring>,
     /// The future owners, during a rebalance.
@@ -81,7 +78,6 @@ impl RoutingView {
             ring,
             flushed: Epoch(0),
             flushed_spaces: BTreeMap::new(),
-            protocol: ProtocolVersions::OWN.newest,
             next_ring: None,
             receiving: None,
             own,

@@ -60,9 +60,6 @@ pub trait Cells {
     /// Maximum length of a collection.
     fn collection_bytes_max(&self) -> usize;
 
-    /// The version of the protocol that all nodes speak, which decides what they can store.
-    fn protocol(&self) -> u8;
-
     /// Announces work of so many steps.
     ///
     /// # Errors

@@ -73,13 +73,6 @@ pub enum ProgramError {
     #[error("ERR a script is durable as a whole or not at all: send AT linearizable DURABLE EVAL ...")]
     DurableInScript,
 
-    /// Some nodes of the cluster may lack this command.
-    #[error(
-        "ERR '{0}' is refused until all nodes of the cluster run a release that has it: finish the upgrade, and see \
-         `protocol` in INFO cluster"
-    )]
-    NotUpgraded(&'static str),
-
     #[error("ERR Number of keys can't be negative")]
     NegativeKeyCount,
     #[error("ERR Number of keys can't be greater than number of args")]

@@ -50,8 +50,6 @@ pub enum SavingError {
     NoSuchMember,
     #[error("UNAVAILABLE that node cannot be reached from this one")]
     MemberUnreached,
-    #[error("UNAVAILABLE that node takes no relayed connection until it is upgraded")]
-    MemberOutdated,
     #[error("ERR a connection is relayed only once, and not within MULTI or while it listens")]
     NotRelayable,
     #[error("ERR a relayed connection runs only CAPTURE and INFO")]

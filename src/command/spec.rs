@@ -17,7 +17,6 @@ use crate::users::categories::{Categories, has_subcommands};
 use crate::{dump, hash, hyperloglog, list, set, sort, stream};
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::peer::Subscription;
-use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_value::demand::Purpose;
 
 /// The index of a command in the table.
@@ -362,8 +361,6 @@ pub struct Spec {
     pub(crate) accesses: Accesses,
     pub subject: Subject,
     pub role: Role,
-    /// The version of the protocol between nodes from which all of them have it, or 0 if all that can meet have.
-    needs_protocol: u8,
 }
 
 const fn command(
@@ -403,7 +400,6 @@ const fn command(
         accesses,
         subject,
         role: Role::Ordinary,
-        needs_protocol: 0,
     }
     .with(Role::Ordinary)
 }
@@ -423,16 +419,6 @@ impl Spec {
     /// It takes no time, although it concerns all keys.
     const fn brief(self) -> Self {
         Self { brief_words_max: usize::MAX, ..self }
-    }
-
-    const fn since(self, needs_protocol: u8) -> Self {
-        Self { needs_protocol, ..self }
-    }
-
-    /// Refuses it in a cluster that speaks this version of the protocol, if some nodes may lack it.
-    #[inline]
-    pub const fn check_protocol(&self, spoken: u8) -> Result<(), ProgramError> {
-        if spoken < self.needs_protocol { Err(ProgramError::NotUpgraded(self.name)) } else { Ok(()) }
     }
 
     /// Whether it accepts `given` arguments, including the name.
@@ -705,9 +691,6 @@ const SAVES: Flags = Flags::NOSCRIPT;
 const CAPTURES: Flags = READ_SLOW.with(Flags::NOSCRIPT);
 const NO_FLAGS: Flags = Flags(0);
 
-const V21: u8 = ProtocolVersions::V21;
-const V24: u8 = ProtocolVersions::V24;
-
 /// All commands, sorted by name.
 #[rustfmt::skip]
 pub static COMMANDS: &[Spec] = &[
@@ -772,35 +755,22 @@ pub static COMMANDS: &[Spec] = &[
     command("expire",      -3, OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::expire)),
     command("expireat",    -3, OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::expireat)),
     command("expiretime",  2,  READ,       KEYSPACE,  ONE_KEY,         READS,  Subject::Keys(keyspace::expiretime)),
-    command("fcall",       -3, EVAL,       SCRIPTING, COUNTED_LATER,   BOTH,   eval(Code::Function, false))
-        .since(V21),
-    command("fcall_ro",    -3, EVAL_RO,    SCRIPTING, COUNTED_LATER,   READS,  eval(Code::Function, true))
-        .since(V21),
+    command("fcall",       -3, EVAL,       SCRIPTING, COUNTED_LATER,   BOTH,   eval(Code::Function, false)),
+    command("fcall_ro",    -3, EVAL_RO,    SCRIPTING, COUNTED_LATER,   READS,  eval(Code::Function, true)),
     command("flushall",    -1, OOM_SLOW,   SCANS,     NO_KEYS,         NAMES,  Subject::Keys(scan::flushall))
         .with(Role::OtherDatabases(OtherDatabases::All)),
     command("flushdb",     -1, OOM_SLOW,   SCANS,     NO_KEYS,         NAMES,  Subject::Keys(scan::flushdb)),
-    command("function",    -2, EVAL,       SERVER,    NO_KEYS,         NAMES,  program(ProgramCommand::Function))
-        .since(V21),
-    command("geoadd",      -5, WRITE_SLOW, GEO,       ONE_KEY,         WRITES, run(geo::geoadd))
-        .since(V21),
-    command("geodist",     -4, READ_SLOW,  GEO,       ONE_KEY,         READS,  run(geo::geodist))
-        .since(V21),
-    command("geohash",     -2, READ_SLOW,  GEO,       ONE_KEY,         READS,  run(geo::geohash))
-        .since(V21),
-    command("geopos",      -2, READ_SLOW,  GEO,       ONE_KEY,         READS,  run(geo::geopos))
-        .since(V21),
-    command("georadius",   -6, WRITE_SLOW, GEO,       RADIUS_KEYS,     COPIES, run(geo::georadius))
-        .since(V21),
-    command("georadius_ro", -6, READ_SLOW,  GEO,       ONE_KEY,         READS,  run(geo::georadius_ro))
-        .since(V21),
-    command("georadiusbymember", -5, WRITE_SLOW, GEO,       MEMBER_KEYS,     COPIES, run(geo::georadiusbymember))
-        .since(V21),
-    command("georadiusbymember_ro", -5, READ_SLOW,  GEO,       ONE_KEY,         READS,  run(geo::georadiusbymember_ro))
-        .since(V21),
-    command("geosearch",   -7, READ_SLOW,  GEO,       ONE_KEY,         READS,  run(geo::geosearch))
-        .since(V21),
-    command("geosearchstore", -8, WRITE_SLOW, GEO,       TWO_KEYS,        STORES, run(geo::geosearchstore))
-        .since(V21),
+    command("function",    -2, EVAL,       SERVER,    NO_KEYS,         NAMES,  program(ProgramCommand::Function)),
+    command("geoadd",      -5, WRITE_SLOW, GEO,       ONE_KEY,         WRITES, run(geo::geoadd)),
+    command("geodist",     -4, READ_SLOW,  GEO,       ONE_KEY,         READS,  run(geo::geodist)),
+    command("geohash",     -2, READ_SLOW,  GEO,       ONE_KEY,         READS,  run(geo::geohash)),
+    command("geopos",      -2, READ_SLOW,  GEO,       ONE_KEY,         READS,  run(geo::geopos)),
+    command("georadius",   -6, WRITE_SLOW, GEO,       RADIUS_KEYS,     COPIES, run(geo::georadius)),
+    command("georadius_ro", -6, READ_SLOW,  GEO,       ONE_KEY,         READS,  run(geo::georadius_ro)),
+    command("georadiusbymember", -5, WRITE_SLOW, GEO,       MEMBER_KEYS,     COPIES, run(geo::georadiusbymember)),
+    command("georadiusbymember_ro", -5, READ_SLOW,  GEO,       ONE_KEY,         READS,  run(geo::georadiusbymember_ro)),
+    command("geosearch",   -7, READ_SLOW,  GEO,       ONE_KEY,         READS,  run(geo::geosearch)),
+    command("geosearchstore", -8, WRITE_SLOW, GEO,       TWO_KEYS,        STORES, run(geo::geosearchstore)),
     command("get",         2,  READ,       STRING,    ONE_KEY,         READS,  Subject::Keys(string::get)),
     command("getbit",      3,  READ,       BITMAP,    ONE_KEY,         READS,  Subject::Keys(string::getbit)),
     command("getdel",      2,  OOM_OK,     STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::getdel)),
@@ -811,42 +781,31 @@ pub static COMMANDS: &[Spec] = &[
     command("hdel",        -3, OOM_OK,     HASH,      ONE_KEY,         WRITES, run(hash::hdel)),
     command("hello",       -1, PRE_AUTH,   SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Hello)),
     command("hexists",     3,  READ,       HASH,      ONE_KEY,         NAMES,  run(hash::hexists)),
-    command("hexpire",     -6, TIMES,      HASH,      ONE_KEY,         WRITES, run(hash::hexpire))
-        .since(V21),
-    command("hexpireat",   -6, TIMES,      HASH,      ONE_KEY,         WRITES, run(hash::hexpireat))
-        .since(V21),
-    command("hexpiretime", -5, READ,       HASH,      ONE_KEY,         READS,  run(hash::hexpiretime))
-        .since(V21),
+    command("hexpire",     -6, TIMES,      HASH,      ONE_KEY,         WRITES, run(hash::hexpire)),
+    command("hexpireat",   -6, TIMES,      HASH,      ONE_KEY,         WRITES, run(hash::hexpireat)),
+    command("hexpiretime", -5, READ,       HASH,      ONE_KEY,         READS,  run(hash::hexpiretime)),
     command("hget",        3,  READ,       HASH,      ONE_KEY,         READS,  run(hash::hget)),
     command("hgetall",     2,  READ_SLOW,  HASH,      ONE_KEY,         READS,  run(hash::hgetall)),
     command("hgetdel",     -5, OOM_OK,     HASH,      ONE_KEY,         BOTH,   run(hash::hgetdel)),
-    command("hgetex",      -5, TIMES,      HASH,      ONE_KEY,         BOTH,   run(hash::hgetex))
-        .since(V21),
+    command("hgetex",      -5, TIMES,      HASH,      ONE_KEY,         BOTH,   run(hash::hgetex)),
     command("hincrby",     4,  WRITE,      HASH,      ONE_KEY,         BOTH,   run(hash::hincrby)),
     command("hincrbyfloat", 4,  WRITE,      HASH,      ONE_KEY,         BOTH,   run(hash::hincrbyfloat)),
     command("hkeys",       2,  READ_SLOW,  HASH,      ONE_KEY,         READS,  run(hash::hkeys)),
     command("hlen",        2,  READ,       HASH,      ONE_KEY,         NAMES,  run(hash::hlen)),
     command("hmget",       -3, READ,       HASH,      ONE_KEY,         READS,  run(hash::hmget)),
     command("hmset",       -4, WRITE,      HASH,      ONE_KEY,         WRITES, run(hash::hmset)),
-    command("hpersist",    -5, TIMES,      HASH,      ONE_KEY,         WRITES, run(hash::hpersist))
-        .since(V21),
-    command("hpexpire",    -6, TIMES,      HASH,      ONE_KEY,         WRITES, run(hash::hpexpire))
-        .since(V21),
-    command("hpexpireat",  -6, TIMES,      HASH,      ONE_KEY,         WRITES, run(hash::hpexpireat))
-        .since(V21),
-    command("hpexpiretime", -5, READ,       HASH,      ONE_KEY,         READS,  run(hash::hpexpiretime))
-        .since(V21),
-    command("hpttl",       -5, READ,       HASH,      ONE_KEY,         READS,  run(hash::hpttl))
-        .since(V21),
+    command("hpersist",    -5, TIMES,      HASH,      ONE_KEY,         WRITES, run(hash::hpersist)),
+    command("hpexpire",    -6, TIMES,      HASH,      ONE_KEY,         WRITES, run(hash::hpexpire)),
+    command("hpexpireat",  -6, TIMES,      HASH,      ONE_KEY,         WRITES, run(hash::hpexpireat)),
+    command("hpexpiretime", -5, READ,       HASH,      ONE_KEY,         READS,  run(hash::hpexpiretime)),
+    command("hpttl",       -5, READ,       HASH,      ONE_KEY,         READS,  run(hash::hpttl)),
     command("hrandfield",  -2, READ_SLOW,  HASH,      ONE_KEY,         READS,  run(hash::hrandfield)),
     command("hscan",       -3, READ_SLOW,  HASH,      ONE_KEY,         READS,  run(hash::hscan)),
     command("hset",        -4, WRITE,      HASH,      ONE_KEY,         WRITES, run(hash::hset)),
-    command("hsetex",      -6, WRITE,      HASH,      ONE_KEY,         WRITES, run(hash::hsetex))
-        .since(V21),
+    command("hsetex",      -6, WRITE,      HASH,      ONE_KEY,         WRITES, run(hash::hsetex)),
     command("hsetnx",      4,  WRITE,      HASH,      ONE_KEY,         WRITES, run(hash::hsetnx)),
     command("hstrlen",     3,  READ,       HASH,      ONE_KEY,         NAMES,  run(hash::hstrlen)),
-    command("httl",        -5, READ,       HASH,      ONE_KEY,         READS,  run(hash::httl))
-        .since(V21),
+    command("httl",        -5, READ,       HASH,      ONE_KEY,         READS,  run(hash::httl)),
     command("hvals",       2,  READ_SLOW,  HASH,      ONE_KEY,         READS,  run(hash::hvals)),
     command("incr",        2,  WRITE,      STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::incr)),
     command("incrby",      3,  WRITE,      STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::incrby)),
@@ -887,12 +846,9 @@ pub static COMMANDS: &[Spec] = &[
     command("pexpire",     -3, OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::pexpire)),
     command("pexpireat",   -3, OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::pexpireat)),
     command("pexpiretime", 2,  READ,       KEYSPACE,  ONE_KEY,         READS,  Subject::Keys(keyspace::pexpiretime)),
-    command("pfadd",       -2, WRITE,      HLL,       ONE_KEY,         WRITES, run(hyperloglog::pfadd))
-        .since(V21),
-    command("pfcount",     -2, READ_SLOW,  HLL,       ALL_KEYS,        READS,  run(hyperloglog::pfcount))
-        .since(V21),
-    command("pfmerge",     -2, WRITE_SLOW, HLL,       ALL_KEYS,        MERGES, run(hyperloglog::pfmerge))
-        .since(V21),
+    command("pfadd",       -2, WRITE,      HLL,       ONE_KEY,         WRITES, run(hyperloglog::pfadd)),
+    command("pfcount",     -2, READ_SLOW,  HLL,       ALL_KEYS,        READS,  run(hyperloglog::pfcount)),
+    command("pfmerge",     -2, WRITE_SLOW, HLL,       ALL_KEYS,        MERGES, run(hyperloglog::pfmerge)),
     command("ping",        -1, CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Ping)),
     command("psetex",      4,  WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::psetex)),
     command("psubscribe",  -2, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages))
@@ -945,9 +901,9 @@ pub static COMMANDS: &[Spec] = &[
     command("smismember",  -3, READ,       SETS,      ONE_KEY,         READS,  run(set::smismember)),
     command("smove",       4,  OOM_OK,     SETS,      TWO_KEYS,        MOVES,  run(set::smove)),
     command("sort",        -2, WRITE_SLOW, SORTS,     SORT_KEYS,       COPIES, run(sort::sort))
-        .since(V21).with(Role::ReadsPatterns(sort::refuse_patterns)),
+        .with(Role::ReadsPatterns(sort::refuse_patterns)),
     command("sort_ro",     -2, READ_SLOW,  SORTS,     SORT_RO_KEYS,    READS,  run(sort::sort_ro))
-        .since(V21).with(Role::ReadsPatterns(sort::refuse_patterns_ro)),
+        .with(Role::ReadsPatterns(sort::refuse_patterns_ro)),
     command("spop",        -2, OOM_OK,     SETS,      ONE_KEY,         BOTH,   run(set::spop)),
     command("spublish",    3,  PUBLISHES,  PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages))
         .with(Role::Channels(ChannelUse::Publish { sharded: true })),
@@ -965,7 +921,7 @@ pub static COMMANDS: &[Spec] = &[
     command("sunsubscribe", -1, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages))
         .with(Role::Channels(ChannelUse::Unsubscribe(Subscription::ShardChannel))),
     command("swapdb",      3,  OOM_OK,     SCANS,     NO_KEYS,         NAMES,  program(ProgramCommand::SwapDatabases))
-        .since(V21).with(Role::OtherDatabases(OtherDatabases::All)),
+        .with(Role::OtherDatabases(OtherDatabases::All)),
     command("sync",        1,  SAVES,      OPERATOR,  NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Sync)),
     command("time",        1,  CONNECTION, SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Time)),
     command("touch",       -2, READ,       KEYSPACE,  ALL_KEYS,        NAMES,  Subject::Keys(keyspace::exists))
@@ -981,21 +937,18 @@ pub static COMMANDS: &[Spec] = &[
     command("waitaof",     4,  NO_FLAGS,   B_SESSION, NO_KEYS,         NAMES,  Subject::Node(NodeCommand::WaitAof)),
     command("watch",       -2, CONNECTION, MULTI,     ALL_KEYS,        NAMES,  program(ProgramCommand::Watch)),
     command("xack",        -4, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xack)),
-    command("xackdel",     -6, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xackdel))
-        .since(V24),
+    command("xackdel",     -6, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xackdel)),
     command("xadd",        -5, WRITE,      STREAM,    ONE_KEY,         WRITES, run(stream::xadd)),
     command("xautoclaim",  -6, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xautoclaim)),
     command("xclaim",      -6, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xclaim)),
     command("xdel",        -3, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xdel)),
-    command("xdelex",      -5, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xdelex))
-        .since(V24),
+    command("xdelex",      -5, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xdelex)),
     command("xgroup",      -2, OOM_SLOW,   SERVER,    SUBCOMMAND_KEY,  WRITES, run(stream::xgroup))
         .with(Role::KeyedSubcommands { check: stream::check_xgroup, adds_data: creates }),
     command("xinfo",       -2, READ_SLOW,  SERVER,    SUBCOMMAND_KEY,  READS,  run(stream::xinfo))
         .with(Role::KeyedSubcommands { check: stream::check_xinfo, adds_data: |_| false }),
     command("xlen",        2,  READ,       STREAM,    ONE_KEY,         NAMES,  run(stream::xlen)),
-    command("xnack",       -7, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xnack))
-        .since(V24),
+    command("xnack",       -7, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xnack)),
     command("xpending",    -3, READ_SLOW,  STREAM,    ONE_KEY,         READS,  run(stream::xpending)),
     command("xrange",      -4, READ_SLOW,  STREAM,    ONE_KEY,         READS,  run(stream::xrange)),
     command("xread",       -4, READ_SLOW,  B_STREAM,  STREAM_KEYS,     READS,  run(stream::xread))
@@ -1051,13 +1004,12 @@ static INDEX: [(u64, u16); INDEX_SLOTS] = index();
 const fn index() -> [(u64, u16); INDEX_SLOTS] {
     let mut slots = [(0, NOWHERE); INDEX_SLOTS];
     let mut turn = 0;
-    while turn < 2 * COMMANDS.len() {
-        // The commands that need a later protocol are rarer, so they yield the first places to the others.
+    while turn < PACKED_BYTES_MAX * COMMANDS.len() {
+        // Commands with short names tend to be the frequent ones, so they get the first places.
+        let length = 1 + turn / COMMANDS.len();
         let number = turn % COMMANDS.len();
-        let takes_later = turn >= COMMANDS.len();
         let name = COMMANDS[number].name.as_bytes();
-        let is_due = (COMMANDS[number].needs_protocol > 0) == takes_later;
-        if is_due && name.len() <= PACKED_BYTES_MAX && has_only_letters(name) {
+        if name.len() == length && has_only_letters(name) {
             let mut packed: u64 = 0;
             let mut at = 0;
             while at < name.len() {
@@ -1070,7 +1022,7 @@ const fn index() -> [(u64, u16); INDEX_SLOTS] {
             }
             slots[slot] = (packed, number as u16);
         }
-        turn += 1;
+        number += 1;
     }
     slots
 }

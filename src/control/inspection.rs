@@ -14,7 +14,7 @@ use crate::core::Core;
 use crate::lines::Source;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_protocol::message::control::ControlMessage;
-use annulus_protocol::message::topology::{NodeState, ProtocolVersions};
+use annulus_protocol::message::topology::NodeState;
 use annulus_shared::clients::scatter_gather::{ClusterSearch, ScatterGather, Sought, Wanted, copy_of};
 use annulus_shared::config::metrics::KEYS_SHOWN;
 use annulus_shared::description::culprits::own_culprits;
@@ -67,13 +67,10 @@ impl Inspection {
         source: Source,
         message: ControlMessage,
     ) {
-        let speaks_22 = core.log.topology().protocol >= ProtocolVersions::V22;
         match message {
             ControlMessage::FindKey { id, key } => {
                 let answer = match copy_of(&core.shared.store, &key) {
-                    Some((copy, Some(value_type))) if speaks_22 => {
-                        ControlMessage::ValueFound { id, copy, value_type }
-                    }
+                    Some((copy, Some(value_type))) => ControlMessage::ValueFound { id, copy, value_type },
                     found => ControlMessage::KeyFound { id, copy: found.map(|(copy, _)| copy) },
                 };
                 core.lines.send_message(source, &answer);
@@ -81,16 +78,9 @@ impl Inspection {
             ControlMessage::FindSlow { id } => _ = self.slow_requests.insert(from, id),
             ControlMessage::FindReport { id } => {
                 let report = Box::new(own_report(&core.shared, core.clock.now()));
-                let answer = match describe_member(&core.shared).map(Box::new) {
-                    member if speaks_22 => ControlMessage::StateFound {
-                        id,
-                        report,
-                        member,
-                        culprits: Box::new(own_culprits(&core.shared)),
-                    },
-                    Some(member) => ControlMessage::MemberFound { id, report, member },
-                    None => ControlMessage::ReportFound { id, report },
-                };
+                let member = describe_member(&core.shared).map(Box::new);
+                let culprits = Box::new(own_culprits(&core.shared));
+                let answer = ControlMessage::StateFound { id, report, member, culprits };
                 core.lines.send_message(source, &answer);
             }
             ControlMessage::AskMember { id, question } if core.shared.mirror.is_some() => {
@@ -100,8 +90,6 @@ impl Inspection {
             ControlMessage::KeyFound { id, .. }
             | ControlMessage::MemberAnswers { id, .. }
             | ControlMessage::SlowFound { id, .. }
-            | ControlMessage::ReportFound { id, .. }
-            | ControlMessage::MemberFound { id, .. }
             | ControlMessage::StateFound { id, .. }
             | ControlMessage::ValueFound { id, .. } => {
                 if let Some(search) = self.searches.get(&id).and_then(Weak::upgrade) {

@@ -277,8 +277,7 @@ impl Applicant<'_> {
 
     fn ask_on(&self, stream: &mut dyn Blocking, address: SocketAddr) -> io::Result<SeedAnswer> {
         let process_id = self.join_request.process_id;
-        let own =
-            Handshake { purpose: Purpose::Join, cluster: ClusterId(0), node: NodeNumber(0), process_id };
+        let own = Handshake::new(Purpose::Join, ClusterId(0), NodeNumber(0), process_id);
         stream.write_all(&encode_ranked(&own, self.competes.then_some(self.callers.rank)))?;
         let mut first = [0];
         let answer = stream

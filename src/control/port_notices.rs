@@ -7,7 +7,6 @@ use std::time::Duration;
 use crate::core::Core;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_protocol::message::control::ControlMessage;
-use annulus_protocol::message::topology::ProtocolVersions;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -20,12 +19,12 @@ impl PortNotices {
     pub(super) fn poll(&mut self, core: &mut Core, now: Timestamp) {
         let own = core.metadata.number;
         let topology = core.log.topology();
-        if now < self.next_at || !core.admitted || topology.protocol < ProtocolVersions::V19 {
+        if now < self.next_at || !core.admitted {
             return;
         }
         self.next_at = now.after(INTERVAL);
         let Some(node) = topology.nodes.get(&own) else { return };
-        let tls = core.cluster.tls_ports.own(node).filter(|_| topology.protocol >= ProtocolVersions::V23);
+        let tls = core.cluster.tls_ports.own(node);
         let sentinel = core.cluster.sentinels.own(node);
         for message in
             sentinel.map(ControlMessage::SentinelAt).into_iter().chain(tls.map(ControlMessage::TlsAt))

@@ -62,7 +62,6 @@ impl Publisher {
         fence: WallTime,
         closes_clients: bool,
     ) {
-        core.shared.programs.protocol.set(topology.protocol);
         core.shared.set_notifications(topology.settings.notify_keyspace_events);
         if let Some(mirror) = &topology.mirror {
             adopt_settings(&core.shared, &mirror.settings);
@@ -97,7 +96,6 @@ impl Publisher {
             epoch: topology.epoch,
             flushed: topology.flush.epoch,
             flushed_spaces: topology.flush.spaces.epochs.clone(),
-            protocol: topology.protocol,
             ring,
             next_ring,
             receiving: topology.receiving(own),

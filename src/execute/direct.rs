@@ -77,7 +77,6 @@ pub fn run(worker: &mut WorkerContext, request: &Request<'_>, out: &mut Vec<u8>)
         collection_bytes_max: collection_bytes_max(shared),
         reply_bytes_max: reply_bytes_max(shared),
         compaction: Compaction::USUAL,
-        protocol: shared.programs.protocol.get(),
         meter: &Meter::new(Some(request.steps_max)),
     };
     let start = out.len();

@@ -182,7 +182,6 @@ impl Environment for Node<'_> {
             hash_seed: store.seed(),
             compaction: Compaction::at_fullness(store.memory().eighths_in_use()),
             steps_max: self.steps_max,
-            protocol: self.shared.programs.protocol.get(),
             announced: store.listeners().announcements().classes(),
         }
     }

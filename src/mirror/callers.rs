@@ -20,7 +20,6 @@ use annulus_reactor::net::limited_log::LimitedLog;
 use annulus_reactor::net::stream::Stream;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::cluster::callers::{PEER, detach};
-use annulus_shared::mirror::WorkerRole;
 
 /// The token of the listeners. Those of callers follow it.
 pub(super) const LISTENERS: usize = 1 << 32;
@@ -151,11 +150,8 @@ fn introduction(wire: &mut Wire, host: &Host) -> Result<Option<(Handshake, Vec<u
         wire.flush()?;
         return Ok(ended.map(|_| None)?);
     };
-    let theirs = host.cluster.greet_caller(wire, &bytes, |purpose| match purpose {
-        // The client then stays with its follower, which tries again and may know the next primary by then.
-        Purpose::Pass if host.mirror().role().0 != WorkerRole::Serves => Some(Err(LinkRefusal::OtherProcess)),
-        Purpose::Follow | Purpose::Heartbeats | Purpose::Pass | Purpose::MuxLink => Some(Ok(())),
-        _ => None,
+    let theirs = host.cluster.greet_caller(wire, &bytes, |purpose| {
+        matches!(purpose, Purpose::Follow | Purpose::Heartbeats | Purpose::MuxLink).then_some(Ok(()))
     })?;
     Ok(Some((theirs, extension)))
 }

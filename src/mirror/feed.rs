@@ -25,7 +25,7 @@ use annulus_protocol::codec::handshake::Handshake;
 use annulus_protocol::codec::mirror::{
     FollowerState, KeptGroups, StreamedParts, ToFollower, ToPrimary, decode_streamed,
 };
-use annulus_protocol::message::topology::{GroupPosition, ProtocolVersions, Standing};
+use annulus_protocol::message::topology::{GroupPosition, Standing};
 use annulus_store::{CellPage, Records};
 
 /// What a feed does next.
@@ -242,10 +242,7 @@ impl FollowerStream {
         if self.is_hindered {
             return;
         }
-        let protocol = host.cluster.snapshot().topology.nodes.get(&self.node).map(|node| node.protocol);
-        let knows_pieces = protocol.is_some_and(|it| it.contain(ProtocolVersions::V24));
-        seeded_bug!(PageSentWhole => let knows_pieces = false);
-        let piece = page.take_piece(if knows_pieces { PIECE_BYTES } else { usize::MAX });
+        let piece = page.take_piece(PIECE_BYTES);
         let next = after.map(|next| next.0);
         let until = history.position().number + 1;
         seeded_bug!(CopyEndsWithLastPage => let until = until - 1);

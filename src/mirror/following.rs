@@ -23,7 +23,7 @@ use annulus_machine::sockets::{Event, Registry};
 use annulus_protocol::codec::handshake::Purpose;
 use annulus_protocol::codec::mirror::{Beat, ToPrimary};
 use annulus_protocol::config::mirror::UNWRITTEN_BYTES_MAX;
-use annulus_protocol::message::topology::{ProtocolVersions, Standing, Topology};
+use annulus_protocol::message::topology::{Standing, Topology};
 use annulus_shared::mirror::PrimaryAddress;
 use annulus_shared::mirror::handover::LeftFiles;
 
@@ -36,14 +36,12 @@ pub(super) struct Following {
     pub(super) primary: PrimaryAddress,
     /// Whether the primary may lack acknowledged writes that this node has.
     is_after_loss: bool,
-    /// Whether the primary's release sends its scripts.
-    has_scripts: bool,
     dialing: Dialing,
     stream: Option<(StreamEnd, Receiver)>,
     /// When the primary was last sent this node's state.
     reported_at: Timestamp,
-    /// The way to a link for heartbeats, unless the primary's release has none, and the life of that link.
-    heartbeats: Option<(Dialing, Weak<()>)>,
+    /// The way to a link for heartbeats, and the life of that link.
+    heartbeats: (Dialing, Weak<()>),
     contact: Contact,
     /// Since when this node is in sync, with a disk that works.
     fit_since: Option<Timestamp>,
@@ -62,8 +60,6 @@ impl Following {
         now: Timestamp,
     ) -> Self {
         host.heartbeats().follow(term, primary.node);
-        let protocol = topology.nodes[&primary.node].protocol;
-        let has_link = protocol.contain(ProtocolVersions::V24);
         let mut for_heartbeats = Dialing::new(primary, Purpose::Heartbeats, FOR_HEARTBEATS);
         if topology.mirror.as_ref().is_some_and(|mirror| mirror.succession.avoids.is_some()) {
             // After a hand-over, clients wait for the other handshakes. The stream carries heartbeats meanwhile.
@@ -73,11 +69,10 @@ impl Following {
             term,
             primary,
             is_after_loss,
-            has_scripts: protocol.contain(ProtocolVersions::V26),
             dialing: Dialing::new(primary, Purpose::Follow, TO_PRIMARY),
             stream: None,
             reported_at: now,
-            heartbeats: has_link.then(|| (for_heartbeats, Weak::new())),
+            heartbeats: (for_heartbeats, Weak::new()),
             contact: Contact::new(now),
             fit_since: None,
             accepts_resignation: false,
@@ -87,7 +82,7 @@ impl Following {
 
     pub(super) fn on_event(&mut self, event: &Event) {
         self.dialing.on_event(event);
-        self.heartbeats.iter_mut().for_each(|(dialing, _)| dialing.on_event(event));
+        self.heartbeats.0.on_event(event);
         self.stream.iter_mut().for_each(|(end, _)| end.on_event(event));
     }
 
@@ -110,7 +105,7 @@ impl Following {
 
     /// Until when it may wait for the heartbeat of an idle primary; `None` if it has more to do, or that time is over.
     pub(super) fn steady_until(&self, now: Timestamp) -> Option<Timestamp> {
-        let has_link = self.heartbeats.as_ref().is_none_or(|(_, life)| life.strong_count() > 0);
+        let has_link = self.heartbeats.1.strong_count() > 0;
         let is_well = self.is_in_step() && has_link && self.fit_since.is_some() && !self.doubts(now);
         Some(self.contact.silent_at(self.timeouts.idle_beat + IDLE_BEAT_SLACK))
             .filter(|at| is_well && now < *at)
@@ -164,8 +159,8 @@ impl Following {
 
     /// Opens the link for heartbeats, if it is missing and the primary is within reach.
     fn link_heartbeats(&mut self, host: &Host, registry: &Registry, now: Timestamp) {
-        if let Some((dialing, life)) = &mut self.heartbeats
-            && life.strong_count() == 0
+        let (dialing, life) = &mut self.heartbeats;
+        if life.strong_count() == 0
             && self.stream.is_some()
             && let Some(stream) = dialing.poll(host, registry, now)
         {
@@ -192,9 +187,7 @@ impl Following {
         let Some(stream) = self.dialing.poll(host, registry, now) else { return Ok(()) };
         let mut end = StreamEnd::new(stream, registry, TO_PRIMARY)?;
         end.queue(&ToPrimary::Hello { term: self.term, kept: history.backlog.kept() }, &[]);
-        if self.has_scripts {
-            end.queue(&ToPrimary::Scripts { digest: host.shared.programs.library.digest() }, &[]);
-        }
+        end.queue(&ToPrimary::Scripts { digest: host.shared.programs.library.digest() }, &[]);
         end.flush()?;
         self.stream = Some((end, Receiver::default()));
         Ok(())

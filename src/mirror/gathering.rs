@@ -5,14 +5,13 @@
 use crate::host::Host;
 use annulus_cluster::mirror::Gathering;
 use annulus_core::types::{NodeNumber, Timestamp};
-use annulus_protocol::message::topology::{Mirror, ProtocolVersions};
+use annulus_protocol::message::topology::Mirror;
 use annulus_shared::cluster::ClusterSnapshot;
 
 /// The term whose sessions are on their way, if the present one has begun with a hand-over and is not open yet.
-pub(super) fn handed_back(host: &Host, mirror: &Mirror) -> Option<u64> {
-    let sessions_move = host.shared.programs.protocol.get() >= ProtocolVersions::V25;
+pub(super) fn handed_back(mirror: &Mirror) -> Option<u64> {
     let is_open = mirror.primary.is_some_and(|reign| reign.is_open);
-    (sessions_move && !is_open && mirror.succession.avoids.is_some()).then(|| mirror.term - 1)
+    (!is_open && mirror.succession.avoids.is_some()).then(|| mirror.term - 1)
 }
 
 /// Begins or continues the wait for the sessions of a term. Returns when it ends at the latest; `None` if it has ended.

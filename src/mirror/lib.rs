@@ -175,7 +175,7 @@ impl Mirroring {
                 let now = host.clock.now();
                 for Welcomed { stream, theirs } in callers.poll(now, poll.registry(), host) {
                     let token = Token(FEEDS + usize::from(theirs.node.0));
-                    if matches!(theirs.purpose, Purpose::Pass | Purpose::MuxLink) {
+                    if theirs.purpose == Purpose::MuxLink {
                         give_to_worker(&host.shared, stream, &theirs);
                     } else if theirs.purpose == Purpose::Heartbeats {
                         let peer = Peer { node: theirs.node, process_id: theirs.process_id, leads: None };

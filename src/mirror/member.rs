@@ -275,7 +275,7 @@ impl Member {
         if mirror.term != self.term.0 {
             self.term = (mirror.term, now);
             self.report = None;
-            self.handed_back = handed_back(host, mirror).or(self.handed_back);
+            self.handed_back = handed_back(mirror).or(self.handed_back);
             seeded_bug!(OldTermFollowed => if matches!(&self.part, Part::Following(it) if it.is_in_step()) { return });
             self.end_term(host);
         }

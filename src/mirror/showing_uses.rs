@@ -9,7 +9,6 @@ use crate::host::Host;
 use annulus_cluster::config::cache::{SHOWN_CELL_PAUSE, SHOWN_CELLS};
 use annulus_core::types::Timestamp;
 use annulus_protocol::codec::mirror::ToFollower;
-use annulus_protocol::message::topology::ProtocolVersions;
 
 /// The primary's place in its round.
 #[derive(Default)]
@@ -21,11 +20,7 @@ pub(super) struct ShowingUses {
 impl ShowingUses {
     /// Queues the counts of the next shards, if it is time to.
     pub(super) fn poll(&mut self, host: &Host, feeds: &mut [FollowerStream], now: Timestamp) {
-        if now < self.due_at
-            || feeds.is_empty()
-            || !host.shared.store.cache().evictor().evicts()
-            || host.cluster.snapshot().topology.protocol < ProtocolVersions::V25
-        {
+        if now < self.due_at || feeds.is_empty() || !host.shared.store.cache().evictor().evicts() {
             return;
         }
         let Some(shown) = host.shared.store.cache().shown_uses(&mut self.next_shard, SHOWN_CELLS) else {

@@ -56,8 +56,6 @@ pub struct Direct<'a> {
     pub collection_bytes_max: usize,
     pub reply_bytes_max: usize,
     pub compaction: Compaction,
-    /// The version of the protocol that all nodes speak.
-    pub protocol: u8,
     pub meter: &'a Meter,
 }
 
@@ -123,9 +121,7 @@ struct DirectCells<'a> {
 impl DirectCells<'_> {
     #[inline(always)]
     fn run(&mut self, run: collections::Run, out: &mut Vec<u8>) -> Result<(), CommandError> {
-        let &Direct { spec, arguments, ref bounds, purpose, resp, reply_bytes_max, protocol, meter, .. } =
-            self.command;
-        spec.check_protocol(protocol)?;
+        let &Direct { spec, arguments, ref bounds, purpose, resp, reply_bytes_max, meter, .. } = self.command;
         let counted = spec.counted_reads();
         if counted == CountedReads::Sources {
             count_sources(self, bounds, spec, arguments);
@@ -262,10 +258,6 @@ impl Cells for DirectCells<'_> {
         self.command.collection_bytes_max
     }
 
-    fn protocol(&self) -> u8 {
-        self.command.protocol
-    }
-
     fn spend(&mut self, steps: usize) -> Result<(), CommandError> {
         Ok(self.command.meter.charge(steps)?)
     }
@@ -291,10 +283,6 @@ impl CollectionCells for DirectCells<'_> {
 
     fn compaction(&self) -> Compaction {
         self.command.compaction
-    }
-
-    fn speaks(&self, version: u8) -> bool {
-        self.command.protocol >= version
     }
 
     fn estimated(&mut self, key: &[u8], estimate: Derive) -> Result<i64, CommandError> {

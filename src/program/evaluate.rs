@@ -65,8 +65,6 @@ pub struct ProgramLimits {
     pub compaction: Compaction,
     /// The work after which the evaluation is abandoned, if any.
     pub steps_max: Option<u32>,
-    /// The version of the protocol that all nodes of the cluster speak.
-    pub protocol: u8,
     /// The keyspace notifications that are published.
     pub announced: EventClasses,
 }
@@ -232,7 +230,6 @@ impl Evaluator {
             now: setting.now,
             limit: limits.writes,
             collection_bytes_max: limits.collection_bytes_max,
-            protocol: limits.protocol,
             meter,
             events,
             exceeded: None,
@@ -570,15 +567,13 @@ impl Run<'_> {
         let result = match (forbidden, spec.subject) {
             (Some(forbidden), _) => Err(UserError::Forbidden(forbidden).into()),
             (None, Subject::Program(ProgramCommand::Eval { code: Code::Function, read_only })) => {
-                let allowed = spec.check_protocol(self.cells.protocol).map_err(CommandError::from);
-                allowed.and_then(|()| self.fcall(&mut interpreter.libraries, arguments, read_only, out))
+                self.fcall(&mut interpreter.libraries, arguments, read_only, out)
             }
             (None, Subject::Program(ProgramCommand::Eval { code, read_only })) => {
                 self.eval(interpreter, arguments, code == Code::Sha, read_only, out)
             }
             (None, Subject::Program(ProgramCommand::Function)) => {
-                let allowed = spec.check_protocol(self.cells.protocol).map_err(CommandError::from);
-                allowed.and_then(|()| self.function(&mut interpreter.libraries, arguments, out))
+                self.function(&mut interpreter.libraries, arguments, out)
             }
             (None, Subject::Program(ProgramCommand::Script)) => self.script(interpreter, arguments, out),
             (None, Subject::Program(ProgramCommand::Unwatch)) => {
@@ -772,7 +767,6 @@ impl Run<'_> {
         version: RespVersion,
         out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
-        spec.check_protocol(self.cells.protocol)?;
         if let Role::ReadsPatterns(refuse) = spec.role
             && !self.may_read_any_key(arguments)
         {

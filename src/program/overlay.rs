@@ -188,7 +188,6 @@ pub struct Overlay<'a> {
     pub now: WallTime,
     pub limit: WriteLimit,
     pub collection_bytes_max: usize,
-    pub protocol: u8,
     pub(crate) meter: &'a Meter,
     pub events: &'a Events,
     pub compaction: Compaction,
@@ -371,10 +370,6 @@ impl Cells for Overlay<'_> {
         self.collection_bytes_max
     }
 
-    fn protocol(&self) -> u8 {
-        self.protocol
-    }
-
     fn spend(&mut self, steps: usize) -> Result<(), CommandError> {
         Ok(self.meter.charge(steps)?)
     }
@@ -412,10 +407,6 @@ impl Cells for Overlay<'_> {
 impl CollectionCells for Overlay<'_> {
     fn compaction(&self) -> Compaction {
         self.compaction
-    }
-
-    fn speaks(&self, version: u8) -> bool {
-        self.protocol >= version
     }
 
     fn check_memory(&mut self) -> Result<(), CommandError> {

@@ -10,22 +10,20 @@ use annulus_command::users::error::Forbidden;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Caller {
     pub name: String,
-    /// The revision that set the rules which the node of the client knew. Nodes of release 0.5.0 send none.
-    pub revision: Option<u64>,
+    /// The revision that set the rules which the node of the client knew.
+    pub revision: u64,
 }
 
 impl Caller {
-    /// The text that travels with a program. No name contains a space, so a proposer of release 0.5.0 finds no such
-    /// user, and leaves the program to the node of the client.
+    /// The text that travels with a program. No name contains a space.
     pub fn encode(&self) -> String {
-        self.revision.map_or_else(|| self.name.clone(), |revision| format!("{} {revision}", self.name))
+        format!("{} {}", self.name, self.revision)
     }
 
+    /// A text without a revision gets one that no rules have, so that the program is not run.
     pub fn decode(text: &str) -> Self {
-        match text.split_once(' ').and_then(|(name, revision)| Some((name, revision.parse().ok()?))) {
-            Some((name, revision)) => Self { name: name.into(), revision: Some(revision) },
-            None => Self { name: text.into(), revision: None },
-        }
+        let (name, revision) = text.split_once(' ').unwrap_or((text, ""));
+        Self { name: name.into(), revision: revision.parse().unwrap_or(u64::MAX) }
     }
 }
 

@@ -15,7 +15,6 @@ use super::coordinating::operations::Operations;
 use crate::serving::inbound_links::InboundLinks;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
-use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_reactor::config::turn::{GOODBYE_WAIT_MAX, PROPOSALS_WAIT_MAX, STOP_TIMEOUT, VISITORS_WAIT_MAX};
 use annulus_shared::cluster::ClusterHandle;
 
@@ -87,7 +86,7 @@ impl Departure {
                 operations.takes_no_proposals = true;
                 (Stage::Drains, PROPOSALS_WAIT_MAX)
             }
-            Stage::Drains if is_done && operations.view.protocol >= ProtocolVersions::V19 => {
+            Stage::Drains if is_done => {
                 inbound_links.say_goodbye();
                 (Stage::Parts, GOODBYE_WAIT_MAX)
             }

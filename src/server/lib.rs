@@ -565,7 +565,7 @@ fn meet(
     let topology = beginning.topology().clone();
     let node = beginning.metadata.number;
     let id = topology.cluster;
-    let own = Handshake { purpose: Purpose::Hello, cluster: id, node, process_id };
+    let own = Handshake::new(Purpose::Hello, id, node, process_id);
     let known = ClusterSnapshot {
         leadership: Leadership { leader: None, term: 0, since: Timestamp::default() },
         voter_set: VoterSet::default(),

@@ -6,13 +6,11 @@ use crate::Shared;
 use crate::session::proxied::first_id;
 use annulus_core::types::NodeNumber;
 use annulus_protocol::codec::handshake::Handshake;
-use annulus_protocol::message::topology::ProtocolVersions;
 
 /// So many of the low bits of an id count the connections of its process.
 const COUNT_BITS: u32 = 36;
 
-/// The member that has proxied the session with this id; `None` if its client has connected to this node, or while
-/// the members of a mirror cannot ask each other yet.
+/// The member that has proxied the session with this id; `None` if its client has connected to this node.
 pub fn proxying_member(shared: &Shared, id: u64) -> Option<NodeNumber> {
     let cluster = shared.mirror.as_ref().and(shared.cluster.as_ref())?;
     let has_accepted = |process: &Handshake| first_id(process) >> COUNT_BITS == id >> COUNT_BITS;
@@ -20,7 +18,7 @@ pub fn proxying_member(shared: &Shared, id: u64) -> Option<NodeNumber> {
         return None;
     }
     let topology = &cluster.snapshot().topology;
-    let nodes = topology.nodes.iter().filter(|_| topology.protocol >= ProtocolVersions::V25);
+    let nodes = topology.nodes.iter();
     let mut processes = nodes.map(|(&node, it)| Handshake { node, process_id: it.process_id, ..cluster.own });
     processes.find(has_accepted).map(|process| process.node)
 }

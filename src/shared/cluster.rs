@@ -26,6 +26,7 @@ use annulus_core::types::{Epoch, NodeNumber, Timestamp, WallTime};
 use annulus_protocol::codec::handshake::{Handshake, LinkRefusal, Purpose};
 use annulus_protocol::message::consensus::VoterSet;
 use annulus_protocol::message::description::RoundsDescription;
+use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_protocol::message::topology::{Name, NodeState, Topology};
 use annulus_protocol::tls::{CurrentIdentity, Identity, Principal};
 use annulus_reactor::net::account::LinkBuffers;
@@ -197,6 +198,11 @@ impl ClusterHandle {
     pub fn accept(&self, theirs: &Handshake, principal: &Principal) -> Result<(), LinkRefusal> {
         self.accept_control(theirs, principal)?;
         let snapshot = self.snapshot();
+        // A node of an earlier release speaks the version of the topology. Control links are exempt, because this
+        // node's topology may be outdated.
+        if theirs.oldest_protocol.max(snapshot.topology.protocol) < ProtocolVersions::OLDEST_ON_LINKS {
+            return Err(LinkRefusal::Version);
+        }
         match snapshot.topology.nodes.get(&theirs.node) {
             None => Err(LinkRefusal::Node),
             Some(node) if node.process_id != theirs.process_id => Err(LinkRefusal::OtherProcess),

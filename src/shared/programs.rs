@@ -1,6 +1,6 @@
 //! What the workers of a node share of programs: stored and running scripts, and figures of the local replica.
 
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::program_memory::ProgramMemory;
@@ -8,7 +8,6 @@ use annulus_core::types::Timestamp;
 use annulus_program::library::Library;
 use annulus_program::spare_libraries::SpareLibraries;
 use annulus_program::time::ChangeTimes;
-use annulus_protocol::message::topology::ProtocolVersions;
 
 /// Maximum number of lines that scripts log in a second.
 const LINES_PER_SECOND_MAX: u64 = 100;
@@ -70,30 +69,8 @@ pub struct RunningFunction {
     pub since: Timestamp,
 }
 
-/// The version of the protocol that all nodes of the cluster speak. A standalone node has its own newest one.
-pub struct SpokenProtocol(AtomicU8);
-
-impl Default for SpokenProtocol {
-    fn default() -> Self {
-        Self(AtomicU8::new(ProtocolVersions::OWN.newest))
-    }
-}
-
-impl SpokenProtocol {
-    #[inline]
-    pub fn get(&self) -> u8 {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    /// A member calls this before its workers get a view of the cluster.
-    pub fn set(&self, version: u8) {
-        self.0.store(version, Ordering::Relaxed);
-    }
-}
-
 #[derive(Default)]
 pub struct Programs {
-    pub protocol: SpokenProtocol,
     pub library: Library,
     pub spare_libraries: SpareLibraries,
     pub change_times: ChangeTimes,

@@ -18,12 +18,12 @@ const MIB: u64 = 1 << 20;
 /// What the node at `address` introduces itself with.
 fn introduction(address: SocketAddr) -> Handshake {
     let mut stream = TcpStream::connect(address).unwrap();
-    let stranger = Handshake {
-        purpose: Purpose::Hello,
-        cluster: annulus::types::ClusterId(7),
-        node: NodeNumber(1),
-        process_id: annulus::types::ProcessId(std::num::NonZeroU64::MIN),
-    };
+    let stranger = Handshake::new(
+        Purpose::Hello,
+        annulus::types::ClusterId(7),
+        NodeNumber(1),
+        annulus::types::ProcessId(std::num::NonZeroU64::MIN),
+    );
     stream.write_all(&encode_handshake(&stranger)).unwrap();
     let mut bytes = [0; HANDSHAKE_BYTES];
     stream.read_exact(&mut bytes).unwrap();

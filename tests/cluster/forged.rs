@@ -36,12 +36,7 @@ pub(crate) struct Forger {
 
 /// How a process introduces itself.
 pub(crate) fn introduction(purpose: Purpose, cluster: ClusterId, node: u16, process_id: u64) -> Handshake {
-    Handshake {
-        purpose,
-        cluster,
-        node: NodeNumber(node),
-        process_id: ProcessId(NonZeroU64::new(process_id).unwrap()),
-    }
+    Handshake::new(purpose, cluster, NodeNumber(node), ProcessId(NonZeroU64::new(process_id).unwrap()))
 }
 
 impl Forger {

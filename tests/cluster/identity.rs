@@ -106,11 +106,8 @@ fn a_node_is_who_its_certificate_says() {
         let (certificate, key) = authority.issue(&[name.to_owned()], holder, validity).unwrap();
         Identity::of_certificate(certificate.as_bytes(), key.as_bytes(), ca.as_bytes()).unwrap()
     };
-    let handshake = |purpose, cluster, node| Handshake {
-        purpose,
-        cluster,
-        node: NodeNumber(node),
-        process_id: ProcessId(NonZeroU64::MIN),
+    let handshake = |purpose, cluster, node| {
+        Handshake::new(purpose, cluster, NodeNumber(node), ProcessId(NonZeroU64::MIN))
     };
     let second = identity(&authority, "n2", Holder::Node, valid(-1, 1));
     let joins = handshake(Purpose::Join, annulus::types::ClusterId(0), 0);

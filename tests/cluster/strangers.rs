@@ -42,11 +42,13 @@ fn send_message(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
 fn strangers_are_told_what_is_wrong_and_do_no_harm() {
     let cluster = Cluster::start(3);
     let peer = cluster.peer(0);
-    let handshake = |cluster, node, process_id| Handshake {
-        purpose: Purpose::Hello,
-        cluster: ClusterId(cluster),
-        node: NodeNumber(node),
-        process_id: ProcessId(NonZeroU64::new(process_id).unwrap()),
+    let handshake = |cluster, node, process_id| {
+        Handshake::new(
+            Purpose::Hello,
+            ClusterId(cluster),
+            NodeNumber(node),
+            ProcessId(NonZeroU64::new(process_id).unwrap()),
+        )
     };
     let refusal = |bytes: &[u8]| {
         let answer: [u8; HANDSHAKE_BYTES] = send_message(peer, bytes).try_into().expect("one introduction");
@@ -104,12 +106,7 @@ fn strangers_are_told_what_is_wrong_and_do_no_harm() {
 #[test]
 fn a_stranger_that_speaks_of_the_cluster_is_refused_with_a_line() {
     let cluster = Cluster::start(1);
-    let control = Handshake {
-        purpose: Purpose::Control,
-        cluster: ClusterId(7),
-        node: NodeNumber(3),
-        process_id: ProcessId(NonZeroU64::MIN),
-    };
+    let control = Handshake::new(Purpose::Control, ClusterId(7), NodeNumber(3), ProcessId(NonZeroU64::MIN));
     let answer: [u8; HANDSHAKE_BYTES] =
         send_message(cluster.peer(0), &encode_handshake(&control)).try_into().unwrap();
     let refused = decode_handshake(&answer).unwrap();

@@ -385,8 +385,7 @@ fn messages() -> Vec<Vec<u8>> {
 fn openings() -> Vec<Vec<u8>> {
     let handshake = |purpose| {
         let process_id = ProcessId(std::num::NonZeroU64::MAX);
-        encode_handshake(&Handshake { purpose, cluster: ClusterId(1), node: NodeNumber(2), process_id })
-            .to_vec()
+        encode_handshake(&Handshake::new(purpose, ClusterId(1), NodeNumber(2), process_id)).to_vec()
     };
     vec![
         encode_preamble(Preamble { level: None }).to_vec(),

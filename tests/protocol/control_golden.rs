@@ -439,13 +439,15 @@ fn handshakes() {
         (Purpose::Pass, "0A"),
         (Purpose::MuxLink, "0B"),
     ] {
-        let handshake = Handshake { purpose, cluster: ClusterId(7), node: NodeNumber(3), process_id };
+        let handshake = Handshake::new(purpose, ClusterId(7), NodeNumber(3), process_id);
         let mut bytes = encode_handshake(&handshake);
-        let rest = "03 00 07 00 00 00 00 00 00 00 02 01 00 00 00 00 00 00 11 00 00 00 00 00 00 00";
+        let rest = "03 00 07 00 00 00 00 00 00 00 02 01 00 00 00 00 00 00 1A 00 00 00 00 00 00 00";
         assert_eq!(hex(&bytes), format!("8B 41 4E 50 1A {number} {rest}"));
         assert_eq!(decode_handshake(&bytes), Ok(handshake));
-        // Release 0.5 speaks the versions 12 to 17.
-        (bytes[4], bytes[24]) = (17, 12);
-        assert_eq!(decode_handshake(&bytes), Ok(handshake));
+        // Release 0.8.0 speaks the versions 17 to 26, and release 0.7.0 those up to 25.
+        bytes[24] = 17;
+        assert_eq!(decode_handshake(&bytes), Ok(Handshake { oldest_protocol: 17, ..handshake }));
+        bytes[4] = 25;
+        assert!(decode_handshake(&bytes).is_err());
     }
 }

@@ -17,7 +17,7 @@ use annulus::protocol::peer::{
 };
 use annulus::types::{Epoch, Stamp, Version, WriterId};
 
-use crate::protocol::{EXPIRES_AT, OPERATION, VERSION, bytes, cell, hex, only_frame};
+use crate::protocol::{EXPIRES_AT, OPERATION, VERSION, cell, hex, only_frame};
 
 fn request(task: ReplicaTask<'_>) -> ReplicaRequest<'_> {
     let epoch = Epoch(5);
@@ -213,13 +213,6 @@ fn agreement() {
         "33 00 00 00 07 04 E8 03 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 03 00 00 00 02 00 00 E5 \
         68 C8 98 01 01 04 00 00 02 00 00 E5 68 C8 98 01 01 04 00 00 6B 65 79",
     );
-    let splice = "40 00 00 00 0B 02 E8 03 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 03 00 00 00 02 00 00 E5 \
-        68 C8 98 01 01 04 00 00 06 00 00 00 02 00 00 E5 68 C8 98 01 01 04 00 00 00 F0 68 C8 98 01 00 00 6B \
-        65 79 76";
-    assert!(matches!(
-        decode_peer(only_frame(&bytes(splice)), &FrameLimits::default()),
-        Ok(PeerMessage::ReplicaRequest(ReplicaRequest { key: b"key", task: ReplicaTask::Splice, .. }))
-    ));
     answer_is(Refused(ReplicaRefusal::NeedsWhole), "0C 00 00 00 14 09 00 00 01 02 00 00 03 04 00 00");
     answer_is(Refused(ReplicaRefusal::ClockBound), "0C 00 00 00 14 0A 00 00 01 02 00 00 03 04 00 00");
     answer_is(Accepted { promises_next: true }, "0C 00 00 00 16 01 00 00 01 02 00 00 03 04 00 00");

@@ -11,7 +11,6 @@ use annulus::cluster::membership::{Input, Membership};
 use annulus::command::{glob, string};
 use annulus::config::MembershipConfig;
 use annulus::message::gossip::Peer;
-use annulus::message::peer::ReplicaTask;
 use annulus::message::topology::ProtocolVersions;
 use annulus::message::{Envelope, Outcome, Reply, Request};
 use annulus::protocol::acknowledgement::AnswerWriter;
@@ -172,15 +171,7 @@ pub fn peer_message(bytes: &[u8]) {
     match decode_peer(frame, &LIMITS) {
         Ok(PeerMessage::ReplicaRequest(request)) => {
             assert!(request.key.len() <= LIMITS.key_bytes_max as usize);
-            if request.task == ReplicaTask::Splice {
-                // It is only ever refused, so its operands are dropped, and many frames mean the same.
-                let mut again = Vec::new();
-                encode_replica_request(&request, &mut again);
-                let repeated = decode_peer(frame_of(&again).expect("a frame"), &LIMITS);
-                assert!(matches!(repeated, Ok(PeerMessage::ReplicaRequest(same)) if same == request));
-            } else {
-                is_canonical(frame, |out| encode_replica_request(&request, out));
-            }
+            is_canonical(frame, |out| encode_replica_request(&request, out));
         }
         Ok(PeerMessage::Proposal(proposal)) => is_canonical(frame, |out| encode_proposal(&proposal, out)),
         Ok(PeerMessage::LastAcceptance(operation, acceptance)) => {

@@ -521,8 +521,6 @@ pub enum SeededBug {
     LongGroupCounted,
     /// A member undoes groups that a loss has cost the others, and keeps no files of them.
     LostGroupsRewound,
-    /// No group passes a long page of a copy.
-    PageSentWhole,
     /// A follower drops the changes of a page's keys that pass between its pieces.
     PassingChangesDropped,
     /// A flush that has passed a page removes the keys of other pages a second time.

@@ -13,7 +13,6 @@ use crate::target::Target;
 use annulus_client::{Client, ClientOptions, CommandClient, CommandReply, Error, NamedAddress, Operations};
 use annulus_protocol::message::description::survey::Survey;
 use annulus_protocol::message::description::{Cluster, ClusterNode};
-use annulus_protocol::message::topology::ProtocolVersions;
 
 const STANDALONE: &str = "this node is standalone: it was started without --id and belongs to no cluster";
 
@@ -114,17 +113,15 @@ impl Operator {
     /// The cluster, with what each of its nodes says about itself now.
     pub(super) fn survey(&mut self) -> Result<Survey, Unasked> {
         let cluster = self.describe()?;
-        if cluster.protocol >= ProtocolVersions::V14 {
-            match self.read::<StatusReply>(&["CLUSTER", "STATUS"]) {
-                Ok(StatusReply { mut survey, unfinished_import }) => {
-                    self.imports = unfinished_import;
-                    survey.cluster.hash_seed = cluster.hash_seed;
-                    return Ok(survey);
-                }
-                // This user may still be allowed to ask each node for its description.
-                Err(CliError::NotDone(message)) if message.contains("NOPERM") => {}
-                Err(error) => return Err(Unasked { error, may_pass: true }),
+        match self.read::<StatusReply>(&["CLUSTER", "STATUS"]) {
+            Ok(StatusReply { mut survey, unfinished_import }) => {
+                self.imports = unfinished_import;
+                survey.cluster.hash_seed = cluster.hash_seed;
+                return Ok(survey);
             }
+            // This user may still be allowed to ask each node for its description.
+            Err(CliError::NotDone(message)) if message.contains("NOPERM") => {}
+            Err(error) => return Err(Unasked { error, may_pass: true }),
         }
         let asked = self.node.as_ref().map(|node| &node.address);
         Ok(direct::survey(cluster, asked, &self.options))

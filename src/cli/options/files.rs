@@ -150,10 +150,8 @@ fn of_secrets(path: &Path) -> Result<Identity, OptionsError> {
     let option = "--cluster-secret-file";
     let bytes = input::read_bytes(path).map_err(|error| unusable(option, path, &error))?;
     let text = input::text_of(&bytes);
-    // Older releases take a byte order mark for a part of the first secret. To keep its links with those, a node uses
-    // the secret as they do, and accepts each secret both with and without a mark.
-    let marks = if bytes.starts_with(input::MARK) { [input::MARK, b""] } else { [b"", input::MARK] };
-    let forms = |line: &[u8]| marks.map(|mark| Secret::new(&[mark, line.trim_ascii()].concat()));
+    // Release 0.8.0 proves a secret with the byte order mark of its file, so that form is accepted too.
+    let forms = |line: &[u8]| [b"", input::MARK].map(|mark| Secret::new(&[mark, line.trim_ascii()].concat()));
     let secrets: Option<Vec<Secret>> = input::secrets(&text).flat_map(forms).collect();
     match secrets.as_deref() {
         Some([first, others @ ..]) => {

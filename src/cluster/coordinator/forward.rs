@@ -13,13 +13,12 @@ use crate::coordinator::proposer::{Traces, Wanted};
 use crate::coordinator::read::{self, Confirmed, Read};
 use annulus_core::invariant::first_violation;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::types::{Epoch, Level, NodeNumber, Stamp, Version, WriterId};
+use annulus_core::types::{Epoch, Level, NodeNumber, Stamp, Version};
 use annulus_protocol::message::failure::{Cause, Doubt, Failure};
 use annulus_protocol::message::peer::{
     Cell, Kind, LastAcceptance, OperationId, Promise, Proposal, ProposalOutcome, Proposed, ReplicaRequest,
     ReplicaResponse, ReplicaResult, ReplicaTask, Report, Summary,
 };
-use annulus_protocol::message::topology::ProtocolVersions;
 
 #[derive(Default)]
 pub(super) struct Forward {
@@ -150,12 +149,7 @@ impl Forward {
         }
         self.asked = Some(to);
         context.announce_shareable(env);
-        let (mut proposed, _) = self.proposed(context.value());
-        if let Proposed::Write { above, .. } = &mut proposed
-            && env.view.protocol < ProtocolVersions::V19
-        {
-            above.writer = WriterId::default();
-        }
+        let (proposed, _) = self.proposed(context.value());
         let proposal =
             Proposal { operation, epoch, remaining_ms, key: context.key(), report, proposed, durable };
         env.out.emit(Effect::Propose { to, proposal });

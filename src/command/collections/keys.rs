@@ -37,11 +37,6 @@ pub trait CollectionCells {
         Compaction::USUAL
     }
 
-    /// Whether all nodes speak this version of the protocol between them.
-    fn speaks(&self, _: u8) -> bool {
-        true
-    }
-
     /// Ends the program if the keys that it has opened take too much memory.
     fn check_memory(&mut self) -> Result<(), CommandError> {
         Ok(())
@@ -95,11 +90,6 @@ impl<'a> Keys<'a> {
     /// The events of the command, for those that `edit_as` cannot tell.
     pub const fn events(&self) -> &'a Events {
         self.2
-    }
-
-    /// Refuses an option that came with this version of the protocol, while some nodes may lack it.
-    pub fn check_protocol(&self, version: u8, option: &'static str) -> Result<(), CommandError> {
-        if self.0.speaks(version) { Ok(()) } else { Err(ProgramError::NotUpgraded(option).into()) }
     }
 
     /// The type of a key, if it exists.

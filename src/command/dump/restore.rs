@@ -9,14 +9,12 @@ use crate::collections::refusal;
 use crate::config::work::STEPS_PER_PAYLOAD_BYTE;
 use crate::multi_key::KEY_OF_PARTS;
 use crate::parse::{Bounds, integer, moment, word};
-use crate::program_error::ProgramError;
 use crate::{CommandError, Reply};
 use annulus_core::config::VALUE_BYTES_MAX_BOUND;
 use annulus_core::notification::KeyEvent;
 use annulus_core::types::{ValueType, WallTime};
 use annulus_protocol::codec::resp::request::Arguments;
-use annulus_protocol::message::topology::ProtocolVersions;
-use annulus_value::hash::times::{self, Outlook};
+use annulus_value::hash::times::Outlook;
 use annulus_value::mutation::{Mutation, NewValue};
 
 /// The error for a value above the limit of its type.
@@ -125,9 +123,6 @@ impl<'a> Restoring<'a> {
         };
         if value.len() > bytes_max {
             return Err(refusal(TOO_LARGE));
-        }
-        if times::are_in(value_type, &value) && cells.protocol() < ProtocolVersions::V21 {
-            return Err(ProgramError::NotUpgraded("RESTORE with expiring fields").into());
         }
         let mutation = match self.expires_at {
             _ if Outlook::of(value_type, &value, bounds.now).is_gone => Mutation::Remove,

@@ -14,7 +14,6 @@ use crate::set::Set;
 use annulus_core::notification::KeyEvent;
 use annulus_core::types::ValueType;
 use annulus_protocol::codec::resp::request::Arguments;
-use annulus_protocol::message::topology::ProtocolVersions;
 
 /// ZUNION count key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX | COUNT] [WITHSCORES]
 pub(crate) fn zunion(call: &mut Call<'_>) -> Result<(), CommandError> {
@@ -96,7 +95,6 @@ impl<'k> Query<'k> {
         output: Output,
     ) -> Result<Self, CommandError> {
         let count_at = if output == Output::Key { 2 } else { 1 };
-        let may_count = keys.check_protocol(ProtocolVersions::V24, "AGGREGATE COUNT");
         let operands = read_operands(keys, arguments, count_at)?;
         let mut rest = arguments.behind(count_at + 1 + operands.len());
         let mut query = Self { operands, aggregate: Aggregate::Sum, with_scores: false, limit: usize::MAX };
@@ -132,7 +130,7 @@ impl<'k> Query<'k> {
             };
             rest = rest.behind(1 + values);
         }
-        if query.aggregate == Aggregate::Count { may_count.map(|()| query) } else { Ok(query) }
+        Ok(query)
     }
 
     /// The result, in the order of a sorted set.

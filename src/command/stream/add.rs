@@ -88,7 +88,6 @@ impl Addition {
 pub(crate) fn xadd(call: &mut Call<'_>) -> Result<(), CommandError> {
     let arguments = call.arguments;
     let Addition { trim, creates, id, fields_at } = Addition::parse(arguments)?;
-    trim.check_protocol(&call.keys)?;
     let mut is_trimmed = false;
     let added = call.keys.edit(&arguments[1], ValueType::Stream, |editor| {
         if !creates && editor.read().is_empty() {
@@ -121,7 +120,6 @@ pub(crate) fn xtrim(call: &mut Call<'_>) -> Result<(), CommandError> {
         }
     }
     trim.check(true)?;
-    trim.check_protocol(&call.keys)?;
     let removed = call.keys.edit_as(&call.arguments[1], ValueType::Stream, KeyEvent::Xtrim, |editor| {
         let head = Stream::open(editor.read())?.head;
         Ok(trim.apply(editor, head)?)

@@ -9,10 +9,9 @@ use super::id::Id;
 use super::layout::{ENTRIES, length};
 use super::references::References;
 use crate::argument::integer;
-use crate::collections::{Keys, refusal};
+use crate::collections::refusal;
 use crate::error::CommandError;
 use annulus_protocol::codec::resp::request::Arguments;
-use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_value::collection::{Collection, CollectionResult, Damaged, Editor};
 
 /// Maximum number of entries in a step.
@@ -91,12 +90,6 @@ impl Trim {
             }
             _ => return Ok(()),
         }))
-    }
-
-    #[inline]
-    pub(super) fn check_protocol(&self, keys: &Keys<'_>) -> Result<(), CommandError> {
-        self.references
-            .map_or(Ok(()), |_| keys.check_protocol(ProtocolVersions::V24, "KEEPREF, DELREF or ACKED"))
     }
 
     /// Trims a stream that has this head. Returns the number of removed entries.

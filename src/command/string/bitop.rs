@@ -3,12 +3,10 @@
 use crate::cells::Cells;
 use crate::config::work::BYTES_PER_STEP;
 use crate::error::CommandError;
-use crate::program_error::ProgramError;
 use crate::reply::Reply;
 use crate::string::bits::{self, Combination, Operator};
 use annulus_core::notification::KeyEvent;
 use annulus_protocol::codec::resp::request::Arguments;
-use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_value::mutation::{Mutation, NewValue, Rejection};
 
 /// Combines the values of the keys after the second argument, and stores the result at the second argument.
@@ -20,9 +18,6 @@ pub(crate) fn evaluate(
     arguments: &Arguments<'_>,
     cells: &mut impl Cells,
 ) -> Result<Reply<'static>, CommandError> {
-    if !matches!(operator, Operator::OfAll(_) | Operator::Not) && cells.protocol() < ProtocolVersions::V24 {
-        return Err(ProgramError::NotUpgraded("BITOP with DIFF, DIFF1, ANDOR or ONE").into());
-    }
     let target = &arguments[2];
     let sources = || arguments.iter_from(3, 1);
     let mut longest = 0;

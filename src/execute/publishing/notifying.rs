@@ -11,9 +11,7 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::Version;
 use annulus_machine::clock::Clock;
-use annulus_protocol::config::channels::NAME_BYTES_MAX;
 use annulus_protocol::message::peer::Publication;
-use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_shared::Shared;
 
 impl Publishing {
@@ -54,9 +52,7 @@ impl Publishing {
             }
             let mut route = shared.channels.route_event(&self.channel);
             // Another node would close a link that carries a longer message.
-            let is_new =
-                self.channel.len() > NAME_BYTES_MAX && shared.programs.protocol.get() < ProtocolVersions::V22;
-            if is_new || content.len() > shared.settings.value_bytes_max() {
+            if content.len() > shared.settings.value_bytes_max() {
                 route.nodes.clear();
             }
             if !route.has_receivers() {

@@ -74,9 +74,6 @@ pub trait Placement {
     fn is_local(&self, hash: KeyHash) -> bool;
 
     fn proposer(&self, hash: KeyHash) -> Option<NodeNumber>;
-
-    /// Whether all nodes take the programs of others.
-    fn has_homes(&self) -> bool;
 }
 
 /// What the machine needs from its worker in a turn.

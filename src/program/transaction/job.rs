@@ -159,11 +159,10 @@ impl Job {
     }
 
     /// Whether it can go to another worker. Listings stay with its client, and WATCH gains nothing.
-    pub(super) fn may_travel(&self, surroundings: &Surroundings<'_>) -> bool {
+    pub(super) fn may_travel(&self) -> bool {
         matches!(self.travel, Travel::Left(1..) | Travel::Visits { may_move: true })
             && self.program.listings.len() == 0
             && !self.is_watch()
-            && surroundings.placement.has_homes()
     }
 
     /// Its home, if an epoch has given that to another node. The attempts of both nodes would keep meeting.
@@ -171,7 +170,7 @@ impl Job {
         seeded_bug!(FormerHomeCompetes => return None);
         let has_moved =
             |home: &Route| home.node(surroundings).is_some_and(|it| it != surroundings.placement.own());
-        self.home.filter(|_| self.may_travel(surroundings)).filter(has_moved)
+        self.home.filter(|_| self.may_travel()).filter(has_moved)
     }
 
     /// The first of its keys that is `wanted`.

@@ -139,7 +139,7 @@ impl Transactions {
     /// The home that is known for a program of a local client.
     fn home_of(&self, job: &Job, surroundings: &Surroundings<'_>) -> Option<homes::Route> {
         seeded_bug!(HomesIgnored => return None);
-        if self.sink.homes.is_empty() || job.is_visitor() || !job.may_travel(surroundings) {
+        if self.sink.homes.is_empty() || job.is_visitor() || !job.may_travel() {
             return None;
         }
         let mut names = job.declared.iter().copied().chain(job.script());
@@ -148,7 +148,7 @@ impl Transactions {
 
     /// Sends a program to its home, or has it `wait` for an attempt here.
     fn place(&mut self, mut job: Job, wait: fn(&mut Batches, Job), surroundings: &Surroundings<'_>) {
-        let found = job.route.take().filter(|_| job.may_travel(surroundings));
+        let found = job.route.take().filter(|_| job.may_travel());
         match found.or_else(|| job.moved_home(surroundings)).or_else(|| self.home_of(&job, surroundings)) {
             Some(route) if job.is_visitor() => self.sink.answer(&job, &Answer::Moved(route)),
             Some(route) => {

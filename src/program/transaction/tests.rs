@@ -52,10 +52,6 @@ impl Placement for Empty {
     fn proposer(&self, _: KeyHash) -> Option<NodeNumber> {
         Some(self.own())
     }
-
-    fn has_homes(&self) -> bool {
-        true
-    }
 }
 
 impl Environment for Empty {
@@ -71,7 +67,6 @@ impl Environment for Empty {
             hash_seed: 0,
             compaction: Compaction::at_fullness(0),
             steps_max: None,
-            protocol: u8::MAX,
             announced: annulus_core::notification::EventClasses::default(),
         }
     }

@@ -27,6 +27,16 @@ pub struct Handshake {
     pub node: NodeNumber,
     /// The sender's process.
     pub process_id: ProcessId,
+    /// The oldest version of the protocol that the sender may speak.
+    pub oldest_protocol: u8,
+}
+
+impl Handshake {
+    /// The introduction of a process of this program.
+    #[must_use]
+    pub const fn new(purpose: Purpose, cluster: ClusterId, node: NodeNumber, process_id: ProcessId) -> Self {
+        Self { purpose, cluster, node, process_id, oldest_protocol: ProtocolVersions::OLDEST_ON_LINKS }
+    }
 }
 
 /// The purpose of an introduction.
@@ -40,7 +50,7 @@ pub enum Purpose {
     Join,
     /// The connecting node follows the other one, which is the primary of a mirror.
     Follow,
-    /// The connecting node proxies the connection of a client to the primary of a mirror.
+    /// The connecting node relays the connection of a client to another node of a ring.
     Pass,
     /// The connecting node proxies the clients of one of its workers to the primary of a mirror.
     MuxLink,
@@ -57,8 +67,8 @@ pub enum Purpose {
 pub enum LinkRefusal {
     /// The nodes support no common version of the protocol.
     #[error(
-        "the nodes have no version of the protocol between nodes in common: upgrade nodes that are older than 0.5.0 \
-         to 0.5 first, or stop all nodes and start them with one release"
+        "the nodes have no version of the protocol between nodes in common: upgrade nodes that are older than 0.8.0 \
+         to 0.8.0 first, or stop all nodes and start them with one release"
     )]
     Version,
     /// The nodes belong to different clusters.
@@ -121,7 +131,7 @@ pub fn encode_handshake(handshake: &Handshake) -> [u8; HANDSHAKE_BYTES] {
     bytes[16..24].copy_from_slice(&handshake.process_id.0.get().to_le_bytes());
     // A node that is too old can read only a refusal that seems to be of its own version.
     let is_for_any = handshake.purpose == Purpose::Refused(LinkRefusal::Version);
-    bytes[24] = if is_for_any { 0 } else { ProtocolVersions::OLDEST_ON_LINKS };
+    bytes[24] = if is_for_any { 0 } else { handshake.oldest_protocol };
     bytes
 }
 
@@ -183,6 +193,7 @@ pub fn decode_handshake(bytes: &[u8; HANDSHAKE_BYTES]) -> Result<Handshake, Prot
         cluster: ClusterId(number(8)),
         node: NodeNumber(u16::from_le_bytes([bytes[6], bytes[7]])),
         process_id: ProcessId(process_id),
+        oldest_protocol: bytes[24],
     })
 }
 
@@ -211,6 +222,11 @@ mod tests {
                 cluster: ClusterId(0x0102_0304_0506_0708),
                 node: NodeNumber(0x1122),
                 process_id: ProcessId(NonZeroU64::MAX),
+                oldest_protocol: if purpose == Purpose::Refused(LinkRefusal::Version) {
+                    0
+                } else {
+                    ProtocolVersions::OLDEST_ON_LINKS
+                },
             };
             let bytes = encode_handshake(&handshake);
             assert_eq!(decode_handshake(&bytes), Ok(handshake));
@@ -224,8 +240,8 @@ mod tests {
                 wrong[at] = byte;
                 if field == Field::ProtocolVersion && purpose == Purpose::Refused(LinkRefusal::Version) {
                     assert_eq!(
-                        (decode_handshake(&wrong), bytes[24]),
-                        (Ok(handshake), 0),
+                        decode_handshake(&wrong).map(|it| it.purpose),
+                        Ok(purpose),
                         "any release reads it"
                     );
                 } else {
@@ -238,8 +254,7 @@ mod tests {
     #[test]
     fn who_speaks_later_versions_too_is_understood_and_so_is_what_it_adds() {
         let process_id = ProcessId(NonZeroU64::MIN);
-        let handshake =
-            Handshake { purpose: Purpose::Hello, cluster: ClusterId(1), node: NodeNumber(2), process_id };
+        let handshake = Handshake::new(Purpose::Hello, ClusterId(1), NodeNumber(2), process_id);
         let mut later = encode_handshake(&handshake);
         assert_eq!(extension_bytes(&later), 0);
         assert_eq!(extension_bytes(&[b'x'; HANDSHAKE_BYTES]), 0, "no reader waits for more of this");

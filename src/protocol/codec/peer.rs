@@ -22,7 +22,7 @@ use crate::message::peer::{
 };
 use annulus_core::encoding::cell::{content, content_of};
 use annulus_core::encoding::codec::{Malformed, Reader, version_bytes, wire_length};
-use annulus_core::types::{Epoch, VERSION_BYTES, Version};
+use annulus_core::types::{Epoch, Version};
 pub use relay::encode_relayed;
 
 /// A message on a link between nodes.
@@ -89,7 +89,6 @@ pub fn encode_replica_request(request: &ReplicaRequest<'_>, out: &mut Vec<u8>) {
         ReplicaTask::Offer { .. } => (kind::OFFER, None),
         ReplicaTask::Patch { cell, .. } => (kind::PATCH, Some(cell)),
         ReplicaTask::CatchUp { cell, .. } => (kind::CATCH_UP, Some(cell)),
-        ReplicaTask::Splice => (kind::SPLICE, None),
     };
     let detail = match request.task {
         ReplicaTask::Prepare { whole, .. } => u8::from(whole),
@@ -113,7 +112,6 @@ pub fn encode_replica_request(request: &ReplicaRequest<'_>, out: &mut Vec<u8>) {
             out.extend_from_slice(&version_bytes(base));
         }
         ReplicaTask::CatchUp { base, .. } => out.extend_from_slice(&version_bytes(base.unwrap_or_default())),
-        ReplicaTask::Splice => out.extend_from_slice(&[0; VERSION_BYTES + size_of::<u32>()]),
         ReplicaTask::Read | ReplicaTask::ReadWhole | ReplicaTask::ReadVersion => {}
         ReplicaTask::Write(_) | ReplicaTask::Repair(_) => {}
     }
@@ -167,7 +165,7 @@ fn patched<'a>(cell: Cell<'a>, limits: &FrameLimits) -> Result<Cell<'a>, Malform
 
 /// Whether messages of this kind are requests to a replica.
 const fn is_task(kind: u8) -> bool {
-    matches!(kind, kind::READ..=kind::REPAIR | kind::PREPARE | kind::ACCEPT | kind::SPLICE)
+    matches!(kind, kind::READ..=kind::REPAIR | kind::PREPARE | kind::ACCEPT)
         || matches!(kind, kind::READ_WHOLE | kind::PATCH | kind::CATCH_UP | kind::ACCEPT_OVER | kind::OFFER)
 }
 
@@ -247,9 +245,6 @@ fn task<'a>(
     let optional = || (ballot != Version::default()).then_some(ballot);
     let base = if kind == kind::PATCH { reader.version(Field::Version)? } else { Version::default() };
     let over = if kind == kind::ACCEPT_OVER { rank(&mut reader)? } else { None };
-    if kind == kind::SPLICE {
-        reader.u32(Field::Operands)?;
-    }
     let summary = if kind == kind::PREPARE { None } else { summary(detail, &mut reader)? };
     let key = reader.bytes(key_bytes, Field::Key)?;
     let cell = cell(summary, reader, limits)?;
@@ -265,7 +260,6 @@ fn task<'a>(
         (kind::CATCH_UP, Some(cell)) => {
             ReplicaTask::CatchUp { base: optional(), cell: patched(cell, limits)? }
         }
-        (kind::SPLICE, _) => ReplicaTask::Splice,
         (kind::READ, None) => ReplicaTask::Read,
         (kind::READ_WHOLE, None) => ReplicaTask::ReadWhole,
         (kind::READ_VERSION, None) => ReplicaTask::ReadVersion,

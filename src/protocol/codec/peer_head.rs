@@ -15,7 +15,6 @@ pub(super) mod kind {
     pub(crate) const PREPARE: u8 = 6;
     pub(crate) const ACCEPT: u8 = 7;
     pub(crate) const PROPOSE: u8 = 8;
-    pub(crate) const SPLICE: u8 = 11;
     pub(crate) const READ_WHOLE: u8 = 49;
     pub(crate) const PATCH: u8 = 15;
     pub(crate) const CATCH_UP: u8 = 33;

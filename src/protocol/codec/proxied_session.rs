@@ -104,12 +104,12 @@ pub struct ProxiedSession<'a> {
     pub peer: Option<SocketAddr>,
     /// The names in its certificate, which decide who it is after RESET.
     pub certificate_names: Vec<&'a str>,
-    /// The id that HELLO may have told the client; `None` from a follower of protocol 18.
-    pub id: Option<u64>,
-    /// They follow the id, so they are all off without one, and from a follower before protocol 25.
+    /// The id that HELLO may have told the client.
+    pub id: u64,
+    /// What the client has switched on.
     pub switches: Switches,
-    /// It follows the switches; `None` from a node before protocol 26.
-    pub connection: Option<ProxiedConnection<'a>>,
+    /// What CLIENT LIST shows of its connection.
+    pub connection: ProxiedConnection<'a>,
 }
 
 /// Encodes a session.
@@ -137,14 +137,12 @@ pub fn encode_session(session: &ProxiedSession<'_>) -> Vec<u8> {
     }
     body.extend(wire_length(session.certificate_names.len()).to_le_bytes());
     session.certificate_names.iter().for_each(|name| put_counted(name.as_bytes(), &mut body));
-    body.extend(session.id.into_iter().flat_map(u64::to_le_bytes));
-    body.extend(session.id.map(|_| session.switches.bits()));
-    if let Some(connection) = session.id.and(session.connection) {
-        put_counted(connection.local.as_bytes(), &mut body);
-        body.extend(connection.descriptor.to_le_bytes());
-        for time in [connection.age, connection.idle] {
-            body.extend(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX).to_le_bytes());
-        }
+    body.extend(session.id.to_le_bytes());
+    body.push(session.switches.bits());
+    put_counted(session.connection.local.as_bytes(), &mut body);
+    body.extend(session.connection.descriptor.to_le_bytes());
+    for time in [session.connection.age, session.connection.idle] {
+        body.extend(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX).to_le_bytes());
     }
     let mut message = Vec::with_capacity(size_of::<u32>() + body.len());
     put_counted(&body, &mut message);
@@ -203,20 +201,21 @@ fn decode_body(mut reader: Reader<'_>) -> Result<ProxiedSession<'_>, Malformed> 
         certificate_names: (0..reader.u32(Field::Operands)?)
             .map(|_| reader.counted_text(Field::Operands))
             .collect::<Result<_, _>>()?,
-        id: reader.u64(Field::Operands).ok(),
-        switches: Switches::of_bits(reader.u8(Field::Flags).unwrap_or(0)),
-        connection: connection(&mut reader),
+        id: reader.u64(Field::Operands)?,
+        switches: Switches::of_bits(reader.u8(Field::Flags)?),
+        connection: connection(&mut reader)?,
     })
 }
 
-/// An address that would break a line of CLIENT LIST counts as missing.
-fn connection<'a>(reader: &mut Reader<'a>) -> Option<ProxiedConnection<'a>> {
-    let local = reader.counted_text(Field::Operands).ok();
-    Some(ProxiedConnection {
-        local: local.filter(|it| it.len() <= CLIENT_NAME_BYTES_MAX && !it.contains(char::is_control))?,
-        descriptor: reader.u32(Field::Operands).ok()?.cast_signed(),
-        age: Duration::from_nanos(reader.u64(Field::Operands).ok()?),
-        idle: Duration::from_nanos(reader.u64(Field::Operands).ok()?),
+/// An address that would break a line of CLIENT LIST is left out.
+fn connection<'a>(reader: &mut Reader<'a>) -> Result<ProxiedConnection<'a>, Malformed> {
+    let local = reader.counted_text(Field::Operands)?;
+    let fits_a_line = local.len() <= CLIENT_NAME_BYTES_MAX && !local.contains(char::is_control);
+    Ok(ProxiedConnection {
+        local: if fits_a_line { local } else { "" },
+        descriptor: reader.u32(Field::Operands)?.cast_signed(),
+        age: Duration::from_nanos(reader.u64(Field::Operands)?),
+        idle: Duration::from_nanos(reader.u64(Field::Operands)?),
     })
 }
 
@@ -263,21 +262,25 @@ mod tests {
             library_version: b"1",
             peer: Some("10.1.2.3:258".parse().unwrap()),
             certificate_names: vec!["c"],
-            id: None,
-            switches: Switches::default(),
-            connection: None,
+            id: 3,
+            switches: Switches::of_bits(0b1101),
+            connection: ProxiedConnection {
+                local: "/s:0",
+                descriptor: 9,
+                age: Duration::from_nanos(258),
+                idle: Duration::from_nanos(1),
+            },
         }
     }
 
     #[test]
     fn a_session_has_these_bytes_and_ends_before_those_of_its_client() {
-        let expected = b"\x3d\0\0\0\x03\x02\x05\x01\x01\x09\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x03\0\0\0app\
-                         \x01\0\0\0n\0\0\0\0\x01\0\0\x001\x06\0\0\0\x02\x01\x0a\x01\x02\x03\x01\0\0\0\x01\0\0\0c";
+        let expected = b"\x62\0\0\0\x03\x02\x05\x01\x01\x09\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x03\0\0\0app\
+                         \x01\0\0\0n\0\0\0\0\x01\0\0\x001\x06\0\0\0\x02\x01\x0a\x01\x02\x03\x01\0\0\0\x01\0\0\0c\
+                         \x03\0\0\0\0\0\0\0\x0d\x04\0\0\0/s:0\x09\0\0\0\x02\x01\0\0\0\0\0\0\x01\0\0\0\0\0\0\0";
         assert_eq!(encode_session(&sample()), expected);
         for peer in [None, sample().peer, Some("[2001:db8::7]:65535".parse().unwrap())] {
-            let id = peer.map(|_| 1 << 50);
-            let switches = Switches::of_bits(peer.map_or(0, |_| 0b1101));
-            let session = ProxiedSession { peer, resp: None, misses_watch: true, id, switches, ..sample() };
+            let session = ProxiedSession { peer, resp: None, misses_watch: true, ..sample() };
             let bytes = encode_session(&session);
             assert!((0..bytes.len()).all(|end| decode_session(&bytes[..end]) == Ok(None)));
             assert_eq!(decode_session(&[&bytes[..], b"PING\r\n"].concat()), Ok(Some((session, bytes.len()))));
@@ -285,22 +288,13 @@ mod tests {
     }
 
     #[test]
-    fn the_connection_follows_the_fields_that_earlier_versions_know() {
-        let earlier = ProxiedSession { id: Some(3), ..sample() };
-        let connection = ProxiedConnection {
-            local: "/s:0",
-            descriptor: 9,
-            age: Duration::from_nanos(258),
-            idle: Duration::from_nanos(1),
+    fn an_address_with_a_line_break_is_left_out() {
+        let with = |local| ProxiedSession {
+            connection: ProxiedConnection { local, ..sample().connection },
+            ..sample()
         };
-        let session = ProxiedSession { connection: Some(connection), ..earlier.clone() };
-        let bytes = encode_session(&session);
-        let added = b"\x04\0\0\0/s:0\x09\0\0\0\x02\x01\0\0\0\0\0\0\x01\0\0\0\0\0\0\0";
-        assert_eq!(bytes[4..], [&encode_session(&earlier)[4..], added].concat());
-        assert_eq!(decode_session(&bytes), Ok(Some((session, bytes.len()))));
-        let connection = Some(ProxiedConnection { local: "a\nb", ..connection });
-        let bytes = encode_session(&ProxiedSession { connection, ..earlier.clone() });
-        assert_eq!(decode_session(&bytes), Ok(Some((earlier, bytes.len()))));
+        let bytes = encode_session(&with("a\nb"));
+        assert_eq!(decode_session(&bytes), Ok(Some((with(""), bytes.len()))));
     }
 
     #[test]

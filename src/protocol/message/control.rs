@@ -79,13 +79,6 @@ pub enum ControlMessage {
         /// Identifies the answer.
         id: u32,
     },
-    /// The answer to such a request.
-    ReportFound {
-        /// The id of the request.
-        id: u32,
-        /// The state.
-        report: Box<NodeReport>,
-    },
     /// A [`Request`](Self::Request) whose client gives up at some time.
     TimedRequest {
         /// Identifies the answer.
@@ -98,20 +91,11 @@ pub enum ControlMessage {
     },
     /// What the sender needs of the others; repeated while there is anything.
     Needs(Needs),
-    /// The answer of a mirror's node to [`FindReport`](Self::FindReport).
-    MemberFound {
-        /// The id of the request.
-        id: u32,
-        /// The state of the node.
-        report: Box<NodeReport>,
-        /// Its part in the mirror.
-        member: Box<MemberDescription>,
-    },
     /// Where the sender answers clients of Sentinel; repeated if it does.
     SentinelAt(Endpoint),
     /// Where the sender answers clients with TLS; repeated if it advertises its port without TLS.
     TlsAt(Endpoint),
-    /// The answer to [`FindReport`](Self::FindReport) from version 22 on.
+    /// The answer to [`FindReport`](Self::FindReport).
     StateFound {
         /// The id of the request.
         id: u32,

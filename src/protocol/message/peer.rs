@@ -143,9 +143,6 @@ pub enum ReplicaTask<'a> {
         /// The ballot.
         ballot: Version,
     },
-    /// Only nodes of release 0.5 send this, for a short value that gets a new version. It is refused with
-    /// [`NeedsWhole`](ReplicaRefusal::NeedsWhole), and they send the cell then.
-    Splice,
     /// Promise the version of a cell, and accept the cell if the present one is its base. Otherwise return the present
     /// one without its value.
     Patch {
@@ -256,7 +253,6 @@ impl<'a> ReplicaTask<'a> {
             Self::Patch { cell, .. } | Self::CatchUp { cell, .. } | Self::AcceptOver { cell, .. } => {
                 cell.value()
             }
-            Self::Splice => &[],
             Self::Read | Self::ReadWhole | Self::ReadVersion | Self::Prepare { .. } | Self::Offer { .. } => {
                 &[]
             }
@@ -278,7 +274,6 @@ impl<'a> ReplicaTask<'a> {
                 ReplicaTask::AcceptOver { base, cell: cell.summary().with(value), next }
             }
             Self::Offer { ballot } => ReplicaTask::Offer { ballot },
-            Self::Splice => ReplicaTask::Splice,
             Self::Patch { base, cell, next } => {
                 ReplicaTask::Patch { base, cell: cell.summary().with(value), next }
             }
@@ -292,7 +287,7 @@ impl<'a> ReplicaTask<'a> {
         match self {
             Self::Read | Self::ReadWhole | Self::ReadVersion | Self::Prepare { .. } => true,
             Self::Patch { .. } | Self::CatchUp { .. } | Self::AcceptOver { .. } | Self::Offer { .. } => true,
-            Self::Write(_) | Self::Repair(_) | Self::Accept { .. } | Self::Splice => false,
+            Self::Write(_) | Self::Repair(_) | Self::Accept { .. } => false,
         }
     }
 
@@ -301,7 +296,7 @@ impl<'a> ReplicaTask<'a> {
     #[must_use]
     pub fn version(&self) -> Option<Version> {
         match *self {
-            Self::Read | Self::ReadWhole | Self::ReadVersion | Self::Splice => None,
+            Self::Read | Self::ReadWhole | Self::ReadVersion => None,
             Self::Write(cell) | Self::Repair(cell) | Self::CatchUp { cell, .. } => Some(cell.version),
             // The next ballot of a faulty sender may be the lower one.
             Self::Accept { cell, next }
@@ -416,8 +411,8 @@ pub enum ReplicaRefusal {
     NotPromised,
     /// To `Repair`: a higher ballot is promised.
     Promised,
-    /// To `Splice`: the replica does not hold the base. To `Patch` and `CatchUp`: it holds the version of the base, but
-    /// the patch does not fit. It needs the whole cell.
+    /// To `Patch` and `CatchUp`: the replica holds the version of the base, but the patch does not fit. It needs the
+    /// whole cell.
     NeedsWhole,
 }
 

@@ -111,22 +111,12 @@ impl Dispatcher<'_, '_> {
         let space = self.client.session.database();
         let mut words = Words::default();
         let parsed = match spec.subject {
-            Subject::Program(_)
-                if let Err(error) = spec.check_protocol(self.worker.shared.programs.protocol.get()) =>
-            {
-                Err(error.into())
-            }
             Subject::Program(command) if spec.fits(arguments.len()) => {
                 return self.begin_program_command(command, arguments, given);
             }
             Subject::Program(_) => return self.begin_other(),
             _ if !spec.fits(arguments.len()) => Err(CommandError::Arity),
             Subject::Collection(_) if Shape::of(spec, arguments).is_some() => return self.begin_other(),
-            Subject::Collection(_)
-                if let Err(error) = spec.check_protocol(self.worker.shared.programs.protocol.get()) =>
-            {
-                Err(error.into())
-            }
             Subject::Collection(_) => return self.begin_in_command_batch(arguments, given),
             Subject::Keys(parser) => {
                 parse(parser, &words.in_space(space, spec, arguments), &self.worker.bounds(space))

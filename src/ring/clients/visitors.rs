@@ -17,7 +17,6 @@ use annulus_core::types::{KeyHash, NodeNumber, Timestamp};
 use annulus_link::config::link::TICK_INTERVAL;
 use annulus_program::transaction::{Placement, ProgramTag};
 use annulus_protocol::message::peer::{ProposalOutcome, ReplicaResult};
-use annulus_protocol::message::topology::ProtocolVersions;
 
 struct Visitor {
     sender: Waiting,
@@ -101,9 +100,5 @@ impl Placement for RingPlacement<'_> {
 
     fn proposer(&self, hash: KeyHash) -> Option<NodeNumber> {
         self.0.proposer_of(hash)
-    }
-
-    fn has_homes(&self) -> bool {
-        self.0.view().protocol >= ProtocolVersions::V20
     }
 }

@@ -13,7 +13,6 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Timestamp, Token, Version, WallTime};
 use annulus_protocol::config::coordinator::CoordinatorConfig;
 use annulus_protocol::message::peer::{Cell, Fetch};
-use annulus_protocol::message::topology::ProtocolVersions;
 
 /// The busy value before which the last page for a requester has ended.
 #[derive(Clone, Copy)]
@@ -39,10 +38,7 @@ impl Noted {
         let bytes = cell.value().len();
         let version = cell.version;
         seeded_bug!(BusyValuesFromAllSources => return None);
-        if bytes < BUSY_VALUE_BYTES_MIN
-            || version.stamp.wall().after(BUSY_FOR) < wall
-            || view.protocol < ProtocolVersions::V20
-        {
+        if bytes < BUSY_VALUE_BYTES_MIN || version.stamp.wall().after(BUSY_FOR) < wall {
             return None;
         }
         // The copy holds up its source, and every round needs the owners that stay until the new one has the value.

@@ -19,7 +19,6 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Timestamp, Version, WallTime};
 use annulus_machine::clock::Clock;
 use annulus_protocol::codec::page::{Page, encode_fetch, encode_fetch_beside};
-use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_reactor::net::limited_log::LimitedLog;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::cluster::events::ClusterEvent;
@@ -315,7 +314,6 @@ impl Recoveries {
             // A version that is doubted may be above that of a later write.
             let busy =
                 if is_doubted { Some(Version::default()) } else { store.bulk().version_at(fetch.from) };
-            let busy = busy.filter(|_| view.protocol >= ProtocolVersions::V20);
             let held = store.bulk().span_digests(fetch.from, |token| view.sends(node, view.own, token));
             cluster.events.add(ClusterEvent::ByteMoved, size_of_val(held.as_slice()));
             encode_fetch_beside(&fetch, held, busy, outbox.messages.staged[usize::from(node.0)].urgent());

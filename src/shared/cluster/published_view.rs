@@ -20,8 +20,6 @@ pub struct PublishedView {
     pub flushed: Epoch,
     /// The same for each space that has had one; empty if every flush was of all keys.
     pub flushed_spaces: BTreeMap<Space, Epoch>,
-    /// The version of the protocol that all nodes speak.
-    pub protocol: u8,
     /// The owners of keys; empty before the cluster is open and the log has this process's incarnation.
     pub ring: Arc<Ring>,
     /// The future owners, during a rebalance.
@@ -71,7 +69,6 @@ impl PublishedView {
         view.set_revoked(self.revoked.iter().copied());
         view.set_streamed(self.streamed.iter().copied());
         view.flushed = self.flushed;
-        view.protocol = self.protocol;
         view.flushed_spaces.clone_from(&self.flushed_spaces);
         view.next_ring = self.next_ring.clone();
         view.receiving = self.receiving;

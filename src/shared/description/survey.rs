@@ -52,15 +52,12 @@ impl Surveying {
         let mut members: BTreeMap<_, _> = own.collect();
         let mut all_culprits = BTreeMap::from([(cluster.reported_by.clone(), own_culprits(shared))]);
         for node in &cluster.nodes {
-            let (report, member) = match answers.remove(&NodeNumber(node.number)) {
-                Some(ControlMessage::ReportFound { report, .. }) => (report, None),
-                Some(ControlMessage::MemberFound { report, member, .. }) => (report, Some(member)),
-                Some(ControlMessage::StateFound { report, member, culprits, .. }) => {
-                    all_culprits.insert(node.name.clone(), *culprits);
-                    (report, member)
-                }
-                _ => continue,
+            let Some(ControlMessage::StateFound { report, member, culprits, .. }) =
+                answers.remove(&NodeNumber(node.number))
+            else {
+                continue;
             };
+            all_culprits.insert(node.name.clone(), *culprits);
             reports.insert(node.name.clone(), *report);
             members.extend(member.map(|member| (node.name.clone(), *member)));
         }

@@ -154,11 +154,6 @@ impl ClientFilter {
         self.conditions.iter().any(|(_, condition)| matches!(condition, Condition::User(_)))
     }
 
-    /// Whether it has a condition that nodes before protocol 25 cannot read.
-    pub fn names_letters(&self) -> bool {
-        self.conditions.iter().any(|(_, it)| matches!(it, Condition::Flags(_) | Condition::Capabilities(_)))
-    }
-
     /// A filter for the connection with this id.
     pub fn of_id(id: u64) -> Self {
         Self { conditions: vec![(true, Condition::Ids(vec![id]))], except: None }

@@ -118,10 +118,7 @@ impl Session {
     #[inline]
     pub fn caller(&self) -> Option<Caller> {
         let name = self.restricted_user()?.name().to_owned();
-        Some(Caller {
-            name,
-            revision: self.login.user.as_ref().map(|it| it.changed_at.load(Ordering::Relaxed)),
-        })
+        Some(Caller { name, revision: self.login.user.as_ref()?.changed_at.load(Ordering::Relaxed) })
     }
 
     /// Adopts the present rules of its user. RESET will make it `first`, as [`Self::begin_as`] does.

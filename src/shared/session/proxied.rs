@@ -53,9 +53,9 @@ impl Session {
             library_version: &self.details.library_version,
             peer,
             certificate_names: credentials.certificate_names.iter().map(String::as_str).collect(),
-            id: Some(self.id),
+            id: self.id,
             switches: self.details.switches,
-            connection: Some(connection),
+            connection,
         }
     }
 
@@ -63,7 +63,9 @@ impl Session {
     pub fn continue_proxied(&mut self, proxied: &ProxiedSession<'_>, account: Arc<Account>) {
         self.protocol = if proxied.resp.is_some() { Protocol::Resp } else { Protocol::Native };
         // The nodes of a ring give the same ids.
-        self.id = proxied.id.filter(|_| self.binding() != Binding::Relayed).unwrap_or(self.id);
+        if self.binding() != Binding::Relayed {
+            self.id = proxied.id;
+        }
         self.resp = proxied.resp.unwrap_or(self.resp);
         self.context.level = proxied.level;
         self.database = proxied.database;

@@ -90,7 +90,7 @@ impl Users {
         seeded_bug!(ScriptJudgedByOldRules => return Some(account));
         let created_at = if caller.name == DEFAULT_USER { 0 } else { account.created_at };
         let changed_at = self.table.users.get(&caller.name).map_or(0, |stored| stored.changed_at);
-        caller.revision.is_none_or(|known| (created_at..=changed_at).contains(&known)).then_some(account)
+        (created_at..=changed_at).contains(&caller.revision).then_some(account)
     }
 
     /// The default user.
@@ -575,9 +575,9 @@ mod tests {
             let caller = Caller::decode(&Caller { name: "a".into(), revision }.encode());
             registry.current().of_caller(&caller).is_some()
         };
-        assert_eq!([None, Some(1), Some(2), Some(3)].map(judges), [true, true, true, false]);
+        assert_eq!([1, 2, 3].map(judges), [true, true, false]);
         assert!(registry.replace(table(4, 4)));
-        assert_eq!([Some(2), Some(4)].map(judges), [false, true]);
+        assert_eq!([2, 4].map(judges), [false, true]);
         assert!(!account().is_same_user(&first) && !account().knows(&registry.key, b"secret"));
     }
 

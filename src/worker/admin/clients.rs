@@ -10,7 +10,6 @@ use annulus_command::admin_error::AdminError;
 use annulus_command::error::{CommandError, WrongWord, capitals};
 use annulus_command::level::level_named;
 use annulus_command::parse::database;
-use annulus_command::program_error::ProgramError;
 use annulus_command::string;
 use annulus_command::subcommand::{ANY, Arities, Subcommands};
 use annulus_command::users::DEFAULT_USER;
@@ -20,7 +19,6 @@ use annulus_program::wait::Unblocking;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::config::work::CLIENT_NAME_BYTES_MAX;
-use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_shared::clients::pause::Paused;
 use annulus_shared::session::channels::SubscriptionCounts;
 use annulus_shared::session::client_filter::{ClientFilter, FilterUse};
@@ -323,14 +321,7 @@ fn filter(
     used: FilterUse,
 ) -> Result<ClientFilter, CommandError> {
     let users = context.worker.shared.users.current();
-    let filter = ClientFilter::parse(arguments, used, context.session.id, |name| users.get(name).is_some())?;
-    // The members of a mirror send their kills to each other.
-    let shared = &context.worker.shared;
-    let is_sent = used == FilterUse::Kill && shared.mirror.is_some();
-    if is_sent && filter.names_letters() && shared.programs.protocol.get() < ProtocolVersions::V25 {
-        return Err(ProgramError::NotUpgraded("client kill with flags or capa").into());
-    }
-    Ok(filter)
+    ClientFilter::parse(arguments, used, context.session.id, |name| users.get(name).is_some())
 }
 
 fn pause(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {

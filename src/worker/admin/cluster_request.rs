@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use annulus_core::types::NodeNumber;
 use annulus_protocol::message::member::MemberQuestion;
-use annulus_protocol::message::topology::{ProtocolVersions, SharedSettings};
+use annulus_protocol::message::topology::SharedSettings;
 use annulus_shared::Shared;
 use annulus_value::glob::Pattern;
 
@@ -50,6 +50,5 @@ pub(crate) fn living_members(shared: &Shared) -> Option<Vec<NodeNumber>> {
     let lives =
         |node: &NodeNumber| *node == cluster.own.node || !snapshot.suspected_or_dead.contains_key(node);
     // A node that starts may have outdated users.
-    let may_ask = snapshot.admitted && snapshot.topology.protocol >= ProtocolVersions::V25;
-    may_ask.then(|| snapshot.topology.nodes.keys().copied().filter(lives).collect())
+    snapshot.admitted.then(|| snapshot.topology.nodes.keys().copied().filter(lives).collect())
 }

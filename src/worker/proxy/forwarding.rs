@@ -278,19 +278,14 @@ pub(crate) fn end_proxying(connections: &mut Connections, now: Timestamp, kept: 
         outbound.lease.withdraw();
     }
     for (slot, connection) in &mut connections.slab {
-        match connection.attachment.proxying.as_deref_mut() {
-            Some(Proxying::Opening(opening)) if Some(opening.primary) != kept => {
-                connection.attachment.proxying = None;
-            }
-            Some(Proxying::Open(upstream))
-                if Some(upstream.primary) != kept && upstream.silent_since.is_none() =>
-            {
-                let was_ending = upstream.is_ending();
-                upstream.stop_sending();
-                upstream.silent_since = Some(now);
-                connections.service.proxy.ending.extend((!was_ending).then(|| connection.id(slot)));
-            }
-            _ => {}
+        if let Some(Proxying::Open(upstream)) = connection.attachment.proxying.as_deref_mut()
+            && Some(upstream.primary) != kept
+            && upstream.silent_since.is_none()
+        {
+            let was_ending = upstream.is_ending();
+            upstream.stop_sending();
+            upstream.silent_since = Some(now);
+            connections.service.proxy.ending.extend((!was_ending).then(|| connection.id(slot)));
         }
     }
 }

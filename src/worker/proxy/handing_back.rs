@@ -25,22 +25,14 @@ use annulus_execute::worker_context::WorkerContext;
 use annulus_link::LinkError;
 use annulus_link::mux_link::Transport;
 use annulus_protocol::codec::mux_link::{MuxFrame, MuxStreamId};
-use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::connection::Received;
 use annulus_reactor::net::input::Input;
 use annulus_shared::messages::ToWorker;
-use annulus_shared::session::Session;
 use annulus_shared::session::binding::Binding;
 use annulus_shared::session::moved::MovedSession;
 use annulus_shared::session::readiness::Readiness;
 use annulus_shared::session::transaction::Stage;
-
-/// The version of the protocol that all nodes must speak for a session to move, if it has last run in this term. A
-/// primary of version 25 continues a RESP session without its scripts, which its client would not notice in time.
-pub(super) fn protocol_to_move(session: &Session, term: Option<u64>) -> u8 {
-    if session.relies_on_scripts(term) { ProtocolVersions::V26 } else { ProtocolVersions::V25 }
-}
 
 /// Hands back the sessions of this term that can leave, and closes those that cannot move. The worker `is_quiet` if
 /// it will change and publish nothing more. Returns whether any session is left.
@@ -99,7 +91,7 @@ fn try_to_leave(
         return false;
     });
     send_last_monitor_lines(connections, worker, slot);
-    if can_move(connections, worker, slot, Some(term)) && has_room_for(connections, worker, slot) {
+    if can_move(connections, slot) && has_room_for(connections, worker, slot) {
         detach(connections, worker, slot, Some(term));
         return true;
     }
@@ -118,19 +110,11 @@ fn is_between_commands(connections: &Connections, slot: usize) -> bool {
     is_committed && is_at_rest
 }
 
-/// Whether the session of a connection can go on at another primary. It has run its last request in this term.
-pub(super) fn can_move(
-    connections: &Connections,
-    worker: &WorkerContext,
-    slot: usize,
-    term: Option<u64>,
-) -> bool {
+/// Whether the session of a connection can go on at another primary.
+pub(super) fn can_move(connections: &Connections, slot: usize) -> bool {
     let connection = &connections.slab[slot];
     let has_way_back = connection.attachment.proxying.is_none() || connection.stream.own().is_none();
-    worker.shared.programs.protocol.get() >= protocol_to_move(&connection.session, term)
-        && has_way_back
-        && connection.session.can_move()
-        && !connection.session.closing
+    has_way_back && connection.session.can_move() && !connection.session.closing
 }
 
 /// Whether copying a session keeps the other ones waiting only briefly. If so, its bytes are counted.
@@ -164,9 +148,7 @@ fn close_after_replies(connections: &mut Connections, worker: &WorkerContext, sl
     connections.slab[slot].session.set_binding(Binding::Unbound);
     leave_features(connections, worker, slot);
     // The follower then takes the last replies even if its client does not, and sees that no session follows.
-    if let Transport::MuxStream(mux_stream) = &connections.slab[slot].stream
-        && worker.shared.programs.protocol.get() >= ProtocolVersions::V25
-    {
+    if let Transport::MuxStream(mux_stream) = &connections.slab[slot].stream {
         mux_stream.signal(MuxFrame::HandBack);
     }
     true

@@ -10,16 +10,12 @@ use crate::state::proxying::{MuxLink, Proxy, Side};
 use annulus_execute::worker_context::WorkerContext;
 use annulus_link::mux_link::Transport;
 use annulus_protocol::codec::mux_link::MuxFrame;
-use annulus_protocol::message::topology::ProtocolVersions;
 
-/// On a follower, sends the timeout to a primary that lacks it and can read it.
+/// On a follower, sends the timeout to a primary that lacks it.
 pub(crate) fn send_idle_timeout(connections: &mut Connections, worker: &WorkerContext) {
     let seconds = worker.shared.settings.idle_timeout().map_or(0, |timeout| timeout.as_secs());
     if let Some((end, outbound)) = connections.service.proxy.outbound()
         && outbound.idle_timeout_s != Some(seconds)
-        && let Some(cluster) = &worker.shared.cluster
-        && let Some(primary) = cluster.snapshot().topology.nodes.get(&outbound.primary.node)
-        && primary.protocol.newest >= ProtocolVersions::V26
     {
         outbound.idle_timeout_s = Some(seconds);
         end.send(&MuxFrame::IdleTimeout(seconds));

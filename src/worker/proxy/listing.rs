@@ -12,7 +12,6 @@ use crate::state::proxying::Side;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_link::LinkError;
 use annulus_protocol::codec::mux_link::{MuxFrame, PAYLOAD_BYTES_MAX};
-use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_reactor::connection::ConnectionId;
 use annulus_shared::messages::{ToLayout, ToWorker};
 use annulus_shared::mirror::listing::{AwaitedListing, Listing};
@@ -34,8 +33,7 @@ pub(crate) fn list_others(
     filter: &ClientFilter,
 ) -> Option<AwaitedListing> {
     let shared = &worker.shared;
-    let can_ask = shared.mirror.is_some() && shared.programs.protocol.get() >= ProtocolVersions::V25;
-    if !can_ask || *filter == ClientFilter::of_id(client.session) {
+    if shared.mirror.is_none() || *filter == ClientFilter::of_id(client.session) {
         return None;
     }
     let filter = postcard::to_vec(filter).ok().filter(|it| it.len() <= PAYLOAD_BYTES_MAX)?;

@@ -30,7 +30,6 @@ pub(crate) mod waiting;
 use crate::proxy::arriving::receive_session;
 use crate::proxy::forwarding::forward;
 use crate::proxy::handing_back::return_session;
-use crate::proxy::opening::greet_primary;
 use crate::proxy::relaying::greet_member;
 use crate::proxy::sockets::{MUX_LINKS, OPENING, PROXY_SOCKETS};
 use crate::state::features::Connections;
@@ -69,11 +68,7 @@ pub(crate) fn poll_proxying(
     slot: usize,
     space: &mut [u8],
 ) {
-    if worker.shared.mirror.is_some() {
-        greet_primary(connections, worker, slot);
-    } else {
-        greet_member(connections, worker, slot);
-    }
+    greet_member(connections, worker, slot);
     match connections.slab[slot].session.readiness {
         Readiness::PassedOn => match connections.slab[slot].attachment.proxying.as_deref() {
             Some(Proxying::Open(_)) => forward(connections, worker, slot, space),

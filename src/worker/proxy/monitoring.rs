@@ -14,7 +14,6 @@ use annulus_command::monitor::{Origin, write_gap};
 use annulus_core::space::Space;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::mux_link::{MuxFrame, PAYLOAD_BYTES_MAX};
-use annulus_protocol::message::topology::ProtocolVersions;
 
 /// Queues what the other ends of the mux links must know for monitors, at the end of a turn.
 #[inline]
@@ -23,7 +22,6 @@ pub(super) fn relay_monitoring(connections: &mut Connections, worker: &mut Worke
         if let Side::Primary(inbound) = &mut mux_link.side
             && inbound.is_monitored != worker.shared.monitors.has_own()
             && mux_link.kills.is_some()
-            && worker.shared.programs.protocol.get() >= ProtocolVersions::V25
         {
             inbound.is_monitored = !inbound.is_monitored;
             mux_link.end.send(&MuxFrame::Monitored(inbound.is_monitored));

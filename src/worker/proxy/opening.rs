@@ -1,5 +1,4 @@
-//! Opens a follower's mux link to the primary, and proxies the clients that wait. For a primary before protocol 24,
-//! each client gets a connection of its own.
+//! Opens a follower's mux link to the primary, and proxies the clients that wait.
 //!
 //! Invariant: no byte of a client is sent before the process that the role names has shown that it lives, after the
 //! client began to wait. Until then a failure costs the client nothing but time, and it can reach the next primary.
@@ -12,9 +11,7 @@ use mio::Token;
 use crate::proxy::idle_timeout::send_idle_timeout;
 use crate::proxy::kills::send_kept_kills;
 use crate::proxy::sessions::encode_proxied;
-use crate::proxy::sockets::{
-    OPENING, PROXY_SOCKETS, add_mux_link, next_mux_link_token, tolerate_full_buffers,
-};
+use crate::proxy::sockets::{OPENING, add_mux_link, next_mux_link_token};
 use crate::state::features::Connections;
 use crate::state::proxying::{Opening, Outbound, Proxying, Side, Upstream};
 use annulus_cluster::link::GrantedLease;
@@ -30,24 +27,11 @@ use annulus_protocol::codec::handshake::{
     Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
 };
 use annulus_protocol::codec::mux_link::MuxFrame;
-use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_reactor::connection::BOTH_WAYS;
 use annulus_reactor::net::stream::Stream;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::mirror::{PrimaryAddress, WorkerRole};
 use annulus_shared::session::readiness::Readiness;
-
-/// Whether a primary's release accepts mux links.
-pub(super) fn has_mux_links(worker: &WorkerContext, primary: PrimaryAddress) -> bool {
-    let Some(snapshot) = worker.shared.cluster.as_ref().map(|cluster| cluster.snapshot()) else {
-        return false;
-    };
-    snapshot
-        .topology
-        .nodes
-        .get(&primary.node)
-        .is_none_or(|node| node.protocol.newest >= ProtocolVersions::V24)
-}
 
 impl Opening {
     pub(crate) fn begin(
@@ -60,9 +44,7 @@ impl Opening {
         let mut socket = TcpStream::connect(primary.peers)?;
         let purpose = if token == Token(OPENING) { Purpose::MuxLink } else { Purpose::Pass };
         if purpose == Purpose::Pass && !spares_files_and_links(&socket) {
-            return Err(io::Error::other(
-                "a client of a follower takes two files: raise the limit of open files",
-            ));
+            return Err(io::Error::other("a relayed client takes two files: raise the limit of open files"));
         }
         registry.register(&mut socket, token, BOTH_WAYS)?;
         let mut wire = Wire::new(Stream::connect(socket, cluster.identity.get())?);
@@ -106,7 +88,7 @@ pub(super) fn keep_mux_link(connections: &mut Connections, worker: &WorkerContex
         return;
     };
     let is_stopping = worker.shared.run.stopping.load(Ordering::Relaxed);
-    if connections.service.proxy.outbound().is_some() || is_stopping || !has_mux_links(worker, primary) {
+    if connections.service.proxy.outbound().is_some() || is_stopping {
         return;
     }
     if worker.now < connections.service.proxy.retry_at {
@@ -191,65 +173,6 @@ pub(super) fn is_admitted(
     is_admitted
 }
 
-/// Sees to it that a connection to `primary` is being opened for a client, or will be after a pause.
-pub(super) fn open_proxying(
-    connections: &mut Connections,
-    worker: &WorkerContext,
-    registry: &Registry,
-    slot: usize,
-    primary: PrimaryAddress,
-) {
-    let Some(cluster) = &worker.shared.cluster else { return };
-    match connections.slab[slot].attachment.proxying.as_deref() {
-        Some(Proxying::Opening(opening)) if worker.now < opening.deadline => {
-            connections.service.proxy.poll_by(opening.deadline);
-        }
-        Some(_) => {
-            fail_opening(connections, worker.now, slot, &LinkError::Kernel(ErrorKind::TimedOut.into()));
-        }
-        None if worker.now < connections.service.proxy.retry_at => {
-            connections.service.proxy.poll_by(connections.service.proxy.retry_at);
-        }
-        None => match Opening::begin(worker.now, cluster, primary, registry, Token(PROXY_SOCKETS + slot)) {
-            Ok(opening) => {
-                connections.service.proxy.poll_by(opening.deadline);
-                connections.slab[slot].attachment.proxying =
-                    Some(Box::new(Proxying::Opening(Box::new(opening))));
-            }
-            Err(error) => fail_opening(connections, worker.now, slot, &error.into()),
-        },
-    }
-}
-
-/// Goes on with the handshake for a client, and proxies the client when that is complete.
-pub(super) fn greet_primary(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
-    let connection = &mut connections.slab[slot];
-    let shared = &worker.shared;
-    let (Some(Proxying::Opening(opening)), Some(cluster)) =
-        (connection.attachment.proxying.as_deref_mut(), &shared.cluster)
-    else {
-        return;
-    };
-    if connection.session.closing || shared.run.stopping.load(Ordering::Relaxed) {
-        return connections.service.proxy.poll_by(worker.now);
-    }
-    match opening.is_welcomed(cluster) {
-        Ok(true) => {}
-        Ok(false) => return,
-        Err(error) => return fail_opening(connections, worker.now, slot, &error),
-    }
-    let Some(Proxying::Opening(opening)) = connection.attachment.proxying.take().map(|proxying| *proxying)
-    else {
-        return;
-    };
-    let Opening { wire, primary, .. } = *opening;
-    let Some(mut stream) = wire.into_stream() else {
-        return fail_opening(connections, worker.now, slot, &LinkError::Hasty);
-    };
-    tolerate_full_buffers(&mut stream);
-    pass_on(connections, worker, slot, Transport::Socket(stream), primary);
-}
-
 pub(crate) fn pass_on(
     connections: &mut Connections,
     worker: &WorkerContext,
@@ -267,11 +190,6 @@ pub(crate) fn pass_on(
     let upstream = Upstream::new(transport, primary, session, connection);
     connection.attachment.proxying = Some(Box::new(Proxying::Open(upstream)));
     connection.session.readiness = Readiness::PassedOn;
-}
-
-fn fail_opening(connections: &mut Connections, now: Timestamp, slot: usize, error: &LinkError) {
-    connections.slab[slot].attachment.proxying = None;
-    pause_after(connections, now, error);
 }
 
 fn pause_after(connections: &mut Connections, now: Timestamp, error: &LinkError) {

@@ -7,7 +7,6 @@ use std::mem;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::handing_back::protocol_to_move;
 use super::waiting::wait_max;
 use crate::blocking::moving::resume_wait;
 use crate::config::proxy::{ADOPTION_INTERVAL, BULKY_SESSION_BYTES};
@@ -46,10 +45,6 @@ pub(super) fn poll_held(connections: &mut Connections, worker: &mut WorkerContex
             matches!(connections.service.proxy.role, WorkerRole::Gathers(_) | WorkerRole::Serves);
         if is_stopping || worker.now >= deadline {
             give_up(connections, worker, slot, (!is_stopping).then_some("no primary has taken its session"));
-        } else if worker.shared.programs.protocol.get()
-            < protocol_to_move(&connections.slab[slot].session, moved.term)
-        {
-            give_up(connections, worker, slot, Some("its scripts cannot move until all nodes are upgraded"));
         } else if is_primary && knows_user(worker, &moved.proxied) {
             moved.pass_time(Duration::from_nanos(held));
             connections.slab[slot].session = connections.slab[slot].session.emptied(Binding::Unbound);

@@ -56,13 +56,12 @@ pub(super) fn continue_proxied(
     connection.session.readiness = Readiness::Ready;
     connection.active_at = worker.now;
     connection.received_at = worker.now;
-    if let Some(ProxiedConnection { local, descriptor, age, idle }) = proxied.connection {
-        let details = &mut connection.session.details;
-        details.local = Some(local.into());
-        details.descriptor = descriptor;
-        details.set_age(age, worker.now);
-        connection.active_at = Timestamp(worker.now.0.saturating_sub(idle.as_nanos() as u64));
-    }
+    let ProxiedConnection { local, descriptor, age, idle } = proxied.connection;
+    let details = &mut connection.session.details;
+    details.local = Some(local.into());
+    details.descriptor = descriptor;
+    details.set_age(age, worker.now);
+    connection.active_at = Timestamp(worker.now.0.saturating_sub(idle.as_nanos() as u64));
     Ok(length)
 }
 

@@ -8,10 +8,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::opening::has_mux_links;
 use crate::config::proxy::{REFUSAL_PERIOD, WAIT_MIN};
 use crate::proxy::handing_back::{can_move, detach};
-use crate::proxy::opening::{open_proxying, pass_on_mux_link};
+use crate::proxy::opening::pass_on_mux_link;
 use crate::state::features::{Connections, Features, TaskContext};
 use crate::state::proxying::{NEVER, Proxying};
 use annulus_core::types::Timestamp;
@@ -39,19 +38,13 @@ struct AwaitsPrimary {
 impl Task<Features> for AwaitsPrimary {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         let Some(client) = context.client() else { return Poll::Done };
-        let TaskContext { worker, connections, registry, id, .. } = context;
+        let TaskContext { worker, connections, id, .. } = context;
         if !waits_on(connections, worker, client.slot, self) {
             return Poll::Done;
         }
         connections.service.proxy.waiting.add(*id);
         if !connections.slab[client.slot].session.is_bound_to_primary() {
             connections.service.proxy.poll_by(self.deadline);
-            if let WorkerRole::Passes(primary) = connections.service.proxy.role
-                && !has_mux_links(worker, primary)
-            {
-                let registry = registry.expect("only blocking commands are polled between requests");
-                open_proxying(connections, worker, registry, client.slot, primary);
-            }
         }
         Poll::Wait(WaitReason::Primary)
     }
@@ -112,7 +105,7 @@ fn waits_on(
         && matches!(connection.attachment.proxying.as_deref(), Some(Proxying::Arrived { .. }))
         && matches!(connections.service.proxy.role, WorkerRole::Passes(_) | WorkerRole::HandsBack(_));
     // A client is never passed on twice in a row. It goes back to its follower, or reconnects.
-    if is_misplaced && can_move(connections, worker, slot, None) {
+    if is_misplaced && can_move(connections, slot) {
         detach(connections, worker, slot, None);
         return false;
     }
@@ -140,5 +133,4 @@ fn end_wait(connections: &mut Connections, slot: usize, binding: Binding) {
     if !connection.session.is_bound_to_primary() {
         connection.session.set_binding(binding);
     }
-    connection.attachment.proxying.take_if(|proxying| matches!(**proxying, Proxying::Opening(_)));
 }

@@ -79,7 +79,6 @@ pub(crate) fn queue(
         id = inner;
         transaction.program.setting.durable |= durable;
         check(inner, &arguments)?;
-        entry(id).check_protocol(worker.shared.programs.protocol.get())?;
         is_apart =
             !(is_evaluated(entry(id), &arguments) || shares_moment(id, &arguments, transaction, worker));
         transaction.changes_subscriptions |= entry(id).channel_use().is_some() && !entry(id).publishes();

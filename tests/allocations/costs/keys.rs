@@ -164,7 +164,6 @@ impl Environment for Node {
             hash_seed: 0,
             compaction: Compaction::USUAL,
             steps_max: self.steps_max,
-            protocol: u8::MAX,
             announced: Default::default(),
         }
     }

@@ -29,7 +29,6 @@ impl Attempt {
             |member: &Member| matches!(member.job.program.setting.level, Level::One | Level::All);
         matches!(self.phase, Phase::Applying | Phase::Unlocking)
             && self.setback.is_none()
-            && self.is_among_equals
             && self.keys.all.len() <= STEPS_MAX
             && !self.members.iter().any(reads_past_locks)
             && self.keys.all.iter().all(|key| key.room.is_ample())

@@ -188,7 +188,7 @@ impl Attempt {
     fn fetch(&mut self, places: &[usize], surroundings: &Surroundings<'_>) {
         let keys = &self.keys.all;
         let long: Vec<_> = keys.iter().filter_map(|key| Some((key.hash, key.long_bytes()?))).collect();
-        let may_travel = self.members.iter().all(|member| member.job.may_travel(surroundings));
+        let may_travel = self.members.iter().all(|member| member.job.may_travel());
         seeded_bug!(ValuesTravelToPrograms => let may_travel = false);
         let bytes: usize = places.iter().filter_map(|place| keys[*place].long_bytes()).sum();
         if let Some(route) = may_travel.then(|| Route::of_values(&long, surroundings)).flatten() {
@@ -228,7 +228,7 @@ impl Attempt {
 
     /// Adds a step that waits for the lock of an attempt with a lower rank.
     fn add_queueing(&mut self, place: usize, step: &Step<'_>) {
-        let tail = StepTail { queues_as: self.id.filter(|_| self.is_among_equals), ..StepTail::default() };
+        let tail = StepTail { queues_as: self.id, ..StepTail::default() };
         self.window.add_with(place, &self.keys.all[place].key, step, tail);
     }
 

@@ -85,9 +85,6 @@ pub(super) struct Attempt {
     setback: Option<Setback>,
     /// Whether a key may still have the lock after its release.
     leaves_locks: bool,
-    /// Whether no node has a protocol without homes. Such a node waits for locks in the order of their keys, and counts
-    /// keys without regard to locks.
-    is_among_equals: bool,
 }
 
 impl Attempt {
@@ -114,7 +111,6 @@ impl Attempt {
             share: Portion::Whole,
             setback: None,
             leaves_locks: false,
-            is_among_equals: false,
         }
     }
 
@@ -314,7 +310,6 @@ impl Attempt {
     }
 
     fn start(&mut self, surroundings: &Surroundings<'_>) -> Phase {
-        self.is_among_equals = surroundings.placement.has_homes();
         // They have waited for other attempts of this worker.
         if self.members.iter().any(|member| member.job.is_overdue(surroundings)) {
             self.set_back(Setback::Conflict);

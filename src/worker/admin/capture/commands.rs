@@ -24,7 +24,6 @@ use annulus_core::types::WallTime;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::config::capture::HOLD;
-use annulus_protocol::message::topology::ProtocolVersions;
 use annulus_shared::clients::pause::Paused;
 use annulus_shared::mirror::PrimaryAddress;
 use annulus_shared::session::Session;
@@ -222,8 +221,6 @@ fn via(context: &mut Context<'_>, cluster: &[u8], name: &[u8]) -> Result<(), Com
     session.capture.current = None;
     if number == own {
         reply::ok(context.out.bytes());
-    } else if node.protocol.newest < ProtocolVersions::V24 {
-        return Err(SavingError::MemberOutdated.into());
     } else {
         context.spawn(Relay::new(PrimaryAddress {
             node: number,

@@ -33,8 +33,7 @@ fn changes_that_pass_a_page_are_applied_after_its_last_piece() {
         pass_a_page(it, &[&["APPEND", "long", "y"], &["APPEND", "long", "z"]])
     })
     .holds()
-    .finds(SeededBug::PassingChangesDropped, DIFFER)
-    .finds(SeededBug::PageSentWhole, "a piece arrives");
+    .finds(SeededBug::PassingChangesDropped, DIFFER);
     Scenario(mirror(Durability::None), |it| pass_a_page(it, &[&["DEL", "long"]])).holds();
 }
 

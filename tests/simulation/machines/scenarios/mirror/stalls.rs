@@ -128,7 +128,7 @@ impl Rules {
             }
             Some(Purpose::Follow) if stalled.contains(&Stalled::StreamsAlone) => return None,
             Some(Purpose::Follow) => Stalled::Streams,
-            Some(Purpose::Pass | Purpose::MuxLink) => Stalled::Passages,
+            Some(Purpose::MuxLink) => Stalled::Passages,
             _ => Stalled::Control,
         };
         if stalled.contains(&kind) {
