@@ -11,7 +11,7 @@ use super::source::{AllKeys, Counter};
 use annulus_client::ClusterClient;
 use annulus_durability::{CellFileWriter, DiskFile};
 use annulus_protocol::config::durability::PAGE_BYTES;
-use annulus_store::{Generation, Records};
+use annulus_store::Records;
 
 /// The size of a backup.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -32,9 +32,7 @@ pub fn back_up<F: DiskFile>(
     description: &BackupDescription,
     done: KeysDone<'_>,
 ) -> Result<Copied, BackupError> {
-    // A file gets a later format with the first key that needs it, but a pipe cannot return to its beginning.
-    let generation = if file.length().is_err() { Generation::ExpiringFields } else { Generation::Strings };
-    let mut file = description.begin(file, generation)?;
+    let mut file = description.begin(file)?;
     let (keys, _) = copy_keys((keys, client), &Unmet::default(), &mut file, done)?;
     let bytes = file.end()?;
     Ok(Copied { keys, bytes, written_bytes: bytes })

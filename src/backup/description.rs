@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::libraries::SavedLibrary;
 use annulus_durability::{CellFileError, CellFileReader, CellFileWriter, DiskFile};
 use annulus_protocol::message::topology::UserRules;
-use annulus_store::Generation;
 
 /// The rules of each user as ACL LIST shows them, with the hashes of its passwords.
 pub type SavedUsers = BTreeMap<String, UserRules>;
@@ -48,9 +47,8 @@ pub struct BackupDescription {
 
 impl BackupDescription {
     /// Begins a backup in an empty file.
-    pub fn begin<F: DiskFile>(&self, file: F, generation: Generation) -> io::Result<CellFileWriter<F>> {
-        let generation = if self.libraries.is_empty() { generation } else { Generation::ExpiringFields };
-        CellFileWriter::begin_backup(file, fastrand::u64(..), &serde_json::to_vec(self)?, generation)
+    pub fn begin<F: DiskFile>(&self, file: F) -> io::Result<CellFileWriter<F>> {
+        CellFileWriter::begin_backup(file, fastrand::u64(..), &serde_json::to_vec(self)?)
     }
 
     /// Reads it from a file that was just opened; `None` if its format has no description.

@@ -25,7 +25,7 @@ use annulus_core::encoding::record::Record;
 use annulus_core::types::Stamp;
 use annulus_durability::{CellFileError, CellFileReader, CellFileWriter, Manifest, NO_SEGMENT, Part};
 use annulus_protocol::config::durability::PAGE_BYTES;
-use annulus_store::{Generation, Records};
+use annulus_store::Records;
 
 /// The name of the manifest.
 const LIST: &str = "list";
@@ -164,7 +164,7 @@ pub fn back_up_changes(
     } else {
         written_bytes = 0;
     }
-    description.begin(create_new(&directory.join(DESCRIPTION))?, Generation::Strings)?.end()?;
+    description.begin(create_new(&directory.join(DESCRIPTION))?)?.end()?;
     list.write(create_new(&directory.join(LIST))?, fastrand::u64(..))?;
     draft.publish(path)?;
     Ok(Copied { keys, bytes: list.bytes(), written_bytes })

@@ -16,8 +16,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::config::READ_AHEAD_BYTES;
 use crate::disk::{DiskFile, is_full, is_unreadable};
-use crate::format::Format;
-use annulus_store::Generation;
+use crate::format::{Format, Magic};
 
 /// The unit in which disks write.
 pub(crate) const SECTOR_BYTES: u64 = 512;
@@ -100,6 +99,7 @@ const fn bytes_on_disk(content: u64) -> u64 {
 pub(crate) struct BlockFile<F> {
     file: F,
     pub(crate) format: Format,
+    magic: Magic,
     pub(crate) id: u64,
     /// Where the next block is read or written.
     pub(crate) offset: u64,
@@ -119,6 +119,7 @@ impl<F: DiskFile> BlockFile<F> {
         Self {
             file,
             format,
+            magic: format.magic(),
             id,
             offset,
             zeros_until: 0,
@@ -137,21 +138,9 @@ impl<F: DiskFile> BlockFile<F> {
     pub(crate) fn begin_over(file: F, length: u64, format: Format, id: u64, number: u64) -> io::Result<Self> {
         let mut file = Self { zeros_until: length, old_until: length, ..Self::at(file, format, 0, 0) };
         let head = BlockHead { kind: BlockKind::Begin, number, saved: number.saturating_sub(1) };
-        file.write(head, &[format.magic(), &id.to_le_bytes()])?;
+        file.write(head, &[&format.magic(), &id.to_le_bytes()])?;
         file.id = id;
         Ok(file)
-    }
-
-    /// Writes the first block again, with a format for this generation. That is safe only while the file is not on
-    /// disk, and so does not count yet.
-    pub(crate) fn extend_format(&mut self, number: u64, generation: Generation) -> io::Result<()> {
-        let format = self.format.extended(generation);
-        if self.format != format {
-            // This fails for a pipe, which would take the block for the next one.
-            self.file.length()?;
-            self.format = Self::begin(self.file.share()?, format, self.id, number)?.format;
-        }
-        Ok(())
     }
 
     /// Opens a file; returns it with the number that it began with. `None` if its first block is invalid.
@@ -160,26 +149,30 @@ impl<F: DiskFile> BlockFile<F> {
         let Some((BlockHead { kind: BlockKind::Begin, number, .. }, content)) = file.read()? else {
             return Ok(None);
         };
-        let with_id = |format: Format| Some((format, content.strip_prefix(format.magic())?.first_chunk()?));
-        let Some((format, id)) = Format::ALL.into_iter().find_map(with_id) else {
-            let found = content[..content.len().min(Format::Records.magic().len())].escape_ascii();
+        let known = content
+            .split_first_chunk()
+            .and_then(|(magic, rest)| Some((magic, Format::of(magic)?, rest.first_chunk()?)));
+        let Some((magic, format, id)) = known else {
+            let found = content[..content.len().min(size_of::<Magic>())].escape_ascii();
             let why = format!(
                 "a file has the format {found}, which this release does not read: use the release that wrote it"
             );
             return Err(io::Error::new(io::ErrorKind::Unsupported, why));
         };
         file.format = format;
+        file.magic = *magic;
         file.id = u64::from_le_bytes(*id);
         Ok(Some((file, number)))
     }
 
     /// Refuses a file that has another format than its place requires.
     pub(crate) fn require(&self, format: Format) -> io::Result<()> {
-        if self.format.extended(Generation::ExpiringFields) == format.extended(Generation::ExpiringFields) {
+        if self.format == format {
             return Ok(());
         }
-        let [found, wanted] = [self.format, format].map(|format| format.magic().escape_ascii());
-        let why = format!("a file has the format {found} where {wanted} belongs: put the right file back");
+        let found = self.magic.escape_ascii();
+        let why =
+            format!("a file has the format {found}, which does not belong here: put the right file back");
         Err(io::Error::new(io::ErrorKind::Unsupported, why))
     }
 

@@ -1,8 +1,7 @@
 //! Files of cells, in pages: the parts of snapshots, and backups.
 //!
 //! Invariant: pages have consecutive numbers, and the last block counts them. A file without it is incomplete, and
-//! reading it is an error. A file gets the extended format with the first page that needs it, so that an earlier
-//! release reads all others.
+//! reading it is an error.
 
 use std::io;
 
@@ -10,7 +9,7 @@ use crate::block::{BlockFile, BlockHead, BlockKind};
 use crate::config::SNAPSHOT_PIECE_BYTES;
 use crate::disk::DiskFile;
 use crate::format::Format;
-use annulus_store::{CellPage, Generation, Records};
+use annulus_store::{CellPage, Records};
 
 /// The number of a file that no log follows: it is complete alone, like a backup.
 pub const NO_SEGMENT: u64 = 0;
@@ -19,7 +18,6 @@ pub const NO_SEGMENT: u64 = 0;
 #[derive(Debug)]
 pub struct CellFileWriter<F> {
     file: BlockFile<F>,
-    segment: u64,
     pages: u64,
 }
 
@@ -29,18 +27,17 @@ impl<F: DiskFile> CellFileWriter<F> {
     /// # Errors
     /// An I/O error, here and below.
     pub fn begin(file: F, id: u64, segment: u64) -> io::Result<Self> {
-        Ok(Self { file: BlockFile::begin(file, Format::Records, id, segment)?, segment, pages: 0 })
+        Ok(Self { file: BlockFile::begin(file, Format::Records, id, segment)?, pages: 0 })
     }
 
-    /// Begins a backup, whose first page is `description`. `generation` says which records it may have,
-    /// because the format of a pipe cannot be changed later.
+    /// Begins a backup, whose first page is `description`.
     ///
     /// # Errors
     /// An I/O error.
-    pub fn begin_backup(file: F, id: u64, description: &[u8], generation: Generation) -> io::Result<Self> {
-        let mut file = BlockFile::begin(file, Format::Backup.extended(generation), id, NO_SEGMENT)?;
+    pub fn begin_backup(file: F, id: u64, description: &[u8]) -> io::Result<Self> {
+        let mut file = BlockFile::begin(file, Format::Backup, id, NO_SEGMENT)?;
         file.write(BlockHead { kind: BlockKind::Records, number: 1, saved: 0 }, &[description])?;
-        Ok(Self { file, segment: NO_SEGMENT, pages: 1 })
+        Ok(Self { file, pages: 1 })
     }
 
     /// Writes a page.
@@ -51,7 +48,6 @@ impl<F: DiskFile> CellFileWriter<F> {
         if records.is_empty() {
             return Ok(());
         }
-        self.file.extend_format(self.segment, records.generation())?;
         self.pages += 1;
         let mut parts = Vec::new();
         records.add_parts(&mut parts);
@@ -63,7 +59,6 @@ impl<F: DiskFile> CellFileWriter<F> {
         if page.is_empty() {
             return Ok(());
         }
-        self.file.extend_format(self.segment, page.generation())?;
         self.pages += 1;
         let head = BlockHead { kind: BlockKind::Records, number: self.pages, saved: 0 };
         self.file.write_in_pieces(head, page.bytes() as u64, || page.take_piece(SNAPSHOT_PIECE_BYTES))
@@ -126,8 +121,7 @@ impl<F: DiskFile> CellFileReader<F> {
 
     /// Whether its first page is the description of a backup.
     pub fn is_described(&self) -> bool {
-        self.file.format.extended(Generation::ExpiringFields) == Format::ExpiringBackup
-            && self.segment == NO_SEGMENT
+        self.file.format == Format::Backup && self.segment == NO_SEGMENT
     }
 
     /// The random id of the file.

@@ -1,86 +1,40 @@
-//! The formats of the files of values, and the magic that names each.
-
-use annulus_store::Generation;
+//! The formats of the files of values, and the magics that name them.
 
 /// The format of a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Format {
-    /// Groups or pages of records.
+    /// Pages of records, or the groups of a segment whose blocks are not packed.
     Records,
     /// A list of other files.
     Manifest,
     /// A page that describes a backup, and then its pages of records.
     Backup,
-    /// Like [`Records`](Self::Records), with those of [`Generation::Databases`].
-    ExtendedRecords,
-    /// A backup, or a part of an incremental one, that may have such records.
-    ExtendedBackup,
-    /// Like [`Records`](Self::Records), with those of [`Generation::Collections`].
-    TypedRecords,
-    /// A backup, or a part of an incremental one, that may have such records.
-    TypedBackup,
-    /// Like [`Records`](Self::Records), with those of [`Generation::Positions`].
-    MirrorRecords,
-    /// Like [`Records`](Self::Records), with those of [`Generation::ExpiringFields`].
-    ExpiringRecords,
-    /// A backup, or a part of an incremental one, that may have such records.
-    ExpiringBackup,
-    /// A segment of the commit log with records of any generation, whose blocks are packed between two syncs.
+    /// A segment of the commit log, whose blocks are packed between two syncs.
     Log,
 }
 
-impl Format {
-    pub(crate) const ALL: [Self; 11] = [
-        Self::Records,
-        Self::Manifest,
-        Self::Backup,
-        Self::ExtendedRecords,
-        Self::ExtendedBackup,
-        Self::TypedRecords,
-        Self::TypedBackup,
-        Self::MirrorRecords,
-        Self::ExpiringRecords,
-        Self::ExpiringBackup,
-        Self::Log,
-    ];
+/// The magic in the first block of a file.
+pub(crate) type Magic = [u8; 8];
 
-    /// The same kind of file, which can also hold records of this generation.
-    pub(crate) const fn extended(self, generation: Generation) -> Self {
-        match (self, generation) {
-            (Self::Records, Generation::Databases) => Self::ExtendedRecords,
-            (Self::Backup, Generation::Databases) => Self::ExtendedBackup,
-            (Self::Records | Self::ExtendedRecords, Generation::Collections) => Self::TypedRecords,
-            (Self::Backup | Self::ExtendedBackup, Generation::Collections | Generation::Positions) => {
-                Self::TypedBackup
-            }
-            (Self::Records | Self::ExtendedRecords | Self::TypedRecords, Generation::Positions) => {
-                Self::MirrorRecords
-            }
-            (
-                Self::Records | Self::ExtendedRecords | Self::TypedRecords | Self::MirrorRecords,
-                Generation::ExpiringFields,
-            ) => Self::ExpiringRecords,
-            (Self::Backup | Self::ExtendedBackup | Self::TypedBackup, Generation::ExpiringFields) => {
-                Self::ExpiringBackup
-            }
-            _ => self,
+impl Format {
+    /// The magic that is written.
+    pub(crate) const fn magic(self) -> Magic {
+        match self {
+            Self::Records => *b"ANNULUS9",
+            Self::Manifest => *b"ANNULUS2",
+            Self::Backup => *b"ANNULUSA",
+            Self::Log => *b"ANNULUSB",
         }
     }
 
-    /// What a file begins with.
-    pub(crate) const fn magic(self) -> &'static [u8] {
-        match self {
-            Self::Records => b"ANNULUS1",
-            Self::Manifest => b"ANNULUS2",
-            Self::Backup => b"ANNULUS3",
-            Self::ExtendedRecords => b"ANNULUS4",
-            Self::ExtendedBackup => b"ANNULUS5",
-            Self::TypedRecords => b"ANNULUS6",
-            Self::TypedBackup => b"ANNULUS7",
-            Self::MirrorRecords => b"ANNULUS8",
-            Self::ExpiringRecords => b"ANNULUS9",
-            Self::ExpiringBackup => b"ANNULUSA",
-            Self::Log => b"ANNULUSB",
+    /// The format of a stored file. The earlier magics of a format mark files that hold fewer kinds of records.
+    pub(crate) const fn of(magic: &Magic) -> Option<Self> {
+        match magic {
+            b"ANNULUS1" | b"ANNULUS4" | b"ANNULUS6" | b"ANNULUS8" | b"ANNULUS9" => Some(Self::Records),
+            b"ANNULUS2" => Some(Self::Manifest),
+            b"ANNULUS3" | b"ANNULUS5" | b"ANNULUS7" | b"ANNULUSA" => Some(Self::Backup),
+            b"ANNULUSB" => Some(Self::Log),
+            _ => None,
         }
     }
 }

@@ -84,7 +84,6 @@ pub use crate::observe::journal::{Journal, Records};
 pub use crate::observe::read_sets::{ReadSet, ReadSetId};
 pub use crate::shard_lock::congestion::Chore;
 pub use crate::shard_lock::keeper::Keeper;
-pub use annulus_core::encoding::record::Generation;
 pub use cell::SharedCell;
 pub use cell::copying::Need;
 pub use load::{ExpiredValues, Followed, KeyFilter, Loader, Wanted};

@@ -150,26 +150,21 @@ fn the_directory_of_a_node_that_has_missed_a_flush_gives_only_its_other_database
 
 #[test]
 #[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
-fn backups_have_all_databases_and_a_new_format_only_if_they_need_it() {
+fn backups_have_all_databases() {
     let (cluster, target) = (Cluster::start(3), Process::start(&[]));
     let on =
         |address: SocketAddr, words: &str| run(&cluster.directory, &format!("{words} --target {address}"));
     let source = cluster.nodes[0].address;
-    let format = |file: &str| std::fs::read(cluster.directory.join(file)).unwrap()[40..48].to_vec();
-    let newest_in = |directory: &str| {
-        let files = cluster.directory.join(directory).read_dir().unwrap();
-        files.map(|file| format(file.unwrap().path().to_str().unwrap())).max().unwrap()
-    };
     std::fs::create_dir(cluster.directory.join("series")).unwrap();
     let increment = || {
         let (_, said) = on(source, "backup series --incremental --json");
         serde_json::from_str::<serde_json::Value>(&said).unwrap()["file"].as_str().unwrap().to_owned()
     };
-    // A removed key leaves a tombstone, which is no reason for the new format.
+    // A removed key leaves a tombstone.
     for words in ["put common 0", "put gone v -n 4", "remove gone --database 4", "backup plain"] {
         assert_eq!(on(source, words).0, 0, "{words}");
     }
-    assert_eq!([format("plain"), newest_in(&increment())], [b"ANNULUS3"; 2]);
+    increment();
     fill(source);
     assert_eq!(
         (on(source, "get common -n 15"), on(source, "scan -n 1 --prefix own")),
@@ -177,7 +172,6 @@ fn backups_have_all_databases_and_a_new_format_only_if_they_need_it() {
     );
     assert_eq!((on(source, "get common -n 16").0, on(source, "backup whole").0), (2, 0));
     let latest = increment();
-    assert_eq!([format("whole"), newest_in(&latest)], [b"ANNULUS5", b"ANNULUS4"]);
     for (words, code, expected) in [
         ("restore whole".to_owned(), 0, ["0", "1", "15"]),
         (format!("restore {latest}"), 0, ["0", "1", "15"]),

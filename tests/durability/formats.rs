@@ -1,4 +1,4 @@
-//! A part or a backup has the extended format if, and only if, it has a record that release 0.4.0 would misread.
+//! The formats in which segments, parts and backups are written.
 
 use annulus::config::KEY_BYTES_MAX;
 use annulus::durability::{CellFileReader, CellFileWriter, CommitLog, Disk, Loaded, scrub};
@@ -52,7 +52,7 @@ fn one_segment_takes_the_records_of_all_formats() {
 }
 
 #[test]
-fn only_the_part_with_a_key_of_another_database_is_extended_and_that_key_may_have_the_longest_name() {
+fn a_key_of_another_database_in_a_part_may_have_the_longest_name() {
     let (disk, longest) =
         (SimulatedDisk::new(Flaw::None), Space::database(1).unwrap().key(&vec![7; KEY_BYTES_MAX]));
     let mut records: Vec<Records> = (0..1000_u32).map(|key| stored(&key.to_le_bytes(), None)).collect();
@@ -62,29 +62,20 @@ fn only_the_part_with_a_key_of_another_database_is_extended_and_that_key_may_hav
     let segment = log.begin_segment().unwrap();
     let (store, found) = loaded(&disk);
     let parts = write_snapshot(&disk, &store, found.snapshot, segment).parts;
-    let extended = parts.iter().filter(|part| format_of(&disk, &part.name()) == "ANNULUS4").count();
-    assert!(extended == 1 && parts.len() > 1, "{extended} of {}", parts.len());
+    assert!(parts.len() > 1 && parts.iter().all(|part| format_of(&disk, &part.name()) == "ANNULUS9"));
     scrub(&disk, segment, || true).unwrap();
     let content = content_of(&loaded(&disk).0);
     assert_eq!((content.len(), &content[&longest][..]), (1001, &b"value"[..]));
 }
 
 #[test]
-fn a_backup_is_extended_if_any_of_its_pages_is() {
-    for (space, format) in [(0, "ANNULUS3"), (1, "ANNULUS5")] {
-        let (disk, key) = (SimulatedDisk::new(Flaw::None), Space::database(space).unwrap().key(b"key"));
-        let mut backup = CellFileWriter::begin_backup(
-            disk.create("backup").unwrap(),
-            9,
-            b"{}",
-            annulus::store::Generation::Strings,
-        )
-        .unwrap();
-        [&b"before"[..], &key, b"after"].iter().for_each(|key| backup.write(&stored(key, None)).unwrap());
-        backup.end().unwrap();
-        assert_eq!(format_of(&disk, "backup"), format);
-        let mut backup = CellFileReader::open(disk.open("backup").unwrap()).unwrap();
-        assert!(backup.is_described());
-        assert_eq!(std::iter::from_fn(|| backup.page().unwrap()).count(), 4);
-    }
+fn a_backup_has_its_description_and_pages_of_any_database() {
+    let (disk, key) = (SimulatedDisk::new(Flaw::None), Space::database(1).unwrap().key(b"key"));
+    let mut backup = CellFileWriter::begin_backup(disk.create("backup").unwrap(), 9, b"{}").unwrap();
+    [&b"before"[..], &key, b"after"].iter().for_each(|key| backup.write(&stored(key, None)).unwrap());
+    backup.end().unwrap();
+    assert_eq!(format_of(&disk, "backup"), "ANNULUSA");
+    let mut backup = CellFileReader::open(disk.open("backup").unwrap()).unwrap();
+    assert!(backup.is_described());
+    assert_eq!(std::iter::from_fn(|| backup.page().unwrap()).count(), 4);
 }

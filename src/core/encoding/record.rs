@@ -8,7 +8,7 @@ use crate::encoding::cell::{keyed_cell, put_keyed_cell};
 use crate::encoding::error::Field;
 use crate::patch::Patch;
 use crate::position::GroupPosition;
-use crate::space::{Space, Spaces};
+use crate::space::Spaces;
 use crate::types::{Stamp, Version, WallTime};
 
 /// The content numbers of records without a cell.
@@ -18,22 +18,6 @@ const FLUSHED: u8 = 252;
 const REMOVALS: u8 = 253;
 const DROPPED: u8 = 254;
 const CLEARED: u8 = 255;
-
-/// What the records of a file may hold. Each generation has formats of its own, which earlier programs refuse.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub enum Generation {
-    /// Strings in database 0, as in release 0.4.0.
-    #[default]
-    Strings,
-    /// Other spaces and locks too.
-    Databases,
-    /// Collections and patches too.
-    Collections,
-    /// The positions of a mirror's groups too.
-    Positions,
-    /// Libraries of functions, and hashes with expiring fields too. Only the store tells that a record has such a hash.
-    ExpiringFields,
-}
 
 /// A change of the store. Removals are numbered, because the records of a group are not in their order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,33 +72,6 @@ pub enum Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// The first generation of files that can hold it.
-    #[must_use]
-    pub fn generation(&self) -> Generation {
-        let is_second = match *self {
-            Record::Position { .. } => return Generation::Positions,
-            Record::Patched { .. } => return Generation::Collections,
-            Record::Stored { cell, .. } if cell.content.kind().is_collection() => {
-                return Generation::Collections;
-            }
-            Record::Stored {
-                cell: Cell { content: Content::Value { expires_at: Some(at), .. }, .. },
-                ..
-            } if at.marks_lock() => true,
-            // The record of a transaction may have patches and collections in it.
-            Record::Stored { key, .. } => match Space::of(key).0 {
-                Space::DEFAULT => false,
-                Space::RECORDS => return Generation::Collections,
-                Space::FUNCTIONS => return Generation::ExpiringFields,
-                _ => true,
-            },
-            Record::Dropped { key, .. } => Space::of(key).0 != Space::DEFAULT,
-            Record::Cleared { spaces, .. } => spaces != Spaces::ALL,
-            Record::Removals(_) => false,
-        };
-        if is_second { Generation::Databases } else { Generation::Strings }
-    }
-
     /// Appends the record without its value, which must follow and is returned.
     pub fn encode(&self, out: &mut Vec<u8>) -> &'a [u8] {
         let (bits, time_bytes);

@@ -16,9 +16,8 @@ use crate::cell::peer_cell::describe;
 use crate::cell::segments::ValueReader;
 use crate::cell::sharing::is_long;
 use crate::config::capture::VALUE_SEGMENT_BYTES;
-use crate::observe::journal::Records;
 use annulus_core::cells::cell::Cell as PeerCell;
-use annulus_core::encoding::record::{Generation, Record};
+use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
 
 /// No record of a page has more bytes beside its key and its value.
@@ -37,7 +36,6 @@ pub struct CellPage {
     open: Vec<u8>,
     long: Vec<(usize, ValueReader)>,
     bytes: usize,
-    generation: Generation,
     spaces: Spaces,
     charge: Charge,
 }
@@ -55,7 +53,6 @@ impl CellPage {
             open: Vec::new(),
             long: Vec::new(),
             bytes: 0,
-            generation: Generation::default(),
             spaces: Spaces::from_bits(0),
             charge: Charge::new(account, 0),
         }
@@ -87,7 +84,6 @@ impl CellPage {
         if let Some(key) = key {
             self.spaces = Spaces::from_bits(self.spaces.bits() | Spaces::from(Space::of(key).0).bits());
         }
-        self.generation = self.generation.max(Records::generation_of(record));
         let start = self.open.len();
         let capacity = self.open.capacity();
         // A page that is filled up to a power of two then has no memory to spare.
@@ -127,11 +123,6 @@ impl CellPage {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.bytes == 0
-    }
-
-    /// The first generation of files that can hold its records.
-    pub const fn generation(&self) -> Generation {
-        self.generation
     }
 
     /// The spaces of its keys.

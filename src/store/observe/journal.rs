@@ -33,11 +33,10 @@ use crate::observe::flags::{ActiveObservers, Observers};
 use crate::observe::unsaved_keys::UnsavedKeys;
 use crate::shard_lock::mode::LockMode;
 use annulus_core::cells::cell::{Cell, Content};
-use annulus_core::encoding::record::{Generation, Record};
+use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Stamp};
-use annulus_value::hash::times;
 
 /// Exchanges the state that a thread keeps between calls, for a simulator that runs several threads on one.
 #[cfg(all(feature = "simulation", debug_assertions))]
@@ -92,7 +91,6 @@ pub struct Records {
     long_bytes: usize,
     /// The last removal before the latest record.
     removals: Option<u64>,
-    generation: Generation,
 }
 
 impl Records {
@@ -111,7 +109,6 @@ impl Records {
 
     /// Adds a record whose value may be a part of `shareable`.
     pub(crate) fn push_shared(&mut self, record: &Record<'_>, shareable: Shareable<'_>) {
-        self.generation = self.generation.max(Self::generation_of(record));
         let value = record.encode(&mut self.short);
         if is_long(value) {
             self.long_bytes += value.len();
@@ -121,27 +118,10 @@ impl Records {
         }
     }
 
-    /// The first generation of files that can hold a record. What a patch makes of a hash is not known here.
-    #[inline]
-    pub(crate) fn generation_of(record: &Record<'_>) -> Generation {
-        match *record {
-            Record::Stored {
-                cell: Cell { content: Content::Value { value, value_type, .. }, .. }, ..
-            } if times::are_in(value_type, value) => Generation::ExpiringFields,
-            _ => record.generation(),
-        }
-    }
-
     /// Whether there are none.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.bytes() == 0
-    }
-
-    /// The first generation of files that can hold them.
-    #[must_use]
-    pub const fn generation(&self) -> Generation {
-        self.generation
     }
 
     /// Their length in bytes.
@@ -196,7 +176,6 @@ impl Records {
         self.long.clear();
         self.long_bytes = 0;
         self.removals = None;
-        self.generation = Generation::default();
     }
 
     /// Adds a record that changes nothing.
@@ -218,7 +197,6 @@ impl Records {
         self.long.extend(others.long.iter().map(|(at, value)| (start + at, value.clone())));
         self.long_bytes += others.long_bytes;
         self.removals = others.removals;
-        self.generation = self.generation.max(others.generation);
     }
 }
 
@@ -693,10 +671,6 @@ impl Journal {
         // Until here, a writer may have set these for the records of this group.
         for flag in [&self.is_behind, &self.is_crowded].into_iter().filter(|it| it.load(Ordering::Relaxed)) {
             flag.store(false, Ordering::Relaxed);
-        }
-        // Once a hash has had expiring fields, any patch may be one of such a hash.
-        if self.observers.any(Observers::TIMED_HASHES, Ordering::Relaxed) {
-            into[0].generation = Generation::ExpiringFields;
         }
         Some(group)
     }

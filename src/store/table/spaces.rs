@@ -118,7 +118,6 @@ impl Table {
             |spaces| (0..self.shards()).any(|it| self.counts_in(it, locked.shard(it), spaces).cells > 0);
         let is_all = !has(spaces.others());
         if self.journal.is_on() {
-            // A store that has only ever had database 0 writes only records that earlier releases know.
             match (has(spaces), !is_all) {
                 (_, false) => self.journal.record_cleared(until, Spaces::ALL),
                 (true, true) => self.journal.record_cleared(until, spaces),

@@ -127,8 +127,7 @@ fn every_type_returns_from_a_file_a_pipe_and_the_directory_of_a_node() {
     assert_says(&at(&node, &["get", "set", "-n", "9"]), 1, "holds a set");
     node.end(Signal::TERM);
     assert_says(&annulus(&["inspect", &scratch.path("node")]), 0, "hash: 1, list: 1, set: 2");
-    // The head of a pipe is written before it is known whether a field expires.
-    assert_eq!(["file", "piped"].map(|name| format_of(&scratch.path(name))), ["ANNULUS7", "ANNULUSA"]);
+    assert_eq!(["file", "piped"].map(|name| format_of(&scratch.path(name))), ["ANNULUSA"; 2]);
     for name in ["file", "piped", "node"] {
         assert_contents(&mut restored(&scratch.path(name)).1);
     }
