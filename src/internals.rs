@@ -1,11 +1,11 @@
 //! The inner crates under one name, for tests, benches and fuzz targets.
 
-pub use annulus_client::local;
+pub use annulus_client::{self as client, local};
 pub use annulus_command::decide::{decide, encode_update, resp_reply};
-pub use annulus_core::{cells, hybrid_clock, patch, seeded_bug};
+pub use annulus_core::{cells, hybrid_clock, patch, seeded_bug, types};
 pub use annulus_durability as durability;
 pub use annulus_history as history;
-pub use annulus_protocol::tls;
+pub use annulus_protocol::{codec as protocol, message, tls};
 pub use annulus_value::collection;
 pub use {annulus_backup as backup, annulus_cli as cli, annulus_server as server, annulus_store as store};
 

@@ -34,24 +34,34 @@ mod internals;
 #[cfg(feature = "internals")]
 pub use internals::*;
 
-// These are the deprecated first paths of the names below, so they are public and hidden.
-#[cfg(feature = "client")]
-#[doc(hidden)]
-pub use annulus_client as client;
-#[doc(hidden)]
-pub use annulus_core::{space, types};
-#[doc(hidden)]
-pub use annulus_protocol::{codec as protocol, message};
-
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use annulus_cli::main;
+#[cfg(feature = "client")]
+pub use annulus_client::{
+    Answers, Batch, Client, ClientOptions, ClusterClient, ConditionalWrite, Entry, Error, HostAndPort,
+    Operations, Pipeline, Scan,
+};
 #[cfg(feature = "engine")]
-pub use annulus_core::config::{Durability, Eviction};
+pub use annulus_core::config::Eviction;
+pub use annulus_core::notification::EventClasses;
+pub use annulus_core::space;
+pub use annulus_core::types::{Durability, Level, NotAVersion, Stamp, Version, WallTime, WriterId};
 #[cfg(feature = "engine")]
 pub use annulus_engine::{
     Change, Computed, Engine, EngineBuilder, EngineError, EngineEvent, Entries, Latencies, Statistics,
     WriteBatch,
+};
+pub use annulus_protocol::codec::{Fault, Field, FrameLimits, ProtocolError};
+pub use annulus_protocol::message::description::{
+    Cluster, ClusterNode, ClusterSettings, FollowerDescription, LossDescription, MemberDescription,
+    MirrorDescription, RebalanceDescription, ReplicaSetDescription, RoundsDescription,
+};
+pub use annulus_protocol::message::endpoint::Endpoint;
+pub use annulus_protocol::message::settings::RedisMode;
+pub use annulus_protocol::message::{
+    Condition, Counter, ExpiryChange, Keys, OperationStats, Outcome, Outcomes, Refusal, Reply, Request,
+    RequestBatch, RequestId, Stats,
 };
 #[cfg(feature = "tls")]
 pub use annulus_protocol::tls::{IdentityError, TlsOptions};
@@ -59,17 +69,3 @@ pub use annulus_protocol::tls::{IdentityError, TlsOptions};
 pub use annulus_server::{EmbeddedNode, NodeBuilder};
 #[cfg(feature = "node")]
 pub use annulus_store::Allocator;
-#[cfg(feature = "client")]
-pub use client::{
-    Answers, Batch, Client, ClientOptions, ClusterClient, ConditionalWrite, Entry, Error, HostAndPort,
-    Operations, Pipeline, Scan,
-};
-pub use message::description::{
-    Cluster, ClusterNode, ClusterSettings, LossDescription, RebalanceDescription,
-};
-pub use message::{
-    Condition, Counter, ExpiryChange, Keys, OperationStats, Outcome, Outcomes, Refusal, Reply, Request,
-    RequestBatch, RequestId, Stats,
-};
-pub use protocol::{Fault, Field, FrameLimits, ProtocolError};
-pub use types::{Level, NotAVersion, Stamp, Version, WallTime, WriterId};

@@ -42,9 +42,6 @@ image:
   # Where you have pushed the image that deploy/image makes.
   repository: annulus
   # If it is empty, the tag is the version of the chart.
-  # Upgrade the primary of a mirror last: between two pods of 0.7.0, a change of the primary can lose jobs of Bull and
-  # BullMQ. Patch the `updateStrategy` of the StatefulSet to OnDelete first, and delete the pods one by one, as
-  # docs/guide/upgrade.md shows.
   tag: ""
   # The names of Secrets with which the image is pulled.
   pullSecrets: []

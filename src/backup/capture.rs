@@ -45,9 +45,6 @@ pub struct CaptureReader {
 fn refused(error: Error) -> BackupError {
     match error {
         Error::Refused { reason: Refusal::NotPermitted, .. } => BackupError::Torn(Torn::NotPermitted),
-        Error::Refused { message, .. } if message.contains("unknown command") => {
-            BackupError::Torn(Torn::EarlierRelease)
-        }
         other => other.into(),
     }
 }

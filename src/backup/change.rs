@@ -61,15 +61,12 @@ pub enum Torn {
     /// The operator has chosen that.
     #[error("--allow-torn was given")]
     Allowed,
-    /// The nodes lack CAPTURE.
-    #[error("the nodes run an earlier release")]
-    EarlierRelease,
     /// The user may not send it.
     #[error("that needs +capture, and the right to read all keys with SCAN, GET and DUMP")]
     NotPermitted,
     /// These nodes of a ring cannot be asked for their changes.
     #[error("{} cannot be reached at their --advertise, which with TLS must name that port, nor through \
-         another node, for which nodes of 0.6.4 need an upgrade", .0.join(", "))]
+         another node", .0.join(", "))]
     Unreachable(Vec<String>),
     /// The keys were merged from what single nodes hold.
     #[error("it was merged from single nodes")]

@@ -69,7 +69,7 @@ fn with_stream_options_of_clients(mut words: Words) -> Option<Words> {
         match &option[..] {
             b"MAXLEN" | b"MINID" => at += 2 + usize::from(is(&words, at + 1, &["=", "~"])),
             b"NOMKSTREAM" | b"DELREF" | b"ACKED" => at += 1,
-            // It is the default, and earlier releases of Annulus lack the word.
+            // This word names the default.
             b"KEEPREF" => remove(&mut words, at, 1),
             // The source has replaced `~` by the exact result, and a replica ignores the limit.
             b"LIMIT" | b"IDMPAUTO" => remove(&mut words, at, 2),

@@ -55,12 +55,6 @@ pub fn read_libraries(client: &ClusterClient) -> Result<Option<Vec<SavedLibrary>
         }
         Ok(_) => Err(Error::UnexpectedAnswer),
         Err(Error::Refused { reason: Refusal::NotPermitted, .. }) => Ok(None),
-        // Nodes of an earlier release have no libraries, and neither has a cluster with such a node.
-        Err(Error::Refused { message, .. })
-            if message.contains("unknown command") || message.contains("until all nodes") =>
-        {
-            Ok(Some(Vec::new()))
-        }
         Err(error) => Err(error),
     }
 }

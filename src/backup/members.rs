@@ -1,7 +1,7 @@
 //! Connects to one particular node of a ring: at its own address, or through the node that answers the client.
 //!
 //! Invariant: the connection leads to the node that was asked for, also if its address leads elsewhere from here, as
-//! behind a tunnel. Only a node that cannot confirm this, such as one of release 0.6.4, is taken on trust.
+//! behind a tunnel. A node is taken on trust only if the user may not ask it to confirm this.
 
 use std::thread;
 use std::time::Duration;

@@ -12,7 +12,7 @@ use super::known::KnownBlocks;
 use super::layers::Unmet;
 use super::saved_key::{LONG_BYTES, SavedKey};
 use annulus_client::config::client::PAGE_KEYS;
-use annulus_client::{ClusterClient, Error, Operations, is_absent};
+use annulus_client::{ClusterClient, Error, Operations};
 use annulus_core::space::{Space, Spaces};
 use annulus_protocol::message::peer::{Cell, Content};
 use annulus_protocol::message::{Reply, Request};
@@ -125,7 +125,7 @@ impl<'r> KeyReader<'r> {
         self.client.call_all(&parts.collect::<Vec<_>>(), |index, reply| {
             let key = &keys[index][..];
             match reply {
-                Ok(reply) if is_absent(&reply) => outcome = sink(Change::Absent(key)),
+                Ok(Reply::Absent) => outcome = sink(Change::Absent(key)),
                 Ok(Reply::Value { version, expires_at, value }) => {
                     let cell = Cell { version, content: Content::string(value, expires_at) };
                     if self.earlier.is_unchanged(key, cell) {
@@ -150,7 +150,7 @@ impl<'r> KeyReader<'r> {
             // Unlike `get`, this copies no value, and stays with a node that answers: others may be out of reach.
             self.client.call_all(&[Request::Get { key }], |_, reply| {
                 match reply {
-                    Ok(reply) if is_absent(&reply) => outcome = sink(Change::Absent(key)),
+                    Ok(Reply::Absent) => outcome = sink(Change::Absent(key)),
                     Ok(Reply::Value { version, expires_at, value }) => {
                         outcome = sink(Change::Value(
                             key,

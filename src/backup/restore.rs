@@ -7,11 +7,11 @@ use std::ops::ControlFlow;
 
 use super::commands::{Commands, REPETITIONS_MAX, is_of_collection};
 use super::saved_key::SavedKey;
-use annulus_client::{ClusterClient, Error, Operations, is_absent};
+use annulus_client::{ClusterClient, Error, Operations};
 use annulus_core::space::Space;
 use annulus_core::types::WallTime;
 use annulus_protocol::codec::Field;
-use annulus_protocol::message::{Condition, ExpiryChange, Refusal, Request};
+use annulus_protocol::message::{Condition, ExpiryChange, Refusal, Reply, Request};
 use annulus_value::hash::times::Outlook;
 
 /// Number of keys that are sent together.
@@ -267,7 +267,7 @@ pub fn find_absent(client: &mut ClusterClient, keys: &[Vec<u8>]) -> Result<Vec<u
     let mut failed = None;
     client.call_all(&requests, |index, reply| {
         match reply {
-            Ok(reply) => absent.extend(is_absent(&reply).then_some(index)),
+            Ok(reply) => absent.extend((reply == Reply::Absent).then_some(index)),
             Err(Error::TooLarge { .. } | Error::Refused { reason: Refusal::KeyTooLarge, .. }) => {
                 absent.push(index);
             }

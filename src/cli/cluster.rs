@@ -152,7 +152,7 @@ Examples:
         #[arg(long, requires = "force_new_cluster")]
         yes: bool,
         /// Names of the dead nodes whose data is given up. Make sure that their processes have ended.
-        #[arg(long, alias = "i-have-stopped", value_name = "NAME", num_args = 1..)]
+        #[arg(long,  value_name = "NAME", num_args = 1..)]
         confirm_stopped: Vec<String>,
         /// Which node to ask.
         #[command(flatten)]

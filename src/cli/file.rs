@@ -23,9 +23,6 @@ const ERRORS_MAX: usize = 50;
 const REDIS_NAMES: [(&str, &str); 2] =
     [("unix-listen", "unixsocket"), ("unix-permissions", "unixsocketperm")];
 
-/// Options that had another name: the present name, and the former one.
-const FORMER_NAMES: [(&str, &str); 1] = [("confirm-stopped", "i-have-stopped")];
-
 /// Reads the options in a file, without parsing their values; with what is no TOML, and values that no option has.
 pub(crate) fn read(path: &Path) -> (Vec<Given>, Vec<Problem>) {
     let file = path.display().to_string();
@@ -59,8 +56,8 @@ pub(crate) fn read(path: &Path) -> (Vec<Given>, Vec<Problem>) {
     for (key, value) in table.get_ref() {
         let name = key.get_ref().to_string();
         let offset = key.span().start;
-        let renamed = FORMER_NAMES.iter().chain(&REDIS_NAMES).find(|(_, former)| *former == name);
-        let name = renamed.map_or(unaliased(&name), |(present, _)| present).to_owned();
+        let renamed = REDIS_NAMES.iter().find(|(_, in_redis)| *in_redis == name);
+        let name = renamed.map_or(unaliased(&name), |(own, _)| own).to_owned();
         // What is read from a line that is no TOML means nothing.
         if problems.iter().any(|problem| problem.place == Some(place(offset))) {
             continue;
@@ -131,9 +128,6 @@ pub(crate) fn default_json() -> Value {
             Value::Array(_) => json!([]),
             _ => Value::Null,
         };
-    }
-    for (present, former) in FORMER_NAMES {
-        defaults[former] = defaults[present].clone();
     }
     defaults
 }

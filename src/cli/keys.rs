@@ -57,7 +57,7 @@ pub enum KeyCommand {
         /// The value; `-` reads it from standard input.
         value: OsString,
         /// Time to live in milliseconds, or with a unit, such as `90s`.
-        #[arg(long, alias = "ttl", value_name = "MILLISECONDS")]
+        #[arg(long, value_name = "MILLISECONDS")]
         ttl_ms: Option<Milliseconds<0, { i64::MAX }>>,
         /// Only if the key does not exist.
         #[arg(long)]

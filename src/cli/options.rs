@@ -211,7 +211,7 @@ pub struct Options {
     replace: bool,
 
     /// Name of the node to be replaced, as confirmation that its process has ended and will not be started again.
-    #[arg(long, alias = "i-have-stopped", value_name = "NAME")]
+    #[arg(long, value_name = "NAME")]
     confirm_stopped: Option<Name>,
 
     /// Start although the persisted clock bound is minutes ahead of the cluster's time. Use it only if the clocks are

@@ -63,7 +63,6 @@ pub use named_address::HostAndPort;
 #[doc(hidden)]
 pub use named_address::NamedAddress;
 pub use operations::Operations;
-pub use operations::is_absent;
 pub use pipeline::{Answers, Batch, Pipeline};
 pub use scan::Scan;
 #[doc(hidden)]
@@ -150,18 +149,6 @@ impl ClientOptions {
         false
     }
 }
-
-/// The earlier name of [`ClientOptions`].
-#[deprecated(note = "use `annulus::ClientOptions`")]
-pub type Options = ClientOptions;
-
-/// The earlier name of [`ConditionalWrite`].
-#[deprecated(note = "use `annulus::ConditionalWrite`")]
-pub type Conditional = ConditionalWrite;
-
-/// The location of keys in a cluster.
-#[deprecated(note = "`annulus::ClusterClient` sends each request to a replica of its key")]
-pub type Placement = annulus_protocol::placement::Placement;
 
 /// The content of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]

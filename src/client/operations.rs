@@ -189,15 +189,9 @@ pub trait Operations {
     }
 }
 
-/// Whether a read has found no key. Release 0.3 answers a range of a missing key with a value without a version.
-pub fn is_absent(reply: &Reply<'_>) -> bool {
-    matches!(reply, Reply::Absent)
-        || matches!(reply, Reply::Value { version, .. } if *version == Version::default())
-}
-
 fn read<C: Operations + ?Sized>(client: &mut C, request: Request<'_>) -> Result<Option<Entry>, Error> {
     match client.call(request)? {
-        reply if is_absent(&reply) => Ok(None),
+        Reply::Absent => Ok(None),
         Reply::Value { version, expires_at, value } => {
             Ok(Some(Entry { version, expires_at, value: value.to_vec() }))
         }

@@ -9,7 +9,6 @@ use crate::collections::Run;
 use crate::config::work;
 use crate::keyspace::{parse as keyspace, scan};
 use crate::parse::Parser;
-use crate::program_error::ProgramError;
 use crate::role::{Blocking, ChannelUse, OtherDatabases, Role};
 use crate::sorted_set::{self, geo};
 use crate::string::{fields, parse as string, parse_integer};
@@ -1022,7 +1021,7 @@ const fn index() -> [(u64, u16); INDEX_SLOTS] {
             }
             slots[slot] = (packed, number as u16);
         }
-        number += 1;
+        turn += 1;
     }
     slots
 }

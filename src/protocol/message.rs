@@ -33,9 +33,6 @@ use serde::{Deserialize, Serialize};
 pub use annulus_core::condition::{Condition, ExpiryChange};
 use annulus_core::types::{Level, Version, WallTime};
 
-/// Deprecated: the earlier name of [`RequestBatch`].
-pub use RequestBatch as Batch;
-
 /// Chosen by the client; the response has the same id.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct RequestId(pub u32);
@@ -334,11 +331,6 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// The earlier name of [`Self::Standalone`].
-    #[deprecated(note = "use `Refusal::Standalone`")]
-    #[expect(non_upper_case_globals, reason = "it stands for a variant")]
-    pub const Alone: Self = Self::Standalone;
-
     /// The number in the protocol; it is never reused.
     #[must_use]
     pub const fn number(self) -> u8 {

@@ -2,7 +2,6 @@
 
 mod backups;
 mod configuration;
-mod earlier_program;
 mod host;
 mod names;
 mod processes;

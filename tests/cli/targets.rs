@@ -9,7 +9,7 @@ use support::mocks::closed;
 use support::programs::printed;
 pub(crate) use support::scratch::Scratch;
 
-use crate::cli::{Local, annulus, earlier_program};
+use crate::cli::{Local, annulus};
 
 /// Checks the exit code of a command, and that it has said `words`; returns all that it has said.
 #[track_caller]
@@ -23,14 +23,6 @@ pub(crate) fn assert_says(output: &Output, code: i32, words: &str) -> String {
 /// Runs a command against a node.
 pub(crate) fn at(node: &Process, arguments: &[&str]) -> Output {
     annulus(&[arguments, &["--target", &node.address.to_string()]].concat())
-}
-
-#[test]
-fn a_program_and_a_flag_of_the_first_release_still_work() {
-    let local = Local::start_with(&["--layout", "ring"]);
-    earlier_program::run(&local.target).expect("it is served");
-    assert_eq!(local.run(&["put", "brief", "1", "--ttl", "600000"]).0, 0);
-    assert!(local.json(&["get", "brief"])["expires_at_ms"].is_u64());
 }
 
 #[test]

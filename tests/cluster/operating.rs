@@ -1,7 +1,5 @@
 //! What operators are told about a cluster, what keeps them from harming it, and the record of what they did.
 
-mod former_names;
-
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;

@@ -127,12 +127,6 @@ fn the_members_of_a_mirror_are_upgraded_under_writes_through_all_of_them() {
         }
         cluster.restart_at(node, address);
         serve_under(&cluster, primary);
-        if !is_former && cluster.resp(node).info("protocol") < u64::from(ProtocolVersions::V25) && node != 0 {
-            for setting in ["maxmemory-policy allkeys", "cluster-redis-mode replicated"] {
-                let refusal = ask(&cluster, node, &format!("CONFIG SET {setting}")).unwrap().error();
-                assert!(refusal.contains("upgrade all nodes first"), "{refusal}");
-            }
-        }
     }
     counts.iter().for_each(|count| count.ends.store(true, Ordering::Relaxed));
     writers.into_iter().for_each(|writer| writer.join().unwrap());
@@ -190,7 +184,6 @@ fn no_connection_outlives_its_scripts_during_an_upgrade() {
         exits(cluster, node, "wait", 0);
     };
     switch_over(&cluster, 0);
-    let is_mixed = cluster.resp(0).info("protocol") < u64::from(ProtocolVersions::V26);
     upgrade(&mut cluster, 2);
     // The new node proxies sessions to a successor of the former release, takes them, and gives them.
     for (heir, nodes) in [(1, &[2][..]), (2, &[0, 1, 2]), (0, &[0, 1, 2])] {
@@ -198,7 +191,7 @@ fn no_connection_outlives_its_scripts_during_an_upgrade() {
         let mut native = cluster.native(2, Level::Quorum);
         native.put(b"key", b"value").unwrap();
         switch_over(&cluster, heir);
-        users.iter_mut().for_each(|user| assert_eq!(user.goes_on(), !is_mixed, "n{heir}"));
+        users.iter_mut().for_each(|user| assert!(user.goes_on(), "n{heir}"));
         assert_eq!(native.get(b"key").unwrap().unwrap().value, b"value");
     }
     // A script that is sent before the protocol rises moves afterwards.

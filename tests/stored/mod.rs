@@ -1,7 +1,7 @@
-//! What earlier programs have stored or offered, checked against today's program.
+//! What earlier programs have stored, checked against today's program.
 //!
 //! Each folder in `samples` belongs to one earlier program, and never changes. `make` has let that program write the
-//! files, and `names.rs` has asked it for `names.txt`. `docs/reference/stability.md` has the promises that this keeps.
+//! files. `docs/reference/stability.md` has the promises that this keeps.
 
 // The functions that tests share are tests too, which the lint cannot know.
 #![allow(clippy::unwrap_used)]
@@ -12,7 +12,6 @@ mod extended;
 mod files;
 mod functions;
 mod layouts;
-mod names;
 mod packed;
 mod release;
 mod sample;

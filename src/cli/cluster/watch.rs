@@ -91,12 +91,9 @@ fn difference(as_json: bool, fact: (&str, &str), was: Option<&String>, is: Optio
     let is = known(is);
     let of = if node.is_empty() { String::new() } else { format!("node {node} ") };
     if as_json {
-        let what = if field == "pending_nodes" { "movement awaits".into() } else { format!("{of}{field}") };
         let node = Some(node).filter(|node| !node.is_empty());
         return json!({
             "time": now_in_utc(), "event": "change", "node": node, "field": field, "before": was, "after": is,
-            // The former form of the same.
-            "what": what, "was": was.as_deref().unwrap_or_default(), "is": is.as_deref().unwrap_or_default(),
         })
         .to_string();
     }

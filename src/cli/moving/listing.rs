@@ -29,11 +29,6 @@ impl TargetKeys {
         })
     }
 
-    /// Whether all its nodes know an option of SCAN.
-    pub(super) fn knows(&mut self, option: &[u8]) -> bool {
-        self.0.iter_mut().all(|session| session.ask(&[b"SCAN", b"0", option]).is_ok())
-    }
-
     /// The number of keys in a database, with the positions. That of a ring is exact only while its replicas agree,
     /// and it is 0 for a user who may not ask.
     pub(super) fn estimate(&mut self, database: u64) -> Result<u64, CliError> {

@@ -60,9 +60,8 @@ impl HeldKeys {
         let (sender, batches) = sync_channel(BATCHES_AHEAD);
         let list = move || {
             let mut target = TargetKeys::connect(&target)?;
-            // Release 0.6.4 refuses the option.
-            let is_known = holding == Holding::FORMAT_2 && target.knows(b"HELD");
-            let options: &[&[u8]] = if is_known { &[b"HELD", b"COUNT", b"2000"] } else { &[] };
+            let options: &[&[u8]] =
+                if holding == Holding::FORMAT_2 { &[b"HELD", b"COUNT", b"2000"] } else { &[] };
             (0..DATABASES.into()).try_for_each(|database| {
                 target.scan(database, options, |target, keys| {
                     let longest = keys.iter().map(|key| key.len()).max().unwrap_or(0);

@@ -144,7 +144,7 @@ impl Server {
             let members = Members::of(&ring, &client);
             let reached = at_once(ring.nodes.iter().filter(|node| node.is_alive()), |node| {
                 let name = format!("the node {} of {}", node.name, self.name);
-                let why = "cannot be reached at its --advertise; a relay needs +capture, and nodes of 0.6.4 an upgrade";
+                let why = "cannot be reached at its --advertise; a relay needs +capture";
                 let client =
                     members.connect(node).ok_or_else(|| CliError::NotDone(format!("{name} {why}")))?;
                 Ok((name, client))
@@ -190,15 +190,8 @@ impl Server {
         let mut session = self.connect()?;
         let info = session.info("default")?;
         // Each node of Annulus answers for all keys, except in one mode.
-        let is_divided = match (info.get("annulus_version"), info.get("cluster_sharded")) {
-            _ if info.get("cluster_enabled") != Some("1") => false,
-            (None, _) => true,
-            (_, Some(flag)) => flag == "1",
-            // Release 0.6.4 tells the mode only to some users. To ask all nodes misses no key in any mode.
-            (_, None) => {
-                session.client.setting("cluster-redis-mode").is_none_or(|mode: String| mode == "sharded")
-            }
-        };
+        let is_divided = info.get("cluster_enabled") == Some("1")
+            && (info.get("annulus_version").is_none() || info.get("cluster_sharded") == Some("1"));
         if !is_divided {
             return Ok(vec![self.clone()]);
         }

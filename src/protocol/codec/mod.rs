@@ -67,9 +67,6 @@ pub struct FrameLimits {
     pub batch_count_max: u32,
 }
 
-/// Deprecated: the earlier name of [`FrameLimits`].
-pub use FrameLimits as Limits;
-
 impl Default for FrameLimits {
     fn default() -> Self {
         Self {

@@ -1,9 +1,9 @@
 //! The description of a cluster for clients and operators.
 //!
-//! Invariant: fields are never removed, so readers can ignore unknown ones. Numbers that may exceed 2^53 are strings,
-//! because many JSON parsers use doubles.
+//! Invariant: readers ignore fields that they do not know. Numbers that may exceed 2^53 are strings, because many JSON
+//! parsers use doubles.
 
-mod aliases;
+mod layout;
 mod mirror;
 #[cfg(feature = "node")]
 pub mod survey;
@@ -17,8 +17,6 @@ use crate::message::endpoint::Endpoint;
 
 pub use crate::message::settings::ClusterSettings;
 pub use mirror::{FollowerDescription, MemberDescription, MirrorDescription};
-/// Deprecated: the earlier names of these types.
-pub use {ClusterNode as Node, ClusterSettings as Settings, RebalanceDescription as Movement};
 
 /// A cluster as a node knows it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -160,7 +158,6 @@ pub struct RingPlan {
 
 /// A node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(remote = "Self")]
 pub struct ClusterNode {
     /// Its name.
     pub name: String,

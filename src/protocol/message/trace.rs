@@ -19,7 +19,7 @@ pub use culprit::{Culprit, UsedKey, Work};
 pub use lookout::Lookout;
 pub use wait::{RecordedWait, WaitReason};
 
-/// The first byte of a reply to `LATENCY TRACE`. It changes whenever the records do. Earlier ones only lack some.
+/// The first byte of a reply to `LATENCY TRACE`. It changes whenever the records do.
 pub const FORMAT: u8 = 6;
 
 /// What precedes the records in a reply.
@@ -44,9 +44,9 @@ pub enum TraceRecord {
     Event(Range<Timestamp>, EventKind, String),
     /// Records were dropped here, because the client did not take them in time.
     Lost,
-    /// Up to format 3, a helper worked on the command with this name.
+    /// No node sends this record. The variant keeps the numbers of the later ones in this format.
     Helper(Range<Timestamp>, String),
-    /// In format 4, requests of any worker may have waited for this: a command on a helper, a pause or a sync.
+    /// No node sends this record either.
     Hold(Range<Timestamp>, Culprit),
     /// The key of a sampled request.
     Used(UsedKey),
@@ -185,7 +185,7 @@ impl TraceRecord {
 /// It has another format, or is no trace.
 pub fn decode(reply: &[u8]) -> Result<(Head, Vec<TraceRecord>), Unreadable> {
     let (head, rest) = match reply.split_first() {
-        Some((1..=FORMAT, rest)) => postcard::take_from_bytes(rest).map_err(|_| Unreadable::Malformed)?,
+        Some((&FORMAT, rest)) => postcard::take_from_bytes(rest).map_err(|_| Unreadable::Malformed)?,
         Some((&other, _)) => return Err(Unreadable::Format(other)),
         None => return Err(Unreadable::Malformed),
     };

@@ -160,9 +160,7 @@ fn recover(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), C
     let is = |place: usize, expected: &[u8]| {
         arguments.get(place).is_some_and(|word| word.eq_ignore_ascii_case(expected))
     };
-    // The second word is the former name of the first.
-    let confirms = is(3, b"confirm-stopped") || is(3, b"i-have-stopped");
-    let said = is(2, b"accept-loss") && (arguments.len() == 3 || confirms);
+    let said = is(2, b"accept-loss") && (arguments.len() == 3 || is(3, b"confirm-stopped"));
     if !said {
         return Err(CommandError::RecoverSyntax);
     }

@@ -137,30 +137,9 @@ fn text_of(node: &Facts<'_>, sections: &[String]) -> String {
     text
 }
 
-/// Fields that had another name, which INFO and the native `Stats` have too.
-const FORMER_NAMES: [(&str, &str); 9] = [
-    ("pending_nodes", "movement_awaits"),
-    ("operations_under_way", "worker_operations_under_way"),
-    ("falsely_declared_dead", "renewals"),
-    ("reads_confirmed", "reads_agreed"),
-    ("operations_hedged", "hurried"),
-    ("rounds_fast_path", "rounds_ridden"),
-    ("changes_combined", "changes_joined"),
-    ("replica_requests", "inquiries"),
-    ("replica_requests_refused", "inquiries_refused"),
-];
-
-/// The name of a field, and its former one if it has one.
-fn names(name: &str) -> impl Iterator<Item = &str> {
-    let former = FORMER_NAMES.iter().find(|(present, _)| *present == name).map(|(_, former)| *former);
-    std::iter::once(name).chain(former)
-}
-
 fn line(text: &mut String, name: &str, value: impl std::fmt::Display) {
-    for name in names(name) {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{name}:{value}\r\n");
-    }
+    // Writing to a string cannot fail.
+    let _ = write!(text, "{name}:{value}\r\n");
 }
 
 fn lines(text: &mut String, fields: Fields) {
@@ -646,10 +625,7 @@ pub(crate) fn answer_stats(worker: &WorkerContext, merged: &Recorder, id: Reques
     let stages: Vec<(String, &Latencies)> = stages.filter(|(_, latencies)| latencies.count() > 0).collect();
     let stages = stages.iter().map(|(name, latencies)| row(name.as_str(), latencies.count(), 0, latencies));
     let stats = Stats {
-        counters: counters
-            .into_iter()
-            .flat_map(|(name, value)| names(name).map(move |name| Counter { name, value }))
-            .collect(),
+        counters: counters.into_iter().map(|(name, value)| Counter { name, value }).collect(),
         operations: operations.chain(stages).collect(),
     };
     encode_response(id, &Outcome::Done(message::Reply::Stats(stats)), out);

@@ -16,7 +16,6 @@ macro_rules! described_settings {
     ($($(#[$doc:meta])+ $field:ident: $type:ty,)+) => {
         /// Settings that all nodes share.
         #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-        #[serde(default = "ClusterSettings::of_earlier_release")]
         pub struct ClusterSettings {
             $($(#[$doc])+ pub $field: $type,)+
         }
@@ -55,11 +54,4 @@ described_settings! {
     redis_mode: RedisMode,
     /// Which keyspace notifications are published.
     notify_keyspace_events: EventClasses,
-}
-
-impl ClusterSettings {
-    /// A setting that the description of an earlier release lacks has its default.
-    fn of_earlier_release() -> Self {
-        Settings::new(0).described()
-    }
 }
