@@ -1,10 +1,11 @@
-//! Runs the examples of the engine's guide, and checks that the guide has the same text.
+//! Runs the examples of Rust in the README and the engine's guide, and checks that these pages have the same text.
 
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
 use annulus::{Change, Durability, Engine, EngineError, EngineEvent, WriteBatch};
+use support::harness::{Client, Reply};
 use support::scratch::Scratch;
 
 use super::in_memory;
@@ -12,28 +13,57 @@ use super::in_memory;
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 #[test]
-fn the_guide_shows_the_code_that_runs_here() {
-    let dense = |text: &str| String::from_iter(text.split_whitespace());
-    let guide = include_str!("../../../docs/guide/engine.md");
+fn the_pages_show_the_code_that_runs_here() {
+    // The tests keep their files in a temporary directory.
+    let dense = |text: &str| String::from_iter(text.split_whitespace()).replace("(\"data\",", "(path,");
     let tested = dense(include_str!("guide.rs"));
-    let headings = [
-        "Compute a missing value",
-        "Statistics",
-        "Evicted and expired keys",
-        "Change several keys together",
-        "What an engine lacks",
-        "From async code",
-        "With a directory",
-    ];
-    for heading in headings {
-        let (_, section) = guide.split_once(&format!("## {heading}\n")).unwrap();
-        let section = section.split("\n## ").next().unwrap();
-        let examples = Vec::from_iter(section.split("```").filter_map(|part| part.strip_prefix("rust")));
-        assert!(
-            !examples.is_empty() && examples.iter().all(|it| tested.contains(&dense(it))),
-            "{examples:?}"
-        );
+    for page in [include_str!("../../../README.md"), include_str!("../../../docs/guide/engine.md")] {
+        let examples = Vec::from_iter(page.split("```").filter_map(|part| part.strip_prefix("rust")));
+        assert!(!examples.is_empty());
+        for example in examples {
+            assert!(tested.contains(&dense(example)), "{example}");
+        }
     }
+}
+
+#[test]
+#[expect(unused_qualifications, reason = "the text is that of the page")]
+fn a_greeting_is_saved() -> Outcome {
+    let directory = Scratch::unused();
+    let path = directory.as_path();
+    let engine = annulus::Engine::builder().directory(path, annulus::Durability::Always).open()?;
+    engine.put("greeting", "hello")?;
+    assert_eq!(engine.get("greeting")?.as_deref(), Some(&b"hello"[..]));
+    Ok(())
+}
+
+#[test]
+#[expect(unused_qualifications, reason = "the text is that of the page")]
+fn a_cache_lends_a_value() -> Outcome {
+    use annulus::{Engine, Eviction};
+
+    let cache = Engine::builder().memory_limit(256 << 20).eviction(Eviction::All).open()?;
+    cache.put_for("session:7", "ada", std::time::Duration::from_secs(60))?;
+    let length = cache.read("session:7", |value| value.map(<[u8]>::len))?;
+    assert_eq!(length, Some(3));
+    Ok(())
+}
+
+#[test]
+#[expect(unused_qualifications, reason = "the text is that of the page")]
+fn a_whole_node_asks_for_its_password() -> Outcome {
+    let directory = Scratch::unused();
+    let path = directory.as_path();
+    let node = annulus::EmbeddedNode::builder("127.0.0.1:0")
+        .password("secret")
+        .directory(path, annulus::Durability::Interval)
+        .setting("idle-timeout", "5m")
+        .start()?;
+    println!("listening on {}", node.address());
+    let mut client = Client::connect(node.address());
+    assert!(client.call(&["GET", "key"]).error().starts_with("NOAUTH"));
+    assert_eq!(client.call(&["AUTH", "secret"]), Reply::ok());
+    Ok(())
 }
 
 #[test]
