@@ -17,7 +17,8 @@ pub const INVENTORY_BYTES: usize = 64 << 10;
 /// The ring is divided into parts with this many top bits of a token in common. The floor of a part rises when it was
 /// compared.
 pub const PART_BITS: u32 = 6;
-/// They are listed too if a replica lacks at least one in so many: smaller slices would nearly all differ.
+/// The cells of a slice are listed if a replica lacks at least one in so many, because smaller slices would nearly all
+/// differ.
 pub const LISTED_IF_ONE_IN: u32 = 32;
 /// Neighbouring slices with at least so many cells are listed in one step.
 pub const JOINED_CELLS_MIN: u32 = 8;
@@ -33,11 +34,11 @@ pub const KEYS_MAX: usize = 1024;
 pub const TRIES_MAX: u32 = 4;
 /// Sets of replicas that a node describes to operators.
 pub const DESCRIBED_SETS_MAX: usize = 32;
-/// Interval at which that description is renewed; ten times as often during a comparison.
+/// Interval at which the description of the sets of replicas is renewed; ten times as often during a comparison.
 pub const DESCRIPTION_INTERVAL: Duration = Duration::from_secs(1);
-/// A replica hinders the rounds if it has failed so many times in a row …
+/// A replica hinders the rounds if it has failed so many times in a row, for at least `PATIENCE`.
 pub const FAILURES_MIN: u32 = 3;
-/// … for at least this long.
+/// How long a replica may fail, or a comparison may take, before the replica counts as hindering the rounds.
 pub const PATIENCE: Duration = Duration::from_secs(3);
-/// So does one that has lacked so many keys in a comparison that has taken as long.
+/// A replica also hinders the rounds if it has lacked so many keys in a comparison that has taken `PATIENCE`.
 pub const LACKING_MIN: u64 = 256;

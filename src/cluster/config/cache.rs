@@ -7,5 +7,5 @@ use std::time::Duration;
 pub const SHOWN_CELLS: usize = 2048;
 /// It then pauses so long for each cell, which skips heartbeats after a large shard.
 pub const SHOWN_CELL_PAUSE: Duration = Duration::from_micros(12);
-/// How much of that pace a worker can save up.
+/// How much of the pace of tombstones a worker can save up.
 pub const BURST: Duration = Duration::from_millis(50);

@@ -20,9 +20,9 @@ pub const CLOCK_KNOWN_MAX: Duration = Duration::from_secs(600);
 /// Minimum interval between two steps, as a multiple of that.
 pub const CLOCK_STEP_REST: u32 = 6;
 
-/// Interval of log lines while a node waits to join …
+/// Interval of log lines while a node waits to join.
 pub const WAITING_LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// … and the time after which they are warnings, as is a link that a new node does not accept yet.
+/// After this time, the wait to join is logged as a warning, and so is a link that a new node does not accept yet.
 pub const WAITING_WARNED_MIN: Duration = Duration::from_secs(5);
-/// A node slews its time back at half that rate while another node uses a time that is ahead by more than this.
+/// A node slews its time back at half the usual rate while another node uses a time that is ahead by more than this.
 pub const SLEW_LEAD_MAX: Duration = Duration::from_millis(250);

@@ -41,9 +41,9 @@ pub const RIVALS_EXPECTED_FOR: Duration = Duration::from_secs(3);
 /// expected.
 pub const ROUNDS_AT_ONCE: u32 = 2;
 
-/// A node waits so long after the epoch in which it has taken over a key, before its first round for that key, …
+/// A node waits so long after the epoch in which it has taken over a key, before its first round for that key.
 pub const HANDOVER_PAUSE: Duration = Duration::from_millis(250);
-/// … and for so long the former proposer passes requests on.
+/// For so long after such an epoch of a key, its former proposer passes requests on to the new one.
 pub const HANDOVER_LASTS: Duration = Duration::from_secs(2);
 
 /// How often a proposer rests for the patches that its replica lacks, before it fetches a long value.

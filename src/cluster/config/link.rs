@@ -37,9 +37,9 @@ pub const MESSAGE_TIME_MIN: Duration = Duration::from_secs(5);
 pub const MESSAGE_BYTES_A_SECOND_MIN: usize = 1 << 20;
 /// How long the other node may accept no bytes while output is pending.
 pub const OUTPUT_STALLED_MAX: Duration = Duration::from_secs(10);
-/// Pending short responses on a link, in bytes, above which the node stops serving its requests …
+/// Pending short responses on a link, in bytes, above which the node stops serving its requests.
 pub const ANSWERS_BYTES_HIGH: usize = 1 << 20;
-/// … and the same for responses with long values.
+/// Pending responses with long values on a link, in bytes, above which the node stops serving its requests.
 pub const LONG_ANSWERS_BYTES_HIGH: usize = 8 << 20;
 /// Reads of values of at least this length are postponed from half of these limits on, so that other requests pass.
 pub const BULKY_VALUE_BYTES_MIN: usize = 2 << 10;

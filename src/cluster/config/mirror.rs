@@ -20,16 +20,16 @@ pub const IDLE_BEAT_SLACK: Duration = Duration::from_millis(10);
 /// If a group is committed within this time, the followers are near, and the next group waits for the last commit.
 pub const NEAR_ROUND_TRIP: Duration = Duration::from_micros(150);
 
-/// Within this time, which includes the wake-ups of two idle cores, the primary sends fewer messages, …
+/// The primary sends fewer messages if a round trip is within this time, which includes the wake-ups of two idle cores.
 pub const PACED_ROUND_TRIP: Duration = Duration::from_micros(500);
 
-/// … for which a group may wait this long.
+/// How long a group may wait while the primary sends fewer messages.
 pub const PACED_DELAY_MAX: Duration = Duration::from_millis(1);
 
-/// While commits come in time, the followers that they do not need get their groups at this interval, …
+/// While commits come in time, the followers that they do not need get their groups at this interval.
 pub const PACED_FLUSH_INTERVAL: Duration = Duration::from_millis(20);
 
-/// … or when so many bytes wait for them.
+/// A follower that commits do not need gets its groups early when so many bytes wait for it.
 pub const PACED_BYTES_MAX: u64 = 256 << 10;
 
 /// A member that has begun no turn for so long is busy, or was not running.
@@ -38,10 +38,10 @@ pub const TURN_GAP_MAX: Duration = BEAT_INTERVAL.saturating_mul(2);
 /// A stream may stand still for so long while its other end says that it is busy. Then that end counts as stuck.
 pub const BUSY_MAX: Duration = Duration::from_secs(20);
 
-/// A disk hangs if it has saved nothing of what waits for so long, …
+/// A disk hangs if it has saved nothing of what waits for so long, plus the time that its write needs.
 pub const DISK_SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// … plus the time that its write takes at this rate.
+/// The rate from which the time that a write needs is estimated.
 pub const DISK_BYTES_PER_SECOND_MIN: u64 = 8 << 20;
 
 /// A disk whose write holds a worker hangs after this time. That worker takes no part in the hand-over, which therefore
@@ -56,10 +56,10 @@ pub const ISOLATION_MAX: Duration = Duration::from_secs(3);
 /// How long a primary that hands over waits for its workers and followers.
 pub const DRAIN_MAX: Duration = Duration::from_secs(2);
 
-/// The next primary gives up the sessions of a live node when none has arrived for so long, …
+/// The next primary gives up the sessions of a live node when none has arrived for so long.
 pub const GATHER_SILENCE: Duration = Duration::from_secs(1);
 
-/// … or when it has waited so long in all. New requests wait longer than that for a primary.
+/// The next primary waits at most so long for all sessions. New requests wait longer than that for a primary.
 pub const GATHER_MAX: Duration = Duration::from_millis(2_500);
 
 /// How long a node that is told to stop waits for another one to become the primary.

@@ -20,10 +20,10 @@ pub const MUX_LINK_QUEUED_BYTES_HIGH: usize = 128 << 10;
 /// The kernel holds about so many unsent bytes of a mux link.
 pub const MUX_LINK_UNSENT_BYTES_MAX: u32 = 256 << 10;
 
-/// Writes up to this length need no turn, …
+/// Writes to a mux link of up to this length need no turn.
 pub const SHORT_WRITE_BYTES_MAX: usize = 4 << 10;
 
-/// … until so many bytes of them have passed the others.
+/// Short writes need a turn too, once so many bytes of them have passed the others.
 pub const OVERTAKING_BYTES_MAX: usize = 128 << 10;
 
 /// A worker reads about so many bytes of a mux link in a turn.

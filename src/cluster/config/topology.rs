@@ -32,9 +32,10 @@ pub const MESSAGE_ENTRIES_MAX: usize = 4096;
 /// Maximum size of a leader's uncommitted commands.
 pub const UNCOMMITTED_BYTES_MAX: u64 = 1 << 20;
 
-/// Burst of the rate limit for commands that a leader proposes on request …
+/// Burst of the rate limit for commands that a leader proposes on request.
 pub const PROPOSALS_MAX: u32 = 64;
-/// … and its interval. Each command is written to disk, and the leader must send heartbeats meanwhile.
+/// Interval of the rate limit for commands that a leader proposes on request. Each command is written to disk, and the
+/// leader must send heartbeats meanwhile.
 pub const PROPOSAL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum increase of the term by one message. A node that is further behind catches up in steps.
 pub const TERM_JUMP_MAX: u64 = 1 << 20;

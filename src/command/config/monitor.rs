@@ -8,7 +8,7 @@ pub const MONITORS_MAX: usize = 64;
 /// Bytes of the lines that wait for one monitor. A single line may be longer.
 pub const BACKLOG_BYTES_MAX: usize = 4 << 20;
 
-/// The same for all monitors of a node, of which each has an equal share.
+/// Bytes of the lines that wait for all monitors of a node, of which each has an equal share.
 pub const ALL_BACKLOGS_BYTES_MAX: usize = 16 << 20;
 
 /// A line shows so many bytes of an argument, and the number of the others.

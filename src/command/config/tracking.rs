@@ -11,10 +11,10 @@ pub const READER_BYTES: usize = 48;
 /// drop its whole cache.
 pub const COMMAND_KEYS_MAX: usize = 10_000;
 
-/// Memory of the invalidations that wait for one client …
+/// Memory of the invalidations that wait for one client.
 pub const ALLOCATED_BYTES_MAX: usize = 1 << 20;
 
-/// … and for all clients of a worker, unless the node has less for them.
+/// Memory of the invalidations that wait for all clients of a worker, unless the node has less for them.
 pub const WORKER_ALLOCATED_BYTES_MAX: usize = 32 << 20;
 
 /// Unsent bytes of a connection above which its invalidations wait.

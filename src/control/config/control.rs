@@ -47,9 +47,9 @@ pub const MAILBOX_MESSAGES: usize = 4096;
 pub const CLOCK_BOUND_NEAR: Duration = Duration::from_secs(2);
 /// Interval at which the bound is checked.
 pub const CLOCK_BOUND_INTERVAL: Duration = Duration::from_millis(200);
-/// Interval at which a starting node requests the clocks of other nodes …
+/// Interval at which a starting node requests the clocks of other nodes.
 pub const CLOCK_INTERVAL: Duration = Duration::from_millis(200);
-/// … and at which an active node does.
+/// Interval at which an active node requests the clocks of other nodes.
 pub const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long most machines must agree on a time later than the one in use before all nodes step to it.
 pub const CLOCK_AGREED_FOR: Duration = Duration::from_secs(10);
@@ -87,7 +87,7 @@ pub const PROBES_AT_ONCE: usize = 4;
 /// See [`PROBES_AT_ONCE`].
 pub const ANSWER_PAUSE: Duration = Duration::from_millis(10);
 
-/// How long such a process may take for its handshake.
+/// How long a process that calls a joining node may take for its handshake.
 pub const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Pause before a redirected node contacts the next leader, so that circular redirects are not followed at full speed.
@@ -129,7 +129,7 @@ pub const TIDIED_SHARDS: usize = 64;
 /// How long to wait before looking again whether the values on disk are marked.
 pub const MARK_PAUSE: Duration = Duration::from_millis(5);
 
-/// Pause between two such turns.
+/// Pause between two turns that remove keys which this node does not own.
 pub const TIDY_PAUSE: Duration = Duration::from_millis(1);
 
 /// Interval at which a flush checks whether the workers and the disk have followed.

@@ -12,13 +12,14 @@ pub const LOG_BYTES_MIN: u64 = 256 << 20;
 /// While less space than this is free on the disk, no value of a client is stored.
 pub const FREE_BYTES_MIN: u64 = 128 << 20;
 
-/// Space that a node which saves values holds in its reserve, for removals and snapshots on a full disk …
+/// Space that a node which saves values holds in its reserve, for removals and snapshots on a full disk.
 pub const RESERVE_BYTES: u64 = 32 << 20;
 
-/// … the part of it that is kept for the metadata, a restart and `FLUSHALL`, which each node of a cluster holds …
+/// The part of the disk's reserve that is kept for the metadata, a restart and `FLUSHALL`. Each node of a cluster holds
+/// it.
 pub const RESERVE_BYTES_LEAST: u64 = 1 << 20;
 
-/// … and how much of it is given up first when a write finds no space.
+/// How much of the reserve is given up first when a write finds no space.
 pub const RESERVE_STEP_BYTES: u64 = 64 << 10;
 
 /// Space that a snapshot leaves free for the commit log.
@@ -27,5 +28,5 @@ pub const SNAPSHOT_LEAVES_BYTES: u64 = 4 << 20;
 /// Pause before a failed snapshot is tried again.
 pub const SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_secs(60);
 
-/// The same if it has lacked descriptors, or space: removals may have made it shorter.
+/// Pause before a snapshot is tried again that has lacked descriptors or space; removals may have made it shorter.
 pub const FULL_SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_secs(5);

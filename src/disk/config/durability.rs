@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-/// If synced groups are shorter than this on average, …
+/// The log writer pauses between synced groups if they are shorter than this on average.
 pub const GATHERED_BYTES: u64 = 8 << 10;
 
-/// … although the log grows by so many bytes a second, …
+/// The log writer pauses between groups only while the log grows by so many bytes a second.
 pub const GATHERED_RATE_MIN: u64 = 24 << 20;
 
-/// … the log writer pauses so long between them, …
+/// How long the log writer pauses between short synced groups.
 pub const GATHERING_PAUSE: Duration = Duration::from_micros(100);
 
-/// … as long as that keeps this percentage of the throughput.
+/// The pauses go on as long as they keep this percentage of the throughput.
 pub const GATHERING_KEEPS_PERCENT: u64 = 85;
 
 /// The throughput is judged at this interval, …
@@ -56,10 +56,10 @@ pub const IDLE: Duration = Duration::from_millis(100);
 /// The same for a thread that is woken for all its work.
 pub const LONG_IDLE: Duration = Duration::from_secs(60);
 
-/// How often the thread `files` looks for work, …
+/// How often the thread `files` looks for work.
 pub const TICK: Duration = Duration::from_secs(1);
 
-/// … and for the end of a snapshot or a check.
+/// How often the thread `files` looks for the end of a snapshot or a check.
 pub const BUSY_TICK: Duration = Duration::from_millis(20);
 
 /// How often the log writer looks whether the space on the disk was measured, if it waits for that.

@@ -34,7 +34,7 @@ pub const REST_MAX: Duration = Duration::from_secs(3);
 
 /// Writers help to sweep while more than one of so many keys has expired, which keeps far below twice the live keys.
 pub const URGENT_YIELD: u64 = 4;
-/// They help with a pass over idle keys when that has taken its period divided by this.
+/// Writers help with a pass over idle keys when the pass has taken its period divided by this.
 pub const AGING_LATE_SHARE: u32 = 8;
 
 /// A writer's share of either ends after so many cells, …
@@ -55,13 +55,13 @@ pub const SWEEP_WAIT: Duration = Duration::from_millis(1);
 /// How often the thread looks for sparse slabs.
 pub const MEASURING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often it checks that the files of the directory are still there.
+/// How often an engine checks that the files of its directory are still there.
 pub const CHECKING_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A `fork` waits at most so long for the threads of engines, which may wait for a thread that stands still.
 pub const FORK_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// How long either of them sleeps before it looks for the other again.
+/// How long a `fork` or the thread of an engine sleeps before it looks for the other again.
 pub const FORK_PAUSE: Duration = Duration::from_micros(200);
 
 /// An engine whose time is no further ahead of the clock saves its expiry times as they are.
@@ -72,9 +72,9 @@ pub const COMPUTATION_PARTS: usize = 64;
 
 /// The first and longest patience of those who wait for a computation, unless the builder sets one.
 pub const PATIENCE_MAX: Duration = Duration::from_secs(5);
-/// After a further run has overtaken the first one, the patience is so many times its duration, …
+/// After a further run has overtaken the first one, the patience is so many times its duration.
 pub const PATIENCE_RUNS: u32 = 4;
-/// … but at least this.
+/// The least patience after a further run of a computation has overtaken the first one.
 pub const PATIENCE_MIN: Duration = Duration::from_millis(1);
 /// A thread that waits looks at the patience again after this time at the latest.
 pub const PATIENCE_TICK: Duration = Duration::from_millis(100);

@@ -29,7 +29,8 @@ pub const SCRIPTS_PIECE_BYTES: usize = 256 << 10;
 /// A member that was in step before a planned change counts as such for so long afterwards, while it connects.
 pub const RECONNECTION_MAX: Duration = Duration::from_secs(2);
 
-/// If that time is over before it could hand the sessions back, it takes so much longer for those that can move.
+/// A primary that hands over has at least so long to hand back the sessions that can move, even if its time to drain is
+/// over.
 pub const HAND_BACK_MIN: Duration = Duration::from_millis(100);
 
 /// How long a term tries to open without a follower that needs a copy, before that follower gives up its store.
@@ -50,13 +51,13 @@ pub const COPY_PAGE_BYTES: usize = 256 << 10;
 /// How often a primary has its followers compare the next shard.
 pub const DIGEST_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A follower reads up to about so many bytes of groups that have arrived, and then applies them together, …
+/// A follower reads up to about so many bytes of groups that have arrived, and then applies them together.
 pub const GATHERED_BYTES_MAX: usize = 1 << 20;
 
-/// … on a thread for each so many of their records, if these are enough for two, …
+/// Groups are applied on a thread for each so many of their records, if these are enough for two threads.
 pub const PART_RECORDS_MIN: usize = 192;
 
-/// … and on at most as many threads as it has workers, or so many.
+/// Maximum number of threads that apply groups. A follower also uses no more than it has workers.
 pub const APPLIERS_MAX: usize = 8;
 
 /// Such a thread ends when it has had no work for so long.

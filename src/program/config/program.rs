@@ -37,7 +37,7 @@ pub const RESERVED_STEP_BYTES: usize = 256 << 10;
 /// still answered if its node dies.
 pub const DEADLINE_TENTHS: u32 = 3;
 
-/// How often that time is doubled for a transaction whose attempts were too slow.
+/// How often the time in which an attempt must commit is doubled for a transaction whose attempts were too slow.
 pub const DOUBLINGS_MAX: u32 = 3;
 
 /// Additional time of an attempt for each key, and for each KiB that it writes.
@@ -45,12 +45,14 @@ pub const TIME_PER_KEY: Duration = Duration::from_micros(200);
 /// See [`TIME_PER_KEY`].
 pub const TIME_PER_KIB: Duration = Duration::from_micros(100);
 
-/// That additional time is quadrupled after each attempt that was too slow, up to this.
+/// The additional time of an attempt for its keys and bytes is quadrupled after each attempt that was too slow, up to
+/// this.
 pub const ALLOWANCE_MAX: Duration = Duration::from_secs(5);
 
 /// A transaction that replicas have failed is not tried again after so many operation timeouts.
 pub const TIMEOUTS_MAX: u32 = 2;
-/// The same for one that has only met others. It gets further with time, and one server would never refuse it.
+/// A transaction that has only met others is given up after so many operation timeouts. It gets further with time, and
+/// one server would never refuse it.
 pub const CONTENDED_TIMEOUTS_MAX: u32 = 5;
 
 /// How often a transaction is tried again after replicas have failed it.
@@ -90,7 +92,7 @@ pub const TIMED_PASSES_MAX: usize = 6;
 
 /// For so long after a conflict, or after a home has found them still contended, programs on these keys go there.
 pub const CONTENDED_FOR: Duration = Duration::from_secs(1);
-/// For so long after that time, the answer of a home can still say so.
+/// For so long after keys have ceased to count as contended, the answer of a home can still renew that.
 pub const RENEWABLE_FOR: Duration = Duration::from_secs(5);
 
 /// A program goes to another node if that saves so many bytes of its values, and later ones on its keys for so long.
@@ -121,8 +123,8 @@ pub const RESOLVE_PAUSE: Duration = Duration::from_millis(200);
 /// The answer to a lock or a read contains a value up to this length. A longer one is taken from the local replica.
 pub const SENT_VALUE_BYTES_MAX: usize = 2 << 10;
 
-/// Maximum number of a connection's scripts that share a program, …
+/// Maximum number of a connection's scripts that share a program.
 pub const BATCHED_SCRIPTS_MAX: usize = 64;
-/// … and the time after which they are divided, so that other clients need not wait for all of them. A single
-/// script leaves a shared attempt after the same time.
+/// The time after which scripts that share a program are divided, so that other clients need not wait for all of them.
+/// A single script leaves a shared attempt after the same time.
 pub const COMMAND_BATCH_TIME_MAX: Duration = Duration::from_millis(20);

@@ -10,7 +10,7 @@ pub const LISTEN_BACKLOG: i32 = 1024;
 /// Silence after which the system asks a client's machine whether the connection still exists, as in Redis.
 pub const CLIENT_KEEPALIVE_AFTER: Duration = Duration::from_secs(300);
 
-/// Unanswered questions, within that time again, after which the connection is closed.
+/// Unanswered probes, within the time of the silence before them, after which the connection is closed.
 pub const CLIENT_KEEPALIVE_PROBES: u32 = 3;
 
 /// Maximum number of clients that a node answers at a time while it waits to join or loads its values.

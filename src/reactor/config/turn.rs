@@ -8,18 +8,18 @@ pub const WRITTEN_BYTES: usize = 1 << 20;
 pub const EVENTS: usize = 256;
 /// Interval at which deadlines are checked and expired cells removed.
 pub const HOUSEKEEPING_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum duration of a sweep before it pauses …
+/// Maximum duration of a sweep before it pauses.
 pub const SWEEP_TIME_MAX: Duration = Duration::from_millis(1);
-/// … for at least this long, and longer if the budget for background work says so.
+/// A sweep pauses for at least this long, and longer if the budget for background work says so.
 pub const SWEEP_PAUSE: Duration = Duration::from_millis(1);
 /// How long a stopping worker waits for clients to read their replies.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// In a ring, how long it then works on the programs for which it is a home. They take seconds if they contend on a
-/// slow network.
+/// How long a stopping worker works on the programs for which it is a home. They take seconds if they contend on a slow
+/// network.
 pub const VISITORS_WAIT_MAX: Duration = Duration::from_secs(10);
-/// How long it then works on the proposals of other nodes, …
+/// How long a stopping worker then works on the proposals of other nodes.
 pub const PROPOSALS_WAIT_MAX: Duration = Duration::from_secs(1);
-/// … and waits for those nodes to close their links.
+/// How long a stopping worker waits for other nodes to close their links.
 pub const GOODBYE_WAIT_MAX: Duration = Duration::from_millis(250);
 /// A connection with a final error is closed after the client has sent nothing for this long …
 pub const HALF_CLOSED_SILENCE: Duration = Duration::from_millis(500);

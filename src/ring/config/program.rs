@@ -28,17 +28,17 @@ pub const BATCHED_REQUESTS_MAX: usize = 2 * BATCHED_COMMANDS_MAX;
 /// See [`BATCHED_REQUESTS_MAX`].
 pub const COMMAND_BATCH_BYTES_MAX: usize = 256 << 10;
 
-/// Maximum number of them that share a program.
+/// Maximum number of the requests of a command batch that share a program.
 pub const BATCHED_COMMANDS_MAX: usize = 512;
 
 /// A longer command of a string, or a longer message, runs by itself.
 pub const JOINING_REQUEST_BYTES_MAX: usize = 16 << 10;
 
-/// Such requests join a command batch if, among so many that follow, …
+/// So many of the following requests decide whether the commands of strings and messages join a command batch.
 pub const OUTLOOK_REQUESTS_MAX: usize = 256;
-/// … at least so many would have to wait for an earlier one, …
+/// Requests join a command batch only if at least so many of those that follow would have to wait for an earlier one.
 pub const STALLS_MIN: u32 = 8;
-/// … and at least one in so many.
+/// Requests join a command batch only if at least one in so many would have to wait.
 pub const STALL_EVERY_MAX: u32 = 3;
 
 /// Bytes of replies after which the further reads of a command batch wait for the next round trip.

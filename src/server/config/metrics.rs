@@ -11,10 +11,10 @@ pub const HTTP_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pages of the console that are updated at a time.
 pub const WATCHERS_MAX: usize = 16;
 
-/// How often they are updated.
+/// How often the pages of the console are updated.
 pub const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time over which they sum up requests and waits.
+/// The time over which the pages of the console sum up requests and waits.
 pub const WATCH_WINDOW: Duration = Duration::from_secs(10);
 
 /// The time that their plots show.

@@ -38,13 +38,14 @@ pub const CLOSE_HEADROOM_BYTES: i64 = 512 << 10;
 /// Writes wait that would leave less than this percentage of that room.
 pub const WAITS_BELOW_PERCENT: i64 = 40;
 /// Keys that expire are evicted while their future tombstones take more than this percentage of the limit of dead
-/// cells …
+/// cells.
 pub const RESERVED_PERCENT_MAX: i64 = 50;
-/// … and writes wait while those and the present ones take more than this.
+/// Writes wait while the future and the present tombstones take more than this percentage of the limit of dead cells.
 pub const DEAD_PERCENT_MAX: i64 = 85;
-/// Above this percentage of that limit, tombstones are made at a pace …
+/// Above this percentage of the limit of dead cells, tombstones are made at a pace.
 pub const PACED_ABOVE_PERCENT: i64 = 30;
-/// … that falls to nothing at this one. So writes become slower, and do not stop until the next collection.
+/// The pace of tombstones falls to nothing at this percentage. So writes become slower, and do not stop until the next
+/// collection.
 pub const PACED_UP_TO_PERCENT: i64 = 82;
 
 const _: () = assert!(RESERVED_PERCENT_MAX < DEAD_PERCENT_MAX);

@@ -6,11 +6,11 @@ pub const HELD_SHARE: usize = 2;
 /// See [`HELD_SHARE`].
 pub const ALLOCATED_BYTES_LEAST: usize = 16 << 20;
 
-/// Memory that they have freed is not taken for a waste of the allocator at once: each measurement of the resident
-/// memory forgets this fraction of it.
+/// Memory that captures, snapshots and copies have freed is not taken for a waste of the allocator at once: each
+/// measurement of the resident memory forgets this fraction of it.
 pub const FREED_DECAY_SHARE: usize = 128;
 
-/// The unit in which they read a long value, and in which a writer saves old bytes for them.
+/// The unit in which captures, snapshots and copies read a long value, and in which a writer saves old bytes for them.
 pub const VALUE_SEGMENT_BYTES: usize = 64 << 10;
 
 /// What writers save for a capture is kept in pages of this size.

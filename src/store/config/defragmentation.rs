@@ -4,12 +4,12 @@ use std::time::Duration;
 
 /// A slab is sparse if its holes are at least its touched bytes divided by this.
 pub const SPARSE_SHARE: u32 = 10;
-/// A pass is worthwhile if the holes of all slabs exceed their used bytes divided by this, …
+/// A pass is worthwhile if the holes of all slabs exceed their used bytes divided by this.
 pub const HOLE_SHARE: u64 = 6;
-/// … and this many bytes.
+/// A pass of defragmentation is worthwhile only if the holes of all slabs exceed this many bytes.
 pub const HOLE_BYTES_MIN: u64 = 2 << 20;
-/// It begins at once if the holes have grown since the last pass by the used bytes divided by this, and by
-/// [`HOLE_BYTES_MIN`].
+/// A pass begins at once if the holes have grown since the last one by the used bytes divided by this, and by
+/// `HOLE_BYTES_MIN`.
 pub const GROWTH_SHARE: u64 = 16;
 /// Otherwise it begins only if the last pass has moved or skipped something, and after this pause, …
 pub const PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -24,9 +24,10 @@ pub const STEP_SLOTS: usize = 64;
 pub const STEP_BYTES: usize = 128 << 10;
 /// The rest of a shard is skipped after so many steps in a row have found a lock taken.
 pub const TRIES_MAX: u32 = 4;
-/// Threads that may sleep try so often instead, because one cell that stays can keep a whole slab, …
+/// A thread that may sleep skips the rest of a shard only after so many tries, because one cell that stays can keep a
+/// whole slab.
 pub const PATIENT_TRIES_MAX: u32 = 256;
-/// … with this pause in between.
+/// The pause between two tries of a defragmenting thread that finds a lock taken.
 pub const BLOCKED_PAUSE: Duration = Duration::from_micros(200);
 /// Where writers help with the passes, the memory limit divided by this takes the place of [`HOLE_SHARE`], …
 pub const LIMITED_HOLE_SHARE: u64 = 12;

@@ -12,5 +12,6 @@ pub const UNSAVED_BYTES_MAX: usize = 64 << 20;
 /// long write begins. Clients then slow down to the pace of the disk, long before that bound.
 pub const CROWDED_BYTES: usize = UNSAVED_BYTES_MAX / 16;
 
-/// The same holds while the replies of so many turns of connections wait on one worker.
+/// While the replies of so many turns of connections wait for the disk on one worker, such a connection runs no further
+/// request.
 pub const PENDING_TURNS_MAX: usize = 4096;

@@ -23,7 +23,7 @@ pub const BYTES_MIN: usize = 4 << 20;
 /// See [`SHARE`].
 pub const BYTES_MAX: usize = 64 << 20;
 
-/// How long a writer that may sleep does so at that bound, before it looks again.
+/// How long a writer that may sleep does so at the bound of retired memory, before it looks again.
 pub const WRITER_PAUSE: Duration = Duration::from_millis(1);
 
 /// The size of a page of undo records, in words of 8 bytes. A commit of about 100 short values fits into one.

@@ -33,7 +33,7 @@ pub const LONG_BLOCK_DOMAINS: usize = 4;
 /// From this size on, the store notes where its largest keys are.
 pub const LARGE_BYTES_MIN: usize = 1 << 10;
 
-/// A search for them ends after so many cells.
+/// A search for the largest keys ends after so many cells.
 pub const LARGEST_WALKED_MAX: usize = 200_000;
 
 /// Number of parts in which the cells of the whole store are counted, so that workers rarely write the same one.
@@ -56,9 +56,9 @@ pub const SKIPS_MAX: u8 = 3;
 /// A skipped shard counts as so many slots of a sweep's step.
 pub const SLOTS_PER_SKIP: usize = 32;
 
-/// A search for keys to evict ends when it has skipped so many locked shards …
+/// A search for keys to evict ends when it has skipped so many locked shards.
 pub const SKIPPED_SHARDS_MAX: u32 = 32;
-/// … and an eviction is blocked after so many such searches in a row that have found nothing.
+/// An eviction is blocked after so many searches in a row that have met locked shards and found nothing.
 pub const BLOCKED_SAMPLES_MAX: u32 = 8;
 
 /// How often DBSIZE tries to count the keys without a lock.
@@ -72,14 +72,14 @@ pub const IDLE_SLAB_BYTES_MAX: usize = 4 << 20;
 
 /// Amount by which a domain adjusts the shared memory account.
 pub const LUMP_BYTES: i64 = 64 << 10;
-/// Number of such amounts that a domain may hold unused.
+/// Number of lumps of the memory account that a domain may hold unused.
 pub const SPARE_LUMPS_MAX: i64 = 2;
 
-/// A step of the work that settles recent keys looks at so many shards, …
+/// A step of the work that settles recent keys looks at so many shards.
 pub const SETTLING_LOOKS: usize = 512;
-/// … at so many of them without a break, …
+/// A step looks at so many shards without a break.
 pub const SETTLING_LOOKS_AT_ONCE: usize = 32;
-/// … and ends after tables with so many buckets, which takes less than a millisecond.
+/// A step ends after tables with so many buckets, which takes less than a millisecond.
 pub const SETTLED_BUCKETS_MAX: usize = 16 << 10;
 /// After tables of so many bytes were settled without a pause, idle slabs are returned to the system, …
 pub const SETTLED_WAVE_BYTES_MIN: usize = 1 << 20;

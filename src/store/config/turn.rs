@@ -9,5 +9,5 @@ pub const CELLS_AHEAD: usize = SLOTS_AHEAD / 2;
 /// Number of keys of one command whose cells are prefetched.
 pub const KEYS_AHEAD: usize = 16;
 
-/// The same for a native batch.
+/// Number of keys of a native batch whose cells are prefetched.
 pub const BATCH_KEYS_AHEAD: usize = 32;

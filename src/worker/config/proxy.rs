@@ -5,7 +5,8 @@ use std::time::Duration;
 /// A request waits this long for a primary, or for the timeout of operations if that is longer. It outlasts a failover.
 pub const WAIT_MIN: Duration = Duration::from_secs(3);
 
-/// After such a wait, the connection's further requests are refused at once for this time, unless a primary appears.
+/// After a vain wait for a primary, the connection's further requests are refused at once for this time, unless a
+/// primary appears.
 pub const REFUSAL_PERIOD: Duration = Duration::from_secs(1);
 
 /// A follower keeps the times of so many unanswered reads of one client. Further requests share the last of them.
@@ -20,14 +21,14 @@ pub const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// A former primary's replies are forwarded until it closes the connection, or has been silent for this long.
 pub const ENDING_SILENCE: Duration = Duration::from_millis(50);
 
-/// Its mux link must also have been silent for this long, which outlasts the gap between two probes and a lost packet,
-/// …
+/// A former primary's replies are forwarded until its mux link has been silent for this long, which outlasts the gap
+/// between two probes and a lost packet.
 pub const MUX_LINK_SILENCE: Duration = Duration::from_millis(700);
 
-/// … unless the client has got nothing for this long.
+/// The forwarding of a former primary's replies ends in any case when the client has got nothing for this long.
 pub const ENDING_MAX: Duration = Duration::from_secs(3);
 
-/// How often a worker checks for that silence.
+/// How often a worker checks whether a former primary has fallen silent.
 pub const ENDING_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The pause after a worker has failed to open its mux link while no client waits for it.
@@ -47,7 +48,7 @@ pub const LARGE_COMMAND_WAIT_MAX: Duration = Duration::from_millis(400);
 /// No step of a hand-over waits longer for one connection. The margin is for commands that have waited for large ones.
 pub const CONNECTION_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// A session that takes more bytes than these to move is bulky, and so has only that time.
+/// A session that takes more bytes than these to move is bulky, and so has only `CONNECTION_WAIT_MAX`.
 pub const BULKY_SESSION_BYTES: usize = 64 << 10;
 
 /// A worker hands back bulky sessions of at most so many bytes in all, because it copies them in one turn.
