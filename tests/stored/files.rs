@@ -1,9 +1,16 @@
 //! Today's program opens the files of each sample, and has all that `make` put into them.
 
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::num::NonZeroU64;
 
 use annulus::message::topology::ProtocolVersions;
+use annulus::protocol::handshake::{
+    HANDSHAKE_BYTES, Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
+};
 use annulus::space::Space;
+use annulus::types::ProcessId;
 use support::harness::{Client, Process, Reply, wait_until};
 
 use crate::stored::sample::{CONVERTED, NODES, Sample, metadata, samples};
@@ -283,6 +290,40 @@ fn mirror_opens_whole(name: &str) {
 #[test]
 fn the_files_of_release_0_5_0_open() {
     opens("0.5.0", 17, Stores::Collections);
+}
+
+#[test]
+fn a_cluster_of_release_0_5_0_serves_while_a_member_stays_away() {
+    let sample = Sample::copy("0.5.0");
+    let mut nodes = Vec::from([1, 2, 3].map(|node| sample.start_member(node)));
+    for node in &nodes {
+        let mut client = Client::connect(node.address);
+        wait_until("it serves", || client.call(&["SET", "new", "value"]) == Reply::ok());
+        assert_contents(node, Stores::Collections);
+        assert!(matches!(client.call(&["PFADD", "sketch", "a"]), Reply::Integer(_)));
+        assert_eq!(client.info("protocol"), 17);
+        let refusal = client.call(&["CONFIG", "SET", "cluster-redis-mode", "standalone"]).error();
+        assert!(refusal.contains("upgrade all nodes first"), "{refusal}");
+    }
+    // Release 0.8.0 would speak version 17 in this cluster.
+    let topology = metadata(&sample.directory, 1).persistent_state.latest_topology();
+    let first = topology.nodes.values().find(|node| node.name.text() == "n1").unwrap();
+    let (number, _) = topology.nodes.iter().find(|(_, node)| node.name.text() == "n4").unwrap();
+    let hello = Handshake::new(Purpose::Hello, topology.cluster, *number, ProcessId(NonZeroU64::MIN));
+    for (oldest_protocol, refusal) in [(17, LinkRefusal::Version), (26, LinkRefusal::OtherProcess)] {
+        let mut link = TcpStream::connect(first.peer_address).unwrap();
+        link.write_all(&encode_handshake(&Handshake { oldest_protocol, ..hello })).unwrap();
+        let mut answer = [0; HANDSHAKE_BYTES];
+        link.read_exact(&mut answer).unwrap();
+        assert_eq!(decode_handshake(&answer).unwrap().purpose, Purpose::Refused(refusal));
+    }
+    nodes.push(sample.start_member(4));
+    sample.assert_same_cluster(&nodes);
+    let mut client = Client::connect(nodes[3].address);
+    wait_until("it uses the newest protocol", || {
+        client.info("protocol") == u64::from(ProtocolVersions::OWN.newest)
+    });
+    assert_eq!(client.call(&["PFCOUNT", "sketch"]), Reply::Integer(1));
 }
 
 #[test]
