@@ -20,7 +20,7 @@ use annulus_shared::config::metrics::KEYS_SHOWN;
 use annulus_shared::description::culprits::own_culprits;
 use annulus_shared::description::mirror::describe_member;
 use annulus_shared::description::survey::own_report;
-use annulus_shared::messages::ToWorker;
+use annulus_shared::messages::wake;
 
 use chronicle::Chronicle;
 
@@ -145,7 +145,6 @@ impl Inspection {
 fn add_answer(core: &Core, search: &ClusterSearch, from: NodeNumber, answer: Option<ControlMessage>) {
     search.add(from, answer);
     if let Some(worker) = search.requester.filter(|_| search.is_complete()) {
-        // If the mailbox is full, the worker is awake.
-        let _ = core.shared.mailboxes[worker].send(ToWorker::Collected);
+        wake(&core.shared.mailboxes[worker]);
     }
 }

@@ -6,7 +6,7 @@
 //! ```text
 //! workers ─► journal ─┬─► a short group: the worker itself ──┬─► commit log ◄─ sync: syncs it now and then
 //!    ▲                └─► any other group: the log writer ───┘       ▲
-//!    └── Saved ◄─────────────────────────────┘                      files: segments, snapshots, checks, markers
+//!    └── wake ◄──────────────────────────────┘                      files: segments, snapshots, checks, markers
 //! ```
 
 #![expect(missing_docs, reason = "no user sees this crate, and its fields and accessors name themselves")]

@@ -67,7 +67,7 @@ use annulus_store::{Garbage, Store};
 use background::BackgroundBudget;
 use cluster::ClusterHandle;
 use freeing::Freeing;
-use messages::ToWorker;
+use messages::{ToWorker, wake_all};
 use saving::Saving;
 
 /// Answers a script's command about the node. That code is in a layer above the one that evaluates scripts.
@@ -291,14 +291,11 @@ impl Shared {
     pub fn set_users(&self, table: UserTable, are_up_to_date: bool) {
         let has_changed = self.users.replace(table);
         if has_changed && !self.users.are_up_to_date() {
-            // They may have been right.
+            // Passwords that were refused under outdated users may be valid now.
             self.users.wrong_passwords.forget();
         }
         if has_changed | self.users.set_up_to_date(are_up_to_date) {
-            for mailbox in &self.mailboxes {
-                // If the mailbox is full, the worker is awake, and finds that they have changed.
-                let _ = mailbox.send(ToWorker::UsersChanged);
-            }
+            wake_all(&self.mailboxes);
         }
     }
 
@@ -335,8 +332,7 @@ impl Shared {
 
     fn announce_pause(&self) {
         self.users.review_sessions();
-        // A worker whose mailbox is full is awake.
-        self.mailboxes.iter().for_each(|mailbox| _ = mailbox.send(ToWorker::UsersChanged));
+        wake_all(&self.mailboxes);
     }
 
     /// A description of the cluster at `now`; `None` if the node is standalone.

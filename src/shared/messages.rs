@@ -17,6 +17,7 @@ use annulus_protocol::codec::addresses::NodeAddress;
 use annulus_protocol::codec::handshake::Handshake;
 use annulus_protocol::message::topology::TopologyChange;
 use annulus_reactor::acceptor::Accepted;
+use annulus_reactor::net::mailbox::Mailbox;
 use annulus_reactor::net::stream::Stream;
 use annulus_reactor::scheduler::TaskId;
 
@@ -24,13 +25,11 @@ use annulus_reactor::scheduler::TaskId;
 pub enum ToWorker {
     /// Serve this new client.
     Serve(Accepted),
-    /// Another worker has proxied a connection to you.
+    /// Another worker has moved a connection to you.
     Arrived,
     Layout(ToLayout),
     /// Add your data to a scatter-gather.
     Collect(Arc<ScatterGather>),
-    /// A scatter-gather of yours is complete.
-    Collected,
     /// Adopt this view of the cluster.
     Adopt(Arc<PublishedView>),
     /// The outcome of a change of the topology or of users that a connection has requested.
@@ -44,8 +43,6 @@ pub enum ToWorker {
         requester: Requester,
         outcome: Result<Arc<Account>, Timestamp>,
     },
-    /// Changes that a reply of yours waits for are saved.
-    Saved,
     /// Your inbox has published messages, or that of another worker has room again.
     Channels,
     /// A batch of notices about blocked clients.
@@ -53,11 +50,22 @@ pub enum ToWorker {
     /// A helper has ended a job of your part in the ring.
     Offloaded,
     /// The wakers of some of your tasks were called.
-    Woken,
-    /// Users have changed.
-    UsersChanged,
-    /// Check whether the node is stopping.
-    Stop,
+    TasksWoken,
+    /// Take a turn. In each turn a worker looks at the users, the pause of clients, its role, the kills, the saved
+    /// changes, its scatter-gathers, and whether the node stops.
+    Wake,
+}
+
+/// Has a worker take a turn, in which it finds what the caller has changed.
+#[inline]
+pub fn wake(worker: &Mailbox<ToWorker>) {
+    // A worker whose mailbox is full does not sleep.
+    let _ = worker.send(ToWorker::Wake);
+}
+
+/// Has each of these workers take a turn.
+pub fn wake_all(workers: &[Mailbox<ToWorker>]) {
+    workers.iter().for_each(wake);
 }
 
 /// Messages that a worker leaves to its layout.

@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::messages::ToWorker;
+use crate::messages::{ToWorker, wake_all};
 use annulus_cluster::mirror::Lease;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp, WallTime};
 use annulus_machine::clock::Clock;
@@ -238,8 +238,7 @@ impl MirrorHandle {
         }
         self.role_changes.fetch_add(1, Ordering::AcqRel);
         drop(role);
-        // A worker whose mailbox is full is awake.
-        workers.iter().for_each(|mailbox| _ = mailbox.send(ToWorker::Saved));
+        wake_all(workers);
     }
 
     /// Records that a worker has carried out this change. If its node is no primary, it changes nothing

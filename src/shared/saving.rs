@@ -9,7 +9,7 @@ pub mod until_saved;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use crate::messages::ToWorker;
+use crate::messages::{self, ToWorker};
 use crate::saving::snapshot_requests::SnapshotRequests;
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::Durability;
@@ -350,8 +350,7 @@ impl Saving {
     pub fn answer(&self, mailboxes: &[Mailbox<ToWorker>]) {
         for (waiting, mailbox) in self.waiting.iter().zip(mailboxes) {
             if waiting.load(Ordering::SeqCst) && waiting.swap(false, Ordering::SeqCst) {
-                // If the mailbox is full, the worker is awake.
-                let _ = mailbox.send(ToWorker::Saved);
+                messages::wake(mailbox);
             }
         }
     }

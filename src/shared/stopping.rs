@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::Shared;
-use crate::messages::{ToControl, ToWorker};
+use crate::messages::{ToControl, wake_all};
 use crate::users::registry::UserTask;
 
 impl Shared {
@@ -24,10 +24,7 @@ impl Shared {
     pub fn stop(&self) {
         self.run.stopping.store(true, Ordering::Relaxed);
         self.run.http_stop.notify_one();
-        for mailbox in &self.mailboxes {
-            // If the mailbox is full, the worker was already woken, and checks the flag.
-            let _ = mailbox.send(ToWorker::Stop);
-        }
+        wake_all(&self.mailboxes);
         self.users.send(UserTask::Stop);
         self.turns.wake_observer();
         if let Some(cluster) = &self.cluster {

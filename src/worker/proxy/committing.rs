@@ -15,7 +15,7 @@ use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::sockets::Registry;
 use annulus_mirror::{Mirroring, Reader};
 use annulus_reactor::connection::BySession;
-use annulus_shared::messages::ToWorker;
+use annulus_shared::messages::wake;
 use annulus_shared::mirror::MirrorHandle;
 
 /// Has the groups sent that replies wait for, and asks to be woken when they are committed.
@@ -39,8 +39,7 @@ pub(crate) fn ask_to_commit(
         mirroring.send(Reader { worker: connections.index, registry }, worker.now);
     }
     if first.is_some_and(|first| first <= journal.saved()) {
-        // If the mailbox is full, the worker does not sleep either.
-        let _ = worker.shared.mailboxes[connections.index].send(ToWorker::Saved);
+        wake(&worker.shared.mailboxes[connections.index]);
     }
     release_for_all(connections, worker, mirroring.handle());
     if !connections.service.confirming.for_lease.is_empty() {

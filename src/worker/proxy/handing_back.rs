@@ -28,7 +28,7 @@ use annulus_protocol::codec::mux_link::{MuxFrame, MuxStreamId};
 use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::connection::Received;
 use annulus_reactor::net::input::Input;
-use annulus_shared::messages::ToWorker;
+use annulus_shared::messages::wake_all;
 use annulus_shared::session::binding::Binding;
 use annulus_shared::session::moved::MovedSession;
 use annulus_shared::session::readiness::Readiness;
@@ -45,8 +45,7 @@ pub(super) fn hand_back(
     let Some(mirror) = &worker.shared.mirror else { return false };
     let quiet = &mirror.sessions.quiet;
     if is_quiet && quiet.set(connections.index, term) && quiet.are_all(term) {
-        // A worker whose mailbox is full is awake.
-        worker.shared.mailboxes.iter().for_each(|mailbox| _ = mailbox.send(ToWorker::Saved));
+        wake_all(&worker.shared.mailboxes);
         mirror.wake();
     }
     let are_messages_written = quiet.are_all(term) && connections.service.channels.has_taken_all(worker);

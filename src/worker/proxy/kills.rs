@@ -17,7 +17,7 @@ use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_link::LinkError;
 use annulus_protocol::codec::mux_link::MuxFrame;
-use annulus_shared::messages::ToWorker;
+use annulus_shared::messages::wake_all;
 use annulus_shared::mirror::kills::Kill;
 use annulus_shared::session::client_filter::ClientFilter;
 
@@ -28,8 +28,7 @@ fn publish(worker: &WorkerContext, id: u64, filter: ClientFilter, age_ns: Option
     let before = shared.kills.last();
     let kill = shared.kills.add(Kill::new(id, filter, now, age_ns, shared.mailboxes.len()), now);
     if shared.kills.last() != before {
-        // A worker whose mailbox is full is awake.
-        shared.mailboxes.iter().for_each(|mailbox| _ = mailbox.send(ToWorker::Saved));
+        wake_all(&shared.mailboxes);
     }
     kill
 }

@@ -13,7 +13,7 @@ use annulus_execute::worker_context::WorkerContext;
 use annulus_link::LinkError;
 use annulus_protocol::codec::mux_link::{MuxFrame, PAYLOAD_BYTES_MAX};
 use annulus_reactor::connection::ConnectionId;
-use annulus_shared::messages::{ToLayout, ToWorker};
+use annulus_shared::messages::{ToLayout, ToWorker, wake};
 use annulus_shared::mirror::listing::{AwaitedListing, Listing};
 use annulus_shared::session::client_filter::ClientFilter;
 
@@ -21,8 +21,7 @@ use annulus_shared::session::client_filter::ClientFilter;
 fn release(worker: &WorkerContext, listing: Arc<Listing>) {
     let asker = listing.asker;
     drop(listing);
-    // If the mailbox is full, the worker is awake.
-    let _ = worker.shared.mailboxes[asker].send(ToWorker::Collected);
+    wake(&worker.shared.mailboxes[asker]);
 }
 
 /// Has the other nodes list their connections for a client, if they act as one server.

@@ -19,7 +19,7 @@ use crate::state::layout::Layout;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::message::trace::WaitReason;
 use annulus_shared::clients::scatter_gather::{Collected, ScatterGather, Wanted};
-use annulus_shared::messages::ToWorker;
+use annulus_shared::messages::wake;
 
 /// The state of a worker from which data is collected.
 pub(crate) struct Collector<'w> {
@@ -59,8 +59,7 @@ impl Collector<'_> {
         if gather.add(known)
             && let Some(pending) = gather.requester
         {
-            // If the mailbox is full nothing is lost: the other worker checks periodically.
-            let _ = self.worker.shared.mailboxes[pending].send(ToWorker::Collected);
+            wake(&self.worker.shared.mailboxes[pending]);
         }
     }
 

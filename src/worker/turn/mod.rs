@@ -91,7 +91,7 @@ impl Worker {
         let signal = move || {
             if let Some(shared) = shared.upgrade() {
                 // If the mailbox is full, the next housekeeping finds the wake-ups.
-                let _ = shared.mailboxes[index].send(ToWorker::Woken);
+                let _ = shared.mailboxes[index].send(ToWorker::TasksWoken);
             }
         };
         let connections = Connections::new(index, Features::default(), signal);
@@ -151,7 +151,7 @@ impl Worker {
     fn receive_messages(&mut self, connections: &mut Connections, registry: &Registry) {
         for _ in 0..turn::MAILBOX_MESSAGES {
             let Some(message) = self.context.shared.mailboxes[self.index].receive() else { return };
-            // It has a budget of its own, and may remind the worker again.
+            // Taking the results of helpers has a budget of its own, and may remind the worker again.
             let is_last = matches!(message, ToWorker::Offloaded);
             self.receive(connections, registry, message);
             if is_last {
@@ -188,16 +188,14 @@ impl Worker {
                 context.publishing.set_due(true);
             }
             ToWorker::Offloaded => self.poll_offloaded(),
-            ToWorker::Woken => {
+            ToWorker::TasksWoken => {
                 connections.tasks.receive_wakes();
                 // The group may be open for one of these tasks, which are polled at the end of this turn.
                 let open_group = &mut connections.service.open_group;
                 open_group.expects_own_work |= open_group.until.is_some();
             }
             ToWorker::Channels => context.publishing.set_due(true),
-            // These only wake the loop, which checks its scatter-gather, users, what is saved and `stopping` in every
-            // turn.
-            ToWorker::Collected | ToWorker::Saved | ToWorker::Stop | ToWorker::UsersChanged => {}
+            ToWorker::Wake => {}
         }
     }
 
