@@ -47,6 +47,9 @@ pub enum ProgramError {
     /// No client gets this text, because a helper evaluates the program again.
     #[error("ERR nothing was changed: the command needs more work than a worker does at once")]
     MeterSpent,
+    /// No client gets this text, because the command that was evaluated directly runs again as a program.
+    #[error("ERR nothing was changed: the command must run as a program")]
+    NeedsProgram,
     #[error("ERR nothing was changed: the reply is longer than the limit of {0} bytes: ask for less at once")]
     ReplyTooLong(usize),
     #[error(

@@ -1,7 +1,7 @@
 //! Evaluates a single command directly on the cells of its one or two keys, without a program and its overlay.
 //!
-//! Invariant: the evaluation changes nothing. Its reply and its writes are those of the same command as a program. It
-//! gives up where it would need a further key or would exceed a limit, and a program then has the last word.
+//! Invariant: the evaluation changes nothing. Its reply and its writes are those of the same command as a program. A
+//! command that would use a further key or exceed a limit needs a program, which then has the last word.
 
 use crate::config::work::{STEPS_PER_KEY, STEPS_PER_WORD};
 use crate::estimates::Estimates;
@@ -15,6 +15,7 @@ use annulus_command::elements::check_elements;
 use annulus_command::events::Events;
 use annulus_command::keyspace::held::names_position;
 use annulus_command::parse::Bounds;
+use annulus_command::program_error::ProgramError;
 use annulus_command::spec::{CountedReads, Spec};
 use annulus_command::{Command, CommandError, write_resp};
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
@@ -69,8 +70,8 @@ pub struct Evaluated {
 }
 
 impl Evaluator {
-    /// Evaluates a command on the live cells of its keys, and appends its reply to `out`. Returns `None` if it gives
-    /// up; the caller then removes what was appended.
+    /// Evaluates a command on the live cells of its keys, and appends its reply to `out`. Returns `None` if the command
+    /// needs a program; the caller then removes what was appended.
     #[inline]
     pub fn evaluate_directly(
         &mut self,
@@ -83,18 +84,20 @@ impl Evaluator {
         writes.is_changed = [false; DIRECT_KEYS_MAX];
         events.begin(EventClasses::default());
         let lookups = LookupCounter::default();
-        let mut cells = DirectCells { command, below, writes, estimates, events, gives_up: false, lookups };
+        let mut cells =
+            DirectCells { command, below, writes, estimates, events, needs_program: false, lookups };
         let start = out.len();
         let result = match command.code {
             Code::Collection(run) => cells.run(run, out),
             Code::Parsed(parsed) => cells.run_parsed(parsed.command, out),
         };
         let expired_fields = events.take_expired();
-        if cells.gives_up || command.meter.is_spent() || out.len() - start > command.reply_bytes_max {
+        if cells.needs_program || command.meter.is_spent() || out.len() - start > command.reply_bytes_max {
             return None;
         }
         let error = match result {
             Ok(()) => None,
+            // The command may have stopped halfway, and a program decides what its client gets.
             Err(CommandError::Damaged | CommandError::Program(_) | CommandError::AnswerTooLarge(_)) => {
                 return None;
             }
@@ -114,7 +117,8 @@ struct DirectCells<'a> {
     writes: &'a mut DirectWrites,
     estimates: &'a mut Estimates,
     events: &'a Events,
-    gives_up: bool,
+    /// Whether the evaluation is void, whatever the command returns.
+    needs_program: bool,
     lookups: LookupCounter,
 }
 
@@ -144,7 +148,7 @@ impl DirectCells<'_> {
         };
         let result = run(&mut call);
         // Only a program becomes a waiter.
-        self.gives_up |= call.blocked.is_some();
+        self.needs_program |= call.blocked.is_some();
         if counted == CountedReads::OnlyKey {
             self.count_lookup();
         }
@@ -182,7 +186,7 @@ impl DirectCells<'_> {
     #[inline(always)]
     fn found(&mut self, key: &[u8]) -> Option<Found<'_>> {
         let number = self.number_of(key);
-        self.gives_up |= number.is_none();
+        self.needs_program |= number.is_none();
         let number = number?;
         self.lookups.last =
             Some(self.writes.get(number).map_or(self.below[number].is_some(), |it| it.exists));
@@ -196,7 +200,7 @@ impl DirectCells<'_> {
         key: &[u8],
         write: impl FnOnce(&mut Written, &[u8]) -> Result<bool, CommandError>,
     ) -> Result<(), CommandError> {
-        let Some(number) = self.number_of(key) else { return self.give_up() };
+        let Some(number) = self.number_of(key) else { return self.leave_to_program() };
         let below = self.below[number];
         let written = &mut self.writes.written[number];
         if !self.writes.is_changed[number] {
@@ -206,16 +210,16 @@ impl DirectCells<'_> {
             Ok(is_changed) => self.writes.is_changed[number] |= is_changed,
             Err(CommandError::WrongType) => return Err(CommandError::WrongType),
             // The edits cannot be undone.
-            Err(_) => return self.give_up(),
+            Err(_) => return self.leave_to_program(),
         }
         Ok(())
     }
 
-    /// Ends the command with an error that no client gets.
+    /// Ends the command, so that a program runs it again.
     #[cold]
-    const fn give_up(&mut self) -> Result<(), CommandError> {
-        self.gives_up = true;
-        Err(CommandError::Damaged)
+    const fn leave_to_program(&mut self) -> Result<(), CommandError> {
+        self.needs_program = true;
+        Err(CommandError::Program(ProgramError::NeedsProgram))
     }
 }
 
@@ -243,7 +247,7 @@ impl Cells for DirectCells<'_> {
         let Some(cell) =
             source.and_then(|it| self.below[it]).filter(|it| it.value.len() < LONG_VALUE_BYTES_MIN)
         else {
-            return self.give_up();
+            return self.leave_to_program();
         };
         self.command.meter.charge_copy(0, 2 * cell.value.len())?;
         let Current { value, expires_at, value_type, .. } = cell;
