@@ -30,7 +30,7 @@ use annulus_store::Store;
 /// The result of an attempt, and its continuation if it has one.
 pub(crate) type Ended = (Result<Outcome, CommandError>, Option<Box<dyn Continuation>>);
 
-/// Lets an attempt go on for the client of this task. Returns `None` as its end if it was cancelled.
+/// Lets an attempt go on for the client of this task. Returns `None` as its end if it was abandoned.
 ///
 /// # Errors
 /// The poll of the task, if the attempt waits.
@@ -58,7 +58,7 @@ pub(crate) fn poll_attempt(
     }
     match step {
         Step::Ended(result, finished) => Ok(Some((result, finished))),
-        Step::Cancelled => Ok(None),
+        Step::Abandoned => Ok(None),
         Step::Sleeps(reason, culprit) => {
             context.culprit = culprit;
             Err(Poll::Wait(reason))

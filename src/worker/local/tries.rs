@@ -5,7 +5,7 @@
 //! locks its keys or goes ahead, and a helper sleeps in the queue of a shard that stays taken. A large program locks
 //! and keeps a read set of its keys while a helper evaluates it, so other commands rarely outdate its result; after a
 //! few evaluations the helper runs it under the locks of its shards. The try of a woken client waits for no key lock.
-//! A command batch waits only for its shard, and fails at any other obstacle.
+//! A command batch waits only for its shard, and is abandoned at any other obstacle.
 
 use std::mem;
 use std::sync::Arc;
@@ -17,7 +17,6 @@ use crate::config::program::{
 use crate::config::work::STEPS_PER_LOCKED_SHARD;
 use crate::local::continuation::Continuation;
 use annulus_command::CommandError;
-use annulus_command::program_error::ProgramError;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_execute::carry_out::{ExecutionMode, carry_out};
@@ -69,23 +68,23 @@ impl Work {
         }
     }
 
-    /// Does what [`try_once`](Self::try_once) does, on a helper. A try that is cancelled meets an obstacle.
+    /// Does what [`try_once`](Self::try_once) does, on a helper. Returns `None` if the command was cancelled before.
     fn commit(
         &mut self,
         worker: &mut WorkerContext,
         job: &Job,
         mode: ExecutionMode<'_>,
         outcome: Outcome,
-    ) -> Tried {
+    ) -> Option<Tried> {
         let shared = Arc::clone(&worker.shared);
         let _committing = job.command.as_ref().map(|command| shared.helpers.begin_commit(command));
         let has_ended = |tried: &Tried| matches!(tried, Ok(Some(_)) | Err(Stop::Failed(_)));
-        job.commit.run(|| self.try_once(worker, mode, outcome), has_ended).unwrap_or(Err(Stop::LARGE))
+        job.commit.run(|| self.try_once(worker, mode, outcome), has_ended)
     }
 
     /// Evaluates a large program without locks, and stores its result. If that is outdated and it `is_last`, the
     /// program runs under the locks.
-    fn evaluate(&mut self, worker: &mut WorkerContext, job: &Job, is_last: bool) -> Tried {
+    fn evaluate(&mut self, worker: &mut WorkerContext, job: &Job, is_last: bool) -> Option<Tried> {
         let Self::Program { program, read_set_guard, .. } = self else {
             unreachable!("only programs are evaluated")
         };
@@ -93,7 +92,7 @@ impl Work {
         let tried = self.commit(worker, job, ExecutionMode::Evaluated(&evaluated), outcome);
         // The block frees the writes, which must not stay beside those of a further evaluation.
         let Evaluated { read_set_guard: outdated, hashes, memory, .. } = { evaluated };
-        match (tried, &mut *self) {
+        match (tried?, &mut *self) {
             (Err(Stop::Retry(_)), _) if is_last => {
                 let mode = ExecutionMode::Whole { locks_all: hashes.is_none(), memory: &memory };
                 let turns = Arc::clone(&worker.shared.turns);
@@ -101,9 +100,9 @@ impl Work {
             }
             (tried @ Err(Stop::Retry(_)), Self::Program { read_set_guard, .. }) => {
                 *read_set_guard = Some(outdated);
-                tried
+                Some(tried)
             }
-            (tried, _) => tried,
+            (tried, _) => Some(tried),
         }
     }
 
@@ -134,7 +133,7 @@ enum State {
     /// Its last try has met this obstacle, or has only used up its budget.
     OnWorker(Box<Work>, Option<Obstacle>),
     /// The reason says whether the helper works, or only waits for a shard.
-    OnHelper(Delegated<(Box<Work>, Tried)>, WaitReason),
+    OnHelper(Delegated<(Box<Work>, Option<Tried>)>, WaitReason),
     Ended,
 }
 
@@ -142,8 +141,8 @@ enum State {
 pub(crate) enum Step {
     /// A program has this outcome, or the continuation is finished.
     Ended(Result<Outcome, CommandError>, Option<Box<dyn Continuation>>),
-    /// It was cancelled, and its last try has done nothing.
-    Cancelled,
+    /// The last try has done nothing, and no further one follows.
+    Abandoned,
     /// Its waker will be called. A large command may be the cause.
     Sleeps(WaitReason, Option<Arc<Culprit>>),
     /// It goes on in the next turn.
@@ -280,10 +279,11 @@ impl FurtherTries {
                         return Step::Sleeps(reason, self.culprit(worker, reason, None));
                     };
                     self.spent_ns += spent_ns;
-                    ended
+                    let (work, Some(tried)) = ended else { return Step::Abandoned };
+                    (work, tried)
                 }
-                State::Ended => return Step::Cancelled,
-                State::OnWorker(..) if self.commit.is_cancelled() => return Step::Cancelled,
+                State::Ended => return Step::Abandoned,
+                State::OnWorker(..) if self.commit.is_cancelled() => return Step::Abandoned,
                 State::OnWorker(mut work, obstacle) => {
                     if let Some(step) = self.wait(worker, &work, obstacle, waker, describe) {
                         self.state = State::OnWorker(work, obstacle);
@@ -305,7 +305,7 @@ impl FurtherTries {
                     continue;
                 }
                 Err(Stop::Retry(obstacle)) if obstacle != Obstacle::SHARD && work.is_command_batch() => {
-                    Err(ProgramError::Contended.into())
+                    return Step::Abandoned;
                 }
                 Err(Stop::Retry(obstacle)) => {
                     self.keep(worker, work, Some(obstacle));
