@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! reader ─► seqlock of shard ──┬─ open ─► undo records: the keys as they were before the writer began
-//!                              └────────► view: DashMap's table, and a few recent keys
+//!                              └────────► view: a hash table, and a few recent keys
 //! ```
 
 pub(crate) mod grace;

@@ -1,4 +1,4 @@
-//! The hash table: cells in the shards of a DashMap, with hashes that are computed once per request.
+//! The hash table: cells in shards under the locks of a DashMap, with hashes that are computed once per request.
 //!
 //! Invariant: a write locks one shard, once; one on several keys locks their shards in ascending order. A shard is an
 //! arc of the ring (`arcs`). This file does not know expiry, conditions or memory limits.
@@ -55,7 +55,8 @@ use crate::shard_lock::shard_queue::{ShardQueue, Standard};
 use crate::table::arcs::Arcs;
 use crate::table::commit::Outlets;
 use crate::table::entry::Entry;
-use crate::table::shard::{Detached, Head, Owner, Shard};
+use crate::table::locks::Guarded;
+use crate::table::shard::{Detached, Head, Shard};
 use crate::table::shard_notes::ShardNotes;
 use crate::table::uses::Uses;
 use annulus_core::cell_size::SLOT_BYTES;
@@ -67,8 +68,8 @@ use annulus_core::types::{KeyHash, STAMP_COUNTER_BITS, Stamp, TAG_BITS, Token};
 const _: () = assert!(SLOT_BYTES == size_of::<Slot<AtomicU64>>() + 1);
 
 pub(crate) struct Table {
-    /// Its hasher is never called, because every access passes its hash.
-    map: DashMap<Slot<AtomicU64>, (), RandomState>,
+    /// The map supplies a lock for each shard, and holds no keys.
+    locks: DashMap<(), (), RandomState>,
     heads: Box<[Head]>,
     pub(crate) queues: Box<[ShardQueue<Standard, QUEUE_PASSES_MAX>]>,
     pub(crate) outlets: Outlets,
@@ -96,7 +97,7 @@ impl Table {
     pub(crate) fn new(shards: usize, seed: u64) -> Self {
         assert!(shards.is_power_of_two() && shards > 1, "the number of shards is a power of two above 1");
         Self {
-            map: DashMap::with_capacity_and_hasher_and_shard_amount(0, RandomState::new(), shards),
+            locks: DashMap::with_capacity_and_hasher_and_shard_amount(0, RandomState::new(), shards),
             heads: (0..shards).map(|_| Head::default()).collect(),
             queues: (0..shards).map(|_| ShardQueue::default()).collect(),
             outlets: Outlets::new(shards),
@@ -122,7 +123,7 @@ impl Table {
         self.heads.len()
     }
 
-    /// The shard of a token. DashMap itself would choose another one, and is never asked.
+    /// The shard of a token.
     #[inline(always)]
     pub(crate) fn shard_of(&self, token: Token) -> usize {
         self.arcs.shard_of(token)
@@ -130,9 +131,9 @@ impl Table {
 
     /// The shard of a hash, with its seqlock, its head and its lock.
     #[inline(always)]
-    fn parts_of(&self, hash: KeyHash) -> (usize, &SeqLock<AtomicU64>, &Head, &RwLock<Owner>) {
+    fn parts_of(&self, hash: KeyHash) -> (usize, &SeqLock<AtomicU64>, &Head, &RwLock<Guarded>) {
         let index = self.shard_of(hash.token());
-        let locks = self.map.shards();
+        let locks = self.locks.shards();
         // SAFETY: there are as many arcs as seqlocks, heads and locks. This saves each request several checks of
         // bounds.
         unsafe {
@@ -163,8 +164,8 @@ impl Table {
     }
 
     #[inline]
-    fn lock(&self, shard: usize) -> &RwLock<Owner> {
-        &self.map.shards()[shard]
+    fn lock(&self, shard: usize) -> &RwLock<Guarded> {
+        &self.locks.shards()[shard]
     }
 
     /// The first step of a batch: prefetches the probable slot, and what an operation needs of its shard. That is also
@@ -358,11 +359,9 @@ impl Table {
 
 impl Drop for Table {
     fn drop(&mut self) {
-        for (head, lock) in self.heads.iter().zip(self.map.shards_mut()) {
-            // SAFETY: this is the head's table, and `&mut self` excludes readers.
-            drop(unsafe {
-                head.published.publish(lock.get_mut(), None).map(|view| Detached::new(view, None))
-            });
+        for head in &self.heads {
+            // SAFETY: `&mut self` excludes readers and writers.
+            drop(unsafe { head.published.publish(None).map(|view| Detached::new(view, None)) });
         }
     }
 }

@@ -12,7 +12,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 
 use annulus::store::lock_free::reader::{Met, read, read_quiet};
 use annulus::store::lock_free::slots::{
-    ADDRESS_BITS, OwnedView, Owner, Published, View, table_of, with_fingerprint,
+    ADDRESS_BITS, OwnedView, Published, View, table_of, with_fingerprint,
 };
 use annulus::store::lock_free::undo::{Before, SeqLock, Sequence, Undo};
 use annulus::store::lock_free::word::Word;
@@ -151,7 +151,6 @@ impl Shards {
 /// Does what the store's writer and its commits do, unless one of the [`CLAUSES`] is weakened.
 pub(super) struct Writer<'s> {
     shards: &'s Arc<Shards>,
-    tables: [Owner<Modelled>; 2],
     undo: Undo<Modelled>,
     opened: Vec<usize>,
     kept: Vec<Box<dyn std::any::Any>>,
@@ -174,8 +173,7 @@ pub(super) const CLAUSES: [&str; 11] = [
 impl<'s> Writer<'s> {
     /// Gives each of these keys the value 1. A page has room for one record.
     pub(super) fn of(shards: &'s Arc<Shards>, keys: &[u64]) -> Self {
-        let (tables, undo) = (Default::default(), Undo::new(7));
-        let mut writer = Self { shards, tables, undo, opened: Vec::new(), kept: Vec::new() };
+        let mut writer = Self { shards, undo: Undo::new(7), opened: Vec::new(), kept: Vec::new() };
         (0..2).for_each(|index| writer.publish(index, Some(OwnedView::of(table_of(4)))));
         keys.iter().for_each(|key| writer.replace(*key, 1));
         writer.commit(1);
@@ -188,8 +186,8 @@ impl<'s> Writer<'s> {
     }
 
     fn publish(&mut self, index: usize, view: Option<OwnedView<Modelled>>) {
-        // SAFETY: the table is that of this shard, and the former view is kept.
-        let former = unsafe { self.shards.views[index].publish(&mut self.tables[index], view) };
+        // SAFETY: no other writer runs, and the former view is kept.
+        let former = unsafe { self.shards.views[index].publish(view) };
         self.kept.push(Box::new(former));
     }
 

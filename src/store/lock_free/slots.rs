@@ -6,12 +6,11 @@
 #![allow(unsafe_code)]
 
 use std::marker::PhantomData;
-use std::mem::{self, ManuallyDrop};
+use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
-use dashmap::SharedValue;
 use hashbrown::raw::RawTable;
 
 use super::processor::{first_match, prefetch};
@@ -42,43 +41,25 @@ const RECENT_FILLED_MAX: usize = 8;
 pub(crate) const WINDOW_PLACES: usize = 32;
 pub(crate) const WINDOW_SLOTS: usize = 2 * WINDOW_PLACES;
 
-/// A slot of DashMap's table.
+/// A slot of a shard's table.
 pub struct Slot<W>(W);
 
-type Bucket<W> = (Slot<W>, SharedValue<()>);
-
 /// The table of a shard. Its memory comes from the slabs.
-pub type Settled<W> = RawTable<Bucket<W>, TableAllocator>;
-
-/// That table as DashMap has it behind the shard's lock, while it is published.
-pub type Owner<W> = RawTable<Bucket<W>>;
+pub type Settled<W> = RawTable<Slot<W>, TableAllocator>;
 
 impl<W: Word> Slot<W> {
-    fn of(word: u64) -> (Self, SharedValue<()>) {
+    fn of(word: u64) -> Self {
         let slot = W::default();
         slot.store(word, Relaxed);
-        (Self(slot), SharedValue::new(()))
+        Self(slot)
     }
 }
 
 impl<W: Word> Clone for Slot<W> {
     #[inline]
     fn clone(&self) -> Self {
-        Self::of(self.0.load(Relaxed)).0
+        Self::of(self.0.load(Relaxed))
     }
-}
-
-// DashMap requires these of its keys, and never calls them: each access brings its own hash and comparison.
-impl<W> PartialEq for Slot<W> {
-    fn eq(&self, other: &Self) -> bool {
-        std::ptr::eq(self, other)
-    }
-}
-
-impl<W> Eq for Slot<W> {}
-
-impl<W> std::hash::Hash for Slot<W> {
-    fn hash<H: std::hash::Hasher>(&self, _: &mut H) {}
 }
 
 /// The word of a cell with the fingerprint of its hash. Its bits choose neither the shard nor, in tables of up to a
@@ -128,10 +109,9 @@ pub fn table_of<W>(buckets: usize) -> Settled<W> {
     table
 }
 
-/// The slots of a shard between two times at which it settles. It does not own the cells, and fills one cache line.
+/// The slots of a shard between two times at which it settles. A view owns no cells, and fills one cache line.
 #[repr(align(64))]
 pub struct View<W> {
-    /// While the view is published, DashMap has an alias of this.
     settled: Settled<W>,
     /// Searched by linear probing.
     recent: Box<[W]>,
@@ -179,11 +159,11 @@ impl<W: Word> View<W> {
     #[inline(always)]
     fn find_settled(&self, hash: u64, mut is_key: impl FnMut(u64) -> bool) -> Option<(&W, u64)> {
         let mut word = EMPTY;
-        let settled = self.settled.get(hash, |(slot, _)| {
+        let settled = self.settled.get(hash, |slot| {
             word = slot.0.load(Acquire);
             may_be(word, hash) && is_key(word)
         });
-        settled.map(|(slot, _)| (&slot.0, word))
+        settled.map(|slot| (&slot.0, word))
     }
 
     /// The same among the recent keys.
@@ -202,7 +182,7 @@ impl<W: Word> View<W> {
     /// A slot in which a search would find a new key; `None` if the shard must settle first.
     #[inline]
     pub fn vacancy(&self, hash: u64) -> Option<&W> {
-        if let Some((slot, _)) = self.settled.get(hash, |(slot, _)| slot.0.load(Relaxed) == REMOVED) {
+        if let Some(slot) = self.settled.get(hash, |slot| slot.0.load(Relaxed) == REMOVED) {
             return Some(&slot.0);
         }
         let used = self.recent_used.load(Relaxed) as usize;
@@ -252,7 +232,7 @@ impl<W: Word> View<W> {
     #[inline]
     pub(crate) fn all(&self) -> impl Iterator<Item = (&W, u64)> {
         // SAFETY: the table outlives the iterator, and keeps its shape.
-        let settled = unsafe { self.settled.iter().map(|bucket| &bucket.as_ref().0.0) };
+        let settled = unsafe { self.settled.iter().map(|bucket| &bucket.as_ref().0) };
         settled.chain(&self.recent).filter_map(with_word)
     }
 
@@ -277,7 +257,7 @@ impl<W: Word> View<W> {
         // SAFETY: the bucket exists and is full, and the table outlives the reference.
         with_word(unsafe {
             (place < table.buckets() && table.is_bucket_full(place))
-                .then(|| &table.bucket(place).as_ref().0.0)?
+                .then(|| &table.bucket(place).as_ref().0)?
         })
     }
 
@@ -294,7 +274,7 @@ impl<W: Word> View<W> {
             count += usize::from(unsafe { table.is_bucket_full(place) });
         }
         // SAFETY: these buckets exist and are full, and the table outlives the references.
-        let settled = full[..count].iter().map(|place| unsafe { &table.bucket(*place).as_ref().0.0 });
+        let settled = full[..count].iter().map(|place| unsafe { &table.bucket(*place).as_ref().0 });
         let shift = self.places().trailing_zeros() - self.recent.len().trailing_zeros();
         let recent = self.recent.iter().skip(first >> shift).take(WINDOW_PLACES >> shift);
         settled.chain(recent).fold(0, |count, slot| {
@@ -334,7 +314,7 @@ impl<W: Word> View<W> {
             // SAFETY: the table is not shared, and erasing the bucket just yielded is allowed while iterating.
             unsafe {
                 for bucket in table.iter() {
-                    if with_word(&bucket.as_ref().0.0).is_none_or(|(_, word)| !keeps(word)) {
+                    if with_word(&bucket.as_ref().0).is_none_or(|(_, word)| !keeps(word)) {
                         table.erase(bucket);
                     }
                 }
@@ -440,7 +420,7 @@ impl<W> Layout<W> {
 
     #[inline(always)]
     pub(crate) fn slot(&self, bucket: usize) -> *const W {
-        const { assert!(size_of::<Bucket<W>>() == size_of::<W>()) };
+        const { assert!(size_of::<Slot<W>>() == size_of::<W>()) };
         self.control.cast::<W>().wrapping_sub(bucket + 1)
     }
 }
@@ -518,17 +498,14 @@ impl<W: Word> Published<W> {
         unsafe { pointer::<View<W>>(self.address()).as_ref() }
     }
 
-    /// Publishes another view, whose table DashMap takes, and returns the former one.
+    /// Publishes another view, and returns the former one.
     ///
     /// # Safety
-    /// `owner` is DashMap's table of this shard, which only this function changes. The former view is dropped only
-    /// when no reader can have it.
-    pub unsafe fn publish(&self, owner: &mut Owner<W>, new: Option<OwnedView<W>>) -> Option<OwnedView<W>> {
+    /// No other thread publishes a view of this shard meanwhile. The former view is dropped only when no reader can
+    /// have it.
+    pub unsafe fn publish(&self, new: Option<OwnedView<W>>) -> Option<OwnedView<W>> {
         let new = new.map(ManuallyDrop::new);
         let former = NonNull::new(pointer(self.view.load(Relaxed)));
-        // SAFETY: DashMap's alias of the table is never dropped, and neither alias changes the table's shape.
-        let alias = new.as_ref().map_or_else(RawTable::new, |new| unsafe { alias_of(&new.settled) });
-        mem::forget(mem::replace(owner, alias));
         let table = |view: &View<W>| {
             address(view.settled.data_end().as_ptr()) << LOG_BITS | u64::from(view.buckets().ilog2())
         };
@@ -536,18 +513,4 @@ impl<W: Word> Published<W> {
         self.table.store(new.as_ref().map_or(0, |new| table(new)), Release);
         former.map(OwnedView)
     }
-}
-
-/// The same table with the type that DashMap demands.
-///
-/// # Safety
-/// The result is neither dropped nor changed.
-unsafe fn alias_of<W>(table: &Settled<W>) -> Owner<W> {
-    const { assert!(size_of::<Settled<W>>() == size_of::<Owner<W>>()) };
-    // SAFETY: the two differ only in an allocator without bytes. That their fields agree is asserted before any use.
-    let alias = ManuallyDrop::new(unsafe { mem::transmute_copy::<_, Owner<W>>(table) });
-    assert!(
-        (alias.data_end(), alias.buckets(), alias.len()) == (table.data_end(), table.buckets(), table.len())
-    );
-    ManuallyDrop::into_inner(alias)
 }

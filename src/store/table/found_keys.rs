@@ -147,11 +147,11 @@ impl<'l, 't, const N: usize> FoundKeys<'l, 't, N> {
         for (is_outdated, other) in self.is_outdated.iter_mut().zip(&*indexes) {
             *is_outdated |= *other == index;
         }
-        let Some(Guard::Exclusive(owner)) = &mut guards[if index == indexes[0] { 0 } else { number }] else {
+        let Some(Guard::Exclusive(lock)) = &mut guards[if index == indexes[0] { 0 } else { number }] else {
             unreachable!("only an exclusive lock allows a change")
         };
         // SAFETY: the lock is that of this index, and the shard has not changed since the key was found in it.
-        unsafe { Entry::of(committing.table, committing.writer(index, owner), self.keys[number].0, found) }
+        unsafe { Entry::of(committing.table, committing.writer(index, lock), self.keys[number].0, found) }
     }
 }
 

@@ -11,7 +11,8 @@ use dashmap::RwLockWriteGuard;
 
 use super::commit::with_idle_undo;
 use super::entry::Entry;
-use super::shard::{Found, Owner};
+use super::locks::Guarded;
+use super::shard::Found;
 use super::writer::Exclusive;
 use super::{LockMode, ShardWouldBlock, Table, Writing};
 use crate::cell::CellRef;
@@ -24,9 +25,9 @@ use annulus_core::types::{KeyHash, ValueType};
 pub(crate) struct LockedSlot<'t> {
     table: &'t Table,
     index: usize,
-    lock: RwLockWriteGuard<'t, Owner>,
+    lock: RwLockWriteGuard<'t, Guarded>,
     hash: KeyHash,
-    /// It is not lent beyond a borrow of the slot.
+    /// The cell is not lent beyond a borrow of the slot.
     found: Option<Found<'t>>,
 }
 

@@ -9,14 +9,19 @@
 use std::mem::ManuallyDrop;
 use std::ops::Deref;
 
-use dashmap::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use dashmap::{RwLock, RwLockReadGuard, RwLockWriteGuard, SharedValue};
+use hashbrown::raw::RawTable;
 
 use super::Table;
 use crate::config::retired::WRITER_PAUSE;
 use crate::shard_lock::mode::{LockMode, ShardWouldBlock};
 use crate::table::commit::Commit;
-use crate::table::shard::{Owner, Shard};
+use crate::table::shard::Shard;
 use crate::table::writer::{Exclusive, Parts, Writer};
+
+/// What DashMap keeps behind the lock of a shard: a table that stays empty. The cells are reached through the shard's
+/// head, also by readers without the lock.
+pub(super) type Guarded = RawTable<((), SharedValue<()>)>;
 
 /// The result of an operation that [sleeps](LockMode::Sleeps).
 #[inline(always)]
@@ -35,14 +40,14 @@ pub enum Access {
 
 /// The lock of a shard, of either kind.
 pub(super) enum Guard<'t> {
-    Shared(#[expect(dead_code, reason = "it is only held")] RwLockReadGuard<'t, Owner>),
-    Exclusive(RwLockWriteGuard<'t, Owner>),
+    Shared(#[expect(dead_code, reason = "it is only held")] RwLockReadGuard<'t, Guarded>),
+    Exclusive(RwLockWriteGuard<'t, Guarded>),
 }
 
 /// A shard under a shared lock.
 pub(crate) struct Reading<'t> {
     shard: &'t Shard,
-    _lock: RwLockReadGuard<'t, Owner>,
+    _lock: RwLockReadGuard<'t, Guarded>,
 }
 
 impl Deref for Reading<'_> {
@@ -62,18 +67,13 @@ pub(super) struct Committing<'t> {
 
 impl Committing<'_> {
     /// # Safety
-    /// `owner` is locked, and is the table of the shard with this index.
+    /// `_lock` is borrowed from the exclusive lock of the shard with this index.
     #[inline(always)]
-    pub(super) unsafe fn writer<'w>(&'w mut self, index: usize, owner: &'w mut Owner) -> Writer<'w> {
+    pub(super) unsafe fn writer<'w>(&'w mut self, index: usize, _lock: &'w mut Guarded) -> Writer<'w> {
         let Table { heads, outlets, notes, seed, .. } = self.table;
         // SAFETY: the holder of the locks keeps to the order that this type demands.
         unsafe {
-            Writer::new(
-                Parts { head: &heads[index], outlets, notes, seed: *seed },
-                index,
-                owner,
-                &mut self.commit,
-            )
+            Writer::new(Parts { head: &heads[index], outlets, notes, seed: *seed }, index, &mut self.commit)
         }
     }
 
@@ -93,7 +93,7 @@ impl Drop for Committing<'_> {
 /// A shard under its exclusive lock.
 pub(crate) struct Writing<'t> {
     index: usize,
-    lock: RwLockWriteGuard<'t, Owner>,
+    lock: RwLockWriteGuard<'t, Guarded>,
     committing: Committing<'t>,
 }
 
@@ -142,7 +142,7 @@ impl Drop for Writing<'_> {
 
 impl Table {
     #[inline(always)]
-    fn reading_under<'t>(&'t self, index: usize, lock: RwLockReadGuard<'t, Owner>) -> Reading<'t> {
+    fn reading_under<'t>(&'t self, index: usize, lock: RwLockReadGuard<'t, Guarded>) -> Reading<'t> {
         // SAFETY: callers pass the lock of this index.
         Reading { shard: unsafe { self.heads[index].locked() }, _lock: lock }
     }
@@ -151,7 +151,7 @@ impl Table {
     pub(super) fn writing_under<'t>(
         &'t self,
         index: usize,
-        lock: RwLockWriteGuard<'t, Owner>,
+        lock: RwLockWriteGuard<'t, Guarded>,
     ) -> Writing<'t> {
         Writing { index, lock, committing: Committing { table: self, commit: Commit::default() } }
     }
@@ -186,7 +186,7 @@ impl Table {
         &self,
         index: usize,
         lock_mode: LockMode,
-    ) -> Result<RwLockReadGuard<'_, Owner>, ShardWouldBlock> {
+    ) -> Result<RwLockReadGuard<'_, Guarded>, ShardWouldBlock> {
         self.contend(index, lock_mode, || self.lock(index).try_read(), || self.lock(index).read())
     }
 
@@ -196,7 +196,7 @@ impl Table {
         &self,
         index: usize,
         lock_mode: LockMode,
-    ) -> Result<RwLockWriteGuard<'_, Owner>, ShardWouldBlock> {
+    ) -> Result<RwLockWriteGuard<'_, Guarded>, ShardWouldBlock> {
         self.contend(index, lock_mode, || self.lock(index).try_write(), || self.lock(index).write())
     }
 
@@ -232,9 +232,9 @@ impl Table {
     pub(super) fn lock_to_write<'t>(
         &'t self,
         index: usize,
-        lock: &'t RwLock<Owner>,
+        lock: &'t RwLock<Guarded>,
         lock_mode: LockMode,
-    ) -> Result<RwLockWriteGuard<'t, Owner>, ShardWouldBlock> {
+    ) -> Result<RwLockWriteGuard<'t, Guarded>, ShardWouldBlock> {
         self.simulate_contention(lock_mode)?;
         match self.try_write_uncongested(lock) {
             Some(guard) => Ok(guard),
@@ -257,7 +257,7 @@ impl Table {
     }
 
     #[inline(always)]
-    fn try_write_uncongested<'t>(&self, lock: &'t RwLock<Owner>) -> Option<RwLockWriteGuard<'t, Owner>> {
+    fn try_write_uncongested<'t>(&self, lock: &'t RwLock<Guarded>) -> Option<RwLockWriteGuard<'t, Guarded>> {
         if self.is_uncongested() { lock.try_write() } else { None }
     }
 
@@ -267,7 +267,7 @@ impl Table {
         &self,
         index: usize,
         lock_mode: LockMode,
-    ) -> Result<RwLockWriteGuard<'_, Owner>, ShardWouldBlock> {
+    ) -> Result<RwLockWriteGuard<'_, Guarded>, ShardWouldBlock> {
         self.admit_writer(lock_mode)?;
         self.contend_to_write(index, lock_mode)
     }

@@ -291,12 +291,12 @@ impl<'t> Locked<'t> {
 
     #[inline(always)]
     fn writer_at(&mut self, place: usize) -> Writer<'_> {
-        let LockedShard { index, guard: Guard::Exclusive(owner), slot, .. } = &mut self.guards[place] else {
+        let LockedShard { index, guard: Guard::Exclusive(lock), slot, .. } = &mut self.guards[place] else {
             unreachable!("only an exclusive lock allows a change")
         };
         slot.set(None);
         // SAFETY: the lock is that of this index.
-        unsafe { self.committing.writer(*index as usize, owner) }
+        unsafe { self.committing.writer(*index as usize, lock) }
     }
 
     /// Counts a use of the key with this hash, whose shard must be locked.

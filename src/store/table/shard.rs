@@ -11,12 +11,9 @@ use crate::cell::{AGE_UNIT, Cell, CellRef, just_used, with_uses};
 use crate::config::store::SHRINK_BUCKETS_MIN;
 use crate::lock_free::processor::{CACHE_LINE_BYTES, prefetch};
 use crate::lock_free::slots::{
-    self, OwnedView, Published, View, WINDOW_PLACES, WINDOW_SLOTS, buckets_for, bytes_of, table_of,
+    OwnedView, Published, View, WINDOW_PLACES, WINDOW_SLOTS, buckets_for, bytes_of, table_of,
 };
 use annulus_core::types::KeyHash;
-
-/// DashMap's table of a shard.
-pub(crate) type Owner = slots::Owner<AtomicU64>;
 
 /// Number of cells that a walk over a shard prefetches.
 const WALKED_AHEAD: usize = 8;

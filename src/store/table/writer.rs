@@ -11,11 +11,11 @@ use crate::lock_free::slots::{OwnedView, View, buckets_for, with_fingerprint};
 use crate::lock_free::undo::Before;
 use crate::memory::retired::Retiree;
 use crate::table::commit::{Commit, Outlets};
-use crate::table::shard::{Detached, Found, Head, Owner, Shard};
+use crate::table::shard::{Detached, Found, Head, Shard};
 use crate::table::shard_notes::ShardNotes;
 use annulus_core::types::KeyHash;
 
-/// What a writer changes of a store, beside DashMap's table.
+/// What a writer changes of a store.
 #[derive(Clone, Copy)]
 pub(crate) struct Parts<'w> {
     pub(crate) head: &'w Head,
@@ -28,7 +28,6 @@ pub(crate) struct Parts<'w> {
 pub(crate) struct Writer<'w> {
     parts: Parts<'w>,
     pub(crate) index: usize,
-    owner: &'w mut Owner,
     pub(crate) commit: &'w mut Commit,
 }
 
@@ -44,7 +43,7 @@ pub(crate) trait Exclusive: Sized {
 impl Exclusive for Writer<'_> {
     #[inline(always)]
     fn writer(&mut self) -> Writer<'_> {
-        Writer { parts: self.parts, index: self.index, owner: self.owner, commit: self.commit }
+        Writer { parts: self.parts, index: self.index, commit: self.commit }
     }
 }
 
@@ -55,22 +54,17 @@ pub(crate) fn signed(bytes: usize) -> i64 {
 
 impl<'w> Writer<'w> {
     /// # Safety
-    /// `owner` is DashMap's table of the shard with this head. The commit is finished before that is unlocked, and
-    /// ends only afterwards.
+    /// The shard with this head is locked exclusively for `'w`. The commit is finished before the shard is unlocked,
+    /// and ends only afterwards.
     #[inline(always)]
-    pub(crate) const unsafe fn new(
-        parts: Parts<'w>,
-        index: usize,
-        owner: &'w mut Owner,
-        commit: &'w mut Commit,
-    ) -> Self {
-        Self { parts, index, owner, commit }
+    pub(crate) const unsafe fn new(parts: Parts<'w>, index: usize, commit: &'w mut Commit) -> Self {
+        Self { parts, index, commit }
     }
 
     /// The shard. Its slots that were found before it has settled must not be changed afterwards.
     #[inline(always)]
     pub(crate) fn shard(&self) -> &'w Shard {
-        // SAFETY: `owner` is borrowed from the lock.
+        // SAFETY: the lock is held as long as the writer lives.
         unsafe { self.parts.head.locked() }
     }
 
@@ -174,8 +168,8 @@ impl<'w> Writer<'w> {
 
     /// Publishes a view with the same cells. No reader notices that, so it needs no undo record.
     pub(crate) fn renew(&mut self, view: Option<OwnedView<AtomicU64>>) {
-        // SAFETY: the former view is retired.
-        let former = unsafe { self.parts.head.published.publish(self.owner, view) };
+        // SAFETY: the lock is exclusive, and the former view is retired.
+        let former = unsafe { self.parts.head.published.publish(view) };
         if let Some(former) = former {
             self.commit.retire(Retiree::View(former));
         }
@@ -204,7 +198,7 @@ impl<'w> Writer<'w> {
             .unzip();
         self.commit.save(self.parts.outlets, self.index, KeyHash(0), &Before::View(head.published.address()));
         self.parts.notes.count_removal(self.index);
-        // SAFETY: the new view lacks these cells, and the caller delays their end.
-        unsafe { head.published.publish(self.owner, new).map(|view| Detached::new(view, some)) }
+        // SAFETY: the lock is exclusive, the new view lacks these cells, and the caller delays their end.
+        unsafe { head.published.publish(new).map(|view| Detached::new(view, some)) }
     }
 }
