@@ -21,8 +21,8 @@ use annulus_core::types::KeyHash;
 use annulus_program::config::work::STEPS_PER_KEY;
 use annulus_program::direct::{Code, Direct, Evaluated, Parsed};
 use annulus_program::written::{DIRECT_KEYS_MAX, DirectWrites};
+use annulus_protocol::codec::resp::RespVersion;
 use annulus_protocol::codec::resp::request::Arguments;
-use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::metrics::ErrorKind;
 use annulus_store::access::locked_keys::{LockedKeys, Write};
 use annulus_store::key_locks::WouldBlock;
@@ -87,7 +87,7 @@ pub fn run(worker: &mut WorkerContext, request: &Request<'_>, out: &mut Vec<u8>)
         None => run_locked(worker, &mut command, &[keys[0]], access, out),
     });
     worker.budget.charge(keys.len() * STEPS_PER_KEY + (out.len() - start) / BYTES_PER_STEP);
-    let Evaluated { lookups, error, .. } = match result {
+    let Evaluated { lookups, .. } = match result {
         Ok(evaluated) => evaluated,
         Err(left) => {
             out.truncate(start);
@@ -96,9 +96,6 @@ pub fn run(worker: &mut WorkerContext, request: &Request<'_>, out: &mut Vec<u8>)
     };
     worker.yields_connection |= worker.budget.is_spent();
     worker.keys().accessor.count_lookups(lookups.hits.into(), lookups.misses.into());
-    if let Some(error) = error {
-        reply::error(out, error.text(spec.name));
-    }
     if out.get(start) == Some(&b'-') {
         worker.recorder.error_reply(ErrorKind::State, Some(id.0), &out[start..]);
     }

@@ -22,8 +22,8 @@ use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::notification::EventClasses;
 use annulus_core::patch::View;
 use annulus_core::types::{KeyHash, ValueType, Version};
-use annulus_protocol::codec::resp::RespVersion;
 use annulus_protocol::codec::resp::request::Arguments;
+use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_value::collection::{Compaction, Meter};
 use annulus_value::demand::Purpose;
 use annulus_value::mutation::{Current, Mutation, NewValue};
@@ -65,13 +65,11 @@ pub struct Evaluated {
     pub lookups: Lookups,
     /// The number of expired fields that its writes remove.
     pub expired_fields: usize,
-    /// The error that is its reply, and that was not written. Its writes count all the same.
-    pub error: Option<CommandError>,
 }
 
 impl Evaluator {
     /// Evaluates a command on the live cells of its keys, and appends its reply to `out`. Returns `None` if the command
-    /// needs a program; the caller then removes what was appended.
+    /// needs a program; the caller then removes what was appended. The writes count also if the reply is an error.
     #[inline]
     pub fn evaluate_directly(
         &mut self,
@@ -95,19 +93,24 @@ impl Evaluator {
         if cells.needs_program || command.meter.is_spent() || out.len() - start > command.reply_bytes_max {
             return None;
         }
-        let error = match result {
-            Ok(()) => None,
+        match result {
+            Ok(()) => {}
             // The command may have stopped halfway, and a program decides what its client gets.
             Err(CommandError::Damaged | CommandError::Program(_) | CommandError::AnswerTooLarge(_)) => {
                 return None;
             }
-            Err(error) => {
-                out.truncate(start);
-                Some(error)
-            }
-        };
-        Some(Evaluated { lookups: cells.lookups.counted, expired_fields, error })
+            Err(error) => replace_by_error(out, start, &error, command.spec),
+        }
+        Some(Evaluated { lookups: cells.lookups.counted, expired_fields })
     }
+}
+
+/// Replaces the part of a reply that a failed command has appended from `start` on.
+#[cold]
+#[inline(never)]
+fn replace_by_error(out: &mut Vec<u8>, start: usize, error: &CommandError, spec: &Spec) {
+    out.truncate(start);
+    reply::error(out, error.text(spec.name));
 }
 
 /// The cells of such a command.
