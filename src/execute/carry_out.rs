@@ -10,11 +10,12 @@ use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
 
+use crate::commit::{Commit, WrittenKey};
 use crate::config::program::{HELD_KEYS_MAX, PASSES_BEFORE_ALL_SHARDS, STEPS_ON_WORKER_MAX};
 use crate::config::retired::UNLOCKED_KEYS_MAX;
 use crate::copies::Copies;
 use crate::environment::Node;
-use crate::rules::yield_to_woken;
+use crate::rules::NodeRules;
 use crate::snapshot::Evaluated;
 use crate::stop::{Obstacle, Stop};
 use crate::workbench::Workbench;
@@ -38,6 +39,7 @@ use annulus_shared::Shared;
 use annulus_shared::program_memory::Reservation;
 use annulus_shared::session::transaction::{Watched, Watches};
 use annulus_shared::time::Moment;
+use annulus_shared::waiters::consumes;
 use annulus_store::access::accessor::{Accessor, Precedence};
 use annulus_store::key_locks::WouldBlock;
 use annulus_store::{
@@ -289,13 +291,7 @@ fn run_passes(worker: &mut WorkerContext, mut pass: Pass<'_>, outcome: &mut Outc
         pass.unlocked_tries =
             if matches!(passed, Some(Again::Outdated)) { pass.unlocked_tries - 1 } else { 0 };
         match passed {
-            None => {
-                worker
-                    .keys()
-                    .accessor
-                    .count_lookups(outcome.lookups.hits.into(), outcome.lookups.misses.into());
-                return Ok(());
-            }
+            None => return Ok(()),
             Some(Again::Outdated) => {}
             Some(Again::Stopped(obstacle)) => return Err(Stop::Retry(obstacle)),
             Some(Again::MoreShards) => {
@@ -358,6 +354,7 @@ impl<'a> Pass<'a> {
             budget,
             yields_connection,
             workbench,
+            recorder,
             notices,
             publishing,
             ..
@@ -418,18 +415,23 @@ impl<'a> Pass<'a> {
             return Ok(Some(Again::InOrder));
         }
         self.record_watches(store);
-        if self.access == Access::Exclusive {
-            if store.listeners().announcements().are_on() {
-                shards.remove_expired(absent_keys(writes), now);
-                publishing.set_due(true);
-            }
-            if let Err(lack) = self.store(&mut shards, writes, clock, buffer) {
-                return again_with_room(store, lack);
-            }
+        if self.access == Access::Exclusive && store.listeners().announcements().are_on() {
+            shards.remove_expired(absent_keys(writes), now);
+            publishing.set_due(true);
         }
-        shared.waiters.record_program(program, outcome.blocked.is_some(), writes, store, worker.now, notices);
-        if !notices.is_empty() {
-            yield_to_woken(publishing, yields_connection, &mut worker.yields_to_woken);
+        let commit = Commit {
+            rules: NodeRules { shared, totals: &mut recorder.totals, notices, publishing },
+            yields_connection,
+            yields_to_woken: &mut worker.yields_to_woken,
+            access: self.access,
+            lookups: outcome.lookups,
+        };
+        let store_writes = || self.store(&mut shards, writes, clock, buffer);
+        if let Err(lack) = commit.run(written_keys(writes), || consumes(program), store_writes) {
+            return again_with_room(store, lack);
+        }
+        if let Some(blocking) = program.blocking.filter(|_| outcome.blocked.is_some()) {
+            shared.waiters.add_at_keys(program, blocking.waiter, store, worker.now);
         }
         if !outcome.effects.is_empty() {
             post_and_unlock(shared, shards, order, program, outcome.announces(), || {
@@ -510,6 +512,9 @@ impl<'a> Pass<'a> {
         clock: &mut HybridClock,
         buffer: &mut Vec<u8>,
     ) -> Result<(), (OutOfMemory, usize)> {
+        if self.access == Access::Shared {
+            return Ok(());
+        }
         assert!(self.unlocked_tries == 0, "a program that stores has read its keys under their locks");
         let new = writes.as_slice().iter().map(|it| (it.hash(), &it.key[..], it.new_value()));
         let entitlement = Entitlement { share: writes.share(), has_made_room: self.has_made_room };
@@ -527,6 +532,11 @@ impl<'a> Pass<'a> {
             watches.keys().for_each(|key| store.read_sets().on_watched(key, self.mode.read_set()));
         }
     }
+}
+
+#[inline]
+fn written_keys(writes: &Writes) -> impl Iterator<Item = WrittenKey<'_>> + Clone {
+    writes.as_slice().iter().map(|it| ((it.hash(), &it.key[..]), it.new_value().map(|new| new.value_type)))
 }
 
 /// The written keys that had no live cell.

@@ -1,13 +1,14 @@
 //! Runs a single command on its one or two keys, on a node with all keys: looks each up once, evaluates the command
-//! [directly](annulus_program::direct) on their cells, and stores its writes.
+//! [directly](annulus_program::direct) on their cells, and commits its writes.
 //!
 //! Invariant: the time is read after the cells. A command that only reads a short value takes no lock. One that is
 //! [left](Left) has changed nothing and has written no reply.
 
+use crate::commit::Commit;
 use crate::config::program::STEPS_ON_WORKER_MAX;
 use crate::copies::needs_no_lock;
 use crate::environment::{collection_bytes_max, reply_bytes_max};
-use crate::rules::{WakeUps, yield_to_woken};
+use crate::rules::{NodeRules, WakeUps};
 use crate::stop::Obstacle;
 use crate::workbench::Workbench;
 use crate::worker_context::WorkerContext;
@@ -87,15 +88,11 @@ pub fn run(worker: &mut WorkerContext, request: &Request<'_>, out: &mut Vec<u8>)
         None => run_locked(worker, &mut command, &[keys[0]], access, out),
     });
     worker.budget.charge(keys.len() * STEPS_PER_KEY + (out.len() - start) / BYTES_PER_STEP);
-    let Evaluated { lookups, .. } = match result {
-        Ok(evaluated) => evaluated,
-        Err(left) => {
-            out.truncate(start);
-            return Err(leave(worker, &command, left));
-        }
-    };
+    if let Err(left) = result {
+        out.truncate(start);
+        return Err(leave(worker, &command, left));
+    }
     worker.yields_connection |= worker.budget.is_spent();
-    worker.keys().accessor.count_lookups(lookups.hits.into(), lookups.misses.into());
     if out.get(start) == Some(&b'-') {
         worker.recorder.error_reply(ErrorKind::State, Some(id.0), &out[start..]);
     }
@@ -139,7 +136,7 @@ fn read_unlocked(
     worker: &mut WorkerContext,
     command: &mut Direct<'_>,
     out: &mut Vec<u8>,
-) -> Option<Result<Evaluated, Left>> {
+) -> Option<Result<(), Left>> {
     let WorkerContext { shared, clock, workbench, .. } = worker;
     let store = &shared.store;
     let key = command.keys[0];
@@ -154,10 +151,14 @@ fn read_unlocked(
         let evaluated = workbench.evaluator.evaluate_directly(command, &[cell, None], out);
         Some(evaluated.filter(|_| workbench.evaluator.direct.get(0).is_none()).ok_or(Left::ToProgram))
     };
-    store.read_stamped(key, earlier, Need::Value, evaluate)?.0
+    let evaluated = store.read_stamped(key, earlier, Need::Value, evaluate)?.0?;
+    // A read without locks has nothing to commit.
+    Some(evaluated.map(|Evaluated { lookups, .. }| {
+        worker.keys().accessor.count_lookups(lookups.hits.into(), lookups.misses.into());
+    }))
 }
 
-/// Evaluates a command under the locks of its keys, and stores its writes.
+/// Evaluates a command under the locks of its keys, and commits its writes.
 #[inline(never)]
 fn run_locked<const N: usize>(
     worker: &mut WorkerContext,
@@ -165,8 +166,8 @@ fn run_locked<const N: usize>(
     keys: &[(KeyHash, &[u8]); N],
     access: Access,
     out: &mut Vec<u8>,
-) -> Result<Evaluated, Left> {
-    let WorkerContext { shared, clock, budget, workbench, notices, publishing, .. } = worker;
+) -> Result<(), Left> {
+    let WorkerContext { shared, clock, budget, workbench, recorder, notices, publishing, .. } = worker;
     let Workbench { evaluator, key: buffer, .. } = &mut **workbench;
     let store = &shared.store;
     let accessor = store.accessor(worker.lock_mode, worker.precedence).with_rules(WakeUps(shared));
@@ -195,19 +196,27 @@ fn run_locked<const N: usize>(
         budget.charge(bytes / BYTES_PER_STEP);
         let mut demand = Demand::default();
         demand.record(command.purpose);
-        locked.write(writes, demand.share(), clock, buffer).map_err(|_| Left::ToProgram)?;
-        if keys.iter().any(|(hash, _)| shared.waiters.may_wait_for(*hash)) {
-            let changed = keys.iter().zip(writes).filter_map(|(key, write)| Some((*key, write.new_value()?)));
-            let changed = changed.map(|(key, new)| (key, new.map(|new| new.value_type)));
-            shared.waiters.record_writes(store, changed, || only_consumes(&command.arguments[0]), notices);
-            if !notices.is_empty() {
-                yield_to_woken(publishing, &mut worker.yields_connection, &mut worker.yields_to_woken);
-            }
-        }
+        let written_keys = (0..N).filter_map(move |number| {
+            Some((keys[number], written.get(number)?.new_value().map(|new| new.value_type)))
+        });
+        let commit = Commit {
+            rules: NodeRules { shared, totals: &mut recorder.totals, notices, publishing },
+            yields_connection: &mut worker.yields_connection,
+            yields_to_woken: &mut worker.yields_to_woken,
+            access,
+            lookups: evaluated.lookups,
+        };
+        let committed = commit.run(
+            written_keys,
+            || only_consumes(&command.arguments[0]),
+            #[inline(always)]
+            || locked.write(writes, demand.share(), clock, buffer),
+        );
+        committed.map_err(|_| Left::ToProgram)?;
         if evaluated.expired_fields > 0 {
             store.expiry().count_expired_fields(evaluated.expired_fields);
         }
-        Ok(evaluated)
+        Ok(())
     });
     evaluator.direct.shrink();
     if buffer.capacity() > 4 * KEPT_BYTES_MAX {

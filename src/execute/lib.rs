@@ -9,6 +9,7 @@
 pub mod carry_out;
 pub mod client_line;
 mod client_waits;
+mod commit;
 pub mod config;
 mod copies;
 pub mod delegation;

@@ -16,10 +16,10 @@ use annulus_store::{Shareable, Store};
 
 /// The rules.
 pub struct NodeRules<'e> {
-    shared: &'e Shared,
-    totals: &'e mut Totals,
-    notices: &'e mut Notices,
-    publishing: &'e mut Publishing,
+    pub(crate) shared: &'e Shared,
+    pub(crate) totals: &'e mut Totals,
+    pub(crate) notices: &'e mut Notices,
+    pub(crate) publishing: &'e mut Publishing,
 }
 
 impl Rules for NodeRules<'_> {
@@ -46,7 +46,7 @@ impl Rules for NodeRules<'_> {
     }
 }
 
-/// The rules for a command that tells the blocked clients of its writes by itself.
+/// The rules for a command whose [commit](crate::commit) tells the blocked clients of its writes.
 pub(crate) struct WakeUps<'e>(pub(crate) &'e Shared);
 
 impl Rules for WakeUps<'_> {
@@ -54,17 +54,6 @@ impl Rules for WakeUps<'_> {
     fn may_wake(&self, hash: KeyHash) -> bool {
         self.0.waiters.may_wait_for(hash)
     }
-}
-
-/// Has the worker serve the blocked clients that a write has woken, before it runs the next request.
-#[cold]
-pub(crate) fn yield_to_woken(
-    publishing: &Publishing,
-    yields_connection: &mut bool,
-    yields_to_woken: &mut bool,
-) {
-    publishing.set_due(true);
-    *yields_to_woken |= !std::mem::replace(yields_connection, true);
 }
 
 /// The running request's way to its keys, and the parts of its context that it needs at the same time.

@@ -21,7 +21,6 @@ use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Timestamp, ValueType, Version, WallTime};
 use annulus_machine::clock::Clock;
 use annulus_program::Program;
-use annulus_program::overlay::Writes;
 use annulus_program::wait::Wait;
 use annulus_program::waiter::Waiter;
 use annulus_protocol::message::peer::Kind;
@@ -62,7 +61,7 @@ impl Default for Waiters {
 }
 
 /// Whether a program changes streams without giving any reader more to read.
-fn consumes(program: &Program) -> bool {
+pub fn consumes(program: &Program) -> bool {
     program.commands.iter().all(|command| command.get(0).is_none_or(only_consumes))
 }
 
@@ -107,6 +106,7 @@ impl Waiters {
         self.bucket(hash).len.load(Ordering::Relaxed) > 0
     }
 
+    #[inline]
     fn bucket(&self, hash: KeyHash) -> &Bucket {
         &self.buckets[hash.0 as usize % BUCKETS]
     }
@@ -130,26 +130,6 @@ impl Waiters {
         }
         bucket.len.store(queues.len(), Ordering::Relaxed);
         !is_empty
-    }
-
-    /// Handles a program of a node with all keys, whose shards are still locked. It has stored `writes`, and if it
-    /// `is_blocked`, it is a try that has found nothing.
-    #[inline]
-    pub fn record_program(
-        &self,
-        program: &Program,
-        is_blocked: bool,
-        writes: &Writes,
-        store: &Store,
-        now: Timestamp,
-        notices: &mut Notices,
-    ) {
-        let changed = writes.as_slice().iter();
-        let changed = changed.map(|it| ((it.hash(), &it.key[..]), it.new_value().map(|new| new.value_type)));
-        self.record_writes(store, changed, || consumes(program), notices);
-        if let Some(blocking) = program.blocking.filter(|_| is_blocked) {
-            self.add_at_keys(program, blocking.waiter, store, now);
-        }
     }
 
     /// Handles the writes of one commit, each with the type that its key has then. Their shards are locked.
@@ -192,8 +172,9 @@ impl Waiters {
         self.add_at_keys(program, waiter, store, now);
     }
 
-    /// Adds a waiter at the keys of the blocking command that is its `program`.
-    fn add_at_keys(&self, program: &Program, waiter: Waiter, store: &Store, now: Timestamp) {
+    /// Adds a waiter at the keys of the blocking command that is its `program`. After a try that has found nothing,
+    /// the shards of these keys must still be locked.
+    pub fn add_at_keys(&self, program: &Program, waiter: Waiter, store: &Store, now: Timestamp) {
         let shape = program.commands.get(0).and_then(|words| Shape::of(entry(find(&words[0])?), &words));
         let Some(shape) = shape else { return };
         let mut keys = Vec::new();
