@@ -50,9 +50,9 @@ use annulus_value::budget::Budget;
 /// How a program gets its result.
 #[derive(Clone, Copy)]
 pub enum ExecutionMode<'e> {
-    /// It is evaluated, unless it turns out to be large.
+    /// The program is evaluated, unless it turns out to be large.
     Metered,
-    /// It is evaluated, however large it is, in the memory that its last evaluation has reserved.
+    /// The program is evaluated, however large it is, in the memory that its last evaluation has reserved.
     Whole { locks_all: bool, memory: &'e Arc<Reservation> },
     /// A helper has evaluated it, and the outcome is there already.
     Evaluated(&'e Evaluated),
@@ -65,20 +65,19 @@ impl<'e> ExecutionMode<'e> {
     }
 }
 
-/// What keeps a pass from being the last one.
+/// Why a further pass follows at once, within the same try.
 #[derive(Clone, Copy)]
 enum Again {
     /// A key that it has read without a lock has changed, or the time has.
     Outdated,
     MoreShards,
     AllShards,
-    /// It writes, although it was taken for a program that only reads.
+    /// The program writes, although it was taken for a program that only reads.
     Exclusively,
-    /// It publishes, and a message of a later moment was queued meanwhile.
+    /// The program publishes, and a message of a later moment was queued meanwhile.
     InOrder,
     /// Keys must be evicted for so many bytes, and the shards that are not locked have too few.
     Room(usize),
-    Stopped(Obstacle),
 }
 
 /// The cells of the locked shards.
@@ -293,7 +292,6 @@ fn run_passes(worker: &mut WorkerContext, mut pass: Pass<'_>, outcome: &mut Outc
         match passed {
             None => return Ok(()),
             Some(Again::Outdated) => {}
-            Some(Again::Stopped(obstacle)) => return Err(Stop::Retry(obstacle)),
             Some(Again::MoreShards) => {
                 misses += 1;
                 pass.locks_all = misses >= PASSES_BEFORE_ALL_SHARDS;
@@ -342,11 +340,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Evaluates the program once, under the locks of the shards that it is known to need.
-    fn run(
-        &mut self,
-        worker: &mut WorkerContext,
-        outcome: &mut Outcome,
-    ) -> Result<Option<Again>, CommandError> {
+    fn run(&mut self, worker: &mut WorkerContext, outcome: &mut Outcome) -> Result<Option<Again>, Stop> {
         let WorkerContext {
             shared,
             clock,
@@ -361,17 +355,15 @@ impl<'a> Pass<'a> {
         } = worker;
         let Workbench { evaluator, hashes, copies, key: buffer, .. } = &mut **workbench;
         let store = &shared.store;
-        let Ok(mut shards) = self.lock(store, hashes, worker.lock_mode) else {
-            return Ok(Some(Again::Stopped(Obstacle::SHARD)));
-        };
+        let mut shards = self.lock(store, hashes, worker.lock_mode).map_err(WouldBlock::from)?;
         let mut order = self.is_in_order.then(|| shared.channels.in_order());
         let now = clock.catch_up(store.time());
         self.program.setting.now = now;
         let program = &*self.program;
         let precedence = if program.is_woken_try() { Precedence::Woken } else { worker.precedence };
         let keys = store.accessor(worker.lock_mode, precedence);
-        if let Some(Err(cause)) = keys.may_block().then(|| self.check_before(shared, keys, hashes)) {
-            return Ok(Some(cause.into()));
+        if keys.may_block() {
+            self.check_before(shared, keys, hashes)?;
         }
         if self.watches.is_some_and(|watches| !are_unchanged(watches, store, &shards, now)) {
             *outcome = Outcome::aborted(program.setting.resp);
@@ -379,7 +371,7 @@ impl<'a> Pass<'a> {
         }
         let (writes, moment) = if let ExecutionMode::Evaluated(evaluated) = self.mode {
             let Some(moment) = moment_of(evaluated, store, now, order.as_deref(), budget)? else {
-                return Ok(Some(Again::Stopped(Obstacle::Large)));
+                return Err(Stop::Retry(Obstacle::Outdated));
             };
             (&evaluated.writes, moment)
         } else {
@@ -408,8 +400,11 @@ impl<'a> Pass<'a> {
             }
             (&evaluator.writes, moment)
         };
-        if let Some(again) = self.again_for(shared, keys, writes) {
-            return Ok(Some(again));
+        if self.access == Access::Shared && !writes.as_slice().is_empty() {
+            return Ok(Some(Again::Exclusively));
+        }
+        if keys.may_block() {
+            check_writes(shared, keys, writes)?;
         }
         if outcome.publishes() && !take_place_in_order(shared, &mut order, moment) {
             return Ok(Some(Again::InOrder));
@@ -495,15 +490,6 @@ impl<'a> Pass<'a> {
         woken.map(WouldBlock::Woken).map_or(Ok(()), Err)
     }
 
-    /// Why these writes cannot be stored now, if they cannot.
-    #[inline]
-    fn again_for(&self, shared: &Shared, keys: Accessor<'_>, writes: &Writes) -> Option<Again> {
-        if self.access == Access::Shared && !writes.as_slice().is_empty() {
-            return Some(Again::Exclusively);
-        }
-        keys.may_block().then(|| check_writes(shared, keys, writes).err())?.map(Again::from)
-    }
-
     #[inline]
     fn store(
         &self,
@@ -562,7 +548,7 @@ fn take_place_in_order<'s>(
 
 /// How a program goes on that lacks so many bytes.
 #[cold]
-fn again_with_room(store: &Store, lack: (OutOfMemory, usize)) -> Result<Option<Again>, CommandError> {
+fn again_with_room(store: &Store, lack: (OutOfMemory, usize)) -> Result<Option<Again>, Stop> {
     match lack {
         (OutOfMemory::Values, bytes) if store.cache().may_make_room() => Ok(Some(Again::Room(bytes))),
         (full, _) => Err(full.into()),
@@ -582,7 +568,7 @@ fn moment_of(
     budget.charge(evaluated.writes.as_slice().len() * STEPS_PER_KEY);
     let moment = evaluated.moment(now).filter(|moment| latest.is_none_or(|latest| latest <= moment));
     if moment.is_some() {
-        // It may have read any change so far.
+        // The evaluation may have read any change so far.
         store.journal().record_all_seen();
         evaluated.failure.clone().map_or(Ok(()), Err)?;
     }
@@ -691,25 +677,21 @@ impl<'a, 's> Locked<'a, 's> {
 
     /// Why an evaluation with this result cannot be stored, if it cannot.
     #[inline]
-    fn again(self, result: Result<(), Unfinished>, outcome: &Outcome) -> Result<Option<Again>, CommandError> {
+    fn again(self, result: Result<(), Unfinished>, outcome: &Outcome) -> Result<Option<Again>, Stop> {
         Ok(Some(match (result, self.blocked) {
-            (Err(Unfinished::Failed(killed @ ProgramError::Killed(_))), _) => return Err(killed.into()),
-            (Err(Unfinished::Large), _) => Again::Stopped(Obstacle::Large),
-            (_, Some(cause)) => cause.into(),
+            (Err(Unfinished::Failed(killed @ ProgramError::Killed(_))), _) => {
+                return Err(Stop::Failed(killed.into()));
+            }
+            (Err(Unfinished::Large), _) => return Err(Stop::LARGE),
+            (_, Some(cause)) => return Err(cause.into()),
             (Err(Unfinished::Listing(..)), None) => Again::AllShards,
             _ if self.lacks => Again::MoreShards,
             // An event must have its place among those of its key.
             _ if !outcome.effects.is_empty() && self.copies.is_some() => Again::MoreShards,
             _ if !self.is_of_one_moment() => Again::Outdated,
-            (Err(Unfinished::Failed(error)), None) => return Err(error.into()),
+            (Err(Unfinished::Failed(error)), None) => return Err(Stop::Failed(error.into())),
             (Ok(()), None) => return Ok(None),
         }))
-    }
-}
-
-impl From<WouldBlock> for Again {
-    fn from(cause: WouldBlock) -> Self {
-        Self::Stopped(Obstacle::WouldBlock(cause))
     }
 }
 

@@ -1,8 +1,8 @@
 //! Runs a single command on its one or two keys, on a node with all keys: looks each up once, evaluates the command
 //! [directly](annulus_program::direct) on their cells, and commits its writes.
 //!
-//! Invariant: the time is read after the cells. A command that only reads a short value takes no lock. One that is
-//! [left](Left) has changed nothing and has written no reply.
+//! Invariant: the time is read after the cells. A command that only reads a short value takes no lock. One that
+//! meets an obstacle has changed nothing and has written no reply.
 
 use crate::commit::Commit;
 use crate::config::program::STEPS_ON_WORKER_MAX;
@@ -45,26 +45,21 @@ pub struct Request<'a> {
     pub steps_max: u32,
 }
 
-/// Why a command has not run.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Left {
-    /// It needs what only a program has: more keys, events, key locks, or the last word at a limit.
-    ToProgram,
-    /// A program would meet this too. The workbench has the hashes of its keys.
-    Stopped(Obstacle),
-}
-
 /// Runs a command, and appends its reply to `out`.
+///
+/// # Errors
+/// The command needs a program, or a program would meet the same obstacle. In the second case the workbench has the
+/// hashes of its keys.
 #[inline(never)]
-pub fn run(worker: &mut WorkerContext, request: &Request<'_>, out: &mut Vec<u8>) -> Result<(), Left> {
+pub fn run(worker: &mut WorkerContext, request: &Request<'_>, out: &mut Vec<u8>) -> Result<(), Obstacle> {
     let &Request { id, code, arguments, space, resp, .. } = request;
     let spec = entry(id);
     let only_reads = spec.flags.has(Flags::READONLY);
     let mut room = [(request.hash, &[][..]); DIRECT_KEYS_MAX];
-    let keys = keys_of(worker, request, &mut room).ok_or(Left::ToProgram)?;
+    let keys = keys_of(worker, request, &mut room).ok_or(Obstacle::NeedsProgram)?;
     // A program reads several keys without locks.
     if only_reads && keys.len() > 1 || worker.shared.store.listeners().announcements().are_on() {
-        return Err(Left::ToProgram);
+        return Err(Obstacle::NeedsProgram);
     }
     let shared = &*worker.shared;
     let mut command = Direct {
@@ -88,9 +83,9 @@ pub fn run(worker: &mut WorkerContext, request: &Request<'_>, out: &mut Vec<u8>)
         None => run_locked(worker, &mut command, &[keys[0]], access, out),
     });
     worker.budget.charge(keys.len() * STEPS_PER_KEY + (out.len() - start) / BYTES_PER_STEP);
-    if let Err(left) = result {
+    if let Err(obstacle) = result {
         out.truncate(start);
-        return Err(leave(worker, &command, left));
+        return Err(leave(worker, &command, obstacle));
     }
     worker.yields_connection |= worker.budget.is_spent();
     if out.get(start) == Some(&b'-') {
@@ -136,7 +131,7 @@ fn read_unlocked(
     worker: &mut WorkerContext,
     command: &mut Direct<'_>,
     out: &mut Vec<u8>,
-) -> Option<Result<(), Left>> {
+) -> Option<Result<(), Obstacle>> {
     let WorkerContext { shared, clock, workbench, .. } = worker;
     let store = &shared.store;
     let key = command.keys[0];
@@ -149,7 +144,7 @@ fn read_unlocked(
         }
         command.bounds.now = now;
         let evaluated = workbench.evaluator.evaluate_directly(command, &[cell, None], out);
-        Some(evaluated.filter(|_| workbench.evaluator.direct.get(0).is_none()).ok_or(Left::ToProgram))
+        Some(evaluated.filter(|_| workbench.evaluator.direct.get(0).is_none()).ok_or(Obstacle::NeedsProgram))
     };
     let evaluated = store.read_stamped(key, earlier, Need::Value, evaluate)?.0?;
     // A read without locks has nothing to commit.
@@ -166,7 +161,7 @@ fn run_locked<const N: usize>(
     keys: &[(KeyHash, &[u8]); N],
     access: Access,
     out: &mut Vec<u8>,
-) -> Result<(), Left> {
+) -> Result<(), Obstacle> {
     let WorkerContext { shared, clock, budget, workbench, recorder, notices, publishing, .. } = worker;
     let Workbench { evaluator, key: buffer, .. } = &mut **workbench;
     let store = &shared.store;
@@ -182,16 +177,16 @@ fn run_locked<const N: usize>(
                 command.compaction = Compaction::at_fullness(store.memory().eighths_in_use());
             }
         }
-        let evaluated = evaluator.evaluate_directly(command, &below, out).ok_or(Left::ToProgram)?;
+        let evaluated = evaluator.evaluate_directly(command, &below, out).ok_or(Obstacle::NeedsProgram)?;
         let written = &evaluator.direct;
-        let bytes = measure(command, locked, written).ok_or(Left::ToProgram)?;
+        let bytes = measure(command, locked, written).ok_or(Obstacle::NeedsProgram)?;
         let writes = std::array::from_fn(|number| match written.get(number) {
             Some(written) => written.new_value().map_or(Write::Remove, Write::Store),
             None => Write::Keep,
         });
         if bytes > shared.settings.program_bytes_max() || access == Access::Shared && written.get(0).is_some()
         {
-            return Err(Left::ToProgram);
+            return Err(Obstacle::NeedsProgram);
         }
         budget.charge(bytes / BYTES_PER_STEP);
         let mut demand = Demand::default();
@@ -212,7 +207,7 @@ fn run_locked<const N: usize>(
             #[inline(always)]
             || locked.write(writes, demand.share(), clock, buffer),
         );
-        committed.map_err(|_| Left::ToProgram)?;
+        committed.map_err(|_| Obstacle::NeedsProgram)?;
         if evaluated.expired_fields > 0 {
             store.expiry().count_expired_fields(evaluated.expired_fields);
         }
@@ -223,7 +218,7 @@ fn run_locked<const N: usize>(
         *buffer = Vec::new();
     }
     result.unwrap_or_else(|cause| {
-        Err(if cause == WouldBlock::Shard { Left::Stopped(Obstacle::SHARD) } else { Left::ToProgram })
+        Err(if cause == WouldBlock::Shard { Obstacle::SHARD } else { Obstacle::NeedsProgram })
     })
 }
 
@@ -250,12 +245,12 @@ fn measure<const N: usize>(
     Some(bytes)
 }
 
-/// Charges the work of a command that is left, and tells a spent meter from the other reasons.
+/// Charges the work of a command that has met an obstacle, and tells a spent meter from the other ones.
 #[cold]
-fn leave(worker: &mut WorkerContext, command: &Direct<'_>, left: Left) -> Left {
+fn leave(worker: &mut WorkerContext, command: &Direct<'_>, obstacle: Obstacle) -> Obstacle {
     worker.budget.charge(command.meter.steps().min(STEPS_ON_WORKER_MAX as usize));
     worker.yields_connection |= worker.budget.is_spent();
     worker.workbench.hashes.clear();
     worker.workbench.hashes.extend(command.keys.iter().map(|(hash, _)| *hash));
-    if command.meter.is_spent() { Left::Stopped(Obstacle::Large) } else { left }
+    if command.meter.is_spent() { Obstacle::Large } else { obstacle }
 }

@@ -1,4 +1,7 @@
 //! Why a try of a command on this node's store has not ended with a reply.
+//!
+//! Invariant: every way to run such a command reports with an [`Obstacle`] that it is not done yet. No error stands
+//! for one.
 
 use annulus_command::CommandError;
 use annulus_store::OutOfMemory;
@@ -9,16 +12,23 @@ use annulus_store::key_locks::WouldBlock;
 pub enum Stop {
     /// The client gets this error.
     Failed(CommandError),
-    /// Nothing was done, and an attempt makes further tries.
+    /// The command needs a further try. A command of one step has done nothing, and a longer one keeps its progress.
     Retry(Obstacle),
 }
 
 /// What keeps a command from ending now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Obstacle {
+    /// Another command has a shard or a key that this one needs.
     WouldBlock(WouldBlock),
-    /// It is too much work for a worker, or the evaluation of a helper is outdated.
+    /// The command is too much work for a worker.
     Large,
+    /// The command has made progress, and goes on in a later turn.
+    NeedsTurn,
+    /// The command cannot run directly, because it needs more keys, events, key locks, or the last word at a limit.
+    NeedsProgram,
+    /// The time for which the command was parsed has passed, or the evaluation of a helper no longer holds.
+    Outdated,
 }
 
 impl Obstacle {
@@ -27,6 +37,7 @@ impl Obstacle {
 
 impl Stop {
     pub const LARGE: Self = Self::Retry(Obstacle::Large);
+    pub const NEEDS_TURN: Self = Self::Retry(Obstacle::NeedsTurn);
 }
 
 impl From<CommandError> for Stop {

@@ -1,7 +1,7 @@
 //! The rest of a command that is no program: one that takes several turns, or that must be tried again.
 //!
 //! Invariant: between its tries it owns all its data, and reports how much memory that takes. It knows nothing of
-//! waiting: an [attempt](super::attempt) decides when and on which thread it goes on.
+//! waiting: its [further tries](super::tries) decide when and on which thread it goes on.
 
 use bytes::Bytes;
 
@@ -12,13 +12,12 @@ use annulus_execute::stop::Stop;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_reactor::net::output::Output;
 use annulus_shared::session::Session;
-use annulus_value::budget::Progress;
 
 /// Such a command.
 pub(crate) trait Continuation: Send {
-    /// Goes on until it is finished, the worker's budget is spent, or it meets an obstacle. What it has done before an
-    /// obstacle is not done again.
-    fn resume(&mut self, worker: &mut WorkerContext) -> Result<Progress, Stop>;
+    /// Goes on until the command is finished or meets an obstacle, such as the end of the worker's budget. What the
+    /// command has done before an obstacle is not done again.
+    fn resume(&mut self, worker: &mut WorkerContext) -> Result<(), Stop>;
 
     /// Whether it takes effect in one step. It then runs although its client has hung up.
     fn is_single_step(&self) -> bool {
@@ -57,7 +56,7 @@ impl<F> Retry<F> {
 }
 
 impl<F: FnMut(&mut LocalContext<'_>) -> Result<(), Stop> + Send> Continuation for Retry<F> {
-    fn resume(&mut self, worker: &mut WorkerContext) -> Result<Progress, Stop> {
+    fn resume(&mut self, worker: &mut WorkerContext) -> Result<(), Stop> {
         let Self { dialect, operation, hash, .. } = *self;
         let outer_input = std::mem::replace(&mut worker.long_input, self.long_input.clone());
         self.out = Output::default();
@@ -66,7 +65,7 @@ impl<F: FnMut(&mut LocalContext<'_>) -> Result<(), Stop> + Send> Continuation fo
         let result =
             (self.run)(&mut LocalContext { worker, out: &mut self.out, dialect, operation, hash, task });
         worker.long_input = outer_input;
-        result.map(|()| Progress::Done)
+        result
     }
 
     fn is_single_step(&self) -> bool {

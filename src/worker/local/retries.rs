@@ -9,7 +9,6 @@ use annulus_command::CommandError;
 use annulus_execute::stop::{Obstacle, Stop};
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::statistics::slow_log::excerpt;
-use annulus_value::budget::Progress;
 
 impl Context<'_> {
     /// Has a command about keys tried again if its try has met an obstacle. `run` does that, and holds so many bytes.
@@ -43,27 +42,26 @@ impl LocalContext<'_> {
         run: impl FnMut(&mut LocalContext<'_>) -> Result<(), Stop> + Send + 'static,
     ) {
         let work = Retry::new(self, allocated_bytes, run);
-        self.continue_later(work, Some(obstacle), excerpt);
+        self.continue_later(work, obstacle, excerpt);
     }
 
     /// Runs `work` within the turn's budget. Replies if it is finished; otherwise it goes on as a task.
     pub(crate) fn run_long(&mut self, mut work: impl Continuation + 'static) -> Result<(), Stop> {
-        let progress = work.resume(self.worker);
+        let result = work.resume(self.worker);
         self.worker.yields_connection |= self.worker.budget.is_spent();
-        match progress {
-            Ok(Progress::Done) => work.answer(self.out),
-            Ok(Progress::Unfinished) => self.continue_later(work, None, Vec::new()),
-            Err(Stop::Retry(obstacle)) => self.continue_later(work, Some(obstacle), Vec::new()),
+        match result {
+            Ok(()) => work.answer(self.out),
+            Err(Stop::Retry(obstacle)) => self.continue_later(work, obstacle, Vec::new()),
             Err(failed) => return Err(failed),
         }
         Ok(())
     }
 
-    /// Makes a task of a command that has met an obstacle, or has used up the budget of its turn.
+    /// Makes a task of a command that has met an obstacle.
     pub(crate) fn continue_later(
         &mut self,
         work: impl Continuation + 'static,
-        obstacle: Option<Obstacle>,
+        obstacle: Obstacle,
         excerpt: Vec<Vec<u8>>,
     ) {
         let tries = FurtherTries::of(self.worker, Box::new(work), obstacle);

@@ -28,7 +28,7 @@ impl LocalContext<'_> {
                 reads::read_one(self.worker, self.operation, self.hash, key, read, self.dialect, self.out)
                     .map_err(Stop::from)
             }
-            Command::Update { key, update } => updates::run(self, key, &update, None).map(drop),
+            Command::Update { key, update } => updates::run(self, key, &update, None),
             Command::PerKey { each, keys, arguments } => per_key::run(self, each, keys, &arguments),
             Command::Scan(scan) => walk::run(self, *scan),
             Command::MultiKey { .. } => unreachable!("it is a program, and no native request is one"),

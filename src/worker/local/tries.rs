@@ -35,10 +35,7 @@ use annulus_shared::offload::HelperPool;
 use annulus_shared::session::transaction::Watches;
 use annulus_store::access::accessor::Precedence;
 use annulus_store::key_locks::{Label, Ticket, WouldBlock};
-use annulus_value::budget::{Budget, Progress};
-
-/// The result of a try: the outcome of a program, or `None` if a continuation is not finished.
-type Tried = Result<Option<Outcome>, Stop>;
+use annulus_value::budget::Budget;
 
 /// What a command does.
 #[expect(clippy::large_enum_variant, reason = "it is kept in a box")]
@@ -58,13 +55,13 @@ impl Work {
         worker: &mut WorkerContext,
         mode: ExecutionMode<'_>,
         mut outcome: Outcome,
-    ) -> Tried {
+    ) -> Result<Outcome, Stop> {
         worker.read_clock();
         match self {
             Self::Program { program, watches, .. } => {
-                carry_out(worker, program, Some(watches), mode, &mut outcome).map(|()| Some(outcome))
+                carry_out(worker, program, Some(watches), mode, &mut outcome).map(|()| outcome)
             }
-            Self::Continuation(work) => Ok((work.resume(worker)? == Progress::Done).then_some(outcome)),
+            Self::Continuation(work) => work.resume(worker).map(|()| outcome),
         }
     }
 
@@ -75,16 +72,21 @@ impl Work {
         job: &Job,
         mode: ExecutionMode<'_>,
         outcome: Outcome,
-    ) -> Option<Tried> {
+    ) -> Option<Result<Outcome, Stop>> {
         let shared = Arc::clone(&worker.shared);
         let _committing = job.command.as_ref().map(|command| shared.helpers.begin_commit(command));
-        let has_ended = |tried: &Tried| matches!(tried, Ok(Some(_)) | Err(Stop::Failed(_)));
+        let has_ended = |tried: &Result<Outcome, Stop>| !matches!(tried, Err(Stop::Retry(_)));
         job.commit.run(|| self.try_once(worker, mode, outcome), has_ended)
     }
 
     /// Evaluates a large program without locks, and stores its result. If that is outdated and it `is_last`, the
     /// program runs under the locks.
-    fn evaluate(&mut self, worker: &mut WorkerContext, job: &Job, is_last: bool) -> Option<Tried> {
+    fn evaluate(
+        &mut self,
+        worker: &mut WorkerContext,
+        job: &Job,
+        is_last: bool,
+    ) -> Option<Result<Outcome, Stop>> {
         let Self::Program { program, read_set_guard, .. } = self else {
             unreachable!("only programs are evaluated")
         };
@@ -129,11 +131,14 @@ struct Job {
     command: Option<Arc<Culprit>>,
 }
 
+/// The work that a helper returns, with the result of its try, unless the command was cancelled before.
+type Returned = (Box<Work>, Option<Result<Outcome, Stop>>);
+
 enum State {
-    /// Its last try has met this obstacle, or has only used up its budget.
-    OnWorker(Box<Work>, Option<Obstacle>),
+    /// The last try has met this obstacle.
+    OnWorker(Box<Work>, Obstacle),
     /// The reason says whether the helper works, or only waits for a shard.
-    OnHelper(Delegated<(Box<Work>, Option<Tried>)>, WaitReason),
+    OnHelper(Delegated<Returned>, WaitReason),
     Ended,
 }
 
@@ -145,7 +150,7 @@ pub(crate) enum Step {
     Abandoned,
     /// Its waker will be called. A large command may be the cause.
     Sleeps(WaitReason, Option<Arc<Culprit>>),
-    /// It goes on in the next turn.
+    /// The command goes on in the next turn.
     Yields(WaitReason, Option<Arc<Culprit>>),
 }
 
@@ -186,20 +191,16 @@ impl FurtherTries {
         watches: Watches,
         obstacle: Obstacle,
     ) -> Self {
-        Self::new(worker, Work::Program { program, watches, read_set_guard: None }, Some(obstacle))
+        Self::new(worker, Work::Program { program, watches, read_set_guard: None }, obstacle)
     }
 
-    /// A command that has just met an obstacle, or has used up the budget of its turn.
+    /// A command that is no program, and that has just met an obstacle.
     #[cold]
-    pub(crate) fn of(
-        worker: &WorkerContext,
-        work: Box<dyn Continuation>,
-        obstacle: Option<Obstacle>,
-    ) -> Self {
+    pub(crate) fn of(worker: &WorkerContext, work: Box<dyn Continuation>, obstacle: Obstacle) -> Self {
         Self::new(worker, Work::Continuation(work), obstacle)
     }
 
-    fn new(worker: &WorkerContext, work: Work, obstacle: Option<Obstacle>) -> Self {
+    fn new(worker: &WorkerContext, work: Work, obstacle: Obstacle) -> Self {
         let mut tries = Self {
             state: State::Ended,
             ticket: None,
@@ -219,12 +220,12 @@ impl FurtherTries {
         };
         tries.keep(worker, Box::new(work), obstacle);
         // A shard is often free again by the end of the turn.
-        tries.yields = obstacle.is_none();
+        tries.yields = obstacle == Obstacle::NeedsTurn;
         tries
     }
 
     /// Takes back a continuation that has not been polled, and the obstacle that it has met.
-    pub(crate) fn into_continuation(mut self) -> Option<(Box<dyn Continuation>, Option<Obstacle>)> {
+    pub(crate) fn into_continuation(mut self) -> Option<(Box<dyn Continuation>, Obstacle)> {
         let State::OnWorker(work, obstacle) = mem::replace(&mut self.state, State::Ended) else {
             return None;
         };
@@ -242,7 +243,7 @@ impl FurtherTries {
 
     /// Whether its last try has met the lock of a woken client.
     pub(crate) const fn awaits_woken_client(&self) -> bool {
-        matches!(self.state, State::OnWorker(_, Some(Obstacle::WouldBlock(WouldBlock::Woken(_)))))
+        matches!(self.state, State::OnWorker(_, Obstacle::WouldBlock(WouldBlock::Woken(_))))
     }
 
     /// Whether it takes effect in one step, as programs do.
@@ -289,8 +290,8 @@ impl FurtherTries {
                         self.state = State::OnWorker(work, obstacle);
                         return step;
                     }
-                    if obstacle == Some(Obstacle::Large) || self.tries > TRIES_ON_WORKER_MAX {
-                        self.delegate(worker, work, obstacle == Some(Obstacle::Large));
+                    if obstacle == Obstacle::Large || self.tries > TRIES_ON_WORKER_MAX {
+                        self.delegate(worker, work, obstacle == Obstacle::Large);
                         continue;
                     }
                     let tried = self.try_here(worker, &mut work);
@@ -298,17 +299,13 @@ impl FurtherTries {
                 }
             };
             let result = match tried {
-                Ok(Some(outcome)) => Ok(outcome),
+                Ok(outcome) => Ok(outcome),
                 Err(Stop::Failed(error)) => Err(error),
-                Ok(None) => {
-                    self.keep(worker, work, None);
-                    continue;
-                }
                 Err(Stop::Retry(obstacle)) if obstacle != Obstacle::SHARD && work.is_command_batch() => {
                     return Step::Abandoned;
                 }
                 Err(Stop::Retry(obstacle)) => {
-                    self.keep(worker, work, Some(obstacle));
+                    self.keep(worker, work, obstacle);
                     continue;
                 }
             };
@@ -319,12 +316,12 @@ impl FurtherTries {
     }
 
     /// Keeps the work after a try that has not ended it. It queues for the keys that this try has used.
-    fn keep(&mut self, worker: &WorkerContext, work: Box<Work>, obstacle: Option<Obstacle>) {
+    fn keep(&mut self, worker: &WorkerContext, work: Box<Work>, obstacle: Obstacle) {
         self.allocated_bytes = work.allocated_bytes();
-        self.yields = obstacle.is_none_or(|obstacle| obstacle == Obstacle::SHARD);
+        self.yields = matches!(obstacle, Obstacle::NeedsTurn | Obstacle::SHARD);
         let used = match (&*work, obstacle, &worker.workbench.hashes[..]) {
             (Work::Program { .. }, _, hashes) => hashes,
-            (_, Some(Obstacle::WouldBlock(cause)), hashes)
+            (_, Obstacle::WouldBlock(cause), hashes)
                 if cause.key().is_some_and(|it| hashes.contains(&it)) =>
             {
                 hashes
@@ -335,15 +332,21 @@ impl FurtherTries {
         let new_ticket = || Ticket::new(&worker.shared.store);
         match (obstacle, &*work) {
             _ if self.commit.is_cancelled() => {}
-            // What it has earned by waiting was for the step that it has now taken.
-            (None, _) => (self.ticket, self.tries, self.setbacks, self.goes_ahead) = (None, 0, 0, false),
-            (Some(Obstacle::SHARD), _) => self.count_locked_shard(worker.time.now()),
-            (
-                Some(Obstacle::Large),
-                Work::Continuation(_) | Work::Program { read_set_guard: Some(_), .. },
-            ) => {}
-            (Some(Obstacle::Large), _) => self.ticket.get_or_insert_with(new_ticket).join(used),
-            (Some(Obstacle::WouldBlock(cause)), _) => {
+            (Obstacle::NeedsProgram, _) => {
+                unreachable!("a direct command becomes a program in its first try")
+            }
+            // The command has made progress, so reset its ticket and priority.
+            (Obstacle::NeedsTurn, _) => {
+                self.ticket = None;
+                self.tries = 0;
+                self.setbacks = 0;
+                self.goes_ahead = false;
+            }
+            (Obstacle::SHARD, _) => self.count_locked_shard(worker.time.now()),
+            (Obstacle::Outdated, _)
+            | (Obstacle::Large, Work::Continuation(_) | Work::Program { read_set_guard: Some(_), .. }) => {}
+            (Obstacle::Large, _) => self.ticket.get_or_insert_with(new_ticket).join(used),
+            (Obstacle::WouldBlock(cause), _) => {
                 let ticket = self.ticket.get_or_insert_with(new_ticket);
                 ticket.join(used.chain(cause.key()));
                 if cause == WouldBlock::AnyWoken {
@@ -353,7 +356,7 @@ impl FurtherTries {
         }
         // An evaluation that has kept its read set is repeated as soon as it has its keys.
         let is_outdated = matches!(&*work, Work::Program { read_set_guard: Some(_), .. });
-        self.state = State::OnWorker(work, if is_outdated { Some(Obstacle::Large) } else { obstacle });
+        self.state = State::OnWorker(work, if is_outdated { Obstacle::Large } else { obstacle });
     }
 
     /// Counts a try that has found a shard locked. If the tries have taken too long, a helper makes the next one.
@@ -375,29 +378,26 @@ impl FurtherTries {
         &mut self,
         worker: &WorkerContext,
         work: &Work,
-        obstacle: Option<Obstacle>,
+        obstacle: Obstacle,
         waker: &Waker,
         describe: Describe<'_>,
     ) -> Option<Step> {
         let mut cause = None;
         let sleeps = match obstacle {
-            None | Some(Obstacle::SHARD) => false,
-            Some(Obstacle::Large) => {
+            Obstacle::SHARD | Obstacle::NeedsTurn | Obstacle::NeedsProgram | Obstacle::Outdated => false,
+            Obstacle::Large => {
                 if !mem::replace(&mut self.is_large, true) {
                     self.command = describe(worker).map(Arc::new);
                 }
                 !self.has_keys(work, waker)
             }
-            Some(Obstacle::WouldBlock(blocked)) => {
-                self.is_still_blocked(worker, *cause.insert(blocked), waker)
-            }
+            Obstacle::WouldBlock(blocked) => self.is_still_blocked(worker, *cause.insert(blocked), waker),
         };
         if sleeps {
             return Some(Step::Sleeps(WaitReason::Key, self.culprit(worker, WaitReason::Key, cause)));
         }
-        let yields =
-            mem::take(&mut self.yields) || obstacle != Some(Obstacle::Large) && worker.budget.is_spent();
-        let reason = if obstacle == Some(Obstacle::SHARD) { WaitReason::Shard } else { WaitReason::Turn };
+        let yields = mem::take(&mut self.yields) || obstacle != Obstacle::Large && worker.budget.is_spent();
+        let reason = if obstacle == Obstacle::SHARD { WaitReason::Shard } else { WaitReason::Turn };
         yields.then(|| Step::Yields(reason, self.culprit(worker, reason, None)))
     }
 
@@ -454,7 +454,7 @@ impl FurtherTries {
         if goes_ahead { Precedence::Ahead } else { Precedence::Normal }
     }
 
-    fn try_here(&mut self, worker: &mut WorkerContext, work: &mut Work) -> Tried {
+    fn try_here(&mut self, worker: &mut WorkerContext, work: &mut Work) -> Result<Outcome, Stop> {
         let begun = worker.time.now();
         worker.precedence = self.precedence();
         let tried = work.try_once(worker, ExecutionMode::Metered, Outcome::default());
@@ -478,7 +478,7 @@ impl FurtherTries {
             worker.delegate(if evaluates { HelperPool::Long } else { HelperPool::Brief }, move |worker| {
                 worker.precedence = precedence;
                 if matches!(*work, Work::Continuation(_)) {
-                    // It returns to its worker after a while, where it can be cancelled.
+                    // The command returns to its worker after a while, where it can be cancelled.
                     worker.budget = Budget::new(STEPS);
                 }
                 let tried = match evaluates {

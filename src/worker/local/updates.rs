@@ -19,7 +19,7 @@ use annulus_core::types::{KeyHash, Stamp, WallTime};
 use annulus_execute::config::program::STEPS_ON_WORKER_MAX;
 use annulus_execute::reads;
 use annulus_execute::rules::Keys;
-use annulus_execute::stop::Stop;
+use annulus_execute::stop::{Obstacle, Stop};
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::reply;
 use annulus_reactor::net::output::Output;
@@ -43,16 +43,6 @@ fn shared<'v>(mutation: Mutation<'v>, shareable: Shareable<'_>, held: &'v mut Op
     held.as_ref().map_or(mutation, |held| Mutation::string(NewValue::Shared(held), expires_at))
 }
 
-/// What has become of a command that changes one key.
-#[derive(PartialEq, Eq)]
-pub(crate) enum Change {
-    Made,
-    /// The time has advanced since its expiry time was computed. Nothing was done, and it must be parsed again.
-    Outdated,
-    /// It is work for a helper. Nothing was done, and the caller gets an error that says so.
-    Large,
-}
-
 /// Whether a change would hold its worker: it fills a long gap, reads a long string, or edits one that is shared.
 #[inline(never)]
 fn is_large(update: Update<'_>, cell: Option<LiveCell<'_>>, value_bytes_max: usize) -> bool {
@@ -67,14 +57,15 @@ fn is_large(update: Update<'_>, cell: Option<LiveCell<'_>>, value_bytes_max: usi
 }
 
 /// Runs a command that changes one key. A reply with the previous value is written while the shard is locked. With
-/// `parsed_at`, its expiry time counts from the moment at which it takes effect.
+/// `parsed_at`, its expiry time counts from the moment at which it takes effect: if the time has advanced, the
+/// command is [outdated](Obstacle::Outdated), and must be parsed again.
 #[inline(always)]
 pub(crate) fn run(
     local: &mut LocalContext<'_>,
     key: &[u8],
     update: &Update<'_>,
     parsed_at: Option<WallTime>,
-) -> Result<Change, Stop> {
+) -> Result<(), Stop> {
     if local.worker.long_input.is_some() {
         make_room(local, key, update)?;
     }
@@ -107,7 +98,7 @@ fn change_as<'a>(
     key: &[u8],
     parsed_at: Option<WallTime>,
     update: impl FnOnce() -> Update<'a>,
-) -> Result<Change, Stop> {
+) -> Result<(), Stop> {
     change::<false>(local, key, &update(), parsed_at)
 }
 
@@ -145,13 +136,13 @@ fn run_with_events(
     key: &[u8],
     update: &Update<'_>,
     parsed_at: Option<WallTime>,
-) -> Result<Change, Stop> {
+) -> Result<(), Stop> {
     local.worker.publishing.set_due(true);
-    let made = change::<true>(local, key, update, parsed_at)?;
-    if made == Change::Made && matches!(local.dialect, Dialect::Resp(_)) {
+    change::<true>(local, key, update, parsed_at)?;
+    if matches!(local.dialect, Dialect::Resp(_)) {
         *local.task = local.worker.room_after_program().map(|query| Spawn::new(ChannelTask::new(query)));
     }
-    Ok(made)
+    Ok(())
 }
 
 #[inline(always)]
@@ -160,7 +151,7 @@ fn change<const ANNOUNCES: bool>(
     key: &[u8],
     update: &Update<'_>,
     parsed_at: Option<WallTime>,
-) -> Result<Change, Stop> {
+) -> Result<(), Stop> {
     let LocalContext { worker, out, dialect, hash, .. } = local;
     let now = worker.clock.wall();
     let value_bytes_max = worker.shared.settings.value_bytes_max();
@@ -170,7 +161,7 @@ fn change<const ANNOUNCES: bool>(
     let Keys { accessor, store, clock, shareable, .. } = worker.keys();
     let mut held = None;
     let mut found_bytes = None;
-    let mut change = Change::Made;
+    let mut obstacle = None;
     let events = Cell::new([None; 4]);
     let updated = accessor.update_with_events::<ANNOUNCES, _, 4>(
         (*hash, key),
@@ -180,11 +171,11 @@ fn change<const ANNOUNCES: bool>(
         |view| {
             let now = now.max(store.time());
             if parsed_at.is_some_and(|at| at < now) && update.sets_expiry() {
-                change = Change::Outdated;
+                obstacle = Some(Obstacle::Outdated);
                 return (Mutation::Keep, Ok(None));
             }
             if may_leave && is_large(*update, view, value_bytes_max) {
-                change = Change::Large;
+                obstacle = Some(Obstacle::Large);
                 return (Mutation::Keep, Ok(None));
             }
             let current = view.map(LiveCell::current);
@@ -205,8 +196,8 @@ fn change<const ANNOUNCES: bool>(
         },
     );
     let Updated { answer, version, copied_bytes } = updated??;
-    if change != Change::Made {
-        return worker.leave_if(change == Change::Large).map(|()| change);
+    if let Some(obstacle) = obstacle {
+        return Err(Stop::Retry(obstacle));
     }
     worker.charge_value(if held.is_some() { 0 } else { copied_bytes });
     if update.profile().reads {
@@ -233,7 +224,7 @@ fn change<const ANNOUNCES: bool>(
             annulus_command::write(dialect, &reply, version, out.bytes());
         }
     }
-    Ok(change)
+    Ok(())
 }
 
 /// SET without options, of a value that is not long.

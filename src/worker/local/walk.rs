@@ -24,7 +24,7 @@ use annulus_store::access::accessor::Accessor;
 use annulus_store::access::read_shards::ReadShards;
 use annulus_store::key_locks::WouldBlock;
 use annulus_store::{Around, LiveCell, ScannedPage, Scanner};
-use annulus_value::budget::{Budget, Progress};
+use annulus_value::budget::Budget;
 
 /// The cost of a page in steps, with the bytes of the keys that were copied.
 fn steps_of(page: &ScannedPage, key_bytes: usize) -> usize {
@@ -40,7 +40,7 @@ struct FromStore {
 }
 
 impl Continuation for FromStore {
-    fn resume(&mut self, worker: &mut WorkerContext) -> Result<Progress, Stop> {
+    fn resume(&mut self, worker: &mut WorkerContext) -> Result<(), Stop> {
         let listing = self.listing.as_mut().expect("it has not answered");
         if self.begins_at_once {
             worker.leave_if(is_long_to_list(&worker.shared, self.space))?;
@@ -49,9 +49,9 @@ impl Continuation for FromStore {
         }
         loop {
             let cursor = match listing.resume(&mut worker.budget)? {
-                Needs::Nothing => return Ok(Progress::Done),
+                Needs::Nothing => return Ok(()),
                 Needs::Keys(cursor) if !worker.budget.is_spent() => cursor,
-                Needs::Keys(_) | Needs::Turn => return Ok(Progress::Unfinished),
+                Needs::Keys(_) | Needs::Turn => return Err(Stop::NEEDS_TURN),
             };
             let count = listing.missing().unwrap_or(work::KEYS_ON_WORKER_MAX);
             let mut bytes = 0;
@@ -248,7 +248,7 @@ impl Drawing {
 }
 
 impl Continuation for Drawing {
-    fn resume(&mut self, worker: &mut WorkerContext) -> Result<Progress, Stop> {
+    fn resume(&mut self, worker: &mut WorkerContext) -> Result<(), Stop> {
         let now = worker.catch_up();
         let store = &worker.shared.store;
         // A scan shard by shard could miss all of a few keys while they are renamed.
@@ -260,7 +260,7 @@ impl Continuation for Drawing {
             shards.as_ref().map_or(store.scanner().with_lock_mode(worker.lock_mode), ReadShards::scanner);
         while self.seen < DRAWN_FROM {
             if shards.is_none() && worker.budget.is_spent() {
-                return Ok(Progress::Unfinished);
+                return Err(Stop::NEEDS_TURN);
             }
             let page = self.draw(keys, scanner, now);
             store.read_sets().on_scan(None);
@@ -272,7 +272,7 @@ impl Continuation for Drawing {
                 break;
             }
         }
-        Ok(Progress::Done)
+        Ok(())
     }
 
     fn answer(&mut self, out: &mut Output) {

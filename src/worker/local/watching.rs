@@ -13,7 +13,6 @@ use annulus_reactor::net::output::Output;
 use annulus_shared::session::Session;
 use annulus_shared::session::transaction::Watched;
 use annulus_store::key_locks::WouldBlock;
-use annulus_value::budget::Progress;
 
 /// What there is to watch of a key.
 fn look(worker: &mut WorkerContext, key: &[u8]) -> Result<Watched, WouldBlock> {
@@ -35,7 +34,7 @@ pub(super) fn watch(context: &mut Context<'_>, keys: &Arguments<'_>) {
                 let keys: Vec<Box<[u8]>> = keys.iter_from(place, 1).map(Box::from).collect();
                 let key_bytes = keys.iter().map(|key| key.len()).sum();
                 let rest = Rest { keys, key_bytes, found: Vec::new() };
-                return context.local().continue_later(rest, Some(Obstacle::WouldBlock(cause)), Vec::new());
+                return context.local().continue_later(rest, Obstacle::WouldBlock(cause), Vec::new());
             }
         }
     }
@@ -50,11 +49,11 @@ struct Rest {
 }
 
 impl Continuation for Rest {
-    fn resume(&mut self, worker: &mut WorkerContext) -> Result<Progress, Stop> {
+    fn resume(&mut self, worker: &mut WorkerContext) -> Result<(), Stop> {
         for key in &self.keys[self.found.len()..] {
             self.found.push(look(worker, key)?);
         }
-        Ok(Progress::Done)
+        Ok(())
     }
 
     fn change_session(&mut self, session: &mut Session) {

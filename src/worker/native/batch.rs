@@ -25,7 +25,6 @@ use annulus_protocol::message::{Envelope, Request, RequestBatch, RequestId};
 use annulus_reactor::net::output::{Output, OutputOffset};
 use annulus_store::access::accessor::Precedence;
 use annulus_store::config::turn::BATCH_KEYS_AHEAD;
-use annulus_value::budget::Progress;
 
 /// The incomplete response to a batch.
 struct Answer {
@@ -91,8 +90,7 @@ impl Answer {
         let Some(last) = &mut self.unfinished else { return true };
         if last.result.is_none() {
             match last.work.resume(worker) {
-                Ok(Progress::Done) => last.result = Some(Ok(())),
-                Ok(Progress::Unfinished) => {}
+                Ok(()) => last.result = Some(Ok(())),
                 Err(Stop::Failed(error)) => last.result = Some(Err(error)),
                 Err(Stop::Retry(obstacle)) => last.obstacle = Some(obstacle),
             }
@@ -115,9 +113,9 @@ impl Answer {
         true
     }
 
-    /// Takes the obstacle that the unfinished request has just met.
-    fn take_obstacle(&mut self) -> Option<Obstacle> {
-        self.unfinished.as_mut()?.obstacle.take()
+    /// Why the batch cannot go on: the obstacle that the unfinished request has just met, or else the end of its turn.
+    fn take_obstacle(&mut self) -> Obstacle {
+        self.unfinished.as_mut().and_then(|last| last.obstacle.take()).unwrap_or(Obstacle::NeedsTurn)
     }
 
     /// Runs the request at the beginning of `frames`.
@@ -142,6 +140,7 @@ impl Answer {
             let task = spawn.into_task::<CommandTask>().expect("the decoder lets no Stats into a batch");
             let (work, obstacle) = task.tries.into_continuation().expect("no native request is a program");
             let operation = task.operation;
+            let obstacle = Some(obstacle);
             self.unfinished =
                 Some(Box::new(Unfinished { work, dialect, operation, only_reads, obstacle, result: None }));
         } else if only_reads {
@@ -211,17 +210,14 @@ struct Rest {
 }
 
 impl Continuation for Rest {
-    fn resume(&mut self, worker: &mut WorkerContext) -> Result<Progress, Stop> {
+    fn resume(&mut self, worker: &mut WorkerContext) -> Result<(), Stop> {
         let batch = RequestBatch { count: self.count, frames: &self.frames };
         let rest = self.answer.resume(worker, &mut self.out, batch);
         let at = self.frames.len() - rest.frames.len();
         self.count = rest.count();
         self.frames = self.frames.slice(at..);
-        if let Some(obstacle) = self.answer.take_obstacle() {
-            return Err(Stop::Retry(obstacle));
-        }
         let done = self.count == 0 && self.answer.unfinished.is_none();
-        Ok(if done { Progress::Done } else { Progress::Unfinished })
+        if done { Ok(()) } else { Err(Stop::Retry(self.answer.take_obstacle())) }
     }
 
     fn answer(&mut self, out: &mut Output) {

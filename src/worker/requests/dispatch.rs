@@ -7,8 +7,7 @@ use crate::admin::unknown::record_transaction;
 use crate::blocking::task::BlockedCommand;
 use crate::local::command_task::CommandTask;
 use crate::local::context::Context;
-use crate::local::updates::{self, Change};
-use crate::local::{flushes, programs};
+use crate::local::{flushes, programs, updates};
 use crate::requests::transactions::refusal;
 use crate::state::features::Spawn;
 use crate::{admin, native};
@@ -23,7 +22,7 @@ use annulus_core::notification::{EventClasses, KeyEvent};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Level, Timestamp};
 use annulus_execute::config::program::{STEPS_ON_WORKER_MAX, STEPS_UNTIMED_MAX};
-use annulus_execute::direct::{self, Left, Request};
+use annulus_execute::direct::{self, Request};
 use annulus_execute::reads;
 use annulus_execute::replies::{fail, log_if_slow};
 use annulus_execute::stop::{Obstacle, Stop};
@@ -157,7 +156,7 @@ fn run_directly(
     let is_brief = matches!(code, Code::Collection(_)) && !is_timed(context, arguments);
     let steps_max = if is_brief { STEPS_UNTIMED_MAX } else { STEPS_ON_WORKER_MAX };
     try_directly(context, code, stored, steps_max)
-        .or_else(|left| run_left(context, arguments, left, is_brief))
+        .or_else(|obstacle| make_program(context, arguments, obstacle, is_brief))
 }
 
 #[inline(always)]
@@ -166,12 +165,16 @@ fn try_directly(
     code: Code<'_>,
     stored: &Arguments<'_>,
     steps_max: u32,
-) -> Result<(), Left> {
+) -> Result<(), Obstacle> {
     let Context { worker, session, out, id, hash, .. } = context;
     let space = session.database();
     let request =
         Request { id: *id, code, arguments: stored, space, hash: *hash, resp: session.resp, steps_max };
-    if entry(*id).needs_rules() { Err(Left::ToProgram) } else { direct::run(worker, &request, out.bytes()) }
+    if entry(*id).needs_rules() {
+        Err(Obstacle::NeedsProgram)
+    } else {
+        direct::run(worker, &request, out.bytes())
+    }
 }
 
 /// Runs a command that can block. If it finds an element at once, it costs what its kin without a timeout do.
@@ -189,20 +192,21 @@ fn run_blocking(
     if has_run { Ok(()) } else { crate::blocking::execute::begin(context, arguments, shape) }
 }
 
-/// Makes a program of such a command. One that was taken for brief is timed from now on.
+/// Makes a program of a command that could not run directly. One that was taken for brief is timed from now on.
 #[inline(never)]
-fn run_left(
+fn make_program(
     context: &mut Context<'_>,
     arguments: &Arguments<'_>,
-    left: Left,
+    obstacle: Obstacle,
     was_brief: bool,
 ) -> Result<(), CommandError> {
-    let run = |context: &mut Context<'_>, arguments: &Arguments<'_>| match left {
-        Left::Stopped(obstacle) if !was_brief || obstacle != Obstacle::Large => {
-            programs::retry_as_program(context, arguments, obstacle);
-            Ok(())
+    let run = |context: &mut Context<'_>, arguments: &Arguments<'_>| {
+        // The limit of a brief command is lower than that of a program.
+        if obstacle == Obstacle::NeedsProgram || was_brief && obstacle == Obstacle::Large {
+            return programs::run_as_program(context, arguments);
         }
-        _ => programs::run_as_program(context, arguments),
+        programs::retry_as_program(context, arguments, obstacle);
+        Ok(())
     };
     if was_brief { run_timed(context, arguments, run) } else { run(context, arguments) }
 }
@@ -238,11 +242,11 @@ fn run_on_keys(
     let local = &mut context.local();
     let result = match as_update(command) {
         Some((key, update)) => updates::run(local, key, update, Some(bounds.now)),
-        None => local.run(parsed?).map(|()| Change::Made),
+        None => local.run(parsed?),
     };
     match result {
-        Ok(Change::Made) => Ok(()),
-        Ok(Change::Outdated | Change::Large) => run(context, arguments),
+        Ok(()) => Ok(()),
+        Err(Stop::Retry(Obstacle::Outdated)) => run(context, arguments),
         Err(Stop::Failed(error)) => Err(error),
         Err(stop) => {
             context.out.rewind(mark);
@@ -292,8 +296,9 @@ fn retry(
             let bounds = local.worker.bounds(space);
             let command = parse(parser, &stored, &bounds)?;
             let Some((key, update)) = as_update(&command) else { return local.run(command) };
-            if updates::run(local, key, update, Some(bounds.now))? != Change::Outdated {
-                return Ok(());
+            match updates::run(local, key, update, Some(bounds.now)) {
+                Err(Stop::Retry(Obstacle::Outdated)) => {}
+                result => return result,
             }
         }
     })

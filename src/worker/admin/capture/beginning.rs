@@ -18,7 +18,6 @@ use annulus_reactor::net::output::Output;
 use annulus_shared::session::Session;
 use annulus_shared::session::capture::Capturing;
 use annulus_store::CaptureKind;
-use annulus_value::budget::Progress;
 
 /// Which pass begins.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,26 +44,22 @@ impl Pass {
     }
 
     /// Begins it, unless a shard is locked.
-    pub(super) fn try_begin(
-        self,
-        worker: &WorkerContext,
-        capturing: &mut Capturing,
-    ) -> Result<Progress, SavingError> {
+    pub(super) fn try_begin(self, worker: &WorkerContext, capturing: &mut Capturing) -> Result<(), Stop> {
         let store = &worker.shared.store;
         let is_first = self != Self::Further;
         let begun = store
             .captures()
             .try_begin_pass(&capturing.capture, is_first, worker.lock_mode, || self.moment(worker));
-        let Ok(moment) = begun else { return Ok(Progress::Unfinished) };
-        capturing.moment = moment?;
+        let Ok(moment) = begun else { return Err(Stop::Retry(Obstacle::SHARD)) };
+        capturing.moment = moment.map_err(CommandError::from)?;
         capturing.is_read = is_first && capturing.capture.kind() == CaptureKind::Names;
-        Ok(Progress::Done)
+        Ok(())
     }
 
     /// Has it begin in a later turn. The reply then has its moment, and that to a further pass also an empty page.
     pub(super) fn begin_later(self, context: &mut Context<'_>, capturing: Box<Capturing>) {
         let rest = Beginning { pass: self, moment: capturing.moment, capturing: Some(capturing) };
-        context.local().continue_later(rest, Some(Obstacle::SHARD), Vec::new());
+        context.local().continue_later(rest, Obstacle::SHARD, Vec::new());
     }
 }
 
@@ -86,13 +81,11 @@ struct Beginning {
 }
 
 impl Continuation for Beginning {
-    fn resume(&mut self, worker: &mut WorkerContext) -> Result<Progress, Stop> {
+    fn resume(&mut self, worker: &mut WorkerContext) -> Result<(), Stop> {
         let capturing = self.capturing.as_mut().expect("it has not answered");
-        if self.pass.try_begin(worker, capturing).map_err(CommandError::from)? == Progress::Unfinished {
-            return Err(Stop::Retry(Obstacle::SHARD));
-        }
+        self.pass.try_begin(worker, capturing)?;
         self.moment = capturing.moment;
-        Ok(Progress::Done)
+        Ok(())
     }
 
     fn change_session(&mut self, session: &mut Session) {

@@ -21,6 +21,7 @@ use annulus_command::users::error::{Forbidden, UserError};
 use annulus_command::{CommandError, Reply};
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::WallTime;
+use annulus_execute::stop::Stop;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::config::capture::HOLD;
@@ -31,7 +32,6 @@ use annulus_shared::session::binding::Binding;
 use annulus_shared::session::capture::Capturing;
 use annulus_shared::session::transaction::Stage;
 use annulus_store::{CaptureKind, Overrun};
-use annulus_value::budget::Progress;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verb {
@@ -151,11 +151,13 @@ fn begin(context: &mut Context<'_>, kind: CaptureKind, pass: Pass) -> Result<(),
     let moment = pass.moment(context.worker)?;
     let capture = context.worker.shared.store.captures().add(kind).ok_or(SavingError::ManyCaptures)?;
     let mut capturing = Box::new(Capturing { capture, moment, is_read: true, holds_until: None });
-    if pass.try_begin(context.worker, &mut capturing)? == Progress::Done {
-        reply::integer(context.out.bytes(), capturing.moment.0 as i64);
-        context.session.capture.current = Some(capturing);
-    } else {
-        pass.begin_later(context, capturing);
+    match pass.try_begin(context.worker, &mut capturing) {
+        Ok(()) => {
+            reply::integer(context.out.bytes(), capturing.moment.0 as i64);
+            context.session.capture.current = Some(capturing);
+        }
+        Err(Stop::Failed(error)) => return Err(error),
+        Err(Stop::Retry(_)) => pass.begin_later(context, capturing),
     }
     Ok(())
 }
@@ -167,9 +169,15 @@ fn next(context: &mut Context<'_>) -> Result<(), CommandError> {
     let mut page = if let Some(unsent) = capturing.capture.take_unsent().map_err(overrun)? {
         unsent
     } else {
-        if capturing.is_read && Pass::Further.try_begin(context.worker, &mut capturing)? != Progress::Done {
-            Pass::Further.begin_later(context, capturing);
-            return Ok(());
+        if capturing.is_read {
+            match Pass::Further.try_begin(context.worker, &mut capturing) {
+                Ok(()) => {}
+                Err(Stop::Failed(error)) => return Err(error),
+                Err(Stop::Retry(_)) => {
+                    Pass::Further.begin_later(context, capturing);
+                    return Ok(());
+                }
+            }
         }
         let store = &context.worker.shared.store;
         let page;
