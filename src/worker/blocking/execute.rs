@@ -44,14 +44,16 @@ pub(crate) fn begin(
     let since = waiters.next_since(worker.clock.wall());
     let mut wait = new_wait(worker, session, *id, arguments, shape, since);
     if worker.has_all_keys {
-        match try_here(worker, session, &mut wait)? {
-            Tried::Ended(outcome) if outcome.blocked.is_none() => {
+        let (_, result) = try_here(worker, session, &mut wait);
+        match result {
+            Ok(outcome) if outcome.blocked.is_none() => {
                 count_error(worker, &outcome, id.0);
                 out.give(outcome.reply);
                 return Ok(());
             }
-            Tried::Ended(outcome) => wait.record(0, Ok(outcome), worker.now),
-            Tried::Waits(_) => wait.take_back_try(),
+            Ok(outcome) => wait.record(0, Ok(outcome), worker.now),
+            Err(Stop::Failed(error)) => return Err(error),
+            Err(Stop::Retry(_)) => wait.take_back_try(),
         }
     }
     worker.recorder.uncount(id.0);
@@ -87,40 +89,39 @@ pub(crate) fn next_try(worker: &mut WorkerContext, session: &Session, wait: &mut
     program
 }
 
-/// What has become of a try on a node with all keys.
-pub(crate) enum Tried {
-    Ended(Outcome),
-    Waits(Box<FurtherTries>),
-}
-
-/// Makes the try that is due, on a node with all keys.
-pub(crate) fn try_here(
+/// Makes the try that is due, on a node with all keys. Returns its program too, for further tries.
+fn try_here(
     worker: &mut WorkerContext,
     session: &Session,
     wait: &mut Wait,
-) -> Result<Tried, CommandError> {
+) -> (Program, Result<Outcome, Stop>) {
     wait.follow_wake_ups(|waiter, waited| worker.shared.waiters.rank((waited.hash, &waited.key), waiter));
     let mut program = next_try(worker, session, wait);
     let mut outcome = Outcome::default();
-    match carry_out(worker, &mut program, None, ExecutionMode::Metered, &mut outcome) {
-        Ok(()) => Ok(Tried::Ended(outcome)),
-        Err(Stop::Failed(error)) => Err(error),
-        Err(Stop::Retry(obstacle)) => {
-            Ok(Tried::Waits(Box::new(FurtherTries::of_program(worker, program, Watches::new(), obstacle))))
-        }
-    }
+    let result = carry_out(worker, &mut program, None, ExecutionMode::Metered, &mut outcome);
+    (program, result.map(|()| outcome))
 }
 
 /// Makes the try of a blocked client. Returns the index of the key that it has looked at, and its result; or `None`
-/// if [`Layout::take_tried`] will.
+/// if that will come from [`Layout::take_tried`], or from the further `tries`.
 pub(crate) fn make_try(
     layout: &mut Layout,
     worker: &mut WorkerContext,
     session: &Session,
     wait: &mut Wait,
-) -> Option<(usize, Result<Tried, CommandError>)> {
-    let Layout::Ring(ring) = layout else { return Some((0, try_here(worker, session, wait))) };
-    let program = next_try(worker, session, wait);
-    let error = ring.begin_try(worker, wait.waiter, wait.looked_at(), program).err()?;
-    Some((wait.looked_at(), Err(error)))
+    tries: &mut Option<Box<FurtherTries>>,
+) -> Option<(usize, Result<Outcome, CommandError>)> {
+    if let Layout::Ring(ring) = layout {
+        let program = next_try(worker, session, wait);
+        let error = ring.begin_try(worker, wait.waiter, wait.looked_at(), program).err()?;
+        return Some((wait.looked_at(), Err(error)));
+    }
+    match try_here(worker, session, wait) {
+        (_, Ok(outcome)) => Some((0, Ok(outcome))),
+        (_, Err(Stop::Failed(error))) => Some((0, Err(error))),
+        (program, Err(Stop::Retry(obstacle))) => {
+            *tries = Some(Box::new(FurtherTries::of_program(worker, program, Watches::new(), obstacle)));
+            None
+        }
+    }
 }

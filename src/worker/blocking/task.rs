@@ -14,7 +14,7 @@ use std::mem;
 use std::sync::atomic::Ordering;
 
 use crate::blocking::delivery::leave;
-use crate::blocking::execute::{Tried, make_try};
+use crate::blocking::execute::make_try;
 use crate::clients::connection::record_refusal;
 use crate::config::proxy::LEASE_CHECK_INTERVAL;
 use crate::local::command_task::poll_attempt;
@@ -144,11 +144,9 @@ impl BlockedCommand {
         }
         self.is_passed_over = false;
         self.tried_at = context.worker.time.now();
-        match make_try(context.layout, context.worker, session, &mut self.wait)? {
-            (_, Ok(Tried::Waits(tries))) => self.tries = Some(tries),
-            (looked_at, Ok(Tried::Ended(outcome))) => self.record(context.worker, looked_at, Ok(outcome)),
-            (looked_at, Err(error)) => self.record(context.worker, looked_at, Err(error)),
-        }
+        let (looked_at, result) =
+            make_try(context.layout, context.worker, session, &mut self.wait, &mut self.tries)?;
+        self.record(context.worker, looked_at, result);
         None
     }
 
