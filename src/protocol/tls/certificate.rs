@@ -2,25 +2,20 @@
 //!
 //! Invariant: nothing is verified here. A certificate that cannot be parsed has no names and no purposes.
 
-#![expect(
-    clippy::redundant_closure_for_method_calls,
-    reason = "a method of `BERReader` is for fixed lifetimes, and a reader needs a function for all"
-)]
-
 use rustls::pki_types::CertificateDer;
-use yasna::tags::{TAG_BMPSTRING, TAG_UTCTIME};
-use yasna::{ASN1Result, BERReader, BERReaderSeq, Tag};
-
-const COMMON_NAME: [u64; 4] = [2, 5, 4, 3];
-const EXTENDED_KEY_USAGE: [u64; 4] = [2, 5, 29, 37];
-const SERVER_AUTH: [u64; 9] = [1, 3, 6, 1, 5, 5, 7, 3, 1];
+use x509_parser::asn1_rs::{FromDer, Tag};
+use x509_parser::certificate::{X509Certificate, X509CertificateParser};
+use x509_parser::extensions::ExtendedKeyUsage;
+use x509_parser::nom::Parser;
+use x509_parser::oid_registry::OID_X509_EXT_EXTENDED_KEY_USAGE;
+use x509_parser::x509::AttributeTypeAndValue;
 
 /// The fields of one certificate.
 #[derive(Default)]
 pub(super) struct Fields {
     /// The encoded name of the authority that has signed it.
     pub(super) issuer: Vec<u8>,
-    /// Its own encoded name.
+    /// The certificate's own encoded name.
     pub(super) subject: Vec<u8>,
     /// When it expires, in seconds since 1970.
     pub(super) expires_at_s: Option<i64>,
@@ -30,57 +25,27 @@ pub(super) struct Fields {
 
 impl Fields {
     pub(super) fn of(certificate: &CertificateDer<'_>) -> Self {
-        let read = |reader: &mut BERReaderSeq<'_, '_>| {
-            let fields = reader.next().read_sequence(Self::read)?;
-            // The algorithm and the signature.
-            skip(reader, 2).map(|()| fields)
-        };
-        yasna::parse_ber(certificate, |reader| reader.read_sequence(read)).unwrap_or_default()
-    }
-
-    fn read(reader: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Self> {
-        reader.read_optional(|version| version.read_tagged(Tag::context(0), |number| number.read_der()))?;
-        // The serial number and the algorithm.
-        skip(reader, 2)?;
-        let issuer = reader.next().read_der()?;
-        let expires_at_s = Some(reader.next().read_sequence(|validity| {
-            skip(validity, 1)?;
-            read_time(validity.next())
-        })?);
-        let subject = reader.next().read_der()?;
-        let mut has_server_auth = false;
-        while let Some(field) = reader.read_optional(|field| field.read_tagged_der())? {
-            if field.tag() == Tag::context(3) {
-                has_server_auth = lists_server_auth(field.value())?;
-            }
+        let Some(certificate) = parse(certificate) else { return Self::default() };
+        Self {
+            issuer: certificate.issuer().as_raw().into(),
+            subject: certificate.subject().as_raw().into(),
+            expires_at_s: Some(certificate.validity().not_after.timestamp()),
+            has_server_auth: purposes(&certificate).is_some_and(|purposes| purposes.server_auth),
         }
-        Ok(Self { issuer, subject, expires_at_s, has_server_auth })
     }
 }
 
-fn skip(reader: &mut BERReaderSeq<'_, '_>, elements: usize) -> ASN1Result<()> {
-    (0..elements).try_for_each(|_| reader.next().read_der().map(drop))
+/// Leaves the extensions encoded, because a peer chooses them and only one of them is needed.
+fn parse<'c>(certificate: &'c CertificateDer<'_>) -> Option<X509Certificate<'c>> {
+    let mut parser = X509CertificateParser::new().with_deep_parse_extensions(false);
+    let (rest, certificate) = parser.parse(certificate).ok()?;
+    rest.is_empty().then_some(certificate)
 }
 
-fn read_time(reader: BERReader<'_, '_>) -> ASN1Result<i64> {
-    match reader.lookahead_tag()? {
-        TAG_UTCTIME => Ok(reader.read_utctime()?.datetime().unix_timestamp()),
-        _ => Ok(reader.read_generalized_time()?.datetime().unix_timestamp()),
-    }
-}
-
-fn lists_server_auth(extensions: &[u8]) -> ASN1Result<bool> {
-    let extension = |reader: &mut BERReaderSeq<'_, '_>| {
-        let kind = reader.next().read_oid()?;
-        reader.read_optional(|is_critical| is_critical.read_bool())?;
-        Ok((kind, reader.next().read_bytes()?))
-    };
-    let extensions =
-        yasna::parse_ber(extensions, |list| list.collect_sequence_of(|item| item.read_sequence(extension)))?;
-    let usage = extensions.iter().find(|(kind, _)| *kind.components() == EXTENDED_KEY_USAGE);
-    let Some((_, usage)) = usage else { return Ok(false) };
-    let purposes = yasna::parse_ber(usage, |list| list.collect_sequence_of(|purpose| purpose.read_oid()))?;
-    Ok(purposes.iter().any(|purpose| *purpose.components() == SERVER_AUTH))
+fn purposes<'c>(certificate: &X509Certificate<'c>) -> Option<ExtendedKeyUsage<'c>> {
+    let extension = certificate.get_extension_unique(&OID_X509_EXT_EXTENDED_KEY_USAGE).ok()??;
+    let (_, purposes) = ExtendedKeyUsage::from_der(extension.value).ok()?;
+    Some(purposes)
 }
 
 /// The DNS names in a certificate.
@@ -93,43 +58,140 @@ pub(super) fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
 /// The names of a client in its verified certificate: the DNS names, then the common names.
 pub(crate) fn client_names(certificates: &[CertificateDer<'_>]) -> Vec<String> {
     let Some(certificate) = certificates.first() else { return Vec::new() };
-    [dns_names(certificate), common_names(&Fields::of(certificate).subject)].concat()
+    [dns_names(certificate), common_names(certificate)].concat()
 }
 
-/// The common names in a subject, which is a list of sets of pairs of a type and a value. Directory services write
-/// several, such as `CN=Users, CN=app`.
-fn common_names(subject: &[u8]) -> Vec<String> {
-    let pair =
-        |pair: &mut BERReaderSeq<'_, '_>| Ok((pair.next().read_oid()?, pair.next().read_tagged_der()?));
-    let sets = yasna::parse_ber(subject, |list| {
-        list.collect_sequence_of(|set| set.collect_set_of(|item| item.read_sequence(pair)))
-    });
-    let names = sets.into_iter().flatten().flatten().filter(|(kind, _)| *kind.components() == COMMON_NAME);
-    let texts = names.filter_map(|(_, name)| match (name.tag(), name.value().as_chunks()) {
-        (TAG_BMPSTRING, (pairs, _)) => {
-            char::decode_utf16(pairs.iter().copied().map(u16::from_be_bytes)).map(Result::ok).collect()
+/// The common names in the subject. Directory services write several, such as `CN=Users, CN=app`.
+fn common_names(certificate: &CertificateDer<'_>) -> Vec<String> {
+    let Some(certificate) = parse(certificate) else { return Vec::new() };
+    certificate.subject().iter_common_name().filter_map(text_of).collect()
+}
+
+/// A `BMPString` is UTF-16. All other types count as UTF-8, which authorities also write into a `TeletexString`.
+fn text_of(name: &AttributeTypeAndValue<'_>) -> Option<String> {
+    match name.attr_value().tag() {
+        Tag::BmpString => String::from_utf16be(name.as_slice()).ok(),
+        _ => String::from_utf8(name.as_slice().into()).ok(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{
+        CertificateParams, CustomExtension, DistinguishedName, DnType, DnValue, ExtendedKeyUsagePurpose,
+        KeyPair, date_time_ymd,
+    };
+
+    use super::*;
+
+    const NONE: [&str; 0] = [];
+
+    fn signed(change: impl FnOnce(&mut CertificateParams)) -> CertificateDer<'static> {
+        let mut params = CertificateParams::default();
+        params.distinguished_name = DistinguishedName::new();
+        change(&mut params);
+        params.self_signed(&KeyPair::generate().unwrap()).unwrap().into()
+    }
+
+    /// Replaces bytes by as many others, for what `rcgen` does not write. The signature is not checked here.
+    fn patched(certificate: &CertificateDer<'_>, old: &[u8], new: &[u8]) -> CertificateDer<'static> {
+        let mut bytes = certificate.to_vec();
+        // The subject follows the issuer, which has the same name.
+        let at = bytes.windows(old.len()).rposition(|window| window == old).unwrap();
+        bytes[at..at + old.len()].copy_from_slice(new);
+        bytes.into()
+    }
+
+    fn named(name: impl Into<DnValue>) -> CertificateDer<'static> {
+        signed(|params| params.distinguished_name.push(DnType::CommonName, name))
+    }
+
+    #[test]
+    fn a_common_name_may_have_any_type_of_string() {
+        for (value, expected) in [
+            (DnValue::Utf8String("größer".into()), "größer"),
+            (DnValue::PrintableString("app".try_into().unwrap()), "app"),
+            (DnValue::Ia5String("app@example".try_into().unwrap()), "app@example"),
+            (DnValue::TeletexString("app_1".try_into().unwrap()), "app_1"),
+            (DnValue::BmpString("größer".try_into().unwrap()), "größer"),
+            // A name is not cut at a zero, where it would be that of another user.
+            (DnValue::Utf8String("admin\0app".into()), "admin\0app"),
+        ] {
+            assert_eq!(client_names(&[named(value)]), [expected]);
         }
-        _ => String::from_utf8(name.value().into()).ok(),
-    });
-    texts.collect()
-}
+        // Authorities write characters that a `PrintableString` or a `TeletexString` must not have.
+        for tag in [0x13, 0x14] {
+            let certificate = patched(&named("ö_*"), &[0x0c, 4, 0xc3], &[tag, 4, 0xc3]);
+            assert_eq!(client_names(&[certificate]), ["ö_*"]);
+        }
+    }
 
-#[test]
-fn common_names_are_found_among_other_attributes_and_not_inside_them() {
-    let element = |tag: u8, content: &[u8]| match content.len() as u8 {
-        length @ 0..128 => [&[tag, length], content].concat(),
-        length => [&[tag, 0x81, length], content].concat(),
-    };
-    let attribute = |kind: u8, tag: u8, value: &[u8]| {
-        element(0x31, &element(0x30, &[&[0x06, 3, 0x55, 0x04, kind][..], &element(tag, value)].concat()))
-    };
-    let names = |attributes: &[&[u8]]| common_names(&element(0x30, &attributes.concat()));
-    let organization = attribute(10, 0x0c, &[b'o'; 130]);
-    let name = attribute(3, 0x0c, b"app");
-    assert_eq!(names(&[&organization, &attribute(3, 0x1e, b"\0U\0s"), &name]), ["Us", "app"]);
-    // An organization whose name contains the bytes of a common name.
-    assert_eq!(names(&[&attribute(10, 0x0c, &name)]), [""; 0]);
-    for bytes in [&b""[..], &name[..5], &[0x31, 0x82, 1, 0], &[0xff; 40]] {
-        assert_eq!(names(&[bytes]), [""; 0], "{bytes:?}");
+    #[test]
+    fn a_common_name_that_is_no_text_names_nobody() {
+        for element in [b"\x0c\x03ap\xff", b"\x1e\x03\0a\0"] {
+            assert_eq!(client_names(&[patched(&named("app"), b"\x0c\x03app", element)]), NONE);
+        }
+    }
+
+    #[test]
+    fn dns_names_precede_all_common_names_whatever_else_a_certificate_has() {
+        let certificate = signed(|params| {
+            let name = &mut params.distinguished_name;
+            name.push(DnType::CommonName, "Users");
+            name.push(DnType::OrganizationName, DnValue::UniversalString("größer".try_into().unwrap()));
+            name.push(DnType::OrganizationalUnitName, "o".repeat(300));
+            name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "app");
+            params.subject_alt_names = CertificateParams::new(["host".into()]).unwrap().subject_alt_names;
+            let long = [1, 3, u64::MAX, u64::MAX, u64::MAX, u64::MAX, u64::MAX];
+            params.custom_extensions.push(CustomExtension::from_oid_content(&long, vec![0xff]));
+        });
+        assert_eq!(client_names(&[certificate, named("authority")]), ["host", "Users", "app"]);
+    }
+
+    #[test]
+    fn only_a_common_name_of_the_subject_counts() {
+        assert_eq!(client_names(&[]), NONE);
+        assert_eq!(client_names(&[signed(|_| {})]), NONE);
+        assert_eq!(client_names(&[patched(&named("root"), b"root", b"user")]), ["user"]);
+        let encoded = "\x31\x0c\x30\x0a\x06\x03\x55\x04\x03\x0c\x03app";
+        let nested = signed(|params| params.distinguished_name.push(DnType::OrganizationName, encoded));
+        assert_eq!(client_names(&[nested]), NONE);
+    }
+
+    #[test]
+    fn only_a_listed_purpose_counts() {
+        use ExtendedKeyUsagePurpose::{Any, ClientAuth, ServerAuth};
+        let serves = |purposes| Fields::of(&signed(|it| it.extended_key_usages = purposes)).has_server_auth;
+        assert!(serves(vec![ClientAuth, ServerAuth]));
+        assert!(!serves(vec![ClientAuth]) && !serves(vec![Any]) && !serves(vec![]));
+    }
+
+    #[test]
+    fn the_expiry_is_read_in_both_forms_of_time() {
+        for year in [1999, 2049, 2050, 9999] {
+            let end = date_time_ymd(year, 12, 31);
+            let fields = Fields::of(&signed(|params| params.not_after = end));
+            assert_eq!(fields.expires_at_s, Some(end.unix_timestamp()));
+        }
+    }
+
+    #[test]
+    fn a_damaged_certificate_causes_no_panic_and_a_cut_one_has_no_fields() {
+        let whole = signed(|params| {
+            params.distinguished_name.push(DnType::CommonName, "app");
+            params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        });
+        for at in 0..whole.len() {
+            let cut = CertificateDer::from(&whole[..at]);
+            assert_eq!(Fields::of(&cut).expires_at_s, None);
+            assert_eq!(client_names(&[cut]), NONE);
+            for byte in [0, 1, b'9', 0x1f, 0x7f, 0x80, 0x88, 0xff] {
+                let mut damaged = whole.to_vec();
+                damaged[at] = byte;
+                let damaged = CertificateDer::from(damaged);
+                Fields::of(&damaged);
+                assert!(client_names(&[damaged]).len() <= 1);
+            }
+        }
     }
 }
