@@ -3,30 +3,17 @@
 //! Source: Redis Cluster Specification, "Key distribution model".
 
 use annulus_core::space::hash_tag;
+use crc::{CRC_16_XMODEM, Crc};
 
 /// Number of slots.
 pub const SLOTS: u32 = 16_384;
 
-/// CRC-16/XMODEM of each byte.
-const CRC_OF_BYTE: [u16; 256] = {
-    let mut table = [0; 256];
-    let mut step = 0;
-    while step < 256 * 8 {
-        let crc = if step % 8 == 0 { ((step / 8) as u16) << 8 } else { table[step / 8] };
-        table[step / 8] = if crc & 0x8000 == 0 { crc << 1 } else { crc << 1 ^ 0x1021 };
-        step += 1;
-    }
-    table
-};
+const CRC16: Crc<u16> = Crc::<u16>::new(&CRC_16_XMODEM);
 
 /// The slot of a key, computed from the hash tag between braces if there is one.
 #[must_use]
 pub fn slot_of(key: &[u8]) -> u16 {
-    crc16(hash_tag(key).unwrap_or(key)) % SLOTS as u16
-}
-
-fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, &byte| crc << 8 ^ CRC_OF_BYTE[usize::from((crc >> 8) as u8 ^ byte)])
+    CRC16.checksum(hash_tag(key).unwrap_or(key)) % SLOTS as u16
 }
 
 #[cfg(test)]
@@ -40,6 +27,10 @@ mod tests {
         {
             assert_eq!(slot_of(key.as_bytes()), slot, "{key}");
         }
-        assert_eq!(slot_of(b"{}foo"), crc16(b"{}foo") % SLOTS as u16, "nothing between braces is no tag");
+        assert_eq!(
+            slot_of(b"{}foo"),
+            CRC16.checksum(b"{}foo") % SLOTS as u16,
+            "nothing between braces is no tag"
+        );
     }
 }
