@@ -8,6 +8,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 use crate::NamedAddress;
+use annulus_protocol::codec::percent;
 use annulus_protocol::message::address::{Address, SocketPath};
 
 /// The port that a URL without one means, in every client of Redis.
@@ -153,13 +154,5 @@ fn has_port(text: &str) -> bool {
 }
 
 fn percent_decoded(text: &str) -> Result<Vec<u8>, &'static str> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
-    for part in parts {
-        let digits = part.get(..2).filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()));
-        let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        bytes.push(byte.ok_or("in a URL, % is followed by two hexadecimal digits: write %25 for % itself")?);
-        bytes.extend_from_slice(&part.as_bytes()[2..]);
-    }
-    Ok(bytes)
+    percent::decoded(text).ok_or("in a URL, % is followed by two hexadecimal digits: write %25 for % itself")
 }

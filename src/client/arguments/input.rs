@@ -58,13 +58,11 @@ pub fn text_of(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn from_utf16(bytes: &[u8]) -> Option<String> {
-    let ([mark, pairs @ ..], []) = bytes.as_chunks::<2>() else { return None };
-    let unit = match mark {
-        [0xff, 0xfe] => u16::from_le_bytes,
-        [0xfe, 0xff] => u16::from_be_bytes,
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => String::from_utf16le(rest).ok()?,
+        [0xfe, 0xff, rest @ ..] => String::from_utf16be(rest).ok()?,
         _ => return None,
     };
-    let text = String::from_utf16(&pairs.iter().copied().map(unit).collect::<Vec<_>>()).ok()?;
     // A secret of random bytes may begin like a mark.
     text.contains(|character: char| character.is_ascii()).then_some(text)
 }
@@ -73,4 +71,18 @@ fn from_utf16(bytes: &[u8]) -> Option<String> {
 pub fn secrets(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
     lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line))
+}
+
+#[test]
+fn a_text_is_the_same_in_each_encoding_and_other_bytes_stay() {
+    let units = || "\u{feff}größer 🔑\r\n".encode_utf16();
+    let little: Vec<u8> = units().flat_map(u16::to_le_bytes).collect();
+    let big: Vec<u8> = units().flat_map(u16::to_be_bytes).collect();
+    for saved in [&little, &big, "\u{feff}größer 🔑\r\n".as_bytes(), "größer 🔑\r\n".as_bytes()] {
+        assert_eq!(text_of(saved), "größer 🔑\r\n".as_bytes());
+    }
+    // An odd length, half a surrogate pair, no ASCII, and Latin-1.
+    for bytes in [&b"\xff\xfea\0b"[..], b"\xff\xfea\0\0\xd8", b"\xfe\xffab", b"gr\xf6\xdfer"] {
+        assert_eq!(text_of(bytes), bytes);
+    }
 }

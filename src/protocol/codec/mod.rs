@@ -40,6 +40,8 @@ pub mod mux_link;
 pub mod page;
 #[cfg(feature = "node")]
 pub mod peer;
+#[cfg(feature = "node")]
+pub mod percent;
 pub mod preamble;
 #[cfg(feature = "node")]
 pub mod proxied_session;

@@ -41,6 +41,7 @@ use crate::config::metrics::{HTTP_CONNECTIONS_MAX, HTTP_HEADER_TIMEOUT};
 use annulus_core::space::Space;
 use annulus_machine::clock::Clock;
 use annulus_machine::process::spares_files;
+use annulus_protocol::codec::percent;
 use annulus_protocol::metrics::Histograms;
 use annulus_protocol::node::{HttpConfig, HttpTokens};
 use annulus_shared::Shared;
@@ -328,26 +329,5 @@ fn stored_key(query: &str) -> Option<Vec<u8>> {
         Some(rest) => rest.split_once('&')?,
         None => ("0", query),
     };
-    Some(Space::database(database.parse().ok()?)?.key(&decoded(rest.strip_prefix("key=")?)?))
-}
-
-/// The bytes of a text with `%` escapes.
-fn decoded(text: &str) -> Option<Vec<u8>> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let digits = part.get(..2).filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(&part.as_bytes()[2..]);
-    }
-    Some(bytes)
-}
-
-#[test]
-fn keys_with_any_bytes_can_be_asked_for() {
-    assert_eq!(decoded("a%20b%ffc").as_deref(), Some(&b"a b\xffc"[..]));
-    assert_eq!(decoded(""), Some(Vec::new()));
-    for wrong in ["%", "%1", "a%+1", "%g0", "%\u{e9}"] {
-        assert_eq!(decoded(wrong), None, "{wrong}");
-    }
+    Some(Space::database(database.parse().ok()?)?.key(&percent::decoded(rest.strip_prefix("key=")?)?))
 }
