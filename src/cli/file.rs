@@ -139,11 +139,10 @@ mod tests {
     use super::*;
     use crate::{Configuration, ProcessOptions};
 
-    fn configuration(name: &str, text: &str) -> Configuration {
-        let path = std::env::temp_dir().join(format!("annulus-{name}-{}.toml", std::process::id()));
-        fs::write(&path, text).unwrap();
-        let (given, problems) = read(&path);
-        fs::remove_file(path).unwrap();
+    fn configuration(text: &str) -> Configuration {
+        let file = tempfile::NamedTempFile::with_suffix(".toml").unwrap();
+        fs::write(&file, text).unwrap();
+        let (given, problems) = read(file.path());
         Configuration::new(given, problems, &ProcessOptions::default())
     }
 
@@ -157,7 +156,7 @@ mod tests {
         }
         let keys: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix('#')).collect();
         let keys: Vec<&str> = keys.into_iter().filter(|line| !line.starts_with(' ')).collect();
-        assert_eq!(configuration("default", &keys.join("\n")).problems, []);
+        assert_eq!(configuration(&keys.join("\n")).problems, []);
     }
 
     #[test]
@@ -202,7 +201,7 @@ mod tests {
             (14, "never, later, always"),
             (17, "duplicate"),
         ];
-        let mut found = configuration("wrong", text);
+        let mut found = configuration(text);
         assert!(found.config().is_err());
         let lines: Vec<String> = found.problems.iter().map(ToString::to_string).collect();
         for (line, words) in expected {

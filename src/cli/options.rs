@@ -602,7 +602,7 @@ mod tests {
 
     #[test]
     fn a_password_is_one_line_of_a_file() {
-        let path = std::env::temp_dir().join(format!("annulus-password-{}", std::process::id()));
+        let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
         let name = path.to_str().unwrap();
         for (content, password) in [("secret\n", "secret"), ("secret", "secret"), (" a b \r\n", " a b ")] {
             std::fs::write(&path, content).unwrap();

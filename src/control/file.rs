@@ -334,13 +334,9 @@ mod tests {
     }
 
     /// Writes these states, changes the directory, and returns the clock bound that is read afterwards.
-    fn found(
-        name: &str,
-        written: &[u64],
-        harm: impl FnOnce(&Path),
-    ) -> Result<Option<u64>, MetadataFileError> {
-        let directory = std::env::temp_dir().join(format!("annulus-metadata-{name}-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&directory);
+    fn found(written: &[u64], harm: impl FnOnce(&Path)) -> Result<Option<u64>, MetadataFileError> {
+        let parent = tempfile::tempdir().expect("there is room");
+        let directory = parent.path().join("data");
         let (mut file, nothing) = MetadataFile::open(&directory).expect("there is room");
         assert_eq!(nothing, None);
         written.iter().for_each(|&clock_bound| file.write(&metadata(clock_bound)).expect("there is room"));
@@ -354,7 +350,6 @@ mod tests {
                 assert_eq!(decode_metadata(&bytes).expect("it is whole").0.clock_bound.0, clock_bound);
             }
         }
-        fs::remove_dir_all(&directory).expect("it is there");
         found
     }
 
@@ -366,20 +361,20 @@ mod tests {
 
     #[test]
     fn what_was_written_last_is_found() {
-        assert_eq!(found("last", &[], |_| {}).expect("nothing is wrong"), None);
+        assert_eq!(found(&[], |_| {}).expect("nothing is wrong"), None);
         // The longer content leaves bytes after the shorter one.
-        assert_eq!(found("last", &[u64::MAX, 2], |_| {}).expect("nothing is wrong"), Some(2));
+        assert_eq!(found(&[u64::MAX, 2], |_| {}).expect("nothing is wrong"), Some(2));
     }
 
     #[test]
     fn one_copy_is_enough_whatever_happens_to_the_other() {
         for copy in COPIES {
             let damaged = |directory: &Path| change(&directory.join(copy), |bytes| bytes[40] ^= 1);
-            assert_eq!(found("damaged", &[1, 2], damaged).expect("one is left"), Some(2));
+            assert_eq!(found(&[1, 2], damaged).expect("one is left"), Some(2));
             let cut = |directory: &Path| change(&directory.join(copy), |bytes| bytes.truncate(35));
-            assert_eq!(found("cut", &[1, 2], cut).expect("one is left"), Some(2));
+            assert_eq!(found(&[1, 2], cut).expect("one is left"), Some(2));
             let gone = |directory: &Path| fs::remove_file(directory.join(copy)).expect("it is there");
-            assert_eq!(found("gone", &[1, 2], gone).expect("one is left"), Some(2));
+            assert_eq!(found(&[1, 2], gone).expect("one is left"), Some(2));
         }
     }
 
@@ -388,12 +383,12 @@ mod tests {
         let between = |directory: &Path| {
             fs::write(directory.join(COPIES[0]), encode_metadata(&metadata(3), 3)).expect("there is room");
         };
-        assert_eq!(found("between", &[1, 2], between).expect("one is newer"), Some(3));
+        assert_eq!(found(&[1, 2], between).expect("one is newer"), Some(3));
         let torn = |directory: &Path| {
             let next = encode_metadata(&metadata(3), 3);
             change(&directory.join(COPIES[0]), |bytes| bytes[..34].copy_from_slice(&next[..34]));
         };
-        assert_eq!(found("torn", &[1, 2], torn).expect("one is as before"), Some(2));
+        assert_eq!(found(&[1, 2], torn).expect("one is as before"), Some(2));
     }
 
     fn mode(path: &Path) -> u32 {
@@ -402,8 +397,8 @@ mod tests {
 
     #[test]
     fn metadata_are_for_the_nodes_user_alone() {
-        let directory = std::env::temp_dir().join(format!("annulus-private-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&directory);
+        let parent = tempfile::tempdir().expect("there is room");
+        let directory = parent.path().join("data");
         // Both for new files and for those that an earlier version left accessible.
         for _ in 0..2 {
             let (mut file, _) = MetadataFile::open(&directory).expect("there is room");
@@ -416,27 +411,25 @@ mod tests {
             }
             fs::set_permissions(&directory, Permissions::from_mode(0o755)).expect("it is ours");
         }
-        fs::remove_dir_all(&directory).expect("it is ours");
     }
 
     #[test]
     fn a_directory_with_other_files_keeps_its_mode() {
-        let directory = std::env::temp_dir().join(format!("annulus-shared-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&directory);
+        let parent = tempfile::tempdir().expect("there is room");
+        let directory = parent.path().join("data");
         fs::create_dir_all(&directory).expect("there is room");
         fs::write(directory.join("other"), b"").expect("there is room");
         fs::set_permissions(&directory, Permissions::from_mode(0o755)).expect("it is ours");
         let (mut file, _) = MetadataFile::open(&directory).expect("there is room");
         file.write(&metadata(1)).expect("there is room");
         assert_eq!((mode(&directory), mode(&directory.join(COPIES[0]))), (0o755, FILE_MODE));
-        fs::remove_dir_all(&directory).expect("it is ours");
     }
 
     #[test]
     fn links_are_not_followed_and_pipes_are_not_waited_for() {
         for name in [LOCK, COPIES[0], COPIES[1]] {
-            let directory = std::env::temp_dir().join(format!("annulus-link-{name}-{}", std::process::id()));
-            let _ = fs::remove_dir_all(&directory);
+            let parent = tempfile::tempdir().expect("there is room");
+            let directory = parent.path().join("data");
             fs::create_dir_all(&directory).expect("there is room");
             let target = directory.join("target");
             fs::write(&target, b"precious").expect("there is room");
@@ -449,7 +442,6 @@ mod tests {
                 .expect("there is room");
             let error = MetadataFile::open(&directory).err().expect("it is refused").to_string();
             assert!(error.contains("no regular file"), "{error}");
-            fs::remove_dir_all(&directory).expect("it is ours");
         }
     }
 
@@ -462,7 +454,7 @@ mod tests {
                 fs::write(directory.join(copy), encode_metadata(&metadata, 9)).expect("there is room");
             });
         };
-        let error = found("impossible", &[1], impossible).expect_err("no election could follow").to_string();
+        let error = found(&[1], impossible).expect_err("no election could follow").to_string();
         for words in ["its term is 18446744073709551615", "remove metadata and metadata.copy", "--replace"] {
             assert!(error.contains(words), "{error}");
         }
@@ -474,7 +466,7 @@ mod tests {
         for damage in damages {
             let damaged =
                 |directory: &Path| COPIES.iter().for_each(|copy| change(&directory.join(copy), damage));
-            let error = found("both", &[1], damaged).expect_err("nothing is left");
+            let error = found(&[1], damaged).expect_err("nothing is left");
             assert!(
                 matches!(error, MetadataFileError::Content { source: MetadataError::Damaged, .. }),
                 "{error}"
@@ -487,6 +479,6 @@ mod tests {
         let unfinished = |directory: &Path| {
             fs::write(directory.join(UNFINISHED), b"ANN").expect("there is room");
         };
-        assert_eq!(found("unfinished", &[], unfinished).expect("nothing is wrong"), None);
+        assert_eq!(found(&[], unfinished).expect("nothing is wrong"), None);
     }
 }

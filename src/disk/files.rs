@@ -331,7 +331,8 @@ mod tests {
 
     #[test]
     fn a_mark_tells_the_next_process_what_is_missing_however_the_last_one_ended() {
-        let path = std::env::temp_dir().join(format!("annulus-mark-{}", std::process::id()));
+        let temporary = tempfile::tempdir().expect("there is space");
+        let path = temporary.path().join("data");
         let directory = Directory::open(&path).expect("it can be created").expect("no other process uses it");
         let process = |number| NonZeroU64::new(number).map(ProcessId);
         let owned = Owners { joined: process(7), loaded: [process(8), process(9), None, None] };
@@ -369,6 +370,5 @@ mod tests {
             adopted,
             "the system has not started again"
         );
-        fs::remove_dir_all(&path).expect("it is there");
     }
 }

@@ -303,7 +303,8 @@ mod tests {
 
     #[test]
     fn writes_may_be_missing_after_any_error_but_a_passing_one() {
-        let path = std::env::temp_dir().join(format!("annulus-doubt-{}", std::process::id()));
+        let temporary = tempfile::tempdir().expect("there is space");
+        let path = temporary.path().join("data");
         let disk = Directory::open(&path).expect("it can be created").expect("no other process uses it");
         let all = KeptValues::All(Owners::default());
         let most = KeptValues::Most(Owners::default());
@@ -318,6 +319,5 @@ mod tests {
             doubt(&disk, &io::Error::from_raw_os_error(error));
             assert_eq!(disk.kept_values(true).expect("it is there"), kept, "{error}");
         }
-        std::fs::remove_dir_all(path).expect("it is there");
     }
 }

@@ -4,7 +4,9 @@
 
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::{env, fs, thread};
+use std::{fs, process, thread};
+
+use tempfile::TempDir;
 
 /// A temporary path.
 pub struct Scratch(pub PathBuf);
@@ -13,14 +15,15 @@ impl Scratch {
     /// An empty directory.
     #[expect(clippy::new_without_default, reason = "it writes to the disk")]
     pub fn new() -> Self {
-        let scratch = Self::unused();
-        fs::create_dir(&scratch).expect("there is space");
-        scratch
+        // The number of the process keeps a name from other processes while nothing exists at it.
+        Self(TempDir::with_prefix(format!("annulus-{}-", process::id())).expect("there is space").keep())
     }
 
     /// A path at which nothing exists yet.
     pub fn unused() -> Self {
-        Self(env::temp_dir().join(format!("annulus-{}-{:08x}", std::process::id(), fastrand::u32(..))))
+        let scratch = Self::new();
+        fs::remove_dir(&scratch).expect("the directory is empty");
+        scratch
     }
 
     pub fn path(&self, name: &str) -> String {

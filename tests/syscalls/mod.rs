@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use support::harness::{Client, Process};
 use support::needs::Need;
+use support::scratch::Scratch;
 
 const BATCHES: usize = 500;
 const PIPELINE: usize = 16;
@@ -23,15 +23,15 @@ const LAST: &[u8] = b"*2\r\n$4\r\nECHO\r\n$4\r\nLAST\r\n";
 
 struct Traced {
     strace: Process,
-    log: PathBuf,
+    log: Scratch,
 }
 
 impl Traced {
     /// A node under strace.
     fn start() -> Self {
-        let log = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("syscalls-{}", std::process::id()));
+        let log = Scratch::unused();
         let mut command = Command::new("strace");
-        command.args(["-f", "-s", "64", "-o"]).arg(&log).arg(env!("CARGO_BIN_EXE_annulus"));
+        command.args(["-f", "-s", "64", "-o"]).arg(&*log).arg(env!("CARGO_BIN_EXE_annulus"));
         command.args(["node", "--listen", "127.0.0.1:0", "--workers", "1"]);
         Self { strace: Process::spawn(&mut command), log }
     }
@@ -49,9 +49,7 @@ impl Traced {
         rustix::process::kill_process(node, rustix::process::Signal::TERM).expect("the node runs");
         let status = self.strace.child.wait().expect("strace ends with the node");
         assert!(status.success(), "a clean stop: {status}");
-        let log = fs::read_to_string(&self.log).expect("a trace");
-        fs::remove_file(&self.log).expect("a trace");
-        log
+        fs::read_to_string(&self.log).expect("a trace")
     }
 }
 

@@ -3,7 +3,6 @@
 //! Invariant: each measurement runs on threads of its own, and is given up at a deadline, so a core or a disk that
 //! hangs cannot hold up the report.
 
-use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::mpsc::{self, Receiver};
@@ -118,7 +117,7 @@ pub(super) fn sync(directory: &Path) -> Result<Verdict, Unknown> {
 
 /// Appends to a file and syncs it, once at least.
 fn time_syncs(directory: &Path) -> io::Result<Vec<Duration>> {
-    let mut file = nameless_file(directory)?;
+    let mut file = tempfile::tempfile_in(directory)?;
     let mut times = Vec::new();
     while times.len() < SYNCS && times.iter().sum::<Duration>() < MEASURING_TIME {
         let began = now();
@@ -127,21 +126,6 @@ fn time_syncs(directory: &Path) -> io::Result<Vec<Duration>> {
         times.push(began.elapsed());
     }
     Ok(times)
-}
-
-/// A file that vanishes with this process. It has a name for a moment only where the file system demands one.
-fn nameless_file(directory: &Path) -> io::Result<File> {
-    #[cfg(target_os = "linux")]
-    {
-        use rustix::fs::{Mode, OFlags, open};
-        if let Ok(file) = open(directory, OFlags::TMPFILE | OFlags::WRONLY, Mode::WUSR) {
-            return Ok(file.into());
-        }
-    }
-    let path = directory.join(format!(".annulus-check-host-{}", std::process::id()));
-    let file = File::create_new(&path)?;
-    fs::remove_file(path)?;
-    Ok(file)
 }
 
 fn in_background<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'static) -> io::Result<Receiver<T>> {

@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn the_lowest_quota_of_a_group_and_its_ancestors_counts() {
-        let root = std::env::temp_dir().join(format!("annulus-quotas-{}", std::process::id()));
+        let root = tempfile::tempdir().unwrap();
         let files = [
             ("pods/a/cpu.max", "max 100000\n"),
             ("pods/b/cpu.max", "50000 100000\n"),
@@ -162,16 +162,15 @@ mod tests {
             ("cpu/old/cpu.cfs_period_us", "100000\n"),
         ];
         for (name, text) in files {
-            let path = root.join("sys/fs/cgroup").join(name);
+            let path = root.path().join("sys/fs/cgroup").join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         }
-        let quota = |groups| lowest_quota(&root, groups);
+        let quota = |groups| lowest_quota(root.path(), groups);
         assert_eq!(quota("0::/pods/a\n"), Some(4.0));
         assert_eq!(quota("0::/pods/b\n"), Some(0.5));
         assert_eq!(quota("3:cpuset:/\n2:cpu,cpuacct:/old\n0::/\n"), Some(1.5));
         assert_eq!(quota("3:cpuset:/old\n1:cpu:/\n0::/\n"), None);
-        fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]

@@ -5,10 +5,9 @@
 
 mod table;
 
-use std::path::Path;
-
 use redis::{Client, Commands, Connection, IntoConnectionInfo, ProtocolVersion, RedisResult, Value};
 use support::harness::{Process, node};
+use support::scratch::Scratch;
 use table::{Entry, entries};
 
 /// The largest value of a node with default settings.
@@ -114,7 +113,7 @@ fn a_connection_killed_is_closed() {
 
 #[test]
 fn a_password_and_a_restart() {
-    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("password-{}", std::process::id()));
+    let file = Scratch::unused();
     std::fs::write(&file, "secret\n").unwrap();
     let start =
         |address: &str| Process::start(&["--listen", address, "--password-file", file.to_str().unwrap()]);
@@ -132,5 +131,4 @@ fn a_password_and_a_restart() {
     let _restarted = start(&address.to_string());
     let mut connection = client.get_connection().unwrap();
     assert_eq!(connection.get::<_, Option<i64>>("a").unwrap(), None);
-    std::fs::remove_file(file).unwrap();
 }
