@@ -6,6 +6,14 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use procfs_core::{FromBufRead, ProcessCGroups};
+
+/// The [`folders`] of this process; none if its groups cannot be read.
+pub(crate) fn own_folders(controller: &str) -> Vec<PathBuf> {
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    folders(Path::new("/"), &groups, controller)
+}
+
 /// The folders of the groups that `/proc/self/cgroup` lists for a controller, each followed by those above it. `root`
 /// is that of the file system. A container sees its own group as the root of the mount, whatever its path is outside,
 /// so some folders may not exist.
@@ -13,15 +21,13 @@ use std::path::{Path, PathBuf};
 pub fn folders(root: &Path, groups: &str, controller: &str) -> Vec<PathBuf> {
     let mount = root.join("sys/fs/cgroup");
     let mut folders = Vec::new();
-    for line in groups.lines() {
-        let mut parts = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(group)) = (parts.next(), parts.next()) else { continue };
-        let mount = match controllers {
-            "" => mount.clone(),
-            several if several.split(',').any(|name| name == controller) => mount.join(controller),
+    for group in ProcessCGroups::from_buf_read(groups.as_bytes()).into_iter().flatten() {
+        let mount = match &group.controllers[..] {
+            [] => mount.clone(),
+            several if several.iter().any(|name| name == controller) => mount.join(controller),
             _ => continue,
         };
-        let within = Path::new(group.trim_start_matches('/'));
+        let within = Path::new(group.pathname.trim_start_matches('/'));
         folders.extend(within.ancestors().map(|group| mount.join(group)));
     }
     folders

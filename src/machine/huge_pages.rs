@@ -16,6 +16,8 @@ use std::time::Duration;
 use std::{io, thread};
 
 use libmimalloc_sys::{_mi_option_last, mi_option_set, mi_option_t};
+use procfs_core::FromBufRead;
+use procfs_core::process::{MMPermissions, MMapPath, MemoryMap, MemoryMaps};
 
 use crate::clock::{Clock, process_time, thread_time};
 use crate::config::huge_pages::{
@@ -146,7 +148,8 @@ impl Passes {
         let has_changed = resident - self.passed >= self.passed / REPORTED_SHARE;
         if self.parts.is_empty() && !self.grows && resident >= RESIDENT_BYTES_MIN && has_changed {
             let maps = fs::read_to_string("/proc/self/maps")?;
-            self.parts = maps.lines().filter_map(anonymous).flat_map(parts).collect();
+            let maps = MemoryMaps::from_buf_read(maps.as_bytes()).map_err(io::Error::other)?;
+            self.parts = maps.iter().filter_map(anonymous).flat_map(parts).collect();
             self.passed = resident;
         }
         Ok(())
@@ -218,15 +221,15 @@ fn advise(range: Range<usize>, advice: libc::c_int) {
     _ = unsafe { libc::madvise(range.start as *mut libc::c_void, range.len(), advice) };
 }
 
-/// The address range of a line of `/proc/self/maps`, if it is writable anonymous memory and not a stack.
-fn anonymous(line: &str) -> Option<Range<usize>> {
-    let mut fields = line.split_ascii_whitespace();
-    let addresses = fields.next()?;
-    let rights = fields.next()?;
-    let named = fields.nth(3).is_some_and(|name| !name.starts_with("[anon"));
-    let (from, to) = addresses.split_once('-')?;
-    let address = |text| usize::from_str_radix(text, 16).ok();
-    (rights == "rw-p" && !named).then_some(address(from)?..address(to)?)
+/// The addresses of a mapping, if it is writable anonymous memory and not a stack.
+fn anonymous(map: &MemoryMap) -> Option<Range<usize>> {
+    let is_anonymous = match &map.pathname {
+        MMapPath::Other(name) => name.starts_with("anon"),
+        path => *path == MMapPath::Anonymous,
+    };
+    let is_writable = map.perms == MMPermissions::READ | MMPermissions::WRITE | MMPermissions::PRIVATE;
+    let (from, to) = map.address;
+    (is_anonymous && is_writable).then_some(from as usize..to as usize)
 }
 
 /// Start addresses of the aligned 2 MiB ranges within `range`.
@@ -262,7 +265,8 @@ mod tests {
             ("", None),
         ];
         for (line, expected) in lines {
-            assert_eq!(anonymous(line), expected, "{line}");
+            let maps = MemoryMaps::from_buf_read(line.as_bytes()).unwrap();
+            assert_eq!(maps.iter().find_map(anonymous), expected, "{line}");
         }
         let found: Vec<usize> = parts(0x10_0000..0xa0_0000).collect();
         assert_eq!(found, [0x20_0000, 0x40_0000, 0x60_0000, 0x80_0000]);

@@ -2,12 +2,12 @@
 //!
 //! Invariant: a counter that cannot be read is 0. The files stay open, so a reading needs no descriptor.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::control_groups;
+use crate::{control_groups, core_times};
 
 /// Bytes that are read of a file. `/proc/stat` begins with the cores, and several hundred of them fit.
 const READ_BYTES: usize = 32 << 10;
@@ -32,13 +32,12 @@ pub struct CounterFiles {
 }
 
 impl CounterFiles {
-    /// Opens those of the process's own control group, and of the groups above it that have a quota. To read the
+    /// Opens the files of the process's own control group, and of the groups above it that have a quota. To read the
     /// others would make the kernel add up all groups below them.
     #[must_use]
     pub fn open() -> Self {
         super::simulate!(_ => Self::default());
-        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let existing = control_groups::folders(Path::new("/"), &groups, "cpu")
+        let existing = control_groups::own_folders("cpu")
             .into_iter()
             .filter_map(|folder| Some((File::open(folder.join("cpu.stat")).ok()?, folder)));
         let has_quota = |folder: &Path| matches!(control_groups::quota_cores(folder), Ok(Some(_)));
@@ -95,15 +94,10 @@ fn major_faults(stat: &str) -> Option<u64> {
     stat.rsplit_once(')')?.1.split_whitespace().nth(9)?.parse().ok()
 }
 
-/// Parses `/proc/stat`, which has no line for a core that is offline.
 fn read_stolen(stat: &str, tick: Duration, stolen: &mut Vec<Duration>) {
-    for line in stat.lines().map_while(|line| line.strip_prefix("cpu")) {
-        // The line of all cores has no number.
-        let mut fields = line.split(' ');
-        let Some(Ok(core)) = fields.next().map(str::parse::<usize>) else { continue };
-        let Some(Ok(ticks)) = fields.nth(7).map(str::parse::<u64>) else { continue };
+    for (core, ticks) in core_times::parse(stat) {
         stolen.resize(stolen.len().max(core + 1), Duration::ZERO);
-        stolen[core] = Duration::from_nanos(ticks.saturating_mul(tick.as_nanos() as u64));
+        stolen[core] = Duration::from_nanos(ticks.stolen.saturating_mul(tick.as_nanos() as u64));
     }
 }
 

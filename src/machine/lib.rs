@@ -5,6 +5,7 @@
 pub mod clock;
 pub mod config;
 pub mod control_groups;
+mod core_times;
 pub mod files;
 pub mod huge_pages;
 pub mod kernel_counters;

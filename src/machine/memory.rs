@@ -4,7 +4,6 @@
 
 use std::fs::{self, File};
 use std::io::Read;
-use std::path::Path;
 
 use crate::control_groups;
 use annulus_protocol::node::{Limits, budget};
@@ -34,14 +33,13 @@ pub fn machine_bytes() -> Option<u64> {
 /// The memory that this process may use: the lowest limit of its control groups, or that of the machine.
 #[must_use]
 pub fn allowed_bytes() -> Option<u64> {
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let folders = control_groups::folders(Path::new("/"), &groups, "memory");
+    let folders = control_groups::own_folders("memory");
     let files = folders.iter().flat_map(|folder| LIMITS.map(|name| folder.join(name)));
     let limits = files.filter_map(|path| limit(&fs::read_to_string(path).ok()?));
     limits.chain(machine_bytes()).min()
 }
 
-/// Resident memory of this process in bytes.
+/// Resident memory of this process in bytes. Timers ask for it, so it takes one read and no allocation.
 #[must_use]
 pub fn resident_bytes() -> Option<u64> {
     super::simulate!(_ => None);

@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::process::{FILE_DESCRIPTORS, KEPT_DESCRIPTORS};
@@ -52,19 +54,9 @@ pub struct CpuTime {
 impl CpuTime {
     /// The CPU time of this process.
     pub fn of_process() -> Self {
-        let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-        Self::read(&stat, rustix::param::clock_ticks_per_second()).unwrap_or_default()
-    }
-
-    /// Reads `/proc/self/stat`: the name of the process, in parentheses, may have spaces in it.
-    fn read(stat: &str, ticks_per_second: u64) -> Option<Self> {
-        let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
-        let mut next = || {
-            let ticks: u64 = fields.next()?.parse().ok()?;
-            Some(Duration::from_secs_f64(ticks as f64 / ticks_per_second as f64))
-        };
-        let user = next()?;
-        Some(Self { user, system: next()? })
+        let Ok(stat) = Stat::from_file("/proc/self/stat") else { return Self::default() };
+        let time = |ticks| Duration::from_secs(ticks) / rustix::param::clock_ticks_per_second() as u32;
+        Self { user: time(stat.utime), system: time(stat.stime) }
     }
 }
 
@@ -120,11 +112,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_stand_behind_the_name_whatever_it_is() {
-        let stat = "7 (a) b) S 1 7 7 0 -1 4194304 100 0 0 0 250 50 9 9 20 0 4 0 100 1 1";
-        let expected = CpuTime { user: Duration::from_millis(2500), system: Duration::from_millis(500) };
-        assert_eq!(CpuTime::read(stat, 100), Some(expected));
-        assert_eq!(CpuTime::read("nonsense", 100), None);
+    #[cfg(target_os = "linux")]
+    fn the_cpu_time_is_that_of_the_clock_of_the_process() {
+        use crate::clock::process_time;
+        while process_time() < Duration::from_millis(200) {}
+        let before = process_time();
+        let CpuTime { system, user } = CpuTime::of_process();
+        assert!(
+            (before / 2..process_time() * 2).contains(&(system + user)),
+            "{system:?} {user:?} {before:?}"
+        );
     }
 
     #[test]

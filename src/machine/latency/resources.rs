@@ -12,6 +12,7 @@ use rustix::process::Pid;
 use crate::clock::pause;
 use crate::config::latency::{BUSY_SAMPLE_TIME, BUSY_SAMPLES};
 use crate::control_groups;
+use crate::core_times::{self, Ticks};
 use crate::latency::locking::{self, CannotLock};
 use crate::latency::pinning;
 use annulus_protocol::node::CoreList;
@@ -122,21 +123,8 @@ fn lowest_quota(root: &Path, groups: &str) -> Option<f64> {
     folders.iter().filter_map(|folder| control_groups::quota_cores(folder).ok()?).min_by(f64::total_cmp)
 }
 
-/// How long a core has run programs, and how long it was idle.
-struct Ticks {
-    busy: u64,
-    idle: u64,
-}
-
-/// Parses `/proc/stat`.
 fn ticks(stat: &str) -> BTreeMap<usize, Ticks> {
-    let of_line = |line: &str| {
-        let (core, numbers) = line.strip_prefix("cpu")?.split_once(' ')?;
-        let numbers: Vec<u64> = numbers.split(' ').map_while(|number| number.parse().ok()).collect();
-        let [user, nice, system, idle, waiting, ..] = numbers[..] else { return None };
-        Some((core.parse().ok()?, Ticks { busy: user + nice + system, idle: idle + waiting }))
-    };
-    stat.lines().filter_map(of_line).collect()
+    core_times::parse(stat).collect()
 }
 
 fn was_busy(before: Option<&Ticks>, after: Option<&Ticks>) -> bool {
@@ -175,8 +163,8 @@ mod tests {
 
     #[test]
     fn a_core_is_busy_if_it_ran_programs_for_most_of_a_sample() {
-        let before = ticks("cpu  9 0 9 90 0 0\ncpu0 5 0 5 40 0 0\ncpu1 4 0 4 50 0 0\nintr 7\n");
-        let after = ticks("cpu  17 0 12 95 4 0\ncpu0 11 0 8 41 0 0\ncpu1 6 0 4 54 4 0\nintr 9\n");
+        let before = ticks("cpu  9 0 9 90 0 0 0 0\ncpu0 5 0 5 40 0 0 0 0\ncpu1 4 0 4 50 0 0 0 0\nintr 7\n");
+        let after = ticks("cpu  17 0 12 95 4 0 0 0\ncpu0 11 0 8 41 0 0 0 0\ncpu1 6 0 4 54 4 0 0 0\nintr 9\n");
         assert_eq!([0, 1, 2].map(|core| was_busy(before.get(&core), after.get(&core))), [true, false, false]);
     }
 }
