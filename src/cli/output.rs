@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
+use comfy_table::{Table, presets};
 use serde::Serialize;
 use serde_json::json;
 
@@ -165,13 +166,17 @@ pub(crate) fn bytes_as_json(name: &str, bytes: &[u8]) -> (String, serde_json::Va
 
 /// Formats a table with aligned columns.
 pub(crate) fn table<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
-    let mut text = String::new();
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: [usize; COLUMNS] = std::array::from_fn(width);
-    for row in rows {
-        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}"));
-        text += cells.collect::<Vec<_>>().join("  ").trim_end();
-        text.push('\n');
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).add_rows(rows);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
     }
-    text
+    table.trim_fmt() + "\n"
+}
+
+#[test]
+fn columns_are_two_blanks_apart_on_a_terminal() {
+    let rows = [["NODE", "ZONE", "STATE"], ["n1", "東京都", "up and well"], ["", "a", ""]];
+    let expected = "NODE  ZONE    STATE\nn1    東京都  up and well\n      a\n";
+    assert_eq!(table(&rows.map(|row| row.map(String::from))), expected);
 }
