@@ -2,6 +2,8 @@
 //!
 //! Invariant: a figure has three significant digits and its unit, and text cannot act on a terminal or in a page.
 
+pub use annulus_core::terminal::printable;
+
 /// A time given in microseconds, in the unit that suits it: `17.6 us`, `1.43 ms`, `2.10 s`.
 #[must_use]
 pub fn latency(us: f64) -> String {
@@ -59,22 +61,6 @@ fn significant(value: f64) -> String {
     format!("{value:.decimals$}")
 }
 
-/// `text` on one line, with escapes in the place of control characters.
-#[must_use]
-pub fn printable(text: &str) -> String {
-    // These reverse the direction of what follows them.
-    let acts = |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    let mut printable = String::with_capacity(text.len());
-    for character in text.chars() {
-        if acts(character) {
-            printable.extend(character.escape_default());
-        } else {
-            printable.push(character);
-        }
-    }
-    printable
-}
-
 /// `text` for HTML.
 #[must_use]
 pub fn escaped(text: &str) -> String {
@@ -106,7 +92,7 @@ mod tests {
 
     #[test]
     fn text_stays_text() {
-        assert_eq!(printable("é\x1b[2J\n\u{202e}"), "é\\u{1b}[2J\\n\\u{202e}");
+        assert_eq!(escaped("é\x1b\n"), "é\\u001b\\n");
         assert_eq!(escaped("<b a='&'>"), "&lt;b a=&#39;&amp;&#39;&gt;");
     }
 }

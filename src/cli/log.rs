@@ -6,7 +6,7 @@
 mod queue;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
-use std::fmt::{self, Debug, Write};
+use std::fmt::{self, Debug};
 use std::io::{self, IsTerminal};
 use std::panic::{self, PanicHookInfo};
 use std::thread;
@@ -22,6 +22,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use super::options::LogFormat;
 use annulus_core::panics::abort_on_panic;
+use annulus_core::terminal::{printable, printable_lines};
 use annulus_machine::log_queue::AUDIT_OF_CHANGE;
 use annulus_protocol::node::LogLevel;
 use annulus_server::log_level;
@@ -104,7 +105,7 @@ impl io::Write for QueuedLine {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let line = match self.format {
             LogFormat::Text => bytes.to_vec(),
-            LogFormat::Json => escaped_json(&String::from_utf8_lossy(bytes)).into_bytes(),
+            LogFormat::Json => printable_lines(bytes).into_bytes(),
         };
         queue::push(self.priority, line);
         Ok(bytes.len())
@@ -132,66 +133,13 @@ fn write_field(writer: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt
     if field.name() != "message" {
         write!(writer, " {}=", field.name())?;
     }
-    write!(Escaping(writer), "{value:?}")
+    writer.write_str(&printable(&format!("{value:?}")))
 }
 
-/// Escapes characters that would break the line or control the terminal.
-struct Escaping<W>(W);
-
-impl<W: Write> Write for Escaping<W> {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        let mut rest = text;
-        while let Some(at) = rest.find(is_escaped) {
-            let (plain, special) = rest.split_at(at);
-            self.0.write_str(plain)?;
-            let mut characters = special.chars();
-            if let Some(character) = characters.next() {
-                write!(self.0, "{}", character.escape_default())?;
-            }
-            rest = characters.as_str();
-        }
-        self.0.write_str(rest)
-    }
-}
-
-/// Escapes a line of JSON, in which only ASCII control characters are escaped already.
-fn escaped_json(line: &str) -> String {
-    let mut escaped = String::with_capacity(line.len());
-    for character in line.chars() {
-        if character != '\n' && is_escaped(character) {
-            let _ = write!(escaped, "\\u{:04x}", u32::from(character));
-        } else {
-            escaped.push(character);
-        }
-    }
-    escaped
-}
-
-/// Control characters, line and paragraph separators, and characters that reorder text.
-fn is_escaped(character: char) -> bool {
-    character.is_control()
-        || matches!(character, '\u{061c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn text_from_others_stays_on_its_line_and_leaves_the_terminal_alone() {
-        let written = |text: &str| {
-            let mut out = String::new();
-            write!(Escaping(&mut out), "{text}").expect("a string takes it");
-            out
-        };
-        assert_eq!(written("n1 at 127.0.0.1, größer"), "n1 at 127.0.0.1, größer");
-        assert_eq!(written("a\r\nb\t"), "a\\r\\nb\\t");
-        assert_eq!(written("\u{1b}[2J\u{7}\u{9b}31m"), "\\u{1b}[2J\\u{7}\\u{9b}31m");
-        assert_eq!(written("x\u{202e}y\u{2028}"), "x\\u{202e}y\\u{2028}");
-        assert_eq!(written("\0"), "\\u{0}");
-        let line = escaped_json("{\"a\":\"x\u{9b}31m\u{202e}y\u{7f}ö\"}\n");
-        assert_eq!(line, "{\"a\":\"x\\u009b31m\\u202ey\\u007fö\"}\n");
-        let read: serde_json::Value = serde_json::from_str(&line).expect("it is JSON still");
-        assert_eq!(read["a"], "x\u{9b}31m\u{202e}y\u{7f}ö");
-    }
+#[test]
+fn an_escaped_line_of_json_has_the_same_meaning() {
+    let value = serde_json::json!({ "a": "x\u{9b}31m\u{202e}y\u{7f}ö\n" });
+    let line = printable_lines(&format!("{value}\n"));
+    assert_eq!(line, "{\"a\":\"x\\u009b31m\\u202ey\\u007fö\\n\"}\n");
+    assert_eq!(serde_json::from_str::<serde_json::Value>(&line).unwrap(), value);
 }

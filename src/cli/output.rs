@@ -4,7 +4,6 @@
 //! terminal gets no control characters, because keys, values and names must not be able to steer it.
 
 use std::ffi::OsString;
-use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
@@ -14,6 +13,7 @@ use serde_json::json;
 
 use annulus_client::Error;
 use annulus_client::local::LocalError;
+use annulus_core::terminal::printable_lines;
 
 /// The answer is no: the key does not exist, or the condition is not met.
 pub(crate) const EXIT_NO: u8 = 3;
@@ -119,7 +119,7 @@ pub(crate) fn show(
 /// Writes to standard output. A closed pipe is not an error.
 pub(crate) fn write(bytes: &[u8]) -> io::Result<()> {
     let mut out = io::stdout().lock();
-    let shown = out.is_terminal().then(|| escaped(bytes, LAYOUT));
+    let shown = out.is_terminal().then(|| printable_lines(bytes));
     match out.write_all(shown.as_ref().map_or(bytes, String::as_bytes)) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
         written => written,
@@ -128,29 +128,7 @@ pub(crate) fn write(bytes: &[u8]) -> io::Result<()> {
 
 /// Writes a line to standard error, which often ends in a log. An error in writing it changes no outcome.
 pub(crate) fn note(line: &str) {
-    let _ = writeln!(io::stderr(), "{}", escaped(line.as_bytes(), LAYOUT));
-}
-
-/// The control characters that arrange text.
-const LAYOUT: &[char] = &['\n', '\t'];
-
-/// Bytes as text that cannot steer a terminal. Control characters but those in `kept` are written as in JSON, which
-/// thus stays valid, and so are the marks that reverse the direction of text. Bytes that are not UTF-8 become `\xNN`.
-pub(crate) fn escaped(bytes: &[u8], kept: &[char]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            let reverses = matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-            if (character.is_control() || reverses) && !kept.contains(&character) {
-                // Writing to a string cannot fail.
-                let _ = write!(text, "\\u{:04x}", u32::from(character));
-            } else {
-                text.push(character);
-            }
-        }
-        text.extend(chunk.invalid().escape_ascii().map(char::from));
-    }
-    text
+    let _ = writeln!(io::stderr(), "{}", printable_lines(line));
 }
 
 /// Formats bytes for JSON: as text if they are UTF-8, otherwise in hexadecimal under another name.

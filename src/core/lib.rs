@@ -22,4 +22,5 @@ pub mod position;
 #[cfg(feature = "store")]
 pub mod seeded_bug;
 pub mod space;
+pub mod terminal;
 pub mod types;

@@ -182,7 +182,7 @@ fn a_terminal_gets_no_control_characters_and_a_pipe_gets_the_bytes() {
     let value = b"\x1b[2J\xc2\x9b\xff\nend";
     assert_eq!(Client::connect(node.address).call(&[&b"SET"[..], b"a\nb\x07", value]), Reply::ok());
     assert_eq!(on_a_terminal(&node, "get 'a\nb\x07'"), "\\u001b[2J\\u009b\\xff\nend\n");
-    assert_eq!(on_a_terminal(&node, "scan"), "a\\u000ab\\u0007\n");
+    assert_eq!(on_a_terminal(&node, "scan"), "a\\nb\\u0007\n");
     assert_eq!(at(&node, &["get", "a\nb\x07"]).stdout, [&value[..], b"\n"].concat());
 }
 

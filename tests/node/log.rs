@@ -28,7 +28,7 @@ fn lines_without_room_are_counted_and_the_others_keep_their_order() {
     let (log, writer) = full_pipe(OFlags::empty());
     let mut node = Process::start_logging(&["--workers", "1"], writer.into());
     let mut client = Client::connect(node.address);
-    // The log shows each of these characters in five bytes.
+    // The log shows each of these characters in six bytes.
     let text = "\u{1}".repeat(1000);
     let mut sent = 0;
     wait_until("lines are dropped", || {

@@ -3,7 +3,7 @@
 //! Invariant: a result has a mark if and only if its exit code is not 0, and the first mark is the line on standard
 //! error.
 
-use crate::readable::{count, latency, percent, rate};
+use crate::readable::{count, latency, percent, printable, rate};
 use crate::report::{
     Disturbed, ErrorObjective, Finding, LATE_MS, LatencyObjective, Objectives, Phase, Report, SearchReport,
     Verification,
@@ -223,7 +223,7 @@ pub(crate) fn latency_against_limit(objective: &LatencyObjective) -> String {
 pub(crate) fn errors_against_limit(objective: &ErrorObjective) -> String {
     let ErrorObjective { limit, allowed, errors, first, .. } = objective;
     let share = if limit.ends_with('%') { format!(" ({limit})") } else { String::new() };
-    let first = first.as_ref().map(|first| format!(", the first: {}", first.replace(char::is_control, " ")));
+    let first = first.as_ref().map(|first| format!(", the first: {}", printable(first)));
     format!(
         "errors were {} with a bound of {}{share}{}",
         count(*errors),

@@ -12,6 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::load::locked;
+use crate::readable::printable;
 use crate::targets::Target;
 pub(crate) use mirror::Mirror;
 pub(crate) use sentinel::Sentinels;
@@ -195,7 +196,7 @@ impl Search {
             return Ok(primary);
         }
         let best = failures.iter().map(|it| it.0).max().unwrap_or(Failure::Unreachable);
-        let reasons: Vec<_> = failures.iter().map(|it| it.1.replace(char::is_control, " ")).collect();
+        let reasons: Vec<_> = failures.iter().map(|it| printable(&it.1)).collect();
         Err(NoPrimary(best, format!("{} ({})", discovery.verdict(best), reasons.join("; "))))
     }
 }

@@ -10,6 +10,7 @@ use annulus_protocol::codec::resp::slot::slot_of;
 use crate::load::command::{Filling, Template};
 use crate::load::dialect::{Redirection, elements, units};
 use crate::load::settings::Settings;
+use crate::readable::printable;
 use crate::resp::{Connection, Reply};
 
 /// Number of the operations whose primaries are compared.
@@ -64,7 +65,7 @@ pub(crate) fn find(settings: &Settings) -> Result<Vec<Option<Route>>, String> {
             Some((fault, keys)) if keeps_apart(&keys, &mut server).map_err(failed)? => Err(format!(
                 "--cluster: the keys of '{}' {fault}; give them one tag, as in a:{{{{key}}}} and \
                  b:{{{{same-key}}}}, or give each a --command of its own",
-                template.to_string().replace(char::is_control, " ")
+                printable(&template.to_string())
             )),
             _ => Ok(routes.first().copied()),
         }

@@ -18,6 +18,7 @@ use toml::de::{DeTable, DeValue};
 use toml::{Spanned, Value};
 
 use crate::quantities::is_grouped;
+use crate::readable::printable;
 use crate::targets::without_logins;
 
 /// Maximum length of the file.
@@ -62,7 +63,7 @@ pub(crate) fn with_file(
     let text = read(path).map_err(|reason| format!("cannot read {}: {reason}", path.display()))?;
     let at = |offset: usize, reason: &str| {
         let line = text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1;
-        format!("{}, line {line}: {}", path.display(), reason.replace(char::is_control, " "))
+        format!("{}, line {line}: {}", path.display(), printable(&reason.replace('\n', " ")))
     };
     let mut entries: BTreeMap<Spanned<String>, Value> = toml::from_str(&text).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start);

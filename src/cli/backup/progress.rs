@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::clock::now;
-use crate::output::escaped;
+use annulus_core::terminal::printable;
 
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(200);
 const LOG_INTERVAL: Duration = Duration::from_secs(2);
@@ -63,7 +63,7 @@ impl Progress {
     /// The same with any line.
     pub(crate) fn show(&mut self, line: impl FnOnce() -> String) -> ControlFlow<()> {
         if let Some(interval) = self.interval.filter(|interval| now() >= self.shown_at + *interval) {
-            let line = escaped(line().as_bytes(), &[]);
+            let line = printable(&line());
             let line = if self.is_terminal { format!("{ERASE}{line}") } else { line + "\n" };
             // The work goes on although its progress cannot be shown.
             let _ = io::stderr().write_all(line.as_bytes());

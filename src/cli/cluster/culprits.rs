@@ -6,12 +6,12 @@ use std::fmt::Write;
 
 use bytesize::ByteSize;
 
-use crate::output::escaped;
+use annulus_core::terminal::printable;
 use annulus_protocol::message::description::survey::{AwaitedKey, KeyName, LargeKey, Survey};
 
 fn named(KeyName { database, name }: &KeyName) -> String {
     let place = if *database == 0 { String::new() } else { format!(" of database {database}") };
-    format!("\"{}\"{place}", escaped(name.as_bytes(), &[]))
+    format!("\"{}\"{place}", printable(name))
 }
 
 pub(super) fn in_words(survey: &Survey) -> String {

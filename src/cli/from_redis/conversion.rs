@@ -7,7 +7,7 @@ use std::fmt::Write;
 
 use super::lines::Line;
 use crate::options::given::{Given, Place};
-use crate::output::escaped;
+use annulus_core::terminal::printable;
 
 /// What has become of a line.
 pub(super) enum Fate {
@@ -87,7 +87,7 @@ impl Conversion {
                 Fate::Needless(why) => format!("has no effect: {why}"),
                 Fate::Lost(why) => format!("NOT CARRIED OVER: {why}"),
             };
-            (matches!(fate, Fate::Lost(_)), escaped(format!("{line}: {what}").as_bytes(), &[]))
+            (matches!(fate, Fate::Lost(_)), printable(&format!("{line}: {what}")))
         })
     }
 

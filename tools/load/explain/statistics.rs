@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use super::inference::Cause;
 use super::nanos;
 use super::stages::Stage;
+use crate::readable::printable;
 use crate::resp::{Connection, Reply};
 use crate::targets::{Login, Target};
 
@@ -203,7 +204,7 @@ fn number(reply: &Reply) -> Option<u64> {
 
 /// A word of the server, fit for a report.
 fn shown(reply: &Reply) -> String {
-    reply.text().chars().take(WORD_MAX).map(|it| if it.is_control() { ' ' } else { it }).collect()
+    printable(&reply.text().chars().take(WORD_MAX).collect::<String>())
 }
 
 fn nanos_of(amount: u64, unit_ns: u64) -> i64 {

@@ -24,6 +24,7 @@ use crate::load::greeting::Unwelcome;
 use crate::load::replay::scripts::digest_of;
 use crate::load::settings::Settings;
 use crate::load::stop::Stop;
+use crate::readable::printable;
 use crate::resp::{Connection, Reply};
 use crate::targets::Target;
 use reach::Reach;
@@ -107,7 +108,7 @@ fn examine(loads: &[&Settings], target: &Target, stop: &Stop) -> Result<Option<R
         _ if stop.is_interrupted() => Refusal::Interrupted,
         _ if error.to_string().contains("NOAUTH") => unwelcome(error).into(),
         ErrorKind::WouldBlock | ErrorKind::TimedOut => Unwelcome::Silent { target: name() }.into(),
-        _ => Refusal::Unseen { target: name(), cause: error.to_string().replace(char::is_control, " ") },
+        _ => Refusal::Unseen { target: name(), cause: printable(&error.to_string()) },
     };
     if settings.protocol == Protocol::Memcached {
         let open = || connect(settings, target).map(Connection::into_socket).map_err(unwelcome);
