@@ -16,7 +16,7 @@ use annulus_backup::{Commands, is_of_collection};
 use annulus_client::arguments::values::{Milliseconds, whole_number};
 use annulus_client::{ClusterClient, ConditionalWrite, Error, Operations};
 use annulus_core::config::VALUE_BYTES_MAX_BOUND;
-use annulus_core::terminal::printable;
+use annulus_core::terminal::printable_bytes;
 use annulus_core::types::{Level, Version};
 use annulus_protocol::message::{Condition, ExpiryChange};
 
@@ -261,7 +261,7 @@ fn scan(prefix: &[u8], database: &Database, target: &Target) -> Result<ExitCode,
             page.extend_from_slice(&serde_json::to_vec(&line).map_err(io::Error::from)?);
         } else if is_terminal {
             // A key with a line break must not look like two.
-            page.extend_from_slice(printable(&key).as_bytes());
+            page.extend_from_slice(printable_bytes(&key).as_bytes());
         } else {
             page.extend_from_slice(&key);
         }

@@ -6,7 +6,7 @@
 mod queue;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
-use std::fmt::{self, Debug};
+use std::fmt::{self, Debug, Write};
 use std::io::{self, IsTerminal};
 use std::panic::{self, PanicHookInfo};
 use std::thread;
@@ -139,7 +139,7 @@ fn write_field(writer: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt
 #[test]
 fn an_escaped_line_of_json_has_the_same_meaning() {
     let value = serde_json::json!({ "a": "x\u{9b}31m\u{202e}y\u{7f}ö\n" });
-    let line = printable_lines(&format!("{value}\n"));
+    let line = printable_lines(format!("{value}\n").as_bytes());
     assert_eq!(line, "{\"a\":\"x\\u009b31m\\u202ey\\u007fö\\n\"}\n");
     assert_eq!(serde_json::from_str::<serde_json::Value>(&line).unwrap(), value);
 }

@@ -128,7 +128,7 @@ pub(crate) fn write(bytes: &[u8]) -> io::Result<()> {
 
 /// Writes a line to standard error, which often ends in a log. An error in writing it changes no outcome.
 pub(crate) fn note(line: &str) {
-    let _ = writeln!(io::stderr(), "{}", printable_lines(line));
+    let _ = writeln!(io::stderr(), "{}", printable_lines(line.as_bytes()));
 }
 
 /// Formats bytes for JSON: as text if they are UTF-8, otherwise in hexadecimal under another name.

@@ -8,14 +8,20 @@ use std::fmt::Write;
 
 /// The text on one line.
 #[must_use]
-pub fn printable(text: &(impl AsRef<[u8]> + ?Sized)) -> String {
-    escaped(text.as_ref(), &[])
+pub fn printable(text: &str) -> String {
+    printable_bytes(text.as_bytes())
 }
 
-/// The text with its line feeds and tabs.
+/// The bytes as text on one line.
 #[must_use]
-pub fn printable_lines(text: &(impl AsRef<[u8]> + ?Sized)) -> String {
-    escaped(text.as_ref(), &['\n', '\t'])
+pub fn printable_bytes(bytes: &[u8]) -> String {
+    escaped(bytes, &[])
+}
+
+/// The bytes as text that keeps its line feeds and tabs.
+#[must_use]
+pub fn printable_lines(bytes: &[u8]) -> String {
+    escaped(bytes, &['\n', '\t'])
 }
 
 fn escaped(bytes: &[u8], kept: &[char]) -> String {
@@ -62,11 +68,11 @@ mod tests {
 
     #[test]
     fn bytes_that_are_not_utf8_are_shown_in_hexadecimal() {
-        assert_eq!(printable(b"\x9b2J\xff\xc3\xb6\xe2\x80"), r"\x9b2J\xffö\xe2\x80");
+        assert_eq!(printable_bytes(b"\x9b2J\xff\xc3\xb6\xe2\x80"), r"\x9b2J\xffö\xe2\x80");
     }
 
     #[test]
     fn lines_keep_only_their_line_feeds_and_tabs() {
-        assert_eq!(printable_lines("a\tb\r\n\x0b\u{2028}"), "a\tb\\r\n\\u000b\\u2028");
+        assert_eq!(printable_lines("a\tb\r\n\x0b\u{2028}".as_bytes()), "a\tb\\r\n\\u000b\\u2028");
     }
 }

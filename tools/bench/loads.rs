@@ -174,7 +174,7 @@ fn works_at(path: &Path) -> Result<Vec<(String, Work)>, String> {
                 if !left_out.is_empty() {
                     note(format!("a bench leaves out {}", left_out.join(", ")));
                 }
-                works.push((printable(file.file_stem().unwrap_or_default().as_encoded_bytes()), work));
+                works.push((printable(&file.file_stem().unwrap_or_default().to_string_lossy()), work));
             }
             Err(Unusable::Indivisible(option)) => {
                 note(format!(

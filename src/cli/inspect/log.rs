@@ -14,7 +14,7 @@ use crate::output::{CliError, EXIT_PART};
 use crate::times::in_utc;
 use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
-use annulus_core::terminal::printable;
+use annulus_core::terminal::printable_bytes;
 use annulus_core::types::{Stamp, ValueType, WallTime};
 use annulus_disk::shortfall::Shortfall;
 use annulus_durability::{LoggedFlush, stamp_of};
@@ -111,7 +111,9 @@ impl KeyChanges {
 
 fn described(value_type: ValueType, value: &[u8]) -> String {
     match value_type {
-        ValueType::String if value.len() <= SHOWN_BYTES_MAX => format!("set to \"{}\"", printable(value)),
+        ValueType::String if value.len() <= SHOWN_BYTES_MAX => {
+            format!("set to \"{}\"", printable_bytes(value))
+        }
         _ => format!("set to a {} of {} bytes", value_type.name(), value.len()),
     }
 }
