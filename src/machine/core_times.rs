@@ -17,7 +17,7 @@ pub(crate) fn parse(stat: &str) -> impl Iterator<Item = (usize, Ticks)> {
     stat.lines().map_while(|line| line.strip_prefix("cpu")).filter_map(|line| {
         let mut fields = line.split(' ');
         // The line of all cores has no number.
-        let core = fields.next()?.parse().ok()?;
+        let core: usize = fields.next()?.parse().ok()?;
         let [user, nice, system, idle, waiting, _, _, stolen] =
             std::array::from_fn(|_| fields.next()?.parse::<u64>().ok());
         Some((core, Ticks { busy: user? + nice? + system?, idle: idle? + waiting?, stolen: stolen? }))

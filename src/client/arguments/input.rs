@@ -78,7 +78,8 @@ fn a_text_is_the_same_in_each_encoding_and_other_bytes_stay() {
     let units = || "\u{feff}größer 🔑\r\n".encode_utf16();
     let little: Vec<u8> = units().flat_map(u16::to_le_bytes).collect();
     let big: Vec<u8> = units().flat_map(u16::to_be_bytes).collect();
-    for saved in [&little, &big, "\u{feff}größer 🔑\r\n".as_bytes(), "größer 🔑\r\n".as_bytes()] {
+    for saved in [&little[..], &big[..], "\u{feff}größer 🔑\r\n".as_bytes(), "größer 🔑\r\n".as_bytes()]
+    {
         assert_eq!(text_of(saved), "größer 🔑\r\n".as_bytes());
     }
     // An odd length, half a surrogate pair, no ASCII, and Latin-1.

@@ -38,7 +38,7 @@ impl Fields {
 /// Leaves the extensions encoded, because a peer chooses them and only one of them is needed.
 fn parse<'c>(certificate: &'c CertificateDer<'_>) -> Option<X509Certificate<'c>> {
     let mut parser = X509CertificateParser::new().with_deep_parse_extensions(false);
-    let (rest, certificate) = parser.parse(certificate).ok()?;
+    let (rest, certificate) = parser.parse(&certificate[..]).ok()?;
     rest.is_empty().then_some(certificate)
 }
 
