@@ -1,6 +1,6 @@
 //! Formats figures and users' text for people to read.
 //!
-//! Invariant: a figure has three significant digits and its unit, and text cannot act on a terminal or in a page.
+//! Invariant: a figure has three significant digits and its unit, and text cannot act on a terminal.
 
 pub use annulus_core::terminal::printable;
 
@@ -61,17 +61,6 @@ fn significant(value: f64) -> String {
     format!("{value:.decimals$}")
 }
 
-/// `text` for HTML.
-#[must_use]
-pub fn escaped(text: &str) -> String {
-    printable(text)
-        .replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
-        .replace('"', "&quot;")
-        .replace('\'', "&#39;")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -88,11 +77,5 @@ mod tests {
     fn counts_and_rates_are_grouped() {
         assert_eq!([0, 999, 1000, 12_003_045].map(count), ["0", "999", "1,000", "12,003,045"]);
         assert_eq!([0.5, 20.0, 49_979.6].map(rate), ["0.500/s", "20/s", "49,980/s"]);
-    }
-
-    #[test]
-    fn text_stays_text() {
-        assert_eq!(escaped("é\x1b\n"), "é\\u001b\\n");
-        assert_eq!(escaped("<b a='&'>"), "&lt;b a=&#39;&amp;&#39;&gt;");
     }
 }

@@ -3,16 +3,18 @@
 //! Invariant: cells are text, whatever they contain. A column of figures is aligned to the right, any other to the
 //! left.
 
-use std::fmt::Write;
+use comfy_table::{CellAlignment, ColumnConstraint, Width, presets};
+use maud::{Html, html};
 
-use comfy_table::{CellAlignment, presets};
-
-use crate::readable::{escaped, printable};
+use crate::readable::printable;
 
 /// A page wraps the cells of a column in which one has more characters than these.
 const UNWRAPPED_CHARACTERS_MAX: usize = 24;
+/// The place at which named values begin, so that all such lists of a report are aligned with each other.
+const VALUE_INDENT: u16 = 26;
 
 /// A header and rows.
+#[derive(Clone)]
 pub struct Table {
     header: Vec<String>,
     rows: Vec<Vec<String>>,
@@ -52,12 +54,7 @@ impl Table {
     /// Lines with aligned columns.
     #[must_use]
     pub fn text(&self) -> String {
-        let mut table = self.laid_out(printable);
-        table
-            .load_style(presets::NOTHING)
-            .column_iter_mut()
-            .for_each(|column| _ = column.set_padding((0, 2)));
-        table.trim_fmt() + "\n"
+        without_borders(self.laid_out(printable))
     }
 
     /// A table of Markdown, with aligned columns.
@@ -69,27 +66,30 @@ impl Table {
 
     /// A `table` element. Its cells have the class `figure` in a column of figures, and `prose` in one of long texts.
     /// A table with such texts names the column in each cell, so that a narrow page can put the cells below each other.
-    #[must_use]
-    pub fn html(&self) -> String {
+    pub(crate) fn html(&self) -> Html {
         let class = |column| match (self.has_prose(column), self.has_figures(column)) {
-            (true, _) => " class=prose",
-            (false, true) => " class=figure",
-            (false, false) => "",
+            (true, _) => Some("prose"),
+            (false, true) => Some("figure"),
+            (false, false) => None,
         };
-        let classes: Vec<&str> = (0..self.header.len()).map(class).collect();
-        let has_prose = (0..self.header.len()).any(|column| self.has_prose(column));
-        let mut html = String::from("<table>");
-        for (tag, row) in [("th", &self.header)].into_iter().chain(self.rows.iter().map(|row| ("td", row))) {
-            html.push_str("<tr>");
-            for ((cell, class), head) in row.iter().zip(&classes).zip(&self.header) {
-                let _ = write!(html, "<{tag}{class}");
-                if has_prose && tag == "td" {
-                    let _ = write!(html, " data-head=\"{}\"", escaped(head));
+        let classes: Vec<_> = (0..self.header.len()).map(class).collect();
+        let has_prose = classes.contains(&Some("prose"));
+        html! {
+            table {
+                tr {
+                    @for (head, class) in self.header.iter().zip(&classes) {
+                        th class=[class] { (printable(head)) }
+                    }
                 }
-                let _ = write!(html, ">{}", escaped(cell));
+                @for row in &self.rows {
+                    tr {
+                        @for ((cell, class), head) in row.iter().zip(&classes).zip(&self.header) {
+                            td class=[class] data-head=[has_prose.then(|| printable(head))] { (printable(cell)) }
+                        }
+                    }
+                }
             }
         }
-        html + "</table>"
     }
 
     fn laid_out(&self, safe: impl Fn(&str) -> String) -> comfy_table::Table {
@@ -114,6 +114,18 @@ impl Table {
     }
 }
 
+/// A line for each name and its value, which are printable already.
+pub(crate) fn named_values<'a>(rows: impl Iterator<Item = [&'a String; 2]>) -> String {
+    let mut table = comfy_table::Table::new();
+    table.add_rows(rows).set_constraints([ColumnConstraint::LowerBoundary(Width::Fixed(VALUE_INDENT))]);
+    without_borders(table)
+}
+
+fn without_borders(mut table: comfy_table::Table) -> String {
+    table.load_style(presets::NOTHING).column_iter_mut().for_each(|column| _ = column.set_padding((0, 2)));
+    table.trim_fmt() + "\n"
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -126,14 +138,16 @@ mod tests {
         let table = table.without_empty_columns();
         assert_eq!(table.text(), "name       p99  verdict\na|<b>  1.20 ms  met\n\\n           -\n");
         assert_eq!(table.markdown().lines().nth(2), Some("| a\\|<b> | 1.20 ms | met     |"));
-        assert!(table.html().contains("<tr><td>a|&lt;b&gt;<td class=figure>1.20 ms<td>met<tr>"));
+        let row = r#"<tr><td>a|&lt;b&gt;</td><td class="figure">1.20 ms</td><td>met</td></tr>"#;
+        assert!(table.html().into_string().contains(row));
     }
 
     #[test]
     fn a_page_can_tell_long_texts_and_name_their_columns() {
         let mut table = Table::new(["\"cause\"", "max"]);
         table.row(["a command of a client with a long name", "1 ms"]);
-        assert!(table.html().contains(r#"<td class=prose data-head="&quot;cause&quot;">a command"#));
-        assert!(table.html().contains(r#"<td class=figure data-head="max">1 ms"#));
+        let html = table.html().into_string();
+        assert!(html.contains(r#"<td class="prose" data-head="&quot;cause&quot;">a command"#));
+        assert!(html.contains(r#"<td class="figure" data-head="max">1 ms"#));
     }
 }

@@ -234,7 +234,7 @@ fn text(sides: &[Side<'_>], faults: &[String]) -> String {
         }
     }
     faults.iter().for_each(|fault| sheet.warning("NOT COMPARABLE", fault));
-    sheet.finish()
+    sheet.text()
 }
 
 #[cfg(test)]

@@ -14,24 +14,26 @@ mod percentiles;
 mod processor;
 mod rates;
 
+use maud::{DOCTYPE, Html, html};
+
 use crate::load::marks::marks;
 use crate::load::sections::{
     self, LATENCIES, SECTIONS, Section, VERDICTS, latency_cells, or_dash, unless_zero,
 };
 use crate::load::sheet::Sheet;
 use crate::load::sides::Side;
-use crate::readable::{escaped, latency, rate};
+use crate::readable::{latency, printable, rate};
 use crate::table::Table;
 use canvas::{Plotted, plotted};
 
-const STYLE: &str = include_str!("page/style.css");
+const STYLE: Html = Html::from_already_escaped_const(include_str!("page/style.css"));
 
 /// Creates the page. `baseline_us` is the CPU time of annulus-echo, drawn as a line.
 pub(crate) fn page(sides: &[Side<'_>], baseline_us: Option<f64>) -> String {
     page_with(&[], sides, baseline_us)
 }
 
-/// The same below the `faults` that a comparison of the sides has found.
+/// Creates the page below the `faults` that a comparison of the sides has found.
 pub(crate) fn page_with(faults: &[String], sides: &[Side<'_>], baseline_us: Option<f64>) -> String {
     let plotted = plotted(sides);
     let mut sheet = Sheet::page();
@@ -57,16 +59,27 @@ pub(crate) fn page_with(faults: &[String], sides: &[Side<'_>], baseline_us: Opti
     processor::draw(&plotted, baseline_us, &mut sheet);
     disturbed(&plotted, &mut sheet);
     for_each(&plotted, &[SECTIONS, &[sections::circumstances]].concat(), &mut sheet);
-    document(&sides.iter().map(|side| &*side.name).collect::<Vec<_>>().join(", "), sheet)
+    document(&sides.iter().map(|side| &*side.name).collect::<Vec<_>>().join(", "), &sheet)
 }
 
-fn document(title: &str, sheet: Sheet) -> String {
-    let title = escaped(title);
-    format!(
-        "<!doctype html><html lang=en><meta charset=utf-8><meta name=viewport content='width=device-width'>\
-         <title>{title}</title><style>{STYLE}</style><body><h1>{title}</h1>{}</body></html>\n",
-        sheet.finish()
-    )
+fn document(title: &str, sheet: &Sheet) -> String {
+    let title = printable(title);
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width";
+                title { (title) }
+                style { (STYLE) }
+            }
+            body {
+                h1 { (title) }
+                (sheet.html())
+            }
+        }
+    };
+    page.into_string() + "\n"
 }
 
 /// Writes `sections` for each result.
@@ -137,9 +150,10 @@ mod tests {
             assert!(!page.contains(outside), "{outside}");
         }
         assert_eq!(page.matches("<figure>").count(), 6, "every plot is there but the heat map");
-        assert!(page.contains("highest rate<dd>20000 a second"));
+        assert!(page.contains("highest rate</dt><dd>20000 a second"));
         assert!(!page.contains("0000000000"), "labels of axes are short");
-        assert!(page.contains("rmw<td class=figure>79<") && page.contains("probe<td class=figure>40<"));
+        assert!(page.contains(r#"rmw</td><td class="figure">79<"#));
+        assert!(page.contains(r#"probe</td><td class="figure">40<"#));
     }
 
     #[test]

@@ -61,8 +61,8 @@ fn the_page_of_a_machine_has_a_node_and_a_mirror_without_any_peer() {
     let page = fs::read_to_string(scratch.join("page")).unwrap();
     for part in [
         " of memory, Linux ",
-        "<dt>servers<dd>Annulus 0.",
-        "<dt>durability<dd>none;",
+        "<dt>servers</dt><dd>Annulus 0.",
+        "<dt>durability</dt><dd>none;",
         "GET of one hot key, pipeline 16",
         "restricted user",
         "through a follower",

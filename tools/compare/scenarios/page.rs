@@ -95,7 +95,7 @@ mod tests {
         let page = page(&[findings], "2 cores of a processor");
         let (_, body) = page.split_once("</style>").unwrap();
         for part in
-            ["<dt>machine<dd>2 cores of a processor", "<dd>theirs 9.1.0", "in: p99 (ours).", "<td>p99<"]
+            ["<dt>machine</dt><dd>2 cores of a processor", "<dd>theirs 9.1.0", "in: p99 (ours).", "<td>p99<"]
         {
             assert_eq!(body.matches(part).count(), 1, "{part}: {body}");
         }

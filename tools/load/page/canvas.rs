@@ -2,13 +2,12 @@
 //!
 //! Invariant: repetitions have one colour, and a name appears once in a legend.
 
-use std::fmt::Write;
-
+use maud::{Html, html};
 use plotters::prelude::*;
 
 use super::axes::Axis;
 use crate::load::sides::Side;
-use crate::readable::escaped;
+use crate::readable::printable;
 use crate::report::{Phase, Report};
 
 const WIDTH: u32 = 620;
@@ -63,20 +62,20 @@ pub(super) struct Canvas<'c, 'a, 'b> {
 }
 
 /// Returns the SVG that `draw` has drawn on, and its legend.
-pub(super) fn plot(x: Axis, y: Axis, draw: impl FnOnce(&mut Canvas<'_, '_, '_>)) -> Option<String> {
+pub(super) fn plot(x: Axis, y: Axis, draw: impl FnOnce(&mut Canvas<'_, '_, '_>)) -> Option<Html> {
     plot_of([WIDTH, HEIGHT, 88], x, y, draw)
 }
 
-/// The same with a width, a height, and a width of the labels of `y`.
+/// Returns a plot with a given width, height, and width of the labels of `y`.
 pub(super) fn plot_of(
     [width, height, labels]: [u32; 3],
     x: Axis,
     y: Axis,
     draw: impl FnOnce(&mut Canvas<'_, '_, '_>),
-) -> Option<String> {
-    let mut html = String::new();
+) -> Option<Html> {
+    let mut svg = String::new();
     let legend = {
-        let area = SVGBackend::with_string(&mut html, (width, height)).into_drawing_area();
+        let area = SVGBackend::with_string(&mut svg, (width, height)).into_drawing_area();
         let mut builder = ChartBuilder::on(&area);
         builder.margin_top(14).margin_right(46).x_label_area_size(32).y_label_area_size(labels);
         let mut chart = builder.build_cartesian_2d(x, y).ok()?;
@@ -91,12 +90,18 @@ pub(super) fn plot_of(
         area.present().ok()?;
         canvas.legend
     };
-    html.push_str("<div class=legend>");
-    for (RGBColor(red, green, blue), name) in legend {
-        let key = format!("<span class=key style='background:rgb({red},{green},{blue})'></span>");
-        let _ = write!(html, "<span>{key}{}</span>", escaped(&name));
-    }
-    Some(html + "</div>")
+    Some(html! {
+        // plotters has escaped the labels.
+        (Html::from_already_escaped(svg))
+        div.legend {
+            @for (RGBColor(red, green, blue), name) in legend {
+                span {
+                    span.key style={ "background:rgb(" (red) "," (green) "," (blue) ")" } {}
+                    (printable(&name))
+                }
+            }
+        }
+    })
 }
 
 // Drawing into a string cannot fail.

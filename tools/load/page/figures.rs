@@ -111,6 +111,6 @@ impl FigurePage {
     /// The HTML, which needs no other file.
     #[must_use]
     pub fn finish(self, title: &str) -> String {
-        document(title, self.sheet)
+        document(title, &self.sheet)
     }
 }

@@ -3,6 +3,7 @@
 //! Invariant: an interval without enough samples has no latency, so a line breaks there, unless neighbours are joined
 //! for p99. A plot has a bounded number of points, and keeps the worst of the intervals that share one.
 
+use maud::Html;
 use plotters::style::{Color, RGBColor};
 
 use super::axes::{Axis, latency_label, rate_label};
@@ -132,7 +133,7 @@ pub(super) fn time(plotted: &[Plotted<'_>]) -> Option<Axis> {
     ends.reduce(f64::max).filter(|end_ms| *end_ms > 0.0).map(Axis::time)
 }
 
-fn lines(plotted: &[Plotted<'_>], axis: Axis, curves: &[Curve], due: Option<f64>) -> Option<String> {
+fn lines(plotted: &[Plotted<'_>], axis: Axis, curves: &[Curve], due: Option<f64>) -> Option<Html> {
     plot(time(plotted)?, axis, |canvas| {
         for Curve { colour, name, points } in curves {
             for unbroken in points.split(Option::is_none).filter(|points| !points.is_empty()) {

@@ -62,7 +62,7 @@ pub(crate) fn text(report: &Report) -> String {
     }
     sheet.set_subject(None);
     against(report, &mut sheet);
-    sheet.finish()
+    sheet.text()
 }
 
 /// The columns of latencies in a table.

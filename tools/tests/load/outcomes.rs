@@ -160,7 +160,7 @@ fn the_failure_of_a_side_stands_under_that_side() {
             assert_eq!(failed, [name == 'A', name == 'B'], "{report}");
             let page = std::fs::read_to_string(page.path()).unwrap();
             let warnings =
-                Vec::from_iter(page.split("<p class=").filter(|it| it.starts_with("'verdict bad")));
+                Vec::from_iter(page.split("<p class=").filter(|it| it.starts_with("\"verdict bad")));
             let is_under = |side: char| {
                 let is_about = |text: &str| text.contains(&format!(">{side}: ")) && text.contains(says);
                 warnings.iter().any(|it| it.split_once("</p>").is_some_and(|(text, _)| is_about(text)))

@@ -135,9 +135,8 @@ fn acknowledged_writes_that_are_gone_are_counted_exactly_and_named() {
         store.lock().unwrap().writes.iter().skip(9).step_by(10).map(|it| it.0.clone()).collect();
     assert_eq!(BTreeSet::from_iter(found.lost_keys), dropped);
     assert!(said.contains("lost 10 of 100 acknowledged writes"), "{said}");
-    assert!(
-        std::fs::read_to_string(page.path()).unwrap().contains("LOST WRITES<dd class=bad>10 of those 100")
-    );
+    let page = std::fs::read_to_string(page.path()).unwrap();
+    assert!(page.contains(r#"LOST WRITES</dt><dd class="bad">10 of those 100"#));
     // The values that the first run has left do not hide the losses of the second.
     assert_eq!(verify(&target, &format!("{INSERTS} --seed 2")).1.lost, 10);
 }
