@@ -62,7 +62,7 @@ pub(crate) enum Subcommand {
         #[arg(long, value_name = "FILE")]
         html: Option<String>,
         /// Result of a run against annulus-echo, as the lower limit of CPU time.
-        #[arg(long, alias = "floor", value_name = "FILE")]
+        #[arg(long, value_name = "FILE")]
         baseline: Option<String>,
         /// Compare results of different loads nevertheless.
         #[arg(long)]

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use annulus_core::types::NodeNumber;
-use annulus_protocol::message::trace::{ConnectionStep, Culprit, TraceRecord, WorkerAbsence};
+use annulus_protocol::message::trace::{ConnectionStep, Culprit, TraceRecord};
 
 use super::activity::Activity;
 use super::blame::{self, Cause, Evidence};
@@ -157,13 +157,8 @@ impl Joiner {
                         .add_turn(range(&time), traced_nanos(unseen_since));
                 }
                 TraceRecord::Event(time, kind, text) => self.events.add(own_time(&range(&time)), kind, text),
-                TraceRecord::Helper(time, name) => {
-                    let culprit = Culprit::from(WorkerAbsence::Worked(Some(name)));
-                    self.events.add_culprit(own_time(&range(&time)), None, culprit.into());
-                }
-                TraceRecord::Hold(time, it) => {
-                    self.events.add_culprit(own_time(&range(&time)), None, it.into());
-                }
+                // No node writes these. They keep the numbers of the later variants.
+                TraceRecord::Helper(..) | TraceRecord::Hold(..) => {}
                 TraceRecord::Wait(wait) => {
                     if let Some(track) = self.tracks.get_mut(&wait.connection) {
                         track.add_wait(&wait);

@@ -32,7 +32,7 @@ pub(super) enum NoTrace {
         "the user may not read the trace; allow that with ACL SETUSER name +latency|trace (it said: {0})"
     )]
     Forbidden(String),
-    #[error("it has no LATENCY TRACE, so it is not Annulus, or an earlier release (it said: {0})")]
+    #[error("it has no LATENCY TRACE, so it is not Annulus (it said: {0})")]
     Unknown(String),
     #[error("it refused to trace: {0}")]
     Refused(String),
@@ -74,7 +74,7 @@ impl Source {
         Self { address, tls, greeting: (login, replies), request, reply_timeout: settings.reply_timeout }
     }
 
-    /// Lets it lead to another server.
+    /// Connects to another server from now on.
     pub(super) fn move_to(&mut self, server: &Target) {
         self.address = server.address;
         self.tls = Login { tls: self.tls.take(), ..Login::default() }.to(server).tls;

@@ -24,10 +24,8 @@ fn results_are_compared_and_drawn() {
     assert!(output.status.success(), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stdout).contains("undecided: repeat each 4 times"));
     assert!(std::fs::read_to_string(&html).unwrap().contains("<svg"));
-    for option in ["--baseline", "--floor"] {
-        assert!(compare(&[path("a1"), option.into(), path("b1")]).status.success());
-        assert!(complaint(&compare(&[path("a1"), option.into(), path("missing")])).contains("cannot read"));
-    }
+    assert!(compare(&[path("a1"), "--baseline".into(), path("b1")]).status.success());
+    assert!(complaint(&compare(&[path("a1"), "--baseline".into(), path("missing")])).contains("cannot read"));
     let other = complaint(&compare(&[path("a1"), path("c1")]));
     assert!(other.contains("number of connections") && other.contains("--force"), "{other}");
     std::fs::write(path("broken"), "{\"load\": ").unwrap();

@@ -1,7 +1,7 @@
 //! Requests whose times are given in milliseconds, on a node whose clock is an hour ahead and a millisecond away.
 
 use annulus_core::types::Timestamp;
-use annulus_protocol::message::trace::{Head, WorkerAbsence};
+use annulus_protocol::message::trace::{Head, Work, WorkerAbsence};
 
 use super::*;
 
@@ -149,8 +149,8 @@ fn the_oldest_request_names_the_replica_and_a_stall_counts_only_if_it_prolongs_t
 
 #[test]
 fn a_long_command_of_another_client_is_execution_unless_another_worker_runs_it() {
-    let worked =
-        |worker, ms| TraceRecord::Worker(worker, time(ms), WorkerAbsence::Worked(Some("eval".to_owned())));
+    let script = Culprit { command: Some("eval".to_owned()), ..Work::Command.into() };
+    let worked = |worker, ms| TraceRecord::Worker(worker, time(ms), WorkerAbsence::Held(script.clone()));
     let records = vec![worked(0, 5..50), worked(1, 50..60), read(0, 60, 55), wrote(0..1, 60)];
     assert_eq!(
         explained(vec![sample(0, [10, 10, 61, 0])], records),
