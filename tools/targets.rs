@@ -176,10 +176,9 @@ pub(crate) fn password_in(path: &Path) -> Result<Vec<u8>, String> {
 
 #[test]
 fn a_password_may_be_longer_than_annulus_takes() {
-    let path = std::env::temp_dir().join(format!("annulus-long-password-{}", std::process::id()));
+    let file = tempfile::NamedTempFile::new().expect("there is space");
     for (text, bytes) in [("p".repeat(2000) + "\r\n", Some(2000)), ("a\nb\n".into(), None)] {
-        std::fs::write(&path, text).expect("there is space");
-        assert_eq!(password_in(&path).ok().map(|password| password.len()), bytes);
+        std::fs::write(&file, text).expect("there is space");
+        assert_eq!(password_in(file.path()).ok().map(|password| password.len()), bytes);
     }
-    std::fs::remove_file(path).expect("it is there");
 }

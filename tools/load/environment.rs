@@ -3,7 +3,6 @@
 //! Invariant: unknown values are left empty and cause no error. Servers are queried after the run, so that this does
 //! not affect measurements.
 
-use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -34,18 +33,15 @@ impl Beginning {
     /// The environment at the end of the run. The servers are queried only if `answer` is set.
     pub(crate) fn environment(self, settings: &Settings, answer: bool) -> Environment {
         let seconds = self.at.elapsed().as_secs_f64();
-        let of_kernel = |name: &str| {
-            let text = fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default();
-            text.trim().to_owned()
-        };
+        let system = rustix::system::uname();
         let targets = settings.targets.iter().filter(|_| answer && settings.is_program);
         let (servers, durability) =
             targets.map(|target| server(target, settings).unwrap_or_default()).unzip();
         Environment {
             began_at: self.date,
             seconds,
-            host: of_kernel("hostname"),
-            kernel: of_kernel("osrelease"),
+            host: system.nodename().to_string_lossy().into_owned(),
+            kernel: system.release().to_string_lossy().into_owned(),
             cores: std::thread::available_parallelism().map_or(0, usize::from),
             generator: format!("annulus-load {}", env!("CARGO_PKG_VERSION")),
             servers,

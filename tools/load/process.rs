@@ -1,12 +1,12 @@
 //! Measures CPU time: of other processes from `/proc`, of this one from the kernel's clock.
 //!
-//! It uses the scheduler's nanoseconds per thread if the kernel provides them and the threads are the same at both
-//! readings; otherwise the process's user and system ticks of usually 10 ms. Invariant: a difference is never negative.
+//! A difference comes from the scheduler's nanoseconds per thread if the kernel provides them and no thread has ended,
+//! and otherwise from the process's user and system ticks of 10 ms. Invariant: a difference is never negative.
 
-use std::fs;
-use std::io;
 use std::time::{Duration, Instant};
 
+use procfs::process::Process;
+use procfs::{ProcError, ProcResult};
 use rustix::time::{ClockId, clock_gettime};
 use thiserror::Error;
 
@@ -18,7 +18,7 @@ const TICK_NS: u64 = 10_000_000;
 #[error("cannot read the processor time of process {pid}: {source}")]
 pub struct Unreadable {
     pid: u32,
-    source: io::Error,
+    source: ProcError,
 }
 
 /// A reading of a process's CPU time.
@@ -27,7 +27,7 @@ struct ProcessTime {
     /// User and system time in ticks.
     ticks: u64,
     /// CPU time in nanoseconds by thread id; empty if the kernel does not provide it.
-    threads: Vec<(u32, u64)>,
+    threads: Vec<(i32, u64)>,
 }
 
 impl ProcessTime {
@@ -36,17 +36,16 @@ impl ProcessTime {
         Self::read(pid).map_err(|source| Unreadable { pid, source })
     }
 
-    fn read(pid: u32) -> io::Result<Self> {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-        let ticks = ticks(&stat).ok_or(io::ErrorKind::InvalidData)?;
+    fn read(pid: u32) -> ProcResult<Self> {
+        let process = Process::new(pid.cast_signed())?;
+        let stat = process.stat()?;
+        let ticks = stat.utime + stat.stime;
         let mut threads = Vec::new();
-        for entry in fs::read_dir(format!("/proc/{pid}/task"))? {
-            let entry = entry?;
-            let thread = entry.file_name().to_str().and_then(|name| name.parse().ok());
+        for thread in process.tasks()? {
+            let thread = thread?;
             // A thread that ends meanwhile is missing, and the ticks are used instead.
-            let schedstat = fs::read_to_string(entry.path().join("schedstat")).ok();
-            if let Some((thread, spent_ns)) = thread.zip(schedstat.as_deref().and_then(on_processor_ns)) {
-                threads.push((thread, spent_ns));
+            if let Ok(times) = thread.schedstat() {
+                threads.push((thread.tid, times.sum_exec_runtime));
             }
         }
         Ok(Self { ticks, threads })
@@ -62,7 +61,7 @@ impl ProcessTime {
         if earlier.threads.is_empty() || self.threads.iter().all(|&(_, spent_ns)| spent_ns == 0) {
             return None;
         }
-        let spent_ns = |threads: &[(u32, u64)]| threads.iter().map(|&(_, spent_ns)| spent_ns).sum::<u64>();
+        let spent_ns = |threads: &[(i32, u64)]| threads.iter().map(|&(_, spent_ns)| spent_ns).sum::<u64>();
         let all_there = earlier.threads.iter().all(|&(thread, before_ns)| {
             self.threads.iter().any(|&(id, now_ns)| id == thread && now_ns >= before_ns)
         });
@@ -104,8 +103,8 @@ impl Moment {
     }
 }
 
-/// CPU time of a process since its start, in nanoseconds but only as exact as a tick. It includes threads that have
-/// ended, and can be read until the process is waited for.
+/// CPU time of a process since its start, in nanoseconds but only as exact as a tick. The time includes threads that
+/// have ended, and can be read until the process is waited for.
 pub fn cpu_ns_until_now(pid: u32) -> Result<u64, Unreadable> {
     Ok(ProcessTime::of(pid)?.ticks * TICK_NS)
 }
@@ -113,45 +112,15 @@ pub fn cpu_ns_until_now(pid: u32) -> Result<u64, Unreadable> {
 /// Whether a thread of the process runs or waits for a core. The kernel updates the CPU time of such a thread only at
 /// its ticks.
 pub(crate) fn is_running(pid: u32) -> bool {
-    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    let mut stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
-    stats.any(|stat| stat.rsplit_once(')').is_some_and(|(_, behind_name)| behind_name.starts_with(" R")))
-}
-
-/// User and system ticks in a `stat` line: fields 14 and 15, counted after the process name, which may contain any
-/// characters.
-fn ticks(stat: &str) -> Option<u64> {
-    let (_, behind_name) = stat.rsplit_once(')')?;
-    let mut fields = behind_name.split_ascii_whitespace().skip(11);
-    let user: u64 = fields.next()?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
-    Some(user + system)
-}
-
-/// CPU time in nanoseconds: the first number of a `schedstat` line.
-fn on_processor_ns(schedstat: &str) -> Option<u64> {
-    schedstat.split_ascii_whitespace().next()?.parse().ok()
+    let Ok(threads) = Process::new(pid.cast_signed()).and_then(|process| process.tasks()) else {
+        return false;
+    };
+    threads.flatten().any(|thread| thread.stat().is_ok_and(|stat| stat.state == 'R'))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const STAT: &str =
-        "5141 (a ) (b) R 5137 5137 3912 0 -1 4194304 2845 6491 0 0 297 2 3 5 20 0 1 0 79325 16961536";
-
-    #[test]
-    fn ticks_are_found_behind_any_name() {
-        assert_eq!(ticks(STAT), Some(299));
-        assert_eq!(ticks("1 (x) R 1"), None);
-        assert_eq!(ticks(""), None);
-    }
-
-    #[test]
-    fn schedstat_lines() {
-        assert_eq!(on_processor_ns("2994911379 2322059 29\n"), Some(2_994_911_379));
-        assert_eq!(on_processor_ns(""), None);
-    }
 
     #[test]
     fn threads_are_summed_and_new_ones_count_from_zero() {

@@ -170,7 +170,7 @@ impl Follower {
         }
         if let Some(mut kernel) = pid.map(Kernel::new) {
             self.has_kernel.store(true, Ordering::Relaxed);
-            self.observe(Observer::Kernel, move || kernel.look());
+            self.observe(Observer::Kernel, move || kernel.look().map_err(io::Error::other));
         }
     }
 
@@ -186,7 +186,8 @@ impl Follower {
         Some(finder.current())
     }
 
-    /// Starts a thread that repeats `look` until the run ends. It is not joined: it may wait for a stopped server.
+    /// Starts a thread that repeats `look` until the run ends. Nothing joins the thread, because it may wait for a
+    /// stopped server.
     fn observe(
         self: &Arc<Self>,
         observer: Observer,

@@ -3,7 +3,9 @@
 //! Invariant: a thread that sleeps is not blamed, because an idle server sleeps too.
 
 use std::time::Instant;
-use std::{fs, io};
+
+use procfs::ProcResult;
+use procfs::process::Process;
 
 use super::inference::Cause;
 use super::nanos;
@@ -25,12 +27,12 @@ impl Kernel {
     }
 
     /// The causes since the last look, and the time before which all have been reported.
-    pub(super) fn look(&mut self) -> io::Result<(Vec<Cause>, i64)> {
-        let read = |name| fs::read_to_string(format!("/proc/{0}/task/{0}/{name}", self.pid));
+    pub(super) fn look(&mut self) -> ProcResult<(Vec<Cause>, i64)> {
         let now = nanos(Instant::now());
-        let state = read("stat")?.rsplit_once(") ").and_then(|(_, behind_name)| behind_name.chars().next());
-        let waited_ns = read("schedstat").ok().and_then(|text| text.split(' ').nth(1)?.parse().ok());
-        Ok(self.note(now, state.map_or('S', |state| state.to_ascii_uppercase()), waited_ns))
+        let thread = Process::new(self.pid.cast_signed())?.task_main_thread()?;
+        let state = thread.stat()?.state.to_ascii_uppercase();
+        let waited_ns = thread.schedstat().ok().map(|times| times.run_delay.cast_signed());
+        Ok(self.note(now, state, waited_ns))
     }
 
     fn note(&mut self, now: i64, state: char, waited_ns: Option<i64>) -> (Vec<Cause>, i64) {

@@ -1,14 +1,13 @@
 //! Brings servers back to the start of a recording, so that it can be replayed on them again.
 //!
 //! A folder has a snapshot of that start. For a plain file, the keys that it writes are first copied from the servers.
-//! Invariant: such a copy has no other key, so rewinding changes nothing that the replay may not change too. It lies in
-//! a private file without a name, and takes bounded memory.
+//! Invariant: such a copy has no other key, so rewinding changes nothing that the replay may not change too. The copy
+//! lies in a private file without a name, and takes bounded memory.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Display;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
-use std::os::unix::fs::OpenOptionsExt;
 
 use annulus_client::CommandReply;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -61,7 +60,7 @@ impl<'a> Start<'a> {
         Ok(start)
     }
 
-    /// Brings the servers back to it.
+    /// Brings the servers back to the start.
     pub(crate) fn rewind(&self, stop: &Stop) -> Result<(), Failure> {
         restore(self.settings, stop)?;
         for (copy, target) in self.copies.iter().zip(&self.settings.targets) {
@@ -99,10 +98,7 @@ struct KeyCopy {
 
 impl KeyCopy {
     fn new(session: Session, flushes: bool) -> Result<Self, String> {
-        let path = std::env::temp_dir().join(format!("annulus-load-{:032x}", fastrand::u128(..)));
-        let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path);
-        let file =
-            BufWriter::new(file.and_then(|file| fs::remove_file(&path).map(|()| file)).map_err(of_file)?);
+        let file = BufWriter::new(tempfile::tempfile().map_err(of_file)?);
         let (known, asked, of_modules) = Default::default();
         Ok(Self { session, file, flushes, database: 0, known, asked, of_modules })
     }

@@ -4,6 +4,8 @@
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 
+use percent_encoding::percent_decode_str;
+
 use super::made;
 use crate::load::stop::Stop;
 use crate::socket::BlockingSocket;
@@ -30,7 +32,7 @@ pub(super) fn stranger(
         let line = line(&mut listing)?;
         let is_last = line == "END" || line.starts_with("NOTSTARTED");
         match line.strip_prefix("key=").and_then(|rest| rest.split(' ').next()) {
-            Some(encoded) => names.push(encoded.replace("%3A", ":")),
+            Some(encoded) => names.push(percent_decode_str(encoded).decode_utf8_lossy().into_owned()),
             None if is_last => {}
             None => return Err(io::Error::other(format!("lru_crawler metadump: {line}"))),
         }
@@ -47,9 +49,10 @@ pub(super) fn stranger(
 /// The first of `names` that is not the generator's.
 fn foreign(server: &mut Server, mut names: Vec<String>) -> io::Result<Option<String>> {
     names.retain(|name| !name.starts_with(made::OWN_PREFIX));
-    // A generated name has nothing else that the list encodes.
-    if names.is_empty() || names.iter().any(|name| name.contains('%')) {
-        return Ok(names.into_iter().find(|name| name.contains('%')));
+    // A generated name has no other characters, and a space or a line break would change the command below.
+    let is_plain = |name: &str| name.chars().all(|it| it.is_ascii_alphanumeric() || ":-._~".contains(it));
+    if names.is_empty() || !names.iter().all(|name| is_plain(name)) {
+        return Ok(names.into_iter().find(|name| !is_plain(name)));
     }
     send(server, &format!("get {}", names.join(" ")))?;
     loop {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use serde_json::Value;
 use support::mocks::serve;
 use support::programs::command_of;
+use support::scratch::Scratch;
 
 use crate::load::processes::{Baseline, complaint, load, report};
 use crate::load::recorder::{Input, command};
@@ -100,9 +101,9 @@ fn the_requests_that_are_due_during_a_stall_are_sent() {
 fn a_slower_side_fails_the_limit_in_the_table_the_json_and_the_page() {
     let quick = mock('A', Duration::ZERO, None);
     let slow = mock('B', Duration::from_millis(80), None);
-    let path = |ending| format!("{}/against-{}.{ending}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
-    let json = path("json");
-    let html = path("html");
+    let folder = Scratch::new();
+    let json = folder.path("result.json");
+    let html = folder.path("page.html");
     let output = command_of("annulus-load", "")
         .args(["--target", &quick, "--against", &slow, "--against-label", "<new>", "--fail-above", "5%"])
         .args(["--connections", "1", "--requests", "32", "--slices", "16", "--json", &json, "--html", &html])
@@ -125,7 +126,6 @@ fn a_slower_side_fails_the_limit_in_the_table_the_json_and_the_page() {
     );
     let compared = command_of("annulus-load", "").args(["compare", &json]).output().unwrap();
     assert!(String::from_utf8_lossy(&compared.stdout).contains("latency p50   <new>"), "{compared:?}");
-    [json, html].into_iter().for_each(|path| std::fs::remove_file(path).unwrap());
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use annulus_tools::report::{Disturbed, Report};
+use procfs::process::Process;
 use support::harness::{Client, Reply, call};
 use support::mocks::serve;
 use support::programs::spawn_piped;
@@ -86,12 +87,11 @@ fn the_memory_of_a_disturbance_does_not_grow_with_its_count() {
     let mut child =
         spawn_piped(command.args(["--disturb", "{name = 'x', send = 'PING', count = 13_000_000}"]));
     let socket = first.recv_timeout(Duration::from_secs(60));
-    let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
+    let peak_kib = Process::new(child.id().cast_signed()).unwrap().status().unwrap().vmhwm;
     child.kill().unwrap();
     child.wait().unwrap();
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
     // The commands have 182 MB.
-    assert!(socket.is_ok() && peak.unwrap().parse::<u64>().unwrap() < 90_000, "{status}");
+    assert!(socket.is_ok() && peak_kib.unwrap() < 90_000, "{peak_kib:?}");
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use std::process::{Output, Stdio};
 use std::time::Duration;
-use std::{fs, io};
 
+use procfs::process::Process;
 use rustix::process::Signal;
 use support::harness::wait_until;
 
@@ -95,19 +95,11 @@ fn an_open_loop_sleeps_between_its_requests() {
     let mut command =
         load_command(&baseline.address, "--rate 800 --threads 1 --connections 2 --keys 10 --duration 10s");
     let mut generator = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    let sleeps = |task: io::Result<fs::DirEntry>| {
-        let status = fs::read_to_string(task.ok()?.path().join("status")).ok()?;
-        status
-            .lines()
-            .find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?
-            .trim()
-            .parse::<u32>()
-            .ok()
-    };
+    let process = Process::new(generator.id().cast_signed()).unwrap();
     let mut has_slept = false;
     wait_until("the generator has slept often, or has ended", || {
-        let tasks = fs::read_dir(format!("/proc/{}/task", generator.id())).unwrap();
-        has_slept = tasks.filter_map(sleeps).any(|count| count >= 500);
+        let mut threads = process.tasks().unwrap().flat_map(|thread| thread?.status());
+        has_slept = threads.any(|thread| thread.voluntary_ctxt_switches >= Some(500));
         has_slept || generator.try_wait().unwrap().is_some()
     });
     generator.kill().unwrap();

@@ -1,5 +1,6 @@
 //! What is left of a run: comparisons, pages, logs.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use support::programs::command_of;
 use support::scratch::Scratch;
 
@@ -45,13 +46,12 @@ fn a_log_has_the_latencies_of_every_interval_by_operation() {
     );
     assert!(output.status.success(), "{output:?}");
     let bytes = std::fs::read(&path).unwrap();
-    std::fs::remove_file(&path).unwrap();
     let mut counts = [0, 0, 0];
     let mut intervals = 0;
     for entry in IntervalLogIterator::new(&bytes) {
         let LogEntry::Interval(interval) = entry.expect("the log can be read") else { continue };
-        let histogram: Histogram<u64> =
-            Deserializer::new().deserialize(&mut &base64_decoded(interval.encoded_histogram())[..]).unwrap();
+        let encoded = BASE64_STANDARD.decode(interval.encoded_histogram()).unwrap();
+        let histogram: Histogram<u64> = Deserializer::new().deserialize(&mut &encoded[..]).unwrap();
         let place = [Some("get"), Some("set"), None]
             .iter()
             .position(|name| *name == interval.tag().map(|tag| tag.as_str()));
@@ -65,25 +65,6 @@ fn a_log_has_the_latencies_of_every_interval_by_operation() {
     assert_eq!(counts, [gets, sets, gets + sets]);
     let slices = measured["series"].as_array().unwrap().len();
     assert!((5..=10).contains(&slices), "{slices}");
-}
-
-/// What base64 stands for; the log's own crate gives no decoder.
-fn base64_decoded(text: &str) -> Vec<u8> {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let digits = text.bytes().filter_map(|byte| DIGITS.iter().position(|digit| *digit == byte));
-    let mut bytes = Vec::new();
-    let mut held = 0_usize;
-    let mut bits = 0;
-    for digit in digits {
-        held = held << 6 | digit;
-        bits += 6;
-        if bits >= 8 {
-            bits -= 8;
-            bytes.push((held >> bits) as u8);
-            held &= (1 << bits) - 1;
-        }
-    }
-    bytes
 }
 
 #[test]

@@ -208,3 +208,17 @@ fn the_keys_of_a_memcached_are_listed_and_read() {
     });
     assert_refused(&address.to_string(), &format!("{SHORT} --protocol memcached"), "\"cart\"");
 }
+
+#[test]
+fn a_key_of_a_memcached_that_no_command_can_name_is_foreign() {
+    let address = serve(|_, mut socket| {
+        for line in BufReader::new(socket.try_clone()?).lines() {
+            socket.write_all(match &*line? {
+                "lru_crawler metadump all" => b"key=my%20cart%0D%0A exp=-1\nEND\r\n",
+                _ => b"END\r\n",
+            })?;
+        }
+        Ok(())
+    });
+    assert_refused(&address.to_string(), &format!("{SHORT} --protocol memcached"), r#""my cart\r\n""#);
+}
