@@ -9,7 +9,6 @@ pub mod readable;
 pub mod report;
 pub mod resp;
 pub mod servers;
-pub mod small_disk;
 pub mod socket;
 pub mod statistics;
 pub mod table;

@@ -1,5 +1,6 @@
 //! Checks of clusters of its own, with faults of every kind.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::fs::DirBuilder;
 use std::io;
@@ -117,7 +118,7 @@ fn judged_load(
         unknown: report.unknown,
         long_read,
         longest_gap_ms: report.longest_gap_ms,
-        troubles: faults.made.clone(),
+        troubles: BTreeMap::new(),
         faults: faults.made.clone(),
         losses,
         ended,

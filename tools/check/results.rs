@@ -31,8 +31,8 @@ pub(crate) struct RunResult {
     /// How often each kind of fault was injected.
     #[serde(default)]
     pub(crate) faults: BTreeMap<String, u64>,
-    /// The same under its former name, which older files have instead, and older scripts read.
-    #[serde(default)]
+    /// The same under its former name, which files of older releases have instead.
+    #[serde(default, skip_serializing)]
     pub(crate) troubles: BTreeMap<String, u64>,
     /// How often a node counted again without all that was acknowledged.
     pub(crate) losses: u64,

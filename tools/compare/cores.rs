@@ -1,12 +1,10 @@
 //! Which processor core serves and which one loads.
 //!
 //! Invariant: the two differ wherever the process may use more than one core; where it may not, the note says so.
-//! Pinning itself is `taskset`'s work: it executes the program in its own place, so the process id stays the child's.
+//! Pinning itself is `taskset`'s work, which executes the program in its own place, so the process id stays the child's.
 
-use std::fs;
-
-use annulus_protocol::node::CoreList;
 use annulus_tools::servers::find;
+use rustix::thread::{CpuSet, sched_getaffinity};
 
 /// Where processes are pinned; `None` leaves them to the scheduler.
 #[derive(Clone, Copy, Debug)]
@@ -16,17 +14,18 @@ pub(crate) struct Cores {
 }
 
 impl Cores {
-    /// The first core that we may use for the server and the second for the load, unless chosen otherwise.
-    pub(crate) fn choose(server: Option<usize>, load: Option<usize>, notes: &mut Vec<String>) -> Self {
+    /// The first core that we may use for the server and the second for the load.
+    pub(crate) fn choose(mut note: impl FnMut(String)) -> Self {
         if find("taskset").is_none() {
-            notes.push("taskset is not on PATH: nothing is pinned".to_owned());
+            note("taskset is not on PATH: nothing is pinned".to_owned());
             return Self { server: None, load: None };
         }
-        let allowed = allowed();
-        let server = server.or(allowed.first().copied());
-        let load = load.or(allowed.get(1).copied()).or(server);
+        let set = sched_getaffinity(None).unwrap_or_default();
+        let mut allowed = (0..CpuSet::MAX_CPU).filter(|&core| set.is_set(core));
+        let server = allowed.next();
+        let load = allowed.next().or(server);
         if server == load {
-            notes.push("server and load share one core: figures are not comparable with others".to_owned());
+            note("server and load share one core: figures are not comparable with others".to_owned());
         }
         Self { server, load }
     }
@@ -35,11 +34,4 @@ impl Cores {
 /// The words before a program that make it run on `core`.
 pub(crate) fn pinned(core: Option<usize>) -> Vec<String> {
     core.map_or_else(Vec::new, |core| vec!["taskset".to_owned(), "-c".to_owned(), core.to_string()])
-}
-
-/// The cores that this process may run on.
-fn allowed() -> Vec<usize> {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
-    list.and_then(|list| list.parse::<CoreList>().ok()).unwrap_or_default().iter().collect()
 }

@@ -19,13 +19,12 @@ use annulus_core::types::Durability;
 use annulus_protocol::message::{Condition, ExpiryChange, Outcome, Request};
 use annulus_tools::interrupt;
 use annulus_tools::resp::Reply;
-use annulus_tools::servers::{Servers, Setup, beside_us};
+use annulus_tools::servers::{Servers, Setup, beside_us, find};
 use annulus_tools::statistics::median;
 use annulus_tools::table::Table;
 use clap::Args;
 use serde::{Deserialize, Serialize};
 
-use crate::scenarios::needed;
 use crate::{Fallible, TARGET_MISSED};
 
 /// The function of the node in which instructions count. It is not inlined in builds with debug assertions.
@@ -147,7 +146,7 @@ fn compiler(program: &Path) -> Fallible<String> {
 }
 
 fn count(program: &Path) -> Fallible<BTreeMap<String, f64>> {
-    needed("valgrind")?;
+    find("valgrind").ok_or("valgrind is not on PATH: install it")?;
     let mut counts = count_at(program, Durability::None, &SESSIONS)?;
     let saving = count_at(program, Durability::Interval, &SESSIONS[..1])?;
     counts.extend(saving.into_iter().map(|(name, count)| (name + ", interval", count)));

@@ -1,60 +1,24 @@
-//! The resident set of a process, and bytes per entry from several of them.
+//! Reads the resident memory of processes.
 //!
-//! Tables grow in steps, so that one count of entries flatters or slanders: bytes per entry are the mean over
-//! several counts. Invariant: a resident set is taken only once it has stopped changing.
+//! Invariant: a resident set that is compared with another is taken only once it has stopped changing.
 
-use std::fs;
-use std::io;
 use std::thread;
 use std::time::Duration;
 
-use serde::Serialize;
+use procfs::ProcResult;
+use procfs::process::Process;
 
 /// Between two looks at the resident set.
 const SETTLE_PAUSE: Duration = Duration::from_millis(100);
 /// Looks in a row that must agree, to within [`SETTLED_BYTES`].
 const SETTLE_LOOKS: usize = 3;
-/// Looks after which it is taken as it is.
+/// Looks after which the resident set is taken as it is.
 const SETTLE_LOOKS_MAX: usize = 50;
 /// Changes below this are noise.
 const SETTLED_BYTES: u64 = 64 * 1024;
 
-/// What a server holds at several counts of entries.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct Memory {
-    /// Resident set before the first entry.
-    pub(crate) empty_bytes: u64,
-    /// Count of entries, and the resident set with them.
-    pub(crate) loaded: Vec<Loaded>,
-}
-
-/// A resident set with entries.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct Loaded {
-    pub(crate) entries: u64,
-    pub(crate) resident_bytes: u64,
-}
-
-impl Memory {
-    /// The mean of bytes per entry over all counts.
-    pub(crate) fn bytes_per_entry(&self) -> f64 {
-        self.at_each_count().sum::<f64>() / self.loaded.len().max(1) as f64
-    }
-
-    /// The bytes per entry at the worst count.
-    pub(crate) fn bytes_per_entry_max(&self) -> f64 {
-        self.at_each_count().fold(0.0, f64::max)
-    }
-
-    fn at_each_count(&self) -> impl Iterator<Item = f64> {
-        self.loaded.iter().map(|loaded| {
-            loaded.resident_bytes.saturating_sub(self.empty_bytes) as f64 / loaded.entries.max(1) as f64
-        })
-    }
-}
-
 /// The resident set of `pid` once it has settled, in bytes.
-pub(crate) fn settled_resident_bytes(pid: u32) -> io::Result<u64> {
+pub(crate) fn settled_resident_bytes(pid: u32) -> ProcResult<u64> {
     let mut last = resident_bytes(pid)?;
     let mut agreed = 0;
     for _ in 0..SETTLE_LOOKS_MAX {
@@ -70,25 +34,19 @@ pub(crate) fn settled_resident_bytes(pid: u32) -> io::Result<u64> {
     Ok(last)
 }
 
-fn resident_bytes(pid: u32) -> io::Result<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    bytes_in(&status, "VmRSS:").ok_or_else(|| io::ErrorKind::InvalidData.into())
+fn resident_bytes(pid: u32) -> ProcResult<u64> {
+    let kib = Process::new(pid.cast_signed())?.status()?.vmrss.ok_or("the server has ended")?;
+    Ok(kib << 10)
 }
 
-/// The memory of a process and its children in bytes, where what they share counts once; 0 if it has ended.
-pub(crate) fn shared_resident_bytes(pid: u32) -> u64 {
-    let read = |file: &str| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
-    let children = read(&format!("task/{pid}/children"));
-    let of_children =
-        children.split_whitespace().filter_map(|child| child.parse().ok()).map(shared_resident_bytes);
-    bytes_in(&read("smaps_rollup"), "Pss:").unwrap_or(0) + of_children.sum::<u64>()
-}
-
-/// A line such as `VmRSS:  1234 kB`.
-fn bytes_in(text: &str, name: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
-    let kibibytes: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
-    Some(kibibytes * 1024)
+/// The memory of a process and its children in bytes, where what they share counts once.
+pub(crate) fn shared_resident_bytes(pid: u32) -> ProcResult<u64> {
+    let process = Process::new(pid.cast_signed())?;
+    let maps = process.smaps_rollup()?.memory_map_rollup;
+    let own: u64 = maps.iter().filter_map(|map| map.extension.map.get("Pss")).sum();
+    // A child that has just ended has no memory.
+    let children = process.task_main_thread()?.children()?;
+    Ok(own + children.into_iter().flat_map(shared_resident_bytes).sum::<u64>())
 }
 
 #[cfg(test)]
@@ -96,21 +54,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn status_lines() {
-        assert_eq!(bytes_in("Name:\tx\nVmRSS:\t   13496 kB\nVmSwap:\t0 kB\n", "VmRSS:"), Some(13_496 * 1024));
-        assert_eq!(bytes_in("Name:\tkthreadd\n", "VmRSS:"), None);
-    }
-
-    #[test]
-    fn bytes_per_entry_are_a_mean_over_counts() {
-        let memory = Memory {
-            empty_bytes: 1000,
-            loaded: vec![
-                Loaded { entries: 10, resident_bytes: 2000 },
-                Loaded { entries: 20, resident_bytes: 5000 },
-            ],
-        };
-        assert!((memory.bytes_per_entry() - 150.0).abs() < 1e-9);
-        assert!((memory.bytes_per_entry_max() - 200.0).abs() < 1e-9);
+    fn both_readings_are_in_bytes() {
+        const BYTES: u64 = 32 << 20;
+        let touched = std::hint::black_box(vec![1_u8; BYTES as usize]);
+        for read in [resident_bytes, shared_resident_bytes] {
+            let bytes = read(std::process::id()).unwrap();
+            assert!((BYTES..100 * BYTES).contains(&bytes), "{bytes}");
+        }
+        drop(touched);
     }
 }

@@ -103,12 +103,6 @@ impl Moment {
     }
 }
 
-/// CPU time of a process since its start, in nanoseconds but only as exact as a tick. The time includes threads that
-/// have ended, and can be read until the process is waited for.
-pub fn cpu_ns_until_now(pid: u32) -> Result<u64, Unreadable> {
-    Ok(ProcessTime::of(pid)?.ticks * TICK_NS)
-}
-
 /// Whether a thread of the process runs or waits for a core. The kernel updates the CPU time of such a thread only at
 /// its ticks.
 pub(crate) fn is_running(pid: u32) -> bool {

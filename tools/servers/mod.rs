@@ -30,7 +30,7 @@ pub use self::software::Software;
 use self::tls::TlsFiles;
 use crate::interrupt::{self, Interrupted};
 use crate::load::process::is_running;
-pub use crate::load::process::{Moment, Unreadable, cpu_ns_until_now};
+pub use crate::load::process::{Moment, Unreadable};
 use crate::resp::Connection;
 use crate::targets::Login;
 
@@ -65,7 +65,7 @@ pub struct Setup {
     pub durability: Option<Durability>,
     /// Whether there is a second port with TLS. The nodes of a cluster then use TLS with each other too.
     pub tls: bool,
-    /// Whether a load connects to a Unix socket.
+    /// Whether a load connects to a Unix socket, which Annulus, Redis and the echo server can have.
     pub unix: bool,
     /// Further options of each process. `{share}` is its `--machine-share`, which leaves the first part to the load.
     pub options: Vec<String>,

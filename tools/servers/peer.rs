@@ -65,7 +65,7 @@ impl Peer {
 
     /// Its version, if it is a known program. Another one might begin to serve when it gets `--version`.
     pub fn version(&self) -> Option<String> {
-        let known = ["annulus", "valkey-server", "redis-server", "memcached", "etcd"];
+        let known = ["annulus", "valkey-server", "redis-server", "memcached"];
         known.iter().find(|name| self.program.ends_with(name))?;
         let output = Command::new(find(&self.program)?).arg("--version").output().ok()?;
         version_in(&String::from_utf8_lossy(&output.stdout)).map(str::to_owned)
@@ -128,7 +128,6 @@ impl FromStr for Peer {
             _ if line.contains("{port}") => Software::Other,
             "annulus" => Software::Annulus,
             "memcached" => Software::Memcached,
-            "etcd" => Software::Etcd,
             "pogocache" => Software::Other,
             _ => Software::Redis,
         };

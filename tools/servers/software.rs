@@ -27,10 +27,7 @@ pub enum Software {
     Redis,
     /// memcached.
     Memcached,
-    /// The members of an etcd cluster.
-    Etcd,
-    /// Any server of RESP. Its options are its whole command line, with `{port}`, `{socket}` and `{directory}` to be
-    /// filled in.
+    /// Any server of RESP. Its options are its whole command line, with `{port}` and `{directory}` to be filled in.
     Other,
 }
 
@@ -53,13 +50,9 @@ impl Servers {
         let mut arguments = match self.setup.software {
             Software::Annulus => self.annulus_arguments(node),
             Software::Redis => self.redis_arguments(node),
-            Software::Etcd => self.etcd_arguments(node),
             Software::Echo if let Some(socket) = &socket => words("--listen {}", &[socket]),
             Software::Echo => words(&format!("--listen {address}"), &[]),
             // memcached refuses to run as root unless it is told who to be; for anyone else `-u` has no effect.
-            Software::Memcached if let Some(socket) = &socket => {
-                words("-t 1 -m 8192 -s {} -u root", &[socket])
-            }
             Software::Memcached => {
                 let threads = self.setup.workers;
                 let port = address.port();
@@ -70,7 +63,6 @@ impl Servers {
         if let (Software::Annulus | Software::Redis, Some(socket)) = (self.setup.software, &socket) {
             arguments.extend(words("--unixsocket {}", &[socket]));
         }
-        let socket = socket.unwrap_or_else(|| directory.join("socket")).display().to_string();
         let port = address.port().to_string();
         let directory = directory.display().to_string();
         let share = format!("{}/{}", node + 2, self.count() + 1);
@@ -78,7 +70,6 @@ impl Servers {
             option
                 .replace("{port}", &port)
                 .replace("{share}", &share)
-                .replace("{socket}", &socket)
                 .replace("{directory}", &directory)
                 .into()
         };
@@ -143,20 +134,6 @@ impl Servers {
         arguments
     }
 
-    fn etcd_arguments(&self, node: usize) -> Vec<OsString> {
-        let member = |node: usize| format!("{}=http://{}", self.name(node), self.places[node].peers);
-        let members = (0..self.count()).map(member).collect::<Vec<_>>().join(",");
-        let name = self.name(node);
-        let clients = self.address(node);
-        let peers = self.places[node].peers;
-        let line = format!(
-            "--name {name} --data-dir {{}} --initial-cluster {members} --listen-client-urls http://{clients} \
-             --advertise-client-urls http://{clients} --listen-peer-urls http://{peers} \
-             --initial-advertise-peer-urls http://{peers}"
-        );
-        words(&line, &[&self.data_directory(node)])
-    }
-
     /// Whether all servers that were started serve.
     pub(super) fn are_ready(&self) -> bool {
         let mut running = (0..self.count()).filter(|&node| self.runs(node));
@@ -181,12 +158,10 @@ impl Servers {
                     self.ask(node, &["PING"]).map_or_else(wants_password, |reply| reply == "PONG")
                 })
             }
-            Software::Echo | Software::Memcached | Software::Etcd => {
-                running.all(|node| match self.socket(node) {
-                    Some(socket) => UnixStream::connect(socket).is_ok(),
-                    None => TcpStream::connect(self.address(node)).is_ok(),
-                })
-            }
+            Software::Echo | Software::Memcached => running.all(|node| match self.socket(node) {
+                Some(socket) => UnixStream::connect(socket).is_ok(),
+                None => TcpStream::connect(self.address(node)).is_ok(),
+            }),
         }
     }
 }

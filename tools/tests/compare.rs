@@ -2,11 +2,11 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use annulus_tools::resp::Reply;
 use annulus_tools::servers::{Scratch, Setup};
+use procfs::process::Process;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use support::harness::{program, wait_until};
@@ -167,43 +167,57 @@ fn no_goal_is_reached_by_a_comparison_with_another_build() {
 }
 
 #[test]
-fn former_names_of_scenarios_measure_what_has_replaced_them() {
-    let findings = findings("cliffs cluster --only hot --scale 0.001");
-    assert_eq!([&findings["name"], &findings["rows"][0]["name"]], ["rings", "GET of one hot key"]);
+fn the_list_names_the_aliases_of_a_scenario() {
     let list = String::from_utf8(compare("list").output().unwrap().stdout).unwrap();
-    for name in ["speed", "main-rows", "programs", "cliffs", "cluster-writes", "transfers"] {
-        assert!(list.lines().any(|line| line.starts_with("| rings ") && line.contains(name)), "{name}");
-    }
+    assert!(list.lines().any(|line| line.starts_with("| rings ") && line.contains("speed")), "{list}");
 }
 
 #[test]
-fn a_comparison_over_unix_sockets_leaves_out_a_peer_without_one() {
-    let sizes =
-        "--skip-memory --rounds 1 --pipelines 1 --cell-ms 20 --warm-up-ms 0 --keys 100 --connections 2";
-    let with_socket = format!("{} --unix-listen {{socket}}", any_server().replacen("other", "local", 1));
-    let mut command = compare(&format!("--servers echo,annulus --unix {sizes} --json -"));
-    let output = command.args([any_server(), with_socket]).output().unwrap();
-    assert!(output.status.success(), "{}", errors(&output));
-    let results: Value = serde_json::from_slice(&output.stdout).unwrap();
-    let servers: Vec<&Value> = results["rows"].as_array().unwrap().iter().map(|row| &row["server"]).collect();
-    assert_eq!(servers, ["echo", "annulus", "annulus", "local"]);
-    assert!(results["notes"].to_string().contains("other has no {socket}"), "{results}");
+fn a_ring_gets_the_shapes_of_a_node() {
+    let findings = findings("rings --only hot --scale 0.001");
+    assert_eq!([&findings["name"], &findings["rows"][0]["name"]], ["rings", "GET of one hot key"]);
+}
+
+/// The servers of a row, each of which must have a figure.
+fn measured_servers(row: &Value) -> Vec<&Value> {
+    let figures = row["servers"].as_array().expect("a list");
+    assert!(figures.iter().all(|figure| figure["rounds"][0].as_f64() > Some(0.0)), "{row:#}");
+    figures.iter().map(|figure| &figure["server"]).collect()
 }
 
 #[test]
-fn a_comparison_has_a_row_for_a_peer() {
-    let sizes = "--skip-memory --rounds 1 --pipelines 1 --cell-ms 20 --warm-up-ms 0 --keys 0.1k \
-                 --connections 2 --value-bytes 1KiB --read-ratio 50%";
-    let output = compare(&format!("--servers echo {sizes} --json -")).arg(any_server()).output().unwrap();
+fn the_baseline_is_an_echo_server_at_each_pipeline() {
+    let findings = findings("baseline --scale 0.05");
+    let rows = findings["rows"].as_array().unwrap();
+    assert_eq!(
+        Vec::from_iter(rows.iter().map(|row| &row["name"])),
+        ["pipeline 1", "pipeline 16", "pipeline 64"]
+    );
+    rows.iter().for_each(|row| assert_eq!(measured_servers(row), ["Annulus", "echo"]));
+    assert!(!findings["notes"].to_string().contains("missed keys"), "{findings:#}");
+}
+
+#[test]
+fn a_peer_whose_options_for_tls_are_unknown_is_left_out() {
+    let output =
+        compare("run tls --only 16 --scale 0.05 --rounds 1 --json -").arg(any_server()).output().unwrap();
     assert!(output.status.success(), "{}", errors(&output));
     let results: Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!([&results["rows"][0]["server"], &results["rows"][1]["server"]], ["echo", "other"]);
-    assert_eq!([&results["settings"]["keys"], &results["settings"]["value_bytes"]], [100, 1024]);
+    assert_eq!(measured_servers(&results["scenarios"][0]["rows"][0]), ["Annulus"]);
+    assert!(results["scenarios"][0]["notes"].to_string().contains("options of other for TLS"), "{results:#}");
+}
+
+#[test]
+fn an_entry_takes_a_little_more_memory_than_its_key_and_value() {
+    let findings = findings("footprint --only 1024 --scale 0.25");
+    let bytes = findings["rows"][0]["servers"][0]["rounds"][0].as_f64().unwrap();
+    assert!((1000.0..2000.0).contains(&bytes), "{findings:#}");
 }
 
 #[test]
 fn what_cannot_be_measured_is_no_success() {
     for (line, code, says) in [
+        ("", 2, "Usage"),
         ("run nothing", 2, "possible values"),
         ("run edits --peer no-such-server", 2, "no program no-such-server"),
         ("run sweep --commands get,gte", 2, "expected names of commands"),
@@ -223,10 +237,10 @@ fn what_cannot_be_measured_is_no_success() {
 fn no_server_outlives_a_comparison_however_that_ends() {
     for signal in [Signal::TERM, Signal::KILL] {
         let scratch = Scratch::new().unwrap();
-        let mut command = compare("run watching --scale 0.0001 --rounds 1000");
+        let mut command = compare("run edits --only APPEND --rounds 1000");
+        command.env("PATH", "");
         let mut child =
             command.env("TMPDIR", &*scratch).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        let children = || fs::read_to_string(format!("/proc/{0}/task/{0}/children", child.id())).unwrap();
         let has_listened = || {
             let logs = fs::read_dir(&*scratch)
                 .unwrap()
@@ -234,11 +248,12 @@ fn no_server_outlives_a_comparison_however_that_ends() {
             logs.flatten().any(|log| log.contains("listening on"))
         };
         wait_until("the node listens", has_listened);
-        let node = Path::new("/proc").join(children().trim()).join("exe");
-        assert!(node.exists());
+        let children = Process::new(child.id().cast_signed()).unwrap().task_main_thread().unwrap().children();
+        let node = Process::new(children.unwrap()[0].cast_signed()).unwrap();
+        assert!(node.is_alive());
         kill_process(Pid::from_child(&child), signal).unwrap();
         assert!(!child.wait().unwrap().success());
-        wait_until("the node has ended", || !node.exists());
+        wait_until("the node has ended", || !node.is_alive());
         assert!(signal == Signal::KILL || fs::read_dir(&*scratch).unwrap().next().is_none());
     }
 }

@@ -7,4 +7,3 @@ mod compare;
 mod deploy;
 mod load;
 mod servers;
-mod small_disk;

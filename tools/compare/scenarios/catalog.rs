@@ -4,9 +4,8 @@
 
 use super::machine::{MIRROR, NODE, low_latency, shapes, tails};
 use super::rows::Row;
-use super::{Run, cache, callgrind, etcd, generators, machine, resident, saving, standalone, sweep, tables};
+use super::{Run, cache, machine, resident, saving, standalone, sweep, tables};
 use crate::Fallible;
-use crate::server::Kind;
 
 pub(super) struct Scenario {
     pub(super) name: &'static str,
@@ -26,7 +25,7 @@ pub(super) enum Method {
 }
 
 /// Further names, and the scenarios that they stand for.
-pub(super) const ALIASES: [(&str, &[&str]); 10] = [
+pub(super) const ALIASES: [(&str, &[&str]); 3] = [
     (
         "machine",
         &[
@@ -43,13 +42,6 @@ pub(super) const ALIASES: [(&str, &[&str]); 10] = [
     ),
     ("workers", &["workers", "second-worker"]),
     ("speed", &["node", "rings", "sweep", "cluster-sweep"]),
-    ("main-rows", &["node", "rings", "latency", "saved-writes", "memory"]),
-    ("programs", &["node", "rings"]),
-    ("cliffs", &["rings"]),
-    ("cluster", &["rings"]),
-    ("cluster-writes", &["rings"]),
-    ("transfers", &["rings"]),
-    ("instructions", &["instructions", "cluster-instructions"]),
 ];
 
 const ALL_PEERS: &[&str] = &["valkey-server", "redis-server", "memcached"];
@@ -79,7 +71,7 @@ impl Scenario {
         Self { durability: Some(durability), ..self }
     }
 
-    /// Whether a word of the command line asks for it.
+    /// Whether a word of the command line asks for this scenario.
     pub(super) fn is_named(&self, word: &str) -> bool {
         let is_alias = |(alias, names): &(&str, &[&str])| *alias == word && names.contains(&self.name);
         word == "all" || word == self.name || ALIASES.iter().any(is_alias)
@@ -104,7 +96,7 @@ pub(super) const SCENARIOS: &[Scenario] = {
             "The longest waits on a node under disturbances, at a third of the peer's highest rate").rounds(3),
         Scenario::new("mirror-disturbed", BOTH, Procedure(|run| tails::disturbed(run, true)),
             "The longest waits of a mirror's writes under disturbances, compared with writes and WAIT 1").rounds(3),
-        Scenario::new("footprint", ALL_PEERS, Procedure(machine::footprint),
+        Scenario::new("footprint", ALL_PEERS, Procedure(resident::footprint),
             "Resident memory for an entry, at two sizes").rounds(1),
         Scenario::new("workers", ALL_PEERS, Procedure(machine::workers),
             "Throughput from one worker to all cores").rounds(3),
@@ -116,26 +108,22 @@ pub(super) const SCENARIOS: &[Scenario] = {
             "CPU time of one node for every command, by connections x pipeline and on one hot key"),
         Scenario::new("cluster-sweep", VALKEY, Procedure(|run| sweep::sweep(run, 3)),
             "CPU time of three nodes for every command, by connections x pipeline and on one hot key"),
-        Scenario::new("standalone", VALKEY, Procedure(|run| standalone::cpu(run, &[], 1000, "")),
+        Scenario::new("standalone", VALKEY, Procedure(standalone::plain),
             "CPU time of one node for nine reads to one write, at three pipelines"),
-        Scenario::new("baseline", REDIS, Procedure(|run| standalone::cpu(run, &[Kind::Echo], 2000, "")),
-            "CPU time of one node for nine reads to one write, and its excess over the echo server's").rounds(7),
-        Scenario::new("tls", BOTH, Procedure(|run| standalone::cpu(run, &[], 1000, "--tls")),
+        Scenario::new("baseline", REDIS, Procedure(standalone::beside_echo),
+            "CPU time of one node for nine reads to one write, compared with an echo server too").rounds(7),
+        Scenario::new("tls", BOTH, Procedure(standalone::over_tls),
             "CPU time of one node for nine reads to one write over TLS"),
         Scenario::new("edits", VALKEY, Rows(tables::edits),
             "CPU time of one node for small edits of long values"),
-        Scenario::new("collections", VALKEY, Rows(|run| tables::collections(run, 1)),
+        Scenario::new("collections", VALKEY, Rows(tables::collections),
             "CPU time of one node for commands on a collection, at pipeline 16"),
-        Scenario::new("cluster-collections", VALKEY, Rows(|run| tables::collections(run, 3)),
-            "CPU time of three nodes for commands on a collection, without a pipeline"),
         Scenario::new("collection-memory", VALKEY, Procedure(resident::of_collections),
             "Resident memory of one node for an element of a collection").rounds(1),
         Scenario::new("saved-writes", BOTH, Procedure(saving::writes),
             "CPU time for a write that is saved, on one node and on three").saving(BY_ROW),
         Scenario::new("saved-reads", BOTH, Procedure(saving::reads),
             "The latency of reads beside writers that wait for the disk").saving(ALWAYS),
-        Scenario::new("saved-agreed", &["etcd"], Procedure(etcd::agreed_writes),
-            "CPU time of three nodes for a linearizable write that is on disk").saving(ALWAYS),
         Scenario::new("saved-bytes", &[], Procedure(saving::bytes_written),
             "Bytes that go to the disk for each byte of keys and values").rounds(1).saving(BY_ROW),
         Scenario::new("restart", BOTH, Procedure(saving::restart),
@@ -144,17 +132,9 @@ pub(super) const SCENARIOS: &[Scenario] = {
         Scenario::new("snapshot", BOTH, Procedure(saving::snapshot),
             "Time, latency and memory while a snapshot is written").rounds(3)
             .saving("none, and interval during the snapshot; Valkey and Redis get BGSAVE"),
-        Scenario::new("memory", VALKEY, Procedure(standalone::memory),
+        Scenario::new("memory", VALKEY, Procedure(resident::of_strings),
             "Resident memory of one node for an entry").rounds(1),
         Scenario::new("cache", VALKEY, Procedure(cache::hit_rates),
             "The share of reads that a full cache answers, compared with LFU and LRU").rounds(3),
-        Scenario::new("instructions", &[], Procedure(callgrind::standalone),
-            "Instructions of one node for a request, counted by callgrind").rounds(1),
-        Scenario::new("cluster-instructions", &[], Procedure(callgrind::cluster),
-            "Instructions of three nodes for a request, counted by callgrind").rounds(1),
-        Scenario::new("watching", &[], Procedure(standalone::watched),
-            "CPU time of an idle node that is asked over HTTP once a second").rounds(1),
-        Scenario::new("generator", REDIS, Procedure(generators::own_cost),
-            "CPU time and rate of annulus-load itself, compared with valkey-benchmark or redis-benchmark").rounds(7),
     ]
 };

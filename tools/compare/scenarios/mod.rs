@@ -1,18 +1,15 @@
 //! Named scenarios, each of which makes one table.
 //!
 //! [`catalog`] lists them. Some are data: [`tables`] has their [`rows`]. The others are procedures: [`machine`],
-//! [`sweep`], [`standalone`], [`saving`], [`etcd`], [`resident`], [`callgrind`] and [`generators`]. All of them measure
+//! [`sweep`], [`standalone`], [`saving`], [`resident`], [`network`] and [`cache`]. All of them measure
 //! a [`load`] through a [`Run`], and their results are [`findings`], which can become a [`page`].
 //!
 //! Invariant: the servers of a row are measured in turns, in an order that rotates from round to round. A scenario that
 //! fails keeps its rows until then, and does not prevent the next one.
 
 mod cache;
-mod callgrind;
 mod catalog;
-mod etcd;
 mod findings;
-mod generators;
 mod hardware;
 mod load;
 mod machine;
@@ -32,7 +29,7 @@ use std::process::ExitCode;
 
 use annulus_core::types::Durability;
 use annulus_tools::servers::peer::{Peer, durability_text};
-use annulus_tools::servers::{Servers, Setup, Software, beside_us, find};
+use annulus_tools::servers::{Servers, Setup, Software, beside_us};
 use annulus_tools::table::Table;
 use annulus_tools::{interrupt, quantities};
 use clap::Args;
@@ -41,7 +38,6 @@ use serde::Serialize;
 
 use self::catalog::{ALIASES, Method, SCENARIOS, Scenario};
 use self::findings::{Finding, Findings, Heading, Measured};
-pub(crate) use self::saving::sync_times;
 use crate::{Fallible, TARGET_MISSED};
 
 /// What `run` is asked for.
@@ -71,7 +67,7 @@ pub(crate) struct RunOptions {
     rounds: Option<usize>,
     /// A server to compare with, instead of the scenario's own; may be repeated. PROGRAM gets the options of
     /// redis-server, unless its OPTIONs contain {port}, as in 'mine=my-server -p {port}'.
-    #[arg(long = "peer", value_name = "[NAME=]PROGRAM [OPTION...]", aliases = ["redis-server", "server"])]
+    #[arg(long = "peer", value_name = "[NAME=]PROGRAM [OPTION...]")]
     peers: Vec<Peer>,
     /// Compare with the build of Annulus in this directory, instead of the scenario's own peers.
     #[arg(long, value_name = "DIRECTORY", value_parser = Peer::other_build)]
@@ -95,9 +91,6 @@ pub(crate) struct RunOptions {
     /// Keys of `restart` and `snapshot` [default: 5M].
     #[arg(long, value_name = "COUNT", value_parser = quantities::count(1..=1_000_000_000_u64))]
     keys: Option<u64>,
-    /// Requests of each row of `instructions` [default: 200k].
-    #[arg(long, value_name = "COUNT", value_parser = quantities::count(1..=1_000_000_000_u64))]
-    requests: Option<u64>,
     /// Write every round of every row as JSON to this file; - for standard output, instead of the tables.
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
@@ -234,7 +227,7 @@ impl<'o> Run<'o> {
     fn choose_subjects(&mut self, scenario: &Scenario) {
         let RunOptions { beside, peers, .. } = self.options;
         self.subjects = vec![Peer::new("Annulus", Software::Annulus, self.options.program())];
-        // Pogocache lacks replicas and most commands. It is no reason to leave out the peer that goals refer to.
+        // Pogocache lacks replicas and most commands, which is no reason to leave out the peer that goals refer to.
         let needs_more = matches!(scenario.name, "rings" | "sweep" | "cluster-sweep" | "saved-writes");
         let named = Vec::from_iter(
             beside.iter().chain(peers).filter(|it| !(needs_more && it.is_pogocache())).cloned(),
@@ -283,6 +276,10 @@ impl<'o> Run<'o> {
             let count = if peer.software == Software::Annulus { count } else { count.min(3) };
             let setup = adjust(peer.setup(count));
             if peer.software == Software::Memcached && count > 1 {
+                continue;
+            }
+            if setup.tls && !matches!(peer.software, Software::Annulus | Software::Redis) {
+                self.findings.note(format!("NOT MEASURED: the options of {} for TLS are unknown", peer.name));
                 continue;
             }
             if !peer.is_configurable() && (count > 1 || setup.durability.is_some()) {
@@ -364,9 +361,4 @@ impl<'o> Run<'o> {
             self.findings.rows.push(finding);
         }
     }
-}
-
-/// The path of a program that a scenario cannot do without.
-pub(crate) fn needed(program: &str) -> Fallible<PathBuf> {
-    Ok(find(program).ok_or_else(|| format!("{program} is not on PATH: install it"))?)
 }

@@ -11,6 +11,7 @@ use annulus_core::types::Durability;
 use annulus_tools::interrupt;
 use annulus_tools::servers::{Scratch, Servers, Setup};
 use annulus_tools::statistics::median;
+use procfs::process::Process;
 
 use super::findings::Heading;
 use super::load::{begin, generate, preload};
@@ -22,7 +23,7 @@ use crate::memory::shared_resident_bytes;
 const SNAPSHOT_WITHIN: Duration = Duration::from_mins(30);
 
 /// How long the disk takes to write 4 KiB and sync them.
-pub(crate) fn sync_times() -> io::Result<String> {
+pub(super) fn sync_times() -> io::Result<String> {
     const WRITES: usize = 200;
     let scratch = Scratch::new()?;
     let mut file = File::create(scratch.join("synced"))?;
@@ -150,16 +151,16 @@ pub(super) fn snapshot(run: &mut Run<'_>) -> Fallible<()> {
     run.in_turns(headings, &mut started, |subject| {
         let servers = &subject.servers;
         let pid = subject.servers.pids()[0];
-        let before = shared_resident_bytes(pid);
+        let before = shared_resident_bytes(pid)?;
         let mut most = before;
         let load = begin(servers, &format!("{mixed} --duration 1h"));
         // The load opens its connections first.
         interrupt::pause(Duration::from_millis(200))?;
         let begun = Instant::now();
-        write_snapshot(subject, || most = most.max(shared_resident_bytes(pid)))?;
+        write_snapshot(subject, || most = most.max(shared_resident_bytes(pid).unwrap_or(0)))?;
         let took = begun.elapsed();
         let during = load.stop()?.measured.filter(|phase| phase.errors == 0).ok_or("the load has failed")?;
-        // It lasts as long as the snapshot, so that a stall of the machine is as likely.
+        // This load lasts as long as the snapshot, so that a stall of the machine is as likely.
         let after = generate(servers, &format!("{mixed} --duration {}ms", took.as_millis().max(1)))?;
         if subject.is_annulus() {
             order(servers, &["CONFIG", "SET", "durability", "none"], "durability:none", || {})?;
@@ -168,12 +169,6 @@ pub(super) fn snapshot(run: &mut Run<'_>) -> Fallible<()> {
         let after = after.latency_us.p99;
         Ok([took.as_secs_f64(), during, during / after, (most as f64 / before as f64 - 1.0) * 100.0])
     })
-}
-
-/// The number behind `name:` at the start of a line.
-fn field(text: &str, name: &str) -> Fallible<f64> {
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    Ok(value.ok_or_else(|| format!("{name} is not reported"))?.trim().parse()?)
 }
 
 pub(super) fn bytes_written(run: &mut Run<'_>) -> Fallible<()> {
@@ -191,10 +186,12 @@ pub(super) fn bytes_written(run: &mut Run<'_>) -> Fallible<()> {
             let headings = [Heading::new(&name, "bytes for each byte"), Heading::new(name, "snapshots")];
             run.in_turns(headings, &mut started, |Started { servers, .. }| {
                 let counts = || -> Fallible<[f64; 2]> {
-                    let written = fs::read_to_string(format!("/proc/{}/io", servers.pids()[0]))?;
+                    let written = Process::new(servers.pids()[0].cast_signed())?.io()?.write_bytes;
                     let info = servers.ask(0, &["INFO", "persistence"])?;
                     // Only Annulus counts its snapshots.
-                    Ok([field(&written, "write_bytes")?, field(&info, "snapshots").unwrap_or(f64::NAN)])
+                    let snapshots =
+                        info.lines().find_map(|line| line.strip_prefix("snapshots:")?.parse().ok());
+                    Ok([written as f64, snapshots.unwrap_or(f64::NAN)])
                 };
                 // The first load leaves behind what was written before it.
                 generate(servers, &load)?;

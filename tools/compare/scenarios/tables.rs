@@ -52,7 +52,7 @@ pub(super) fn saved_writes(run: &Run<'_>) -> Vec<Row> {
 }
 
 /// The arguments of the generator for a second of writes.
-pub(super) fn writes(run: &Run<'_>) -> String {
+fn writes(run: &Run<'_>) -> String {
     format!("--read-ratio 0 {}", run.lasting(1000))
 }
 
@@ -70,8 +70,8 @@ pub(super) fn fill(command: &str, keys: u64) -> String {
     format!("--preload-only --connections 1 -P 250 --keys {keys} --preload-command '{command}'")
 }
 
-/// The rows of one node with pipelines of 16, or those of a ring without pipelines.
-pub(super) fn collections(run: &Run<'_>, nodes: usize) -> Vec<Row> {
+/// The rows of one node with pipelines of 16.
+pub(super) fn collections(run: &Run<'_>) -> Vec<Row> {
     // Each leaves the size of its collection as it is, and each write changes something. Values have 64 bytes.
     const OPERATIONS: [(&str, usize, &str); 7] = [
         ("HSET", 0, "'HSET KEY {key} {value}{number:100000..999999}' --value-bytes 58"),
@@ -82,17 +82,16 @@ pub(super) fn collections(run: &Run<'_>, nodes: usize) -> Vec<Row> {
         ("LPUSH and RPOP", 3, "'LPUSH KEY {value} ; RPOP KEY'"),
         ("XADD", 4, "'XADD KEY MAXLEN ~ SIZE * field {value}'"),
     ];
-    let (pipeline, goal) = if nodes == 1 { (16, Some(1.0)) } else { (1, Some(2.0)) };
     let mut sizes = vec![10, run.scaled(10_000).max(10), run.scaled(1_000_000).max(10)];
     sizes.dedup();
     let mut rows = Vec::new();
     for size in sizes {
         for (name, kind, command) in OPERATIONS {
             let command = command.replace("SIZE", &size.to_string());
-            let load = format!("-P {pipeline} --keys {size} {} --command {command}", timed(run, 400));
+            let load = format!("-P 16 --keys {size} {} --command {command}", timed(run, 400));
             let name = format!("{name}, {} elements", readable::count(size));
             let prepare = vec![fill("DEL KEY", 1), fill(COLLECTIONS[kind].1, size)];
-            rows.push(Row { name, nodes, durability: None, prepare, load, goal });
+            rows.push(Row { name, nodes: 1, durability: None, prepare, load, goal: Some(1.0) });
         }
     }
     rows

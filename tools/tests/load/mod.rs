@@ -158,37 +158,6 @@ fn a_timed_run_takes_its_time_behind_its_warm_up() {
 }
 
 #[test]
-fn a_comparison_measures_every_cell_of_every_round() {
-    let output = command_of("annulus-compare", "")
-        .args(["--servers", "echo", "--skip-memory", "--rounds", "2", "--pipelines", "1,16", "--json", "-"])
-        .args(["--cell-ms", "250", "--warm-up-ms", "10", "--keys", "1000", "--connections", "5"])
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let results = report(&output);
-    let cells = results["cells"].as_array().unwrap();
-    let places: Vec<_> = cells
-        .iter()
-        .map(|cell| (cell["round"].as_u64().unwrap(), cell["pipeline"].as_u64().unwrap()))
-        .collect();
-    assert_eq!(places, [(0, 1), (0, 16), (1, 1), (1, 16)]);
-    assert!(cells.iter().all(|cell| cell["phase"]["operations"].as_u64().unwrap() > 0));
-    // Without redis-server there is nothing to be a share of.
-    assert!(results["rows"][0]["figures"][0]["share_of_redis_excess"].is_null());
-    assert!(results["failure"].is_null());
-}
-
-#[test]
-fn a_check_without_annulus_is_not_passed() {
-    let output = command_of("annulus-compare", "")
-        .args(["--servers", "echo", "--skip-memory", "--rounds", "1", "--pipelines", "1", "--check"])
-        .args(["--cell-ms", "20", "--warm-up-ms", "0", "--keys", "1000", "--connections", "2"])
-        .output()
-        .unwrap();
-    assert_eq!(output.status.code(), Some(3));
-}
-
-#[test]
 fn the_baseline_answers_a_client_that_closes_its_half_and_closes_on_nonsense() {
     let baseline = Baseline::start();
     let mut socket = TcpStream::connect(&baseline.address).unwrap();

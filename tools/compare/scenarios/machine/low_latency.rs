@@ -68,9 +68,7 @@ fn standalone(run: &mut Run<'_>, what: &str, durability: Option<Durability>) -> 
     if !wants_any(run, what) {
         return Ok(());
     }
-    let mut notes = Vec::new();
-    let cores = Cores::choose(None, None, &mut notes);
-    notes.into_iter().for_each(|note| run.findings.note(note));
+    let cores = Cores::choose(|note| run.findings.note(note));
     let mut subjects = subjects(run, &["--low-latency"]);
     subjects.retain(|(peer, _)| durability.is_none() || peer.is_configurable());
     let echo = |name| Peer::new(name, Software::Echo, beside_us("annulus-echo"));

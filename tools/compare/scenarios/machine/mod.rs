@@ -17,9 +17,8 @@ use super::findings::{Curve, Heading, Limit};
 use super::load::fill_queue;
 use super::rows::CPU;
 use super::tables::{KEYS, timed};
-use super::{Run, Started, standalone};
+use super::{Run, Started};
 use crate::Fallible;
-use crate::memory::Memory;
 
 /// The share of its cores above which a closed loop is limited by them.
 const BUSY: f64 = 0.9;
@@ -41,7 +40,7 @@ pub(super) fn cores() -> usize {
 
 impl Started {
     /// Runs a load against the server with this number.
-    fn measure(&self, server: usize, options: &str) -> Fallible<Phase> {
+    pub(super) fn measure(&self, server: usize, options: &str) -> Fallible<Phase> {
         let protocol = if self.peer.software == Software::Memcached { "--protocol=memcached" } else { "" };
         let arguments = [self.servers.load_arguments(server), words(protocol), words(options)].concat();
         let report = Background::start(arguments).report()?;
@@ -96,16 +95,6 @@ impl Run<'_> {
         let figures = |rounds: &[Phase]| rounds.iter().map(|it| figure(it).unwrap_or(f64::NAN)).collect();
         self.record(heading, phases.iter().map(|(name, rounds)| (name.clone(), figures(rounds))).collect());
     }
-}
-
-/// The resident memory for an entry.
-pub(super) fn footprint(run: &mut Run<'_>) -> Fallible<()> {
-    for (value_bytes, entries) in [(64, [600_000, 900_000]), (1024, [120_000, 180_000])] {
-        let heading = Heading::new(format!("key and value of 16 + {value_bytes} bytes"), "bytes an entry");
-        let entries = entries.map(|count| run.scaled(count));
-        standalone::memory_row(run, heading, 16, value_bytes, &entries, Memory::bytes_per_entry)?;
-    }
-    Ok(())
 }
 
 /// The throughput from one worker to all cores.
