@@ -1,6 +1,6 @@
 //! The inner crates under one name, for tests, benches and fuzz targets.
 
-pub use annulus_client::{self as client, local};
+pub use annulus_client as client;
 pub use annulus_command::decide::{decide, encode_update, resp_reply};
 pub use annulus_core::{cells, hybrid_clock, patch, seeded_bug, types};
 pub use annulus_durability as durability;

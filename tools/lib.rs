@@ -2,7 +2,6 @@
 
 #[cfg(feature = "bench")]
 pub mod bench;
-pub mod interrupt;
 pub mod load;
 pub mod quantities;
 pub mod readable;
@@ -17,6 +16,7 @@ pub mod tls;
 
 use annulus_client::arguments::values::{OutOfBounds, Size};
 use annulus_protocol::codec::FrameLimits;
+pub use annulus_testbed::interrupt;
 use clap::ValueEnum;
 use serde::Serialize;
 

@@ -11,12 +11,12 @@ use serde_json::json;
 use super::clock::{self, time_of_day};
 use super::output::{CliError, write};
 use crate::config::local::{DEMO_NODES, DEMO_WITHIN};
-use annulus_client::local::{LocalAddresses, Nodes, Plan, ask, free_addresses, workers_each};
 use annulus_client::{Client, ClientOptions, Operations};
 use annulus_core::types::Level;
 use annulus_protocol::message::OperationStats;
 use annulus_protocol::message::description::{Cluster, ClusterNode};
 use annulus_protocol::message::topology::ClusterLayout;
+use annulus_testbed::{LocalAddresses, Nodes, Plan, ask, free_addresses, workers_each};
 
 /// Keys, values, and the node that each is written through.
 const PEOPLE: [(&str, &str, usize); 5] = [

@@ -21,7 +21,6 @@ use super::output::{CliError, show};
 use crate::config::local::TICK_INTERVAL;
 use annulus_client::arguments::credentials::password;
 use annulus_client::arguments::values::Microseconds;
-use annulus_client::local::{LocalAddresses, Nodes, Plan, Proxy, workers_each};
 use annulus_core::config::WorkerCount;
 use annulus_machine::latency::choice::{Share, Wanted, choose};
 use annulus_machine::latency::resources::Resources;
@@ -30,6 +29,7 @@ use annulus_protocol::message::description::Cluster;
 use annulus_protocol::message::topology::{ClusterLayout, ModeSetting, Settings};
 use annulus_protocol::tls::authority::Secret;
 use annulus_server::read_metadata;
+use annulus_testbed::{LocalAddresses, Nodes, Plan, Proxy, workers_each};
 
 /// The names of the nodes, without their numbers.
 const PREFIX: &str = "n";

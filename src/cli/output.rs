@@ -12,8 +12,8 @@ use serde::Serialize;
 use serde_json::json;
 
 use annulus_client::Error;
-use annulus_client::local::LocalError;
 use annulus_core::terminal::printable_lines;
+use annulus_testbed::LocalError;
 
 /// The answer is no: the key does not exist, or the condition is not met.
 pub(crate) const EXIT_NO: u8 = 3;

@@ -38,9 +38,6 @@ mod commands;
 pub mod config;
 mod connection;
 mod error;
-#[cfg(feature = "cli")]
-#[doc(hidden)]
-pub mod local;
 mod named_address;
 mod operations;
 mod pipeline;

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::process::Child;
 use std::time::Duration;
 
-use annulus::local::free_addresses;
+use annulus_testbed::free_addresses;
 use serde_json::Value;
 use support::harness::{Client, Process, Reply, kill, wait_until};
 use support::mocks::closed;
@@ -21,7 +21,7 @@ fn nodes_end_when_whoever_runs_them_is_killed() {
     local.child.kill().expect("it runs");
     local.child.wait().expect("it was killed");
     let gone = || (local.run(&["get", "k"]).0 != 3).then_some(());
-    annulus::local::ask(Duration::from_secs(10), gone).expect("nobody answers any more");
+    annulus_testbed::ask(Duration::from_secs(10), gone).expect("nobody answers any more");
 }
 
 #[test]
@@ -51,7 +51,7 @@ pub(crate) fn listens(node: &mut Child) -> String {
 
 /// Waits until a node ends, and kills it if it does not; returns its exit code.
 pub(crate) fn ends(node: &mut Child) -> Option<i32> {
-    let ended = annulus::local::ask(Duration::from_secs(10), || node.try_wait().expect("it is our child"));
+    let ended = annulus_testbed::ask(Duration::from_secs(10), || node.try_wait().expect("it is our child"));
     let _ = node.kill();
     ended.and_then(|status| status.code())
 }

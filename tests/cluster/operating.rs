@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use annulus::local::relay;
+use annulus_testbed::relay;
 use rustix::process::Signal;
 use serde_json::Value;
 use support::harness::{Reply, wait_until};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use annulus::local::relay;
+use annulus_testbed::relay;
 use rustix::process::Signal;
 use support::harness::{Reply, StopOnDrop, wait_until};
 use support::mocks::serve;

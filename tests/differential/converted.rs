@@ -9,8 +9,8 @@ use std::os::unix::net::UnixStream;
 use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use annulus::local::free_addresses;
 use annulus::tls::TlsOptions;
+use annulus_testbed::free_addresses;
 use socket2::{Domain, Socket, Type};
 use support::harness::{Client, DEADLINE, Process, Reply, request, wait_until};
 use support::needs::Need;

@@ -106,7 +106,7 @@ fn an_annulus_that_may_have_lost_keys_is_no_success() {
 #[test]
 fn a_cluster_whose_slots_have_changed_is_no_success() {
     let (source, scratch) = (Server::annulus(), crate::cli::targets::Scratch::new());
-    let bus = annulus::local::free_addresses(1).unwrap()[0].port().to_string();
+    let bus = annulus_testbed::free_addresses(1).unwrap()[0].port().to_string();
     let Some(cluster) =
         valkey(&["--cluster-enabled", "yes", "--cluster-port", &bus, "--dir", &scratch.path("")])
     else {

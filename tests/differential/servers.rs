@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use support::harness::{Client, DEADLINE, Process, request, wait_until};
 use support::needs::Need;
 
-use annulus::local::free_addresses;
+use annulus_testbed::free_addresses;
 
 use crate::cluster::nodes::Cluster;
 use crate::cluster::operating::exits;

@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::{io, mem, thread};
 
-use annulus::local::Proxy;
+use annulus_testbed::Proxy;
 
 /// A listener on a free port, and its address.
 pub fn listen() -> (TcpListener, SocketAddr) {

@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
 use crate::harness::program;
-use annulus::local::SmallDisk;
+use annulus_testbed::SmallDisk;
 
 /// Prints its input, which ends when the test program does.
 const REPORTER: &str = r#"lines=$(sort -u); printf 'NOT CHECKED by the tests above:\n%s\n\n' "$lines" >&2"#;

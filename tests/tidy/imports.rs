@@ -7,8 +7,8 @@ use crate::source::{Source, is_word, line_of, word_offsets};
 const DECIDERS: [&str; 8] =
     ["core", "protocol", "value", "store", "cluster", "command", "program", "history"];
 
-/// Their parts that act: certificates expire by the system's clock, and local clusters are processes.
-const ACTORS: [&str; 2] = ["src/protocol/tls/", "src/client/local"];
+/// Their parts that act: certificates expire by the system's clock.
+const ACTORS: [&str; 1] = ["src/protocol/tls/"];
 
 /// Packages and parts of the standard library that reach the world, and crates kept from them beside `DECIDERS`.
 const EFFECTS: [(&str, &[&str]); 8] = [

@@ -9,9 +9,9 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use annulus_client::local::ask;
 use annulus_core::types::Level;
 use annulus_protocol::message::description::Cluster;
+use annulus_testbed::ask;
 use annulus_tools::servers::Servers;
 use annulus_tools::statistics::Spread;
 use rustix::process::Signal;

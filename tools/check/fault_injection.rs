@@ -9,8 +9,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::proxy::{Passage, Passages};
-use annulus_client::local::{LocalError, SmallDisk, ask};
 use annulus_protocol::message::topology::ClusterLayout;
+use annulus_testbed::{LocalError, SmallDisk, ask};
 use annulus_tools::resp::Connection;
 use annulus_tools::servers::{Servers, StartError};
 use annulus_tools::targets::Login;

@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use annulus_client::local::SmallDisk;
-use annulus_client::local::{ask, free_addresses};
 use annulus_core::types::Durability;
+use annulus_testbed::SmallDisk;
+use annulus_testbed::{ask, free_addresses};
 use annulus_tools::servers::{Servers, Setup, beside_us};
 use signal_hook::consts::{SIGINT, SIGTERM};
 

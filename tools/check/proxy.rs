@@ -10,7 +10,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::thread;
 use std::time::Duration;
 
-use annulus_client::local::Proxy;
+use annulus_testbed::Proxy;
 use annulus_tools::servers::Servers;
 
 /// Bytes that every link begins with, from who connects.

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use annulus_client::local::Nodes;
 use annulus_client::{Client, ClientOptions, Operations};
+use annulus_testbed::Nodes;
 
 use crate::faults::{scratch, setup, start};
 use crate::judge::{Judgement, judge};

@@ -19,7 +19,7 @@ use annulus_core::types::Durability;
 use annulus_protocol::message::{Condition, ExpiryChange, Outcome, Request};
 use annulus_tools::interrupt;
 use annulus_tools::resp::Reply;
-use annulus_tools::servers::{Servers, Setup, beside_us, find};
+use annulus_tools::servers::{Probe, Servers, Setup, beside_us, find};
 use annulus_tools::statistics::median;
 use annulus_tools::table::Table;
 use clap::Args;

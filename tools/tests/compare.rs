@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Output, Stdio};
 
 use annulus_tools::resp::Reply;
-use annulus_tools::servers::{Scratch, Setup};
+use annulus_tools::servers::{Probe, Scratch, Setup};
 use procfs::process::Process;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;

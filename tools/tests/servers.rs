@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 
 use annulus_core::types::Durability;
-use annulus_tools::servers::{Setup, Software, StartError};
+use annulus_tools::servers::{Probe, Setup, Software, StartError};
 use support::harness::program;
 
 #[test]
@@ -15,7 +15,7 @@ fn a_cluster_with_tls_serves_a_load_and_leaves_nothing_behind() {
     let mut arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     arguments.extend(["--preload-only", "--keys=20", "--connections=2"]);
     annulus_tools::load::measure(&arguments).unwrap();
-    assert!(cluster.cpu_ns_since(&before).unwrap() > 0);
+    assert!(cluster.moment().unwrap().each_since(&before).sum::<u64>() > 0);
     assert_eq!(cluster.ask(2, &["EXISTS", "key:000000000019"]).unwrap(), "1");
 
     let directory = cluster.directory().to_owned();

@@ -1,4 +1,3 @@
 //! The limits and times of this crate, by subject. Units are the last part of a name.
 
 pub mod client;
-pub mod local;

@@ -188,7 +188,7 @@ impl Node {
     /// Waits for a line with these words; returns what follows them.
     pub(super) fn logs(&self, words: &str) -> String {
         let find = || Some(self.log().split_once(words)?.1.split_once('\n')?.0.to_owned());
-        let found = annulus::local::ask(Duration::from_secs(30), find);
+        let found = annulus_testbed::ask(Duration::from_secs(30), find);
         found.unwrap_or_else(|| panic!("no {words:?} in {}", self.log()))
     }
 
@@ -224,7 +224,7 @@ impl Node {
     }
 
     pub(super) fn ends(&mut self) -> i32 {
-        let ended = annulus::local::ask(Duration::from_secs(30), || {
+        let ended = annulus_testbed::ask(Duration::from_secs(30), || {
             self.process.child.try_wait().expect("it is ours")
         });
         ended

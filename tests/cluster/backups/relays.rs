@@ -3,7 +3,7 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 
-use annulus::local::free_addresses;
+use annulus_testbed::free_addresses;
 use rustix::process::Signal;
 use support::harness::{Reply, wait_until};
 

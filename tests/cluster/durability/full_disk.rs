@@ -1,6 +1,6 @@
 //! Nodes of a cluster whose disks other programs have filled to the last byte.
 
-use annulus::local::SmallDisk;
+use annulus_testbed::SmallDisk;
 use support::harness::{Reply, wait_until};
 use support::needs::small_disk;
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use annulus::local::free_addresses;
+use annulus_testbed::free_addresses;
 use rustix::process::Signal;
 use support::harness::{Client, Reply, StopOnDrop, kill, wait_until};
 use support::needs::Need;

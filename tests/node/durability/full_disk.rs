@@ -1,6 +1,6 @@
 //! A full disk can be freed by removing keys, whoever has filled it.
 
-use annulus::local::SmallDisk;
+use annulus_testbed::SmallDisk;
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, wait_until};
 use support::needs::small_disk;

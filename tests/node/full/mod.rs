@@ -4,7 +4,7 @@ mod samples;
 
 use std::collections::BTreeSet;
 
-use annulus::local::SmallDisk;
+use annulus_testbed::SmallDisk;
 use support::harness::{Client, Process, Reply, request, wait_until};
 use support::needs::small_disk;
 

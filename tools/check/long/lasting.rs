@@ -11,7 +11,7 @@ use std::time::Instant;
 use annulus_core::types::Durability;
 use annulus_tools::load::Background;
 use annulus_tools::resp::Reply;
-use annulus_tools::servers::{Servers, Setup};
+use annulus_tools::servers::{Probe, Servers, Setup};
 use clap::ValueEnum;
 use rustix::process::Signal;
 

@@ -5,7 +5,7 @@
 
 use annulus_tools::interrupt;
 use annulus_tools::resp::{Connection, Reply};
-use annulus_tools::servers::{Setup, Software};
+use annulus_tools::servers::{Probe, Setup, Software};
 
 use super::Run;
 use super::findings::Heading;

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use annulus_client::local::Proxy;
 use annulus_protocol::tls::authority::{Authority, Holder, Validity};
 use annulus_protocol::tls::cryptography;
+use annulus_testbed::Proxy;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::version::{TLS12, TLS13};

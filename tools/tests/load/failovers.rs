@@ -6,8 +6,8 @@ use std::process::Child;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use annulus_client::local::{free_addresses, relay};
 use annulus_protocol::message::topology::ClusterLayout;
+use annulus_testbed::{free_addresses, relay};
 use annulus_tools::report::Report;
 use annulus_tools::servers::{Servers, Setup, Software};
 use rustix::process::Signal;

@@ -1,7 +1,7 @@
 //! Loads that programs make: queues, sessions of a connection, a Redis Cluster, Sentinel, and the shipped run files.
 
-use annulus_client::local::free_addresses;
 use annulus_protocol::message::topology::ClusterLayout;
+use annulus_testbed::free_addresses;
 use annulus_tools::servers::{Servers, Setup, Software};
 use serde_json::Value;
 use support::harness::{program, wait_until};

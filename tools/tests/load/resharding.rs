@@ -1,8 +1,8 @@
 //! `--cluster` while slots move and shards come and go, and with a server that takes keys of any slots.
 
-use annulus_client::local::free_addresses;
+use annulus_testbed::free_addresses;
 use annulus_tools::report::Report;
-use annulus_tools::servers::{Servers, Setup};
+use annulus_tools::servers::{Probe, Servers, Setup};
 use rustix::process::Signal;
 use support::harness::{kill, program, wait_until};
 use support::needs::Need;

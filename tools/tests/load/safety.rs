@@ -6,7 +6,7 @@ use std::process::Output;
 use annulus_protocol::message::topology::ClusterLayout;
 use annulus_tools::load::{Error, measure, words};
 use annulus_tools::resp::Reply;
-use annulus_tools::servers::{Servers, Setup};
+use annulus_tools::servers::{Probe, Servers, Setup};
 use support::harness::{program, wait_until};
 use support::mocks::serve;
 use support::programs::{command_of, printed};

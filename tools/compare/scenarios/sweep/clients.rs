@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use annulus_protocol::codec::resp::reply;
 use annulus_tools::resp::{Connection, Reply};
-use annulus_tools::servers::Servers;
+use annulus_tools::servers::{Probe, Servers};
 
 use super::Shape;
 use crate::Fallible;

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use annulus_tools::interrupt;
 use annulus_tools::resp::Reply;
+use annulus_tools::servers::Probe;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use serde::Serialize;

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use annulus_client::local::Proxy;
 use annulus_core::types::Durability;
 use annulus_protocol::message::topology::ClusterLayout;
+use annulus_testbed::Proxy;
 use annulus_tools::report::{HeldBy, SlowRequest};
 use annulus_tools::servers::{Scratch, Servers, Setup};
 use support::harness::{Client, Reply, call, program, request, wait_until};

@@ -7,9 +7,9 @@ mod inferred;
 
 use std::time::Duration;
 
-use annulus_client::local::Proxy;
 use annulus_protocol::message::topology::ClusterLayout;
 use annulus_protocol::message::trace::{self, ConnectionStep, TraceRecord};
+use annulus_testbed::Proxy;
 use annulus_tools::report::{Explanation, Report};
 use annulus_tools::servers::{Scratch, Setup};
 use support::harness::{Client, Reply, call, program, wait_until};

@@ -9,7 +9,9 @@ use std::str::FromStr;
 use annulus_core::types::Durability;
 use serde::{Serialize, Serializer};
 
-use super::{Setup, Software, find};
+use crate::programs::find;
+use crate::servers::Setup;
+use crate::software::Software;
 
 /// The command line of Pogocache, unless it is given: one thread, as the other servers have.
 const POGOCACHE_OPTIONS: [&str; 6] = ["-h", "127.0.0.1", "-p", "{port}", "--threads", "1"];
@@ -102,7 +104,7 @@ pub fn durability_text(durability: Option<Durability>) -> &'static str {
 }
 
 /// Splits `[NAME=]LINE`.
-pub(crate) fn name_and_line(text: &str) -> (Option<&str>, &str) {
+pub fn name_and_line(text: &str) -> (Option<&str>, &str) {
     match text.split_once('=') {
         Some((name, line)) if !name.is_empty() && !name.contains([' ', '/']) => (Some(name), line),
         _ => (None, text),

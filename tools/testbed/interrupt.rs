@@ -36,7 +36,6 @@ pub fn check() -> Result<(), Interrupted> {
 }
 
 /// Lets time pass, unless a signal comes.
-#[expect(clippy::disallowed_methods, reason = "a tool may read the clock and sleep")]
 pub fn pause(length: Duration) -> Result<(), Interrupted> {
     let end = Instant::now() + length;
     while let Some(left) = end.checked_duration_since(Instant::now()) {

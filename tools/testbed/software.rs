@@ -9,12 +9,12 @@ use std::io;
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 
-use annulus_client::local::Proxy;
 use annulus_core::types::Durability;
 use annulus_protocol::message::description::Cluster;
 use annulus_protocol::message::topology::ClusterLayout;
 
-use super::Servers;
+use crate::proxy::Proxy;
+use crate::servers::Servers;
 
 /// The kinds of programs that serve.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,7 +43,7 @@ fn words(line: &str, paths: &[&dyn AsRef<OsStr>]) -> Vec<OsString> {
 
 impl Servers {
     /// The arguments of a server, with the options of its setup.
-    pub(super) fn arguments(&self, node: usize) -> Vec<OsString> {
+    pub(crate) fn arguments(&self, node: usize) -> Vec<OsString> {
         let address = self.address(node);
         let directory = self.data_directory(node);
         let socket = self.socket(node);
@@ -135,7 +135,7 @@ impl Servers {
     }
 
     /// Whether all servers that were started serve.
-    pub(super) fn are_ready(&self) -> bool {
+    pub(crate) fn are_ready(&self) -> bool {
         let mut running = (0..self.count()).filter(|&node| self.runs(node));
         let ask = |node, words: &[&str]| self.ask(node, words).unwrap_or_default();
         match self.setup.software {

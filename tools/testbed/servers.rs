@@ -1,46 +1,37 @@
-//! Starts servers on loopback for the tools and benches: a node, a cluster, or a peer with its replicas.
+//! Starts servers on loopback for a measurement or a check: a node, a cluster, or a peer with its replicas.
 //!
-//! A [`Setup`] says what to start, and [`Servers`] owns the processes. They are kept by [`Nodes`], as those of
-//! `annulus local` are, whose methods kill and signal them. `software` has what differs between programs, and `tls`
-//! makes certificates. A [`peer`] is a program that a user has named. CPU time is read by the load generator's code.
+//! A [`Setup`] says what to start, and [`Servers`] owns the processes. They are kept by [`Nodes`], whose methods kill
+//! and signal them. `software` has what differs between programs, and `tls` makes certificates.
 //!
 //! Invariant: the processes end with their owner, and with this process even if it is killed. Their temporary directory
 //! is removed with their owner; for that to happen on Ctrl-C too, a program calls [`interrupt::install`].
 
-#![expect(clippy::disallowed_methods, reason = "other processes are waited for")]
-
-pub mod peer;
-mod software;
-mod tls;
-
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
-use std::{env, fs, io};
+use std::{fs, io};
 
-use annulus_client::local::{LocalAddresses, LocalError, Nodes, Plan, Proxy, free_addresses};
+use annulus_client::{ClientOptions, CommandClient, CommandReply, NamedAddress};
 use annulus_core::types::Durability;
+use annulus_protocol::message::address::Address;
 use annulus_protocol::message::topology::ClusterLayout;
 use thiserror::Error;
 
-pub use self::software::Software;
-use self::tls::TlsFiles;
 use crate::interrupt::{self, Interrupted};
-use crate::load::process::is_running;
-pub use crate::load::process::{Moment, Unreadable};
-use crate::resp::Connection;
-use crate::targets::Login;
+use crate::nodes::{LocalAddresses, LocalError, Nodes, Plan};
+use crate::ports::free_addresses;
+use crate::programs::find;
+use crate::proxy::Proxy;
+use crate::software::Software;
+use crate::tls::TlsFiles;
 
 /// How long servers may take until they serve: they may have millions of keys to load, or run under valgrind.
 const READY_WITHIN: Duration = Duration::from_secs(180);
 /// The pause between two looks at servers that start.
 const READY_PAUSE: Duration = Duration::from_millis(10);
-/// How long servers that have answered may take to finish their work, and the pause between two looks at them.
-const AT_REST_WITHIN: Duration = Duration::from_millis(20);
-const AT_REST_PAUSE: Duration = Duration::from_micros(200);
 /// How long a server may take for a reply.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -146,9 +137,7 @@ impl Setup {
         // The processes get another working directory than ours.
         let found = find(&self.program).ok_or_else(|| StartError::Missing(self.program.clone()))?;
         self.program = std::path::absolute(found)?;
-        let scratch = self.directory.is_none().then(Scratch::new).transpose()?;
-        let directory =
-            scratch.as_deref().or(self.directory.as_deref()).map(std::path::absolute).transpose()?;
+        let directory = self.directory.as_deref().map(std::path::absolute).transpose()?;
         let addresses = free_addresses(3 * self.count)?;
         let place = |(node, three): (usize, &[SocketAddr; 3])| {
             let advertised = self.advertised.get(node).copied().unwrap_or(three[1]);
@@ -181,7 +170,7 @@ impl Setup {
         let nodes = Nodes::new(plan)?;
         let names = targets.iter().enumerate().map(|(node, target)| (nodes.name(node), target.ip()));
         let tls = self.tls.then(|| TlsFiles::create(nodes.directory(), names)).transpose()?;
-        Ok(Servers { nodes, setup: self, places, targets, tls, scratch, delays })
+        Ok(Servers { nodes, setup: self, places, targets, tls, delays })
     }
 }
 
@@ -189,13 +178,11 @@ impl Setup {
 #[derive(Debug)]
 pub struct Servers {
     nodes: Nodes,
-    setup: Setup,
+    pub(crate) setup: Setup,
     places: Vec<LocalAddresses>,
     targets: Vec<SocketAddr>,
-    tls: Option<TlsFiles>,
-    /// It comes after `nodes`, so that it is removed when the processes have ended.
-    scratch: Option<Scratch>,
-    delays: Vec<Proxy>,
+    pub(crate) tls: Option<TlsFiles>,
+    pub(crate) delays: Vec<Proxy>,
 }
 
 impl Deref for Servers {
@@ -218,7 +205,7 @@ impl Servers {
         &mut self.setup
     }
 
-    /// Starts a server that does not run, with the files that it had. It does not wait for it.
+    /// Starts a server that does not run, with the files that it had, and does not wait until it serves.
     pub fn start(&mut self, node: usize) -> Result<(), StartError> {
         self.start_with(node, &[])
     }
@@ -309,11 +296,6 @@ impl Servers {
         self.directory().join(self.name(node))
     }
 
-    /// Leaves the temporary directory, with the logs, where it is.
-    pub fn keep_directory(&mut self) {
-        std::mem::forget(self.scratch.take());
-    }
-
     /// The ids of the processes that run.
     #[must_use]
     pub fn pids(&self) -> Vec<u32> {
@@ -335,79 +317,21 @@ impl Servers {
         arguments
     }
 
-    /// Connects to a server over RESP, without TLS.
-    pub fn connect(&self, node: usize) -> io::Result<Connection> {
-        Connection::with_patience(self.address(node), &Login::default(), PATIENCE)
-    }
-
-    /// Sends a server one command on a new connection, and returns the text of the reply. An error reply is an error.
+    /// Sends a server one command on a new connection without TLS, and returns the text of the reply. An error reply is
+    /// an error.
     pub fn ask(&self, node: usize, words: &[&str]) -> io::Result<String> {
-        self.connect(node)?.ask(words)
-    }
-
-    /// Reads the CPU time of the processes that run.
-    pub fn moment(&self) -> Result<Moment, Unreadable> {
-        Moment::now(&self.pids())
-    }
-
-    /// The same as soon as all their threads sleep, for measurements of a few milliseconds. It then includes the work
-    /// of replicas that lag behind.
-    pub fn moment_at_rest(&self) -> Result<Moment, Unreadable> {
-        let deadline = Instant::now() + AT_REST_WITHIN;
-        while self.pids().into_iter().any(is_running) && Instant::now() < deadline {
-            std::thread::sleep(AT_REST_PAUSE); // No event tells that another process sleeps.
+        let address = NamedAddress::from(Address::from(self.address(node)));
+        let options = ClientOptions {
+            connect_timeout: PATIENCE,
+            read_timeout: Some(PATIENCE),
+            ..ClientOptions::default()
+        };
+        let mut client = CommandClient::connect_with(&[address], &options).map_err(io::Error::other)?;
+        let bytes: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+        match client.call(&bytes).map_err(io::Error::other)? {
+            CommandReply::Error(error) => Err(io::Error::other(format!("{}: {error}", words[0]))),
+            CommandReply::Integer(number) => Ok(number.to_string()),
+            reply => Ok(String::from_utf8_lossy(reply.bytes()).into_owned()),
         }
-        self.moment()
     }
-
-    /// The CPU time of all processes since `earlier`, in nanoseconds. None of them may have ended meanwhile.
-    pub fn cpu_ns_since(&self, earlier: &Moment) -> Result<u64, Unreadable> {
-        Ok(self
-            .moment()?
-            .server_nanos_since(earlier)
-            .expect("the same processes run as at the earlier moment"))
-    }
-}
-
-/// A temporary directory that is removed with this value.
-#[derive(Debug)]
-pub struct Scratch(PathBuf);
-
-impl Scratch {
-    /// Makes one that only this user can read.
-    pub fn new() -> io::Result<Self> {
-        let path = env::temp_dir().join(format!("annulus-{}-{:08x}", std::process::id(), fastrand::u32(..)));
-        fs::DirBuilder::new().mode(0o700).create(&path).map(|()| Self(path))
-    }
-}
-
-impl Deref for Scratch {
-    type Target = Path;
-
-    fn deref(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
-/// The file that a shell would run for `program`: a name is looked up in PATH.
-pub fn find(program: impl AsRef<Path>) -> Option<PathBuf> {
-    let program = program.as_ref();
-    if program.components().count() > 1 {
-        return program.is_file().then(|| program.to_owned());
-    }
-    env::split_paths(&env::var_os("PATH")?)
-        .map(|directory| directory.join(program))
-        .find(|path| path.is_file())
-}
-
-/// The place of the program `name` in the directory of this one.
-#[must_use]
-pub fn beside_us(name: &str) -> PathBuf {
-    env::current_exe().unwrap_or_default().with_file_name(name)
 }

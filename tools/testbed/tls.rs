@@ -12,15 +12,15 @@ use annulus_protocol::tls::authority::{Authority, Holder, Validity};
 
 /// The paths of the authority's certificate, and of the certificates and keys of each server and of a client.
 #[derive(Debug)]
-pub(super) struct TlsFiles {
-    pub(super) ca: String,
-    pub(super) servers: Vec<[String; 2]>,
-    pub(super) client: [String; 2],
+pub(crate) struct TlsFiles {
+    pub(crate) ca: String,
+    pub(crate) servers: Vec<[String; 2]>,
+    pub(crate) client: [String; 2],
 }
 
 impl TlsFiles {
     /// Creates an authority in `directory`, and certificates for the servers with these names and addresses.
-    pub(super) fn create(
+    pub(crate) fn create(
         directory: &Path,
         servers: impl Iterator<Item = (String, IpAddr)>,
     ) -> io::Result<Self> {

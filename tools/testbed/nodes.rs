@@ -2,43 +2,39 @@
 //!
 //! Invariant: the processes end with this value, and with this process even if it is killed. A temporary directory is
 //! removed with this value. The state of the nodes is only available by polling.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "other processes are waited for: there is nothing to simulate"
-)]
-
-mod proxy;
-mod small_disk;
 
 use std::fs::{self, File};
-use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::ops::RangeInclusive;
-use std::os::unix::process::ExitStatusExt;
+use std::net::SocketAddr;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::LazyLock;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
+use std::{env, io};
 
-use rustix::process::{Pid, Signal, kill_process};
-
-use crate::config::local::{LOG_LINES_SHOWN, OPENS_WITHIN, PAUSE, STOPS_WITHIN};
-use crate::{Client, ClientOptions, Operations};
+use annulus_client::{Client, ClientOptions, Operations};
 use annulus_protocol::config::mirror::MEMBERS_MAX;
 use annulus_protocol::message::description::Cluster;
 use annulus_protocol::message::topology::ClusterLayout;
+use rustix::process::{Pid, Signal, kill_process};
 
-pub use proxy::{Proxy, relay};
-pub use small_disk::SmallDisk;
+use crate::scratch::Scratch;
+
+/// How long a cluster may take to open.
+const OPENS_WITHIN: Duration = Duration::from_secs(30);
+/// How long nodes may take to stop before they are killed.
+const STOPS_WITHIN: Duration = Duration::from_secs(5);
+/// The number of log lines that are shown when a node has exited.
+const LOG_LINES_SHOWN: usize = 8;
+/// The pause before a node is queried again.
+const PAUSE: Duration = Duration::from_millis(20);
 
 /// The addresses of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LocalAddresses {
-    /// Its listening address for clients.
+    /// The address on which the node listens for clients.
     pub clients: SocketAddr,
-    /// Its listening address for other nodes.
+    /// The address on which the node listens for other nodes.
     pub peers: SocketAddr,
     /// The address that other nodes connect to.
     pub advertised: SocketAddr,
@@ -86,44 +82,30 @@ pub struct Nodes {
     plan: Plan,
     directory: PathBuf,
     children: Vec<Option<Child>>,
+    /// The owner of a temporary directory. This field follows `children`, so that the processes end first.
+    scratch: Option<Scratch>,
     /// Words of the command line that do not follow from the plan.
     options: Vec<&'static str>,
     /// The password that the nodes ask for, if any.
     password: Option<Vec<u8>>,
 }
 
-/// Makes a temporary directory. One that exists is never used: it may be another user's, or that of an earlier process
-/// with the same id.
-fn new_directory() -> (PathBuf, io::Result<()>) {
-    let mut builder = fs::DirBuilder::new();
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    let name = format!("annulus-local-{}", std::process::id());
-    let mut path = std::env::temp_dir().join(&name);
-    if path.symlink_metadata().is_ok() {
-        path.set_file_name(format!("{name}-{:016x}", fastrand::u64(..)));
-    }
-    let made = builder.create(&path);
-    (path, made)
-}
-
-#[test]
-fn a_directory_that_was_left_behind_is_not_used_again() {
-    let [(first, made), (second, made_too)] = [(); 2].map(|()| new_directory());
-    assert!(made.is_ok() && made_too.is_ok() && first != second);
-    [first, second].iter().try_for_each(fs::remove_dir).expect("they are empty");
-}
-
 impl Nodes {
     /// Creates the directory. Starts no nodes.
     pub fn new(plan: Plan) -> Result<Self, LocalError> {
-        let (directory, made) = match &plan.directory {
-            Some(given) => (given.clone(), fs::create_dir_all(given)),
-            None => new_directory(),
+        let (directory, scratch) = match &plan.directory {
+            Some(given) => {
+                fs::create_dir_all(given).map_err(|error| LocalError::Directory(given.clone(), error))?;
+                (given.clone(), None)
+            }
+            None => {
+                let scratch =
+                    Scratch::new().map_err(|error| LocalError::Directory(env::temp_dir(), error))?;
+                (scratch.to_path_buf(), Some(scratch))
+            }
         };
-        made.map_err(|error| LocalError::Directory(directory.clone(), error))?;
         let children = plan.places.iter().map(|_| None).collect();
-        Ok(Self { plan, directory, children, options: Vec::new(), password: None })
+        Ok(Self { plan, directory, children, scratch, options: Vec::new(), password: None })
     }
 
     /// Logs in with this password to ask the nodes about their cluster.
@@ -193,6 +175,11 @@ impl Nodes {
         &self.directory
     }
 
+    /// Leaves a temporary directory, with the logs, where it is.
+    pub fn keep_directory(&mut self) {
+        std::mem::forget(self.scratch.take());
+    }
+
     fn log(&self, node: usize) -> PathBuf {
         self.directory.join(format!("{}.log", self.name(node)))
     }
@@ -239,8 +226,7 @@ impl Nodes {
         // Standard input is closed when this process ends for any reason.
         command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
         // A signal from the terminal goes only to this process, which then stops the nodes.
-        #[cfg(unix)]
-        std::os::unix::process::CommandExt::process_group(&mut command, 0);
+        command.process_group(0);
         self.children[node] = Some(command.spawn()?);
         Ok(())
     }
@@ -351,9 +337,6 @@ impl Drop for Nodes {
             let _ = child.kill();
             let _ = child.wait();
         }
-        if self.plan.directory.is_none() {
-            let _ = fs::remove_dir_all(&self.directory);
-        }
     }
 }
 
@@ -374,37 +357,4 @@ pub fn ask<T>(within: Duration, mut asked: impl FnMut() -> Option<T>) -> Option<
 pub fn workers_each(nodes: usize) -> usize {
     let cores = thread::available_parallelism().map_or(1, std::num::NonZeroUsize::get);
     annulus_core::config::WorkerCount::nearest(cores / nodes.max(1)).get()
-}
-
-/// Ports outside the range for outgoing connections, so that none is taken meanwhile.
-const PORTS: RangeInclusive<u16> = 10_240..=32_000;
-
-/// This number of unused loopback addresses. A process gets a port again only after it has tried all others, so its
-/// threads do not get the port of a server that is yet to start, or to restart.
-///
-/// # Errors
-/// If the system has none.
-pub fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
-    // Each process begins elsewhere.
-    static TRIED: LazyLock<AtomicUsize> = LazyLock::new(|| fastrand::usize(..PORTS.len()).into());
-    let next = || PORTS.start() + (TRIED.fetch_add(1, Ordering::Relaxed) % PORTS.len()) as u16;
-    let tried = PORTS.map(|_| SocketAddr::from((Ipv4Addr::LOCALHOST, next())));
-    let free: Vec<_> = tried.filter(|address| TcpListener::bind(address).is_ok()).take(count).collect();
-    if free.len() < count {
-        return Err(io::ErrorKind::AddrInUse.into());
-    }
-    Ok(free)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::free_addresses;
-
-    #[test]
-    fn a_port_that_nobody_listens_on_yet_is_not_given_out_again() {
-        let given: BTreeSet<_> = (0..500).flat_map(|_| free_addresses(2).unwrap()).collect();
-        assert_eq!(given.len(), 1000);
-    }
 }
