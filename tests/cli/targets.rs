@@ -144,8 +144,8 @@ fn a_node_that_waits_to_join_says_so() {
     let seed = seed.local_addr().expect("it is bound").to_string();
     let place = ["--id", "n2", "--data-dir", &scratch.path("n2"), "--peer-listen", "127.0.0.1:0"];
     let mut command = Process::command(&[&place[..], &["--listen", &listen, "--join", &seed]].concat());
-    let child = command.stderr(Stdio::null()).spawn().expect("it starts");
-    let node = Process { child, address: listen.parse().expect("an address") };
+    let mut node = Process::launch(command.stderr(Stdio::null()));
+    node.address = listen.parse().expect("an address");
     for words in [&["get", "k"][..], &["cluster", "status"], &["cluster", "pause"]] {
         wait_until("it says that it waits", || {
             let said = assert_says(&at(&node, words), 1, "");

@@ -97,8 +97,7 @@ fn nodes_leave_are_removed_and_get_other_weights_while_no_request_fails() {
 
 /// Starts a node again that must not run; returns the last line of its log.
 fn refuses_to_run(cluster: &Cluster, node: usize) -> String {
-    let child = cluster.command(node, 0, &[]).stdout(Stdio::null()).spawn().expect("it starts");
-    assert_eq!(Process { child, address: cluster.nodes[node].address }.exit().0, Some(2));
+    assert_eq!(Process::launch(cluster.command(node, 0, &[]).stdout(Stdio::null())).exit().0, Some(2));
     cluster.log(node).lines().last().expect("it says why").to_owned()
 }
 

@@ -249,7 +249,7 @@ fn impostor(node: SocketAddr, reply: &'static [u8]) -> SocketAddr {
         if first == *b"*" {
             return client.read(&mut [0; 4096]).and_then(|_| client.write_all(reply));
         }
-        relay(client, node, Duration::ZERO, |_| {})
+        relay(client, node, Duration::ZERO, |_, _| {})
     })
 }
 

@@ -15,7 +15,7 @@ use crate::cluster::nodes::Cluster;
 /// Proxies connections to `target`, and counts their bytes in both directions. Returns where it listens.
 fn counting_relay(target: SocketAddr, bytes: &Arc<AtomicU64>) -> SocketAddr {
     let bytes = Arc::clone(bytes);
-    let count = move |count: usize| _ = bytes.fetch_add(count as u64, Ordering::Relaxed);
+    let count = move |_, count: usize| _ = bytes.fetch_add(count as u64, Ordering::Relaxed);
     serve(move |_, near| relay(near, target, Duration::ZERO, count))
 }
 

@@ -97,8 +97,9 @@ impl Site {
     }
 
     fn start_valkey(&self, address: SocketAddr) -> Process {
-        let child = self.command("valkey-server", "redis.conf --logfile log").spawn().unwrap();
-        let (valkey, log) = (Process { child, address }, || std::fs::read_to_string(self.0.path("log")));
+        let mut valkey = Process::launch(&mut self.command("valkey-server", "redis.conf --logfile log"));
+        valkey.address = address;
+        let log = || std::fs::read_to_string(self.0.path("log"));
         wait_until("Valkey serves", || log().is_ok_and(|log| log.contains("Ready to accept")));
         valkey
     }

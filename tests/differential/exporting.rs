@@ -54,9 +54,7 @@ fn repeated(count: usize, text: impl Fn(usize) -> String) -> String {
 }
 
 fn valkey(options: &[&str]) -> Option<Server> {
-    // A server that is made a replica leaves a temporary file.
-    let options = [&["--dir", env!("CARGO_TARGET_TMPDIR")], options].concat();
-    Need::Valkey.is_met().then(|| Server::reference_with(Reference::Valkey9, &options))
+    Need::Valkey.is_met().then(|| Server::reference_with(Reference::Valkey9, options))
 }
 
 #[track_caller]

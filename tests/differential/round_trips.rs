@@ -1,14 +1,13 @@
 //! The tools that copy and compare keys need few commands and round trips, and lose no key by that.
 
-use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 use std::time::Duration;
 
+use annulus_testbed::{Direction, relay};
 use support::harness::Reply;
+use support::mocks::serve;
 use support::scratch::Scratch;
 
 use crate::differential::moving::run_on as run;
@@ -101,28 +100,15 @@ fn a_verification_lists_long_names_in_shorter_pages_and_misses_none() {
 
 /// The address of a slow link to a server, and the number of times that requests have crossed it.
 fn slow_link(server: &Server) -> (String, Arc<AtomicUsize>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let link = (listener.local_addr().unwrap().to_string(), Arc::<AtomicUsize>::default());
-    let (server, crossings) = (server.address(), Arc::clone(&link.1));
-    thread::spawn(move || {
-        for mut near in listener.incoming().flatten() {
-            let mut far = TcpStream::connect(server).unwrap();
-            let [mut replies, mut back] = [&far, &near].map(|stream| stream.try_clone().unwrap());
-            thread::spawn(move || io::copy(&mut replies, &mut back));
-            let crossings = Arc::clone(&crossings);
-            thread::spawn(move || {
-                let mut buffer = [0; 4096];
-                while let Ok(length @ 1..) = near.read(&mut buffer) {
-                    crossings.fetch_add(1, Ordering::Relaxed);
-                    // The delay of the link.
-                    thread::sleep(Duration::from_millis(5));
-                    far.write_all(&buffer[..length])?;
-                }
-                far.shutdown(Shutdown::Both)
-            });
+    let crossings = Arc::<AtomicUsize>::default();
+    let counted = Arc::clone(&crossings);
+    let count = move |direction, _| {
+        if direction == Direction::There {
+            counted.fetch_add(1, Ordering::Relaxed);
         }
-    });
-    link
+    };
+    let to = server.address();
+    (serve(move |_, near| relay(near, to, Duration::from_millis(5), count)).to_string(), crossings)
 }
 
 #[test]

@@ -2,12 +2,12 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-use support::harness::{Client, DEADLINE, Process, request, wait_until};
+use support::harness::{Client, DEADLINE, Process, request};
 use support::needs::Need;
 
-use annulus_testbed::free_addresses;
+use annulus_testbed::{Servers, Setup, Software};
 
 use crate::cluster::nodes::Cluster;
 use crate::cluster::operating::exits;
@@ -22,6 +22,7 @@ pub(crate) struct Server {
 #[expect(dead_code, reason = "they end when they are dropped")]
 enum Processes {
     One(Process),
+    Reference(Box<Servers>),
     Cluster(Cluster),
 }
 
@@ -59,14 +60,10 @@ impl Server {
 
     pub(crate) fn reference_with(reference: Reference, options: &[&str]) -> Self {
         println!("the reference is {reference:?}");
-        let address = free_addresses(1).expect("there is a free port")[0];
-        let port = address.port().to_string();
-        let mut command = Command::new(reference.program());
-        command.args(["--port", &port, "--bind", "127.0.0.1", "--save", ""]);
         // Blocked clients time out at the next tick.
-        let process = Process::launch(command.args(["--hz", "500"]).args(options).stdout(Stdio::null()));
-        wait_until("the reference listens", || TcpStream::connect(address).is_ok());
-        Self { _processes: Processes::One(process), addresses: vec![address] }
+        let setup = Setup::new(Software::Redis, reference.program(), 1).with(&["--hz", "500"]);
+        let servers = setup.with(options).start().expect("the reference starts");
+        Self { addresses: vec![servers.address(0)], _processes: Processes::Reference(Box::new(servers)) }
     }
 
     pub(crate) fn address(&self) -> SocketAddr {

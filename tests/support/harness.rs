@@ -2,13 +2,13 @@
 //!
 //! Invariant: nothing here waits without a deadline, so a node that hangs is a failed test. The clients share no
 //! code with the node's RESP; native frames are written and read by the library, whose bytes golden tests pin.
-//! It judges nothing: tests do.
+//! Nothing is judged here: the tests do that.
 
 use std::fmt::Debug;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -19,6 +19,7 @@ use annulus::protocol::client::encode_request;
 use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::preamble::{Greeting, PREAMBLE_BYTES, Preamble, decode_greeting, encode_preamble};
 use annulus::server::RunningNode;
+use annulus_testbed::ServerProcess;
 
 pub use crate::waiting::{DEADLINE, wait_until};
 
@@ -47,23 +48,24 @@ pub fn kill(pid: u32, signal: rustix::process::Signal) {
     let process = rustix::process::Pid::from_raw(pid as i32).expect("a pid");
     rustix::process::kill_process(process, signal).expect("it runs");
     if signal == rustix::process::Signal::STOP {
-        wait_until("it is paused", || threads(pid).iter().all(|state| *state == 'T'));
+        wait_until("it is paused", || threads(pid).iter().all(|thread| thread.state == 'T'));
     }
+}
+
+/// What the kernel says about a process.
+fn inspect(pid: u32) -> procfs::process::Process {
+    procfs::process::Process::new(pid.cast_signed()).expect("it runs")
 }
 
 /// The process that traces another, if one does.
 fn tracer(pid: u32) -> Option<rustix::process::Pid> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let tracer = status.lines().find_map(|line| line.strip_prefix("TracerPid:"))?;
-    rustix::process::Pid::from_raw(tracer.trim().parse().ok()?)
+    let status = procfs::process::Process::new(pid.cast_signed()).ok()?.status().ok()?;
+    rustix::process::Pid::from_raw(status.tracerpid)
 }
 
-/// What each thread of a process is doing, as the kernel's letters have it.
-fn threads(pid: u32) -> Vec<char> {
-    let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).expect("it runs");
-    let states = tasks.filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("stat")).ok());
-    // Behind the name, which is in brackets and may hold anything.
-    states.filter_map(|stat| stat.rsplit_once(") ")?.1.chars().next()).collect()
+/// The state of each thread of a process.
+pub(crate) fn threads(pid: u32) -> Vec<procfs::process::Stat> {
+    inspect(pid).tasks().expect("it runs").flatten().flat_map(|task| task.stat()).collect()
 }
 
 /// Waits until `count` exceeds `goal`. Each tenth of the way has its own deadline, because a busy machine is only slow.
@@ -419,7 +421,7 @@ fn settings_of_tests(arguments: &[&str]) -> Vec<(&'static str, &'static str)> {
 
 /// A node in a process of its own, killed if the test does not end it.
 pub struct Process {
-    pub child: Child,
+    pub child: ServerProcess,
     pub address: SocketAddr,
 }
 
@@ -454,12 +456,12 @@ impl Process {
 
     /// Starts a command without waiting for a node to listen, so the address is not known.
     pub fn launch(command: &mut Command) -> Self {
-        Self { child: command.spawn().expect("it starts"), address: ([127, 0, 0, 1], 0).into() }
+        Self { child: ServerProcess::spawn(command).expect("it starts"), address: ([127, 0, 0, 1], 0).into() }
     }
 
     /// Starts a command that ends up as a node.
     pub fn spawn(command: &mut Command) -> Self {
-        let mut child = command.stdout(Stdio::piped()).spawn().expect("the binary starts");
+        let mut child = ServerProcess::spawn(command.stdout(Stdio::piped())).expect("the binary starts");
         let mut line = String::new();
         let output = child.stdout.take().expect("it was piped");
         BufReader::new(output).read_line(&mut line).expect("its output can be read");
@@ -480,9 +482,8 @@ impl Process {
 
     /// The processor time so far, in hundredths of a second.
     pub fn cpu_ticks(&self) -> u64 {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.child.id())).expect("it runs");
-        let fields = stat.rsplit_once(") ").expect("it has a name").1.split(' ');
-        fields.skip(11).take(2).map(|ticks| ticks.parse::<u64>().expect("a number")).sum()
+        let stat = inspect(self.child.id()).stat().expect("it runs");
+        stat.utime + stat.stime
     }
 
     /// Lowers the limit of open files, as if the rest were taken by something else: at its start a node fits its
@@ -495,35 +496,28 @@ impl Process {
 
     /// Open files of the process.
     pub fn descriptors(&self) -> usize {
-        std::fs::read_dir(format!("/proc/{}/fd", self.child.id())).expect("it runs").count()
+        inspect(self.child.id()).fd().expect("it runs").count()
     }
 
     /// Resident memory in bytes.
     pub fn resident_bytes(&self) -> usize {
-        self.status_bytes("VmRSS:")
+        (self.status().vmrss.expect("it has memory") << 10) as usize
     }
 
     /// The greatest resident memory so far, in bytes.
     pub fn peak_resident_bytes(&self) -> usize {
-        self.status_bytes("VmHWM:")
+        (self.status().vmhwm.expect("it has memory") << 10) as usize
     }
 
-    fn status_bytes(&self, label: &str) -> usize {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("it runs");
-        let line = status.lines().find_map(|line| line.strip_prefix(label)).expect("it has memory");
-        let kilobytes = line.trim().trim_end_matches(" kB").parse::<usize>().expect("a number");
-        kilobytes << 10
+    fn status(&self) -> procfs::process::Status {
+        inspect(self.child.id()).status().expect("it runs")
     }
 
     /// Waits for the end; returns the exit code and how long it took.
     pub fn exit(&mut self) -> (Option<i32>, Duration) {
         let started = Instant::now();
-        let mut code = None;
-        wait_until("the process ends", || {
-            code = self.child.try_wait().expect("it is our child");
-            code.is_some()
-        });
-        (code.and_then(|status| status.code()), started.elapsed())
+        let status = self.child.exit_within(DEADLINE).expect("the process ends in time");
+        (status.code(), started.elapsed())
     }
 }
 
@@ -533,8 +527,5 @@ impl Drop for Process {
         if let Some(tracer) = tracer(self.child.id()) {
             let _ = rustix::process::kill_process(tracer, rustix::process::Signal::KILL);
         }
-        // It may have ended as it should.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

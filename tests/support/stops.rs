@@ -61,12 +61,8 @@ impl StoppedThread {
     /// Stops the thread with this name. That needs the right to trace.
     #[must_use]
     pub fn new(child: &std::process::Child, name: &str) -> Self {
-        let tasks = std::fs::read_dir(format!("/proc/{}/task", child.id())).expect("the child runs");
-        let has_name = |task: &std::fs::DirEntry| {
-            std::fs::read_to_string(task.path().join("comm")).is_ok_and(|comm| comm.trim_end() == name)
-        };
-        let task = tasks.flatten().find(has_name).expect("the child has this thread");
-        let id: libc::pid_t = task.file_name().to_string_lossy().parse().expect("a task is named by its id");
+        let thread = crate::harness::threads(child.id()).into_iter().find(|thread| thread.comm == name);
+        let id = thread.expect("the child has this thread").pid;
         // SAFETY: these requests read and write no memory, and `waitpid` accepts a null pointer.
         let is_stopped = unsafe {
             libc::ptrace(libc::PTRACE_SEIZE, id, 0_usize, 0_usize) == 0

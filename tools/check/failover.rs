@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use annulus_core::types::Level;
 use annulus_protocol::message::description::Cluster;
-use annulus_testbed::ask;
+use annulus_testbed::{Passage, Passages, ask};
 use annulus_tools::servers::Servers;
 use annulus_tools::statistics::Spread;
 use rustix::process::Signal;
@@ -19,11 +19,10 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::fault_injection::WHOLE_WITHIN;
-use crate::faults::{scratch, setup, start};
+use crate::faults::{scratch, setup};
 use crate::judge::{Judgement, judge};
 use crate::load::{Load, Told};
 use crate::options::{FailoverOptions, LoadOptions};
-use crate::proxy::{Passage, Passages};
 
 /// How long clients work before a node is lost.
 const BEFORE: Duration = Duration::from_millis(700);
@@ -69,9 +68,9 @@ impl Failures {
 
 pub(crate) fn check(options: &FailoverOptions) -> Result<Judgement, Box<dyn Error>> {
     let directory = scratch(None, 0);
-    let passages = std::sync::Arc::new(Passages::new(3));
     let setup = setup(options.program.as_deref(), 3, options.workers.into(), &directory);
-    let (mut nodes, proxies) = start(setup, &passages)?;
+    let mut nodes = setup.start()?;
+    let passages = nodes.passages();
     let mut judgement = Judgement::Kept;
     let mut gaps = Vec::new();
     let mut leaderless = Vec::new();
@@ -103,7 +102,6 @@ pub(crate) fn check(options: &FailoverOptions) -> Result<Judgement, Box<dyn Erro
         leaderless.extend(leaderless_ms);
     }
     nodes.stop();
-    drop(proxies);
     std::fs::remove_dir_all(&directory)?;
     println!("longest time without an operation done: {}", spread(&gaps));
     println!("time without a leader: {}", spread(&leaderless));

@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::proxy::{Passage, Passages};
 use annulus_protocol::message::topology::ClusterLayout;
-use annulus_testbed::{LocalError, SmallDisk, ask};
+use annulus_testbed::{LocalError, Passage, Passages, SmallDisk, ask};
 use annulus_tools::resp::Connection;
 use annulus_tools::servers::{Servers, StartError};
 use annulus_tools::targets::Login;
@@ -110,7 +109,7 @@ impl<'n> FaultInjection<'n> {
                 self.nodes.signal(node, Signal::CONT)?;
             }
             Kind::Late => {
-                let late = Passage::Late(self.random.u64(1..100));
+                let late = Passage::Late(Duration::from_millis(self.random.u64(1..100)));
                 self.around(node, late);
                 self.hold(300, 2000);
             }
@@ -172,7 +171,7 @@ impl<'n> FaultInjection<'n> {
         if self.random.bool() {
             // While it gets back what it knew, another node is hard to reach.
             let other = (node + self.random.usize(1..self.nodes.count())) % self.nodes.count();
-            let late = Passage::Late(self.random.u64(1..100));
+            let late = Passage::Late(Duration::from_millis(self.random.u64(1..100)));
             self.around(other, late);
             self.hold(100, 1500);
         }

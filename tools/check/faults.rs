@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::fs::DirBuilder;
 use std::io;
-use std::net::TcpListener;
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,16 +12,14 @@ use std::thread;
 use std::time::Instant;
 
 use annulus_core::types::Durability;
-use annulus_testbed::SmallDisk;
-use annulus_testbed::{ask, free_addresses};
-use annulus_tools::servers::{Servers, Setup, beside_us};
+use annulus_testbed::{SmallDisk, ask};
+use annulus_tools::servers::{Setup, beside_us};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::fault_injection::{FaultInjection, WHOLE_WITHIN};
 use crate::judge::{Judgement, Report};
 use crate::load::Load;
 use crate::options::{FaultsOptions, LoadOptions};
-use crate::proxy::{Passages, Proxies};
 use crate::results::{RunResult, append, read, summary};
 use crate::transactions;
 
@@ -64,19 +61,18 @@ pub(crate) fn check(options: &FaultsOptions) -> Result<Judgement, Box<dyn Error>
 /// One cluster, one load, faults all the while.
 fn run(options: &FaultsOptions, seed: u64, stop: &AtomicBool) -> Result<RunResult, Box<dyn Error>> {
     let directory = scratch(options.keep.as_deref(), seed);
-    let passages = Arc::new(Passages::new(options.nodes.into()));
     let count = options.nodes.into();
     let durability = Some(options.durability).filter(|it| *it != Durability::None);
     let disks = if durability.is_some() { mount_disks(count, &directory)? } else { Vec::new() };
     let setup = setup(options.program.as_deref(), count, options.workers.into(), &directory);
-    let (mut nodes, proxies) = start(Setup { layout: options.layout, durability, ..setup }, &passages)?;
-    // Its nodes have the default limit.
+    let mut nodes = Setup { layout: options.layout, durability, ..setup }.start()?;
+    let passages = nodes.passages();
+    // The nodes have the default limit.
     let value_max = options.load.value_max.min(16 << 20);
     let load = Load::on(&nodes, "check:", LoadOptions { value_max, ..options.load.clone() });
     let mut faults = FaultInjection::new(&mut nodes, &passages, &disks, seed);
     let mut result = judged_load(options, seed, &load, &mut faults, stop)?;
     result.ended.extend(nodes.stop().into_iter().map(|name| format!("{name} did not stop")));
-    drop(proxies);
     if result.judgement() == Judgement::Kept {
         std::fs::remove_dir_all(&directory)?;
     } else {
@@ -167,18 +163,8 @@ fn mount_disks(count: usize, directory: &Path) -> io::Result<Vec<SmallDisk>> {
     (1..=count).map(mount).collect()
 }
 
-/// A ring of so many nodes.
+/// A ring of so many nodes, each behind a proxy.
 pub(crate) fn setup(program: Option<&Path>, count: usize, workers: usize, directory: &Path) -> Setup {
     let setup = Setup::annulus(program.map_or_else(|| beside_us("annulus"), Path::to_owned), count);
-    Setup { workers, directory: Some(directory.to_owned()), ..setup }
-}
-
-/// Starts the nodes one after the other, each behind its proxy, and waits until they are a cluster.
-pub(crate) fn start(setup: Setup, passages: &Arc<Passages>) -> Result<(Servers, Proxies), Box<dyn Error>> {
-    let advertised = free_addresses(setup.count)?;
-    let listeners = advertised.iter().map(TcpListener::bind).collect::<Result<Vec<_>, _>>()?;
-    let mut nodes = Setup { advertised, ..setup }.prepare()?;
-    let proxies = Proxies::start(listeners, &nodes, passages)?;
-    nodes.start_all()?;
-    Ok((nodes, proxies))
+    Setup { workers, faulty_links: true, directory: Some(directory.to_owned()), ..setup }
 }

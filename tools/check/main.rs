@@ -2,7 +2,7 @@
 //!
 //! In reading order: [`options`] say what can be asked for; a [`load`] is clients at work on keys of several [`kinds`],
 //! with [`values`] of which some see their [`expiry`], [`judge`] what their history proves; [`cluster`] does both to a
-//! cluster that runs already. [`faults`] runs one of its own, whose nodes reach each other through a [`proxy`], and
+//! cluster that runs already. [`faults`] runs one of its own, whose nodes reach each other through proxies, and
 //! makes [`fault_injection`] meanwhile; [`results`] add up in a file. [`failover`] measures how long no client is
 //! served, [`saturated`] whether a busy machine is taken for a dead one. [`transactions`] are another load, with
 //! judges of their own. The [`long`] runs cut the power, let keys come and go, and change the ring.
@@ -11,7 +11,7 @@
 //! touched but those below the prefix. Exit codes: 0 if every promise was kept, 1 if one was not or nothing could be
 //! checked, 2 for a wrong command line, 3 if something could not be judged.
 
-// It measures time and injects faults at times: it is one of the places that may read the clock.
+// This program measures time and injects faults at given times, so it may read the clock.
 #![allow(clippy::disallowed_methods)]
 
 mod cluster;
@@ -24,7 +24,6 @@ mod kinds;
 mod load;
 mod long;
 mod options;
-mod proxy;
 mod results;
 mod saturated;
 mod transactions;

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::hint;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -14,11 +13,10 @@ use std::time::Duration;
 use annulus_client::{Client, ClientOptions, Operations};
 use annulus_testbed::Nodes;
 
-use crate::faults::{scratch, setup, start};
+use crate::faults::{scratch, setup};
 use crate::judge::{Judgement, judge};
 use crate::load::Load;
 use crate::options::{LoadOptions, SaturatedOptions};
-use crate::proxy::Passages;
 
 /// What a node counts that is to stay as it was.
 const MISTAKES: [&str; 4] = ["nodes_dead", "falsely_declared_dead", "leaders_elected", "leaders_lost"];
@@ -31,9 +29,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 pub(crate) fn check(options: &SaturatedOptions) -> Result<Judgement, Box<dyn Error>> {
     let directory = scratch(None, 0);
-    let passages = Arc::new(Passages::new(3));
     let setup = setup(options.program.as_deref(), 3, options.workers.into(), &directory);
-    let (mut nodes, proxies) = start(setup, &passages)?;
+    let mut nodes = setup.start()?;
     let work = LoadOptions::light(options.seconds, options.clients, options.rate);
     let load = Load::on(&nodes, "saturated:", work);
     let before = counted(&nodes)?;
@@ -56,7 +53,6 @@ pub(crate) fn check(options: &SaturatedOptions) -> Result<Judgement, Box<dyn Err
     let judged = judge(&told);
     let after = counted(&nodes);
     let stopped = nodes.stop();
-    drop(proxies);
     std::fs::remove_dir_all(&directory)?;
     let gap_ms = told.longest_gap.as_millis();
     println!(

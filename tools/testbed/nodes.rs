@@ -7,18 +7,20 @@ use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{env, io};
 
 use annulus_client::{Client, ClientOptions, Operations};
 use annulus_protocol::config::mirror::MEMBERS_MAX;
 use annulus_protocol::message::description::Cluster;
 use annulus_protocol::message::topology::ClusterLayout;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
+use crate::process::ServerProcess;
 use crate::scratch::Scratch;
+use crate::waiting::ask;
 
 /// How long a cluster may take to open.
 const OPENS_WITHIN: Duration = Duration::from_secs(30);
@@ -26,8 +28,6 @@ const OPENS_WITHIN: Duration = Duration::from_secs(30);
 const STOPS_WITHIN: Duration = Duration::from_secs(5);
 /// The number of log lines that are shown when a node has exited.
 const LOG_LINES_SHOWN: usize = 8;
-/// The pause before a node is queried again.
-const PAUSE: Duration = Duration::from_millis(20);
 
 /// The addresses of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -81,7 +81,7 @@ pub enum LocalError {
 pub struct Nodes {
     plan: Plan,
     directory: PathBuf,
-    children: Vec<Option<Child>>,
+    children: Vec<Option<ServerProcess>>,
     /// The owner of a temporary directory. This field follows `children`, so that the processes end first.
     scratch: Option<Scratch>,
     /// Words of the command line that do not follow from the plan.
@@ -141,14 +141,13 @@ impl Nodes {
     /// If the system refuses.
     pub fn signal(&self, node: usize, signal: Signal) -> Result<(), LocalError> {
         let Some(child) = &self.children[node] else { return Ok(()) };
-        let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
-        Ok(pid.map_or(Ok(()), |pid| kill_process(pid, signal)).map_err(io::Error::from)?)
+        Ok(child.signal(signal)?)
     }
 
     /// The process id of a running node.
     #[must_use]
     pub fn process(&self, node: usize) -> Option<u32> {
-        self.children[node].as_ref().map(Child::id)
+        self.children[node].as_ref().map(|child| child.id())
     }
 
     /// Whether a node was started and not stopped.
@@ -227,7 +226,7 @@ impl Nodes {
         command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
         // A signal from the terminal goes only to this process, which then stops the nodes.
         command.process_group(0);
-        self.children[node] = Some(command.spawn()?);
+        self.children[node] = Some(ServerProcess::spawn(&mut command)?);
         Ok(())
     }
 
@@ -235,7 +234,6 @@ impl Nodes {
     pub fn kill(&mut self, node: usize) -> Result<(), LocalError> {
         if let Some(mut child) = self.children[node].take() {
             child.kill()?;
-            child.wait()?;
         }
         Ok(())
     }
@@ -247,14 +245,14 @@ impl Nodes {
     pub fn terminate(&mut self, node: usize) -> Result<(), LocalError> {
         self.signal(node, Signal::TERM)?;
         if let Some(child) = &mut self.children[node] {
-            ask(STOPS_WITHIN, || child.try_wait().ok().flatten());
+            child.exit_within(STOPS_WITHIN);
         }
         self.kill(node)
     }
 
     /// Returns a node that has exited unexpectedly, with the end of its log.
     pub fn ended(&mut self) -> Option<String> {
-        let ended = |child: &mut Option<Child>| {
+        let ended = |child: &mut Option<ServerProcess>| {
             child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(Some(_))))
         };
         let node = self.children.iter_mut().position(ended)?;
@@ -310,9 +308,8 @@ impl Nodes {
     /// Stops all nodes. Returns the names of those that had to be killed.
     pub fn stop(&mut self) -> Vec<String> {
         for child in self.children.iter().flatten() {
-            let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
             // An error means that the process has already exited.
-            let _ = pid.map(|pid| kill_process(pid, Signal::TERM));
+            let _ = child.signal(Signal::TERM);
         }
         let mut killed = Vec::new();
         for node in 0..self.count() {
@@ -320,35 +317,11 @@ impl Nodes {
             // Somebody else may have killed it a moment ago.
             let is_clean =
                 |status: ExitStatus| status.success() || status.signal() == Some(Signal::KILL.as_raw());
-            let clean = ask(STOPS_WITHIN, || child.try_wait().ok().flatten()).is_some_and(is_clean);
-            if !clean {
-                let _ = child.kill();
-                let _ = child.wait();
+            if !child.exit_within(STOPS_WITHIN).is_some_and(is_clean) {
                 killed.push(self.name(node));
             }
         }
         killed
-    }
-}
-
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        for child in self.children.iter_mut().flatten() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
-}
-
-/// Polls until there is a result or the time is over, at least once.
-pub fn ask<T>(within: Duration, mut asked: impl FnMut() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + within;
-    loop {
-        let answer = asked();
-        if answer.is_some() || Instant::now() >= deadline {
-            return answer;
-        }
-        thread::sleep(PAUSE); // What is waited for happens in other processes.
     }
 }
 

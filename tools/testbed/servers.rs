@@ -11,6 +11,7 @@ use std::ops::{Deref, DerefMut};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
@@ -22,6 +23,7 @@ use thiserror::Error;
 
 use crate::interrupt::{self, Interrupted};
 use crate::nodes::{LocalAddresses, LocalError, Nodes, Plan};
+use crate::passages::Passages;
 use crate::ports::free_addresses;
 use crate::programs::find;
 use crate::proxy::Proxy;
@@ -64,8 +66,8 @@ pub struct Setup {
     pub under: Vec<String>,
     /// The directory for data and logs, which is kept; by default a temporary one.
     pub directory: Option<PathBuf>,
-    /// The address at which the others reach each node of a cluster, if a proxy stands between them.
-    pub advertised: Vec<SocketAddr>,
+    /// Whether the links between the nodes of a cluster have the faults that [`Servers::passages`] says.
+    pub faulty_links: bool,
     /// The time that is added to each round trip between two servers. Clients are not delayed.
     pub delay: Duration,
 }
@@ -108,7 +110,7 @@ impl Setup {
             options: Vec::new(),
             under: Vec::new(),
             directory: None,
-            advertised: Vec::new(),
+            faulty_links: false,
             delay: Duration::ZERO,
         }
     }
@@ -139,20 +141,19 @@ impl Setup {
         self.program = std::path::absolute(found)?;
         let directory = self.directory.as_deref().map(std::path::absolute).transpose()?;
         let addresses = free_addresses(3 * self.count)?;
-        let place = |(node, three): (usize, &[SocketAddr; 3])| {
-            let advertised = self.advertised.get(node).copied().unwrap_or(three[1]);
-            LocalAddresses { clients: three[0], peers: three[1], advertised }
-        };
-        let (mut places, mut delays): (Vec<_>, _) =
-            (addresses.as_chunks::<3>().0.iter().enumerate().map(place).collect(), Vec::new());
-        for place in places.iter_mut().filter(|_| !self.delay.is_zero()) {
+        let passages = Arc::new(Passages::new(self.count));
+        let mut places = Vec::new();
+        let mut proxies = Vec::new();
+        for (node, &[clients, peers, _]) in addresses.as_chunks::<3>().0.iter().enumerate() {
             // The replicas of other servers connect to the port for clients.
-            let delay = Proxy::delaying(
-                if self.software == Software::Annulus { place.advertised } else { place.clients },
-                self.delay,
-            )?;
-            place.advertised = delay.address();
-            delays.push(delay);
+            let mut advertised = if self.software == Software::Annulus { peers } else { clients };
+            if self.faulty_links {
+                advertised = proxies.push_mut(Proxy::with_faults(advertised, node, &passages)?).address();
+            }
+            if !self.delay.is_zero() {
+                advertised = proxies.push_mut(Proxy::delaying(advertised, self.delay)?).address();
+            }
+            places.push(LocalAddresses { clients, peers, advertised });
         }
         let targets: Vec<SocketAddr> =
             addresses.as_chunks::<3>().0.iter().map(|three| three[if self.tls { 2 } else { 0 }]).collect();
@@ -170,7 +171,7 @@ impl Setup {
         let nodes = Nodes::new(plan)?;
         let names = targets.iter().enumerate().map(|(node, target)| (nodes.name(node), target.ip()));
         let tls = self.tls.then(|| TlsFiles::create(nodes.directory(), names)).transpose()?;
-        Ok(Servers { nodes, setup: self, places, targets, tls, delays })
+        Ok(Servers { nodes, setup: self, places, targets, tls, passages, _proxies: proxies })
     }
 }
 
@@ -179,10 +180,11 @@ impl Setup {
 pub struct Servers {
     nodes: Nodes,
     pub(crate) setup: Setup,
-    places: Vec<LocalAddresses>,
+    pub(crate) places: Vec<LocalAddresses>,
     targets: Vec<SocketAddr>,
     pub(crate) tls: Option<TlsFiles>,
-    pub(crate) delays: Vec<Proxy>,
+    passages: Arc<Passages>,
+    _proxies: Vec<Proxy>,
 }
 
 impl Deref for Servers {
@@ -284,10 +286,11 @@ impl Servers {
         self.setup.unix.then(|| self.directory().join(format!("{}.sock", self.name(node))))
     }
 
-    /// The address at which a node listens for the others.
+    /// The faults of the links between the nodes. The setup must have asked for `faulty_links`.
     #[must_use]
-    pub fn peer_address(&self, node: usize) -> SocketAddr {
-        self.places[node].peers
+    pub fn passages(&self) -> Arc<Passages> {
+        assert!(self.setup.faulty_links, "no proxy stands in the links");
+        Arc::clone(&self.passages)
     }
 
     /// The directory of a server's data.

@@ -13,7 +13,6 @@ use annulus_core::types::Durability;
 use annulus_protocol::message::description::Cluster;
 use annulus_protocol::message::topology::ClusterLayout;
 
-use crate::proxy::Proxy;
 use crate::servers::Servers;
 
 /// The kinds of programs that serve.
@@ -122,7 +121,7 @@ impl Servers {
             &[&"", &self.data_directory(node)],
         ));
         if node > 0 {
-            let primary = self.delays.first().map_or(self.address(0), Proxy::address);
+            let primary = self.places[0].advertised;
             arguments.extend(words(&format!("--replicaof 127.0.0.1 {}", primary.port()), &[]));
         }
         if let Some(tls) = &self.tls {

@@ -111,7 +111,7 @@ fn the_writes_that_a_replica_behind_one_address_lacks_are_counted() {
     let address = serve(move |number, near| {
         let is_later = number as u64 > CONNECTIONS;
         drop(is_later.then(|| shared.lock()));
-        relay(near, places[usize::from(is_later)], Duration::ZERO, |_| {})
+        relay(near, places[usize::from(is_later)], Duration::ZERO, |_, _| {})
     });
     fail_over(start(address, ""), &mut primary, &replica, || {
         replica.ask(0, &["REPLICAOF", "NO", "ONE"]).unwrap();
