@@ -8,6 +8,7 @@ use std::time::Duration;
 use annulus_testbed::free_addresses;
 use serde_json::Value;
 use support::harness::{Client, Process, Reply, kill, wait_until};
+use support::http::get;
 use support::mocks::closed;
 use support::programs::{annulus_command, outcome, spawn_piped};
 use support::scratch::Scratch;
@@ -156,10 +157,8 @@ fn a_local_cluster_names_its_layout_and_serves_a_console_on_each_node() {
             assert!(local.greeting.contains(&words), "no {words:?} in {}", local.greeting);
         }
         for port in first..first + 3 {
-            let mut browser = Client::connect((Ipv4Addr::LOCALHOST, port).into());
-            browser.send(b"GET / HTTP/1.0\r\nHost: localhost\r\n\r\n");
-            let page = String::from_utf8(browser.rest()).expect("text");
-            assert!(page.contains(" 200 OK") && page.contains("<title>"), "{page}");
+            let page = get((Ipv4Addr::LOCALHOST, port).into(), "/");
+            assert!(page.status == 200 && page.body.contains("<title>"), "{page:?}");
         }
     }
 }

@@ -1,9 +1,5 @@
 //! What a node tells of the time that its requests take, and of what happens to its cluster.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::time::Duration;
-
 use annulus::client::Operations;
 use annulus::types::Level;
 use rustix::process::Signal;
@@ -172,25 +168,9 @@ fn slow_commands_hits_and_misses_are_told_by_a_cluster_too() {
     }
 }
 
-/// The first JSON object that a node answers to an operator.
-pub(crate) fn ask(cluster: &Cluster, node: usize, path: &str) -> Value {
-    let log = cluster.log(node);
-    let address = log.split("http://").nth(1).and_then(|rest| rest.split('/').next()).expect("it is logged");
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
-    let mut answer = Vec::new();
-    loop {
-        let mut chunk = [0; 4096];
-        let count = stream.read(&mut chunk).unwrap();
-        assert!(count > 0, "{}", answer.escape_ascii());
-        answer.extend_from_slice(&chunk[..count]);
-        let object = answer.iter().position(|&byte| byte == b'{').map(|start| &answer[start..]);
-        let first = object.and_then(|object| serde_json::Deserializer::from_slice(object).into_iter().next());
-        if let Some(Ok(object)) = first {
-            return object;
-        }
-    }
+/// A page of JSON that a node has for an operator.
+fn ask(cluster: &Cluster, node: usize, path: &str) -> Value {
+    serde_json::from_str(&get(cluster, node, path).body).expect("the page is JSON")
 }
 
 #[test]
@@ -286,6 +266,6 @@ fn the_stages_in_the_metrics_of_a_mirror_and_of_a_ring_add_up_to_the_latency() {
         let node = if layout == "mirror" { primary(&cluster, 0) } else { 0 };
         let mut client = cluster.resp(node);
         (0..50).for_each(|key| assert_eq!(client.call(&["SET", &key.to_string(), "v"]), Reply::ok()));
-        assert_stages_add_up(&get(&cluster, node, "/metrics"), "replicas");
+        assert_stages_add_up(&get(&cluster, node, "/metrics").body, "replicas");
     }
 }

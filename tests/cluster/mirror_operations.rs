@@ -86,7 +86,7 @@ fn every_node_is_one_server_for_redis_clients_and_refuses_the_commands_of_a_ring
 fn the_status_the_routes_and_the_metrics_name_the_primary_and_what_is_missing() {
     let mut cluster = mirror(3, &["--http-listen", "127.0.0.1:0"]);
     let [first, second, third] = roles(&cluster);
-    let passes = |cluster: &Cluster, node, path| get(cluster, node, path).contains(" 200 ");
+    let passes = |cluster: &Cluster, node, path| get(cluster, node, path).status == 200;
     assert_eq!([first, second, third].map(|node| passes(&cluster, node, "/primaryz")), [true, false, false]);
     assert!((0..3).all(|node| passes(&cluster, node, "/readyz")));
     let shown = status(&cluster, second);
@@ -100,7 +100,7 @@ fn the_status_the_routes_and_the_metrics_name_the_primary_and_what_is_missing() 
         words.contains(&format!("mirror with primary {}", name(first))) && words.contains("follower"),
         "{words}"
     );
-    let metrics = get(&cluster, first, "/metrics");
+    let metrics = get(&cluster, first, "/metrics").body;
     assert!(metrics.contains("annulus_mirror_follower_lag_seconds{") && !metrics.contains("annulus_ring_"));
     for text in [include_str!("../../docs/reference/metrics.md"), include_str!("../../deploy/alerts.yml")] {
         let words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
@@ -108,7 +108,7 @@ fn the_status_the_routes_and_the_metrics_name_the_primary_and_what_is_missing() 
             assert!(metrics.lines().any(|line| line.starts_with(name)), "{name} is missing: {metrics}");
         }
     }
-    assert_eq!(get(&cluster, second, "/key?key=key:1").matches("\"answers\": true").count(), 3);
+    assert_eq!(get(&cluster, second, "/key?key=key:1").body.matches("\"answers\": true").count(), 3);
     exits(&cluster, second, &format!("ok-to-stop {}", name(first)), 0);
     exits(&cluster, second, "ok-to-stop n1 n2", 3);
     assert!(!cluster.log(first).contains("do not reach each other"), "only the workers of a ring have links");
@@ -140,7 +140,7 @@ fn a_node_of_the_other_layout_is_refused_and_one_without_a_layout_adopts_it() {
         assert_eq!(seed.resp(0).info("nodes"), 1);
     }
     assert!(exits(&ring, 0, "switch-over", 1).contains("this cluster is a ring"));
-    assert!(get(&ring, 0, "/primaryz").contains(" 200 "));
+    assert_eq!(get(&ring, 0, "/primaryz").status, 200);
     let (seed, directory) = (cluster.peer(0), cluster.directory.join("n2"));
     cluster.nodes.push(Process::spawn(joining(seed, &directory).stderr(Stdio::null())));
     exits(&cluster, 0, "wait n2 --timeout 30", 0);

@@ -1,18 +1,18 @@
 //! What operators are told about a cluster, what keeps them from harming it, and the record of what they did.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use annulus_testbed::relay;
 use rustix::process::Signal;
 use serde_json::Value;
 use support::harness::{Reply, wait_until};
+use support::http::{self, Page};
 use support::mocks::serve;
 use support::programs::{annulus_command, outcome};
 use support::scratch::Scratch;
 
-use crate::cluster::metrics::ask;
 use crate::cluster::moves::{fill, kill_and_wait};
 use crate::cluster::nodes::Cluster;
 
@@ -47,12 +47,13 @@ pub(crate) fn problems(health: &Value) -> Vec<&str> {
 }
 
 /// The reply of a node's HTTP endpoint.
-pub(crate) fn get(cluster: &Cluster, node: usize, path: &str) -> String {
-    let log = cluster.log(node);
-    let address = log.rsplit("http://").next().and_then(|rest| rest.split('/').next()).unwrap();
-    let mut stream = TcpStream::connect(address).unwrap();
-    write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
-    std::io::read_to_string(stream).unwrap()
+pub(crate) fn get(cluster: &Cluster, node: usize, path: &str) -> Page {
+    http::get(http::logged_address(&cluster.log(node)), path)
+}
+
+/// The first state that a node sends to a console.
+fn console(cluster: &Cluster, node: usize) -> Value {
+    http::events(http::logged_address(&cluster.log(node)), &[]).next().expect("an event")
 }
 
 #[test]
@@ -89,7 +90,7 @@ fn the_status_the_console_and_the_metrics_have_one_verdict() {
     let agree = |cluster: &Cluster, code: u8, problem: Option<&str>| {
         wait_until(&format!("all show {problem:?}"), || {
             let (status, console) = (status(cluster, 0), ask(cluster, 0, "/events"));
-            let metrics = get(cluster, 0, "/metrics");
+            let metrics = get(cluster, 0, "/metrics").body;
             let is_set = |problem: &str| {
                 let series = format!("annulus_health_problem{{problem=\"{problem}\"");
                 metrics.lines().any(|line| line.starts_with(&series) && line.ends_with(" 1"))
@@ -104,7 +105,7 @@ fn the_status_the_console_and_the_metrics_have_one_verdict() {
     fill(&mut cluster.resp(0), 2000, 10_000);
     assert!(agree(&cluster, 0, None).contains(": open, healthy,"));
     wait_until("all have all keys", || (0..3).all(|node| cluster.resp(node).info("cells") == 2000));
-    for view in [status(&cluster, 1), ask(&cluster, 1, "/events")["cluster"].clone()] {
+    for view in [status(&cluster, 1), console(&cluster, 1)["cluster"].clone()] {
         for report in view["nodes"].as_array().unwrap().iter().map(|node| &node["report"]) {
             assert!(report["keys"] == 2000 && report["durability"] == "interval", "{report}");
             assert!(report["memory_bytes"]["used"].as_u64() > Some(20_000_000), "{report}");
@@ -116,7 +117,7 @@ fn the_status_the_console_and_the_metrics_have_one_verdict() {
     let limit = |cluster: &Cluster, limit| cluster.resp(2).call(&["CONFIG", "SET", "maxmemory", limit]);
     assert_eq!(limit(&cluster, "16mb"), Reply::ok());
     assert!(agree(&cluster, 2, Some("memory_full")).contains("is full on n3"));
-    assert!(get(&cluster, 0, "/readyz").starts_with("HTTP/1.0 200"));
+    assert_eq!(get(&cluster, 0, "/readyz").status, 200);
     assert_eq!(limit(&cluster, "100mb"), Reply::ok());
     exits(&cluster, 0, "pause", 0);
     exits(&cluster, 0, "settings replication-factor 2", 0);
@@ -124,7 +125,7 @@ fn the_status_the_console_and_the_metrics_have_one_verdict() {
     exits(&cluster, 0, "settings replication-factor 3", 0);
     exits(&cluster, 0, "resume --wait", 0);
     kill_and_wait(&mut cluster, 2, 0);
-    let events = ask(&cluster, 0, "/events")["events"].to_string();
+    let events = console(&cluster, 0)["events"].to_string();
     assert!(events.contains("Rebalances were paused.") && events.contains("n3 is dead."), "{events}");
     agree(&cluster, 1, Some("node_dead"));
     // No dead node is waited for.

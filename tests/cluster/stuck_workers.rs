@@ -1,10 +1,9 @@
 //! One worker of a node is stopped while its other threads run: every check fails, and a mirror goes on without it.
 
 use std::fs::{File, read_to_string};
-use std::io::Write;
-use std::net::TcpStream;
 
 use support::harness::{Client, Process, Reply, call, wait_until};
+use support::http::{self, Page};
 use support::needs::Need;
 use support::scratch::Scratch;
 use support::stops::StoppedThread;
@@ -18,8 +17,8 @@ const PORTS: [&str; 4] = ["--http-listen", "127.0.0.1:0", "--sentinel-listen", "
 const CHECKS: [&str; 3] = ["/primaryz", "/readyz", "/livez"];
 const STUCK: &str = "a worker is stuck";
 
-fn passes(response: &str) -> bool {
-    response.split(' ').nth(1) == Some("200")
+fn passes(page: &Page) -> bool {
+    page.status == 200
 }
 
 /// Asserts what a node with a stuck worker and a `witness` say of it.
@@ -31,7 +30,7 @@ fn assert_is_shown(cluster: &Cluster, stuck: usize, witness: usize) {
         status["nodes"][stuck]["state"] == "stuck" && problems(&status["health"]).contains(&"worker_stuck")
     });
     let series = r#"annulus_health_problem{problem="worker_stuck",severity="warning"} 1"#;
-    wait_until("the metrics show it", || get(cluster, witness, "/metrics").contains(series));
+    wait_until("the metrics show it", || get(cluster, witness, "/metrics").body.contains(series));
 }
 
 #[test]
@@ -95,11 +94,8 @@ fn a_standalone_node_fails_its_checks_for_a_stopped_worker_and_not_for_a_long_sc
         let log = read_to_string(home.join(file)).unwrap();
         log.rsplit_once(words).map(|(_, rest)| rest.split(['/', ',', '\n']).next().unwrap().to_owned())
     };
-    let is_passed = |file: &str, path: &str| {
-        let mut stream = TcpStream::connect(after(file, "http://").unwrap()).unwrap();
-        write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
-        passes(&std::io::read_to_string(stream).unwrap())
-    };
+    let is_passed =
+        |file: &str, path: &str| passes(&http::get(after(file, "http://").unwrap().parse().unwrap(), path));
     let (busy, stuck) = (start("busy"), start("stuck"));
     let mut script = Client::connect(busy.address);
     script.send(b"EVAL \"while true do end\" 0\r\n");

@@ -37,7 +37,7 @@ fn assert_is_named(cluster: &Cluster, node: usize, late: usize, absent: Option<u
     assert!(longest(operator, "replicas") >= Some(WAIT / 2));
     let history = format!("{:?}", call(operator, "LATENCY HISTORY replicas WITHCAUSES"));
     assert!(history.contains(&format!("the answer of {}", name(late))), "{history}");
-    let metrics = get(cluster, node, "/metrics");
+    let metrics = get(cluster, node, "/metrics").body;
     for sample in [
         r#"annulus_wait_duration_seconds_count{reason="replicas"}"#.to_owned(),
         format!(r#"annulus_node_wait_duration_seconds_count{{node="{}"}}"#, name(late)),

@@ -1,34 +1,20 @@
 //! The HTTP endpoint: metrics and health checks.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+use std::net::TcpStream;
 
 use annulus::Operations;
 use annulus::config::metrics::{HTTP_CONNECTIONS_MAX, WATCHERS_MAX};
 use annulus::config::{HttpConfig, HttpTokens};
 use support::harness::{Client, Reply, assert_serves, node, wait_until};
+use support::http::{Headers, Page, events, get, get_with, send};
 
 /// A token for metrics, and none for the console.
 fn only(token: &str) -> HttpTokens {
     HttpTokens { metrics: token.into(), console: None }
 }
 
-/// Status and body of the reply to a request with these lines.
-fn ask(address: SocketAddr, request: &str) -> (u16, String) {
-    ask_as(address, request, "node")
-}
-
-/// The same with another name of the node.
-pub(super) fn ask_as(address: SocketAddr, request: &str, host: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-    write!(stream, "{request}\r\nHost: {host}\r\nConnection: close\r\n\r\n").unwrap();
-    let mut reply = String::new();
-    stream.read_to_string(&mut reply).unwrap();
-    let (head, body) = reply.split_once("\r\n\r\n").expect("a head");
-    (head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status"), body.to_owned())
-}
+/// A name of the node that may be a foreign one.
+const FOREIGN: (&str, &str) = ("Host", "node");
 
 /// The value of a metric without labels.
 #[track_caller]
@@ -49,13 +35,13 @@ fn metrics_are_those_of_info_and_need_the_token() {
     }
     client.call(&["GET", "nosuch"]);
     client.call(&["NOSUCH"]).error();
-    for wrong in ["", "\r\nAuthorization: Bearer wrong", "\r\nAuthorization: secret"] {
-        assert_eq!(ask(address, &format!("GET /metrics HTTP/1.1{wrong}")).0, 401, "{wrong}");
+    for wrong in [FOREIGN, ("Authorization", "Bearer wrong"), ("Authorization", "secret")] {
+        assert_eq!(get_with(address, "/metrics", &[wrong]).status, 401, "{wrong:?}");
     }
-    let scrape = || ask(address, "GET /metrics HTTP/1.1\r\nAuthorization: Bearer secret");
+    let scrape = || get_with(address, "/metrics", &[FOREIGN, ("Authorization", "Bearer secret")]);
     // A latency is recorded when the turn ends.
-    wait_until("all requests are counted", || value(&scrape().1, "annulus_requests_total") >= 51);
-    let (status, metrics) = scrape();
+    wait_until("all requests are counted", || value(&scrape().body, "annulus_requests_total") >= 51);
+    let Page { status, body: metrics } = scrape();
     assert_eq!(
         (status, value(&metrics, "annulus_keys"), value(&metrics, "annulus_misses_total")),
         (200, 50, 1)
@@ -79,11 +65,16 @@ fn health_is_told_without_a_token_and_silent_clients_do_no_harm() {
     let silent: Vec<TcpStream> =
         (0..10 * HTTP_CONNECTIONS_MAX).map(|_| TcpStream::connect(address).unwrap()).collect();
     for path in ["/livez", "/readyz", "/startupz"] {
-        assert_eq!(ask(address, &format!("GET {path} HTTP/1.1")), (200, "ok\n".into()));
+        let page = get_with(address, path, &[FOREIGN]);
+        assert_eq!((page.status, page.body.as_str()), (200, "ok\n"));
     }
-    assert_eq!(ask(address, "GET /readyz?verbose HTTP/1.1").1, "[+]not-stopping ok\nok\n");
-    assert_eq!(ask(address, "GET /nosuch HTTP/1.1").0, 404);
-    assert_eq!(ask(address, "POST /livez HTTP/1.1").0, 405);
+    assert_eq!(get_with(address, "/readyz?verbose", &[FOREIGN]).body, "[+]not-stopping ok\nok\n");
+    assert_eq!(get_with(address, "/nosuch", &[FOREIGN]).status, 404);
+    assert_eq!(send(address, "POST", "/livez", &[FOREIGN]).status(), 405);
+    // The checks of a load balancer may name no host, and a library of HTTP always does.
+    let mut balancer = Client::connect(address);
+    balancer.send(b"GET /readyz HTTP/1.0\r\n\r\n");
+    assert!(balancer.rest().starts_with(b"HTTP/1.0 200"));
     assert_serves(node.address());
     drop(silent);
     node.stop().unwrap();
@@ -98,14 +89,14 @@ fn every_counter_of_stats_is_a_metric_and_dashboards_of_redis_find_their_names()
     let address = node.http_address().expect("it has one");
     let mut native = annulus::Client::connect(node.address()).unwrap();
     let stats = native.stats().unwrap();
-    let (_, metrics) = ask_as(address, "GET /metrics HTTP/1.1", "localhost");
+    let metrics = get(address, "/metrics").body;
     // Errors have a label for their kind.
     for counter in stats.counters.iter().filter(|counter| !counter.name.starts_with("errors_")) {
         let samples = [format!("\nannulus_{} ", counter.name), format!("\nannulus_{}_total ", counter.name)];
         assert!(samples.iter().any(|sample| metrics.contains(sample)), "there is no {}", counter.name);
     }
     Client::connect(node.address()).call(&["SET", "k", "v", "EX", "1000"]);
-    let redis = || ask_as(address, "GET /metrics?names=redis_exporter HTTP/1.1", "localhost").1;
+    let redis = || get(address, "/metrics?names=redis_exporter").body;
     wait_until("the command is counted", || redis().contains("redis_commands_total{cmd=\"set\"} 1\n"));
     let redis = redis();
     assert_eq!(value(&redis, "redis_up"), 1);
@@ -122,52 +113,33 @@ fn keys_are_shown_to_those_with_the_token_or_on_this_machine_alone() {
             config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), tokens: token.map(only) });
         })
     };
-    let status = |address, path: &str, host: &str| {
-        let mut stream = TcpStream::connect(address).unwrap();
-        write!(stream, "GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").unwrap();
-        let mut head = [0; 12];
-        stream.read_exact(&mut head).unwrap();
-        String::from_utf8_lossy(&head[9..]).into_owned()
-    };
+    let status = |address, path: &str, headers: Headers<'_>| send(address, "GET", path, headers).status();
     let open = begin(None, None);
     let address = open.http_address().expect("it has one");
     for path in ["/metrics", "/debug", "/events", "/key?key=a%20b"] {
-        for (host, expected) in [
-            ("127.0.0.1:7480", "200"),
-            ("[::1]:1", "200"),
-            ("localhost", "200"),
-            ("rebound.example:7480", "403"),
-            ("localhost\r\nSec-Fetch-Site: same-origin", "200"),
-            ("localhost\r\nSec-Fetch-Site: same-site", "403"),
-            ("localhost\r\nSec-Fetch-Site: cross-site", "403"),
+        for (header, expected) in [
+            (("Host", "127.0.0.1:7480"), 200),
+            (("Host", "[::1]:1"), 200),
+            (("Host", "localhost"), 200),
+            (("Host", "rebound.example:7480"), 403),
+            (("Sec-Fetch-Site", "same-origin"), 200),
+            (("Sec-Fetch-Site", "same-site"), 403),
+            (("Sec-Fetch-Site", "cross-site"), 403),
         ] {
-            assert_eq!(status(address, path, host), expected, "{path} of {host}");
+            assert_eq!(status(address, path, &[header]), expected, "{path} with {header:?}");
         }
     }
-    assert_eq!(status(address, "/key?key=%f", "localhost"), "400");
+    assert_eq!(status(address, "/key?key=%f", &[]), 400);
     let guarded = begin(Some(b"secret"), None);
     let address = guarded.http_address().expect("it has one");
-    assert_eq!(status(address, "/debug", "localhost"), "403");
-    assert_eq!(status(address, "/metrics", "localhost"), "200", "it has no keys");
+    assert_eq!(status(address, "/debug", &[]), 403);
+    assert_eq!(status(address, "/metrics", &[]), 200, "it has no keys");
     let with_token = begin(Some(b"secret"), Some("token"));
     let address = with_token.http_address().expect("it has one");
-    assert_eq!(status(address, "/debug", "localhost"), "401");
-    assert_eq!(status(address, "/", "localhost"), "200", "the page asks for the token");
-    assert_eq!(
-        ask(address, "GET /debug HTTP/1.1\r\nAuthorization: Bearer token").0,
-        403,
-        "it is for metrics"
-    );
-}
-
-/// Opens the events of the console; returns the status line and the rest of the reply.
-pub(super) fn follow(address: SocketAddr) -> (String, BufReader<TcpStream>) {
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-    write!(stream, "GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
-    let (mut reader, mut status) = (BufReader::new(stream), String::new());
-    reader.read_line(&mut status).unwrap();
-    (status, reader)
+    assert_eq!(status(address, "/debug", &[]), 401);
+    assert_eq!(status(address, "/", &[]), 200, "the page asks for the token");
+    let token = [FOREIGN, ("Authorization", "Bearer token")];
+    assert_eq!(status(address, "/debug", &token), 403, "it is for metrics");
 }
 
 #[test]
@@ -179,7 +151,7 @@ fn debug_names_the_database_of_a_busy_key_and_the_type_of_a_large_one() {
     assert_eq!(client.call(&["SELECT", "3"]), Reply::ok());
     assert_eq!(client.call(&["RPUSH", "queue", "job"]), Reply::Integer(1));
     (0..200).for_each(|_| _ = client.call(&["LLEN", "queue"]));
-    let (_, debug) = ask_as(node.http_address().expect("it has one"), "GET /debug HTTP/1.1", "localhost");
+    let debug = get(node.http_address().expect("it has one"), "/debug").body;
     let debug: serde_json::Value = serde_json::from_str(&debug).unwrap();
     let busiest = &debug["most_used_keys"]["keys"][0];
     assert_eq!((&busiest["key"], &busiest["database"]), (&"queue".into(), &3.into()));
@@ -200,36 +172,30 @@ fn a_bounded_number_of_consoles_is_updated_and_debug_names_busy_keys() {
         client.call(&["GET", "busy"]);
         client.call(&["GET", "large"]);
     }
-    let mut open: Vec<_> = (0..WATCHERS_MAX).map(|_| follow(address)).collect();
-    assert!(open.iter().all(|(status, _)| status.contains("200")));
-    assert!(follow(address).0.contains("503"));
+    let mut open: Vec<_> = (0..WATCHERS_MAX).map(|_| events(address, &[])).collect();
+    assert!(open.iter().all(|console| console.status == 200));
+    assert_eq!(events(address, &[]).status, 503);
     // Others may connect as often as they like: a console stays open.
     let silent: Vec<TcpStream> = (0..100).map(|_| TcpStream::connect(address).unwrap()).collect();
-    assert_eq!(ask(address, "GET /livez HTTP/1.1").0, 200);
-    for (_, events) in &mut open {
+    assert_eq!(get(address, "/livez").status, 200);
+    for console in &mut open {
         for _ in 0..2 {
-            let event = events
-                .lines()
-                .map(Result::unwrap)
-                .find_map(|line| Some(line.strip_prefix("data: ")?.to_owned()));
-            let state: serde_json::Value = serde_json::from_str(&event.expect("an event")).unwrap();
+            let state = console.next().expect("an event");
             assert_eq!((&state["ready"], &state["counters"]["keys"]), (&true.into(), &1001.into()));
         }
     }
     drop((open, silent));
-    wait_until("closed consoles make room", || follow(address).0.contains("200"));
-    let debug: serde_json::Value =
-        serde_json::from_str(&ask(address, "GET /debug HTTP/1.1").1).unwrap_or_default();
-    assert_eq!(debug, serde_json::Value::Null, "the name `node` may be a foreign one");
-    let (_, debug) = ask_as(address, "GET /debug HTTP/1.1", "localhost");
+    wait_until("closed consoles make room", || events(address, &[]).status == 200);
+    assert_eq!(get_with(address, "/debug", &[FOREIGN]).status, 403);
+    let debug = get(address, "/debug").body;
     let debug: serde_json::Value = serde_json::from_str(&debug).unwrap();
     assert_eq!(debug["most_used_keys"]["keys"][0]["key"], "large");
     assert!(debug["turns"]["count"].as_u64() > Some(1000), "{}", debug["turns"]);
     assert!(debug["largest_keys"]["sampled_keys"].as_u64() > Some(100), "{}", debug["largest_keys"]);
     // A page sees no more than a new one would.
-    let (_, events) = follow(address);
+    let mut console = events(address, &[]);
     assert_eq!(client.call(&["ACL", "SETUSER", "admin", "on", ">secret", "~*", "+@all"]), Reply::ok());
     assert_eq!(client.call(&["ACL", "SETUSER", "default", "off"]), Reply::ok());
-    assert!(events.lines().all(|line| line.is_ok()), "the events end");
-    assert!(follow(address).0.contains("403"));
+    wait_until("the events end", || console.next().is_none());
+    assert_eq!(events(address, &[]).status, 403);
 }

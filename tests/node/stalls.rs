@@ -1,14 +1,14 @@
 //! The stalls that a node keeps for LATENCY, and the frequencies of a cache's keys.
 
 use std::fs::File;
-use std::io::BufRead;
 use std::net::SocketAddr;
 
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, call, wait_until};
+use support::http::{events, get};
 use support::scratch::Scratch;
 
-use crate::node::http::{ask_as, follow, value};
+use crate::node::http::value;
 use crate::node::programs::converse;
 
 const LONG: &str = "for i = 1, 2e7 do end return redis.call('INCR', KEYS[1])";
@@ -112,12 +112,11 @@ fn a_stop_is_named_as_the_reason_in_every_report() {
 
     let count = client.info("worker_stalls_stopped");
     assert!(count > 0 && client.info("worker_stalls_stopped_usec") >= count * 10_000);
-    let metrics = ask_as(http, "GET /metrics HTTP/1.1", "localhost").1;
+    let metrics = get(http, "/metrics").body;
     assert_eq!(value(&metrics, r#"annulus_worker_stalls_total{reason="stopped"}"#), count);
     assert!(metrics.contains("\nannulus_cpu_throttled_seconds_total "), "{metrics}");
 
-    let parse = |line: String| serde_json::from_str::<serde_json::Value>(line.strip_prefix("data: ")?).ok();
-    let mut states = follow(http).1.lines().map(Result::unwrap).filter_map(parse);
+    let mut states = events(http, &[]);
     let state = states.find(|state| state["answers"] == true).unwrap();
     assert!(state["stalls"].as_array().unwrap().iter().any(|it| it["reason"] == "stopped"), "{state}");
     // The console counts the requests that follow its first state.

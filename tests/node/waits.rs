@@ -1,6 +1,5 @@
 //! What LATENCY, the trace, the metrics and the console say about the waits of requests.
 
-use std::io::BufRead;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -8,9 +7,10 @@ use annulus::config::{HttpConfig, WorkerCount};
 use annulus::message::trace::{self, RecordedWait, TraceRecord, WaitReason};
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, call, node, request, wait_until};
+use support::http::{events, get};
 
 use crate::node::client_pause::await_held_back;
-use crate::node::http::{ask_as, follow, value};
+use crate::node::http::value;
 use crate::node::programs::converse;
 
 /// Longer than the threshold of stalls.
@@ -179,14 +179,12 @@ fn the_metrics_and_the_console_say_how_long_requests_have_waited_and_for_what() 
     });
     let http = node.http_address().unwrap();
     let operator = &mut Client::connect(node.address());
-    let lines = follow(http).1.lines().map(Result::unwrap);
-    let mut states =
-        lines.filter_map(|line| serde_json::from_str::<serde_json::Value>(line.strip_prefix("data: ")?).ok());
+    let mut states = events(http, &[]);
     // The console counts from the first state for which the workers have answered.
     states.find(|state| state["answers"] == true).unwrap();
     pause_two_writers(node.address(), operator);
 
-    let metrics = || ask_as(http, "GET /metrics HTTP/1.1", "localhost").1;
+    let metrics = || get(http, "/metrics").body;
     let up_to = |bound| {
         let name = format!(r#"annulus_wait_duration_seconds_bucket{{le="{bound}",reason="client_pause"}}"#);
         value(&metrics(), &name)

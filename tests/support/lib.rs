@@ -15,6 +15,8 @@ pub mod harness;
 #[cfg(feature = "node")]
 pub mod histories;
 #[cfg(feature = "node")]
+pub mod http;
+#[cfg(feature = "node")]
 pub mod locked_memory;
 #[cfg(feature = "node")]
 pub mod mocks;

@@ -1,7 +1,7 @@
 //! A directory in which nodes are started with relative paths, and certificates are made with `openssl`.
 
 use std::fs::{self, File};
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use annulus::tls::TlsOptions;
 use support::harness::{Client, Process, Reply, wait_until};
+use support::http::{Page, get_with};
 use support::scratch::Scratch;
 
 use crate::cli::free_port;
@@ -171,13 +172,8 @@ fn connect(address: SocketAddr) -> std::io::Result<TcpStream> {
 }
 
 /// The whole response to a request for this path.
-pub(super) fn http(address: SocketAddr, path: &str, token: &str) -> String {
-    let mut socket = connect(address).expect("it listens");
-    write!(socket, "GET {path} HTTP/1.0\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n\r\n")
-        .expect("it reads");
-    let mut response = String::new();
-    socket.read_to_string(&mut response).expect("it answers");
-    response
+pub(super) fn http(address: SocketAddr, path: &str, token: &str) -> Page {
+    get_with(address, path, &[("Authorization", &format!("Bearer {token}"))])
 }
 
 impl Node {

@@ -12,7 +12,7 @@ fn secrets_are_read_however_an_editor_has_saved_them() {
         bench.write("secret", content);
         let node = bench.start("--password-file secret --http-listen 127.0.0.1:0 --http-token-file secret");
         assert_eq!(node.call("AUTH secret"), Reply::ok(), "{content:?}");
-        assert!(http(node.http_address(), "/metrics", "secret").contains(" 200 "), "{content:?}");
+        assert_eq!(http(node.http_address(), "/metrics", "secret").status, 200, "{content:?}");
         let (code, told) =
             bench.run(&format!("annulus put k v --password-file secret --target {}", node.address()));
         assert_eq!(code, 0, "{told}");

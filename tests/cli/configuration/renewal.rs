@@ -10,7 +10,7 @@ fn a_password_and_a_token_follow_their_file_unless_it_is_unusable() {
     let bench = Bench::new();
     bench.write("secret", "former");
     let node = bench.start("--password-file secret --http-listen 127.0.0.1:0 --http-token-file secret");
-    let takes = |token: &str| http(node.http_address(), "/metrics", token).contains(" 200 ");
+    let takes = |token: &str| http(node.http_address(), "/metrics", token).status == 200;
     bench.write("secret", "latter");
     node.until("AUTH latter", &Reply::ok());
     wait_until("it takes the token", || takes("latter"));

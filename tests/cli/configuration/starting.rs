@@ -78,12 +78,10 @@ fn a_node_that_waits_to_join_says_so_on_every_port() {
     let node = bench.begin(&format!("--id n2 --data-dir n2 --join {seed} {ports} {}", certified("n2")));
     let (web, tls) = (node.http_address(), node.tls_address());
     wait_until("it names its seed", || {
-        http(web, "/readyz", "").contains(&format!("waiting to join its cluster: {seed}"))
+        http(web, "/readyz", "").body.contains(&format!("waiting to join its cluster: {seed}"))
     });
-    for (path, status) in
-        [("/livez", " 200 "), ("/readyz", " 503 "), ("/startupz", " 503 "), ("/metrics", " 503 ")]
-    {
-        assert!(http(web, path, "").contains(status), "{path}");
+    for (path, status) in [("/livez", 200), ("/readyz", 503), ("/startupz", 503), ("/metrics", 503)] {
+        assert_eq!(http(web, path, "").status, status, "{path}");
     }
     let _silent = std::net::TcpStream::connect(tls).unwrap();
     let reply = bench.over_tls(tls, None, "PING").unwrap();
@@ -94,5 +92,5 @@ fn a_node_that_waits_to_join_says_so_on_every_port() {
         "--id n1 --data-dir n1 --peer-listen {seed} --bootstrap-expect 2 {}",
         certified("n1")
     ));
-    wait_until("the same port says that it is ready", || http(web, "/readyz", "").contains(" 200 "));
+    wait_until("the same port says that it is ready", || http(web, "/readyz", "").status == 200);
 }

@@ -1,10 +1,7 @@
 //! The token for metrics gives no keys, that of the console does, and a console does not outlive its token.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
-
-use serde_json::Value;
-use support::harness::{Client, DEADLINE, Reply, call, wait_until};
+use support::harness::{Client, Reply, call, wait_until};
+use support::http::Events;
 
 use super::bench::{Bench, Node, http};
 
@@ -20,12 +17,8 @@ fn with_tokens() -> Bench {
 }
 
 /// The events of a console with this token.
-fn events(node: &Node, token: &str) -> impl Iterator<Item = Value> + use<> {
-    let mut socket = TcpStream::connect(node.http_address()).unwrap();
-    socket.set_read_timeout(Some(DEADLINE)).unwrap();
-    write!(socket, "GET /events HTTP/1.0\r\nAuthorization: Bearer {token}\r\n\r\n").unwrap();
-    let lines = BufReader::new(socket).lines().map(Result::unwrap);
-    lines.filter_map(|line| Some(serde_json::from_str(line.strip_prefix("data: ")?).unwrap()))
+fn events(node: &Node, token: &str) -> Events {
+    support::http::events(node.http_address(), &[("Authorization", &format!("Bearer {token}"))])
 }
 
 #[test]
@@ -54,11 +47,11 @@ fn the_token_for_metrics_gives_neither_keys_nor_values() {
         for path in ["/", "/metrics", "/metrics?names=redis_exporter", "/livez?verbose", "/primaryz?verbose"]
         {
             let response = http(node.http_address(), path, "metrics");
-            assert!(response.contains(" 200 OK") && !response.contains("hidden:"), "{path}: {response}");
+            assert!(response.status == 200 && !response.body.contains("hidden:"), "{path}: {response:?}");
         }
         for (path, shown) in [("/debug", "hidden value"), ("/key?key=hidden:large", "3000")] {
-            assert!(http(node.http_address(), path, "metrics").starts_with("HTTP/1.0 403"), "{path}");
-            assert!(http(node.http_address(), path, "console").contains(shown), "{path}");
+            assert_eq!(http(node.http_address(), path, "metrics").status, 403, "{path}");
+            assert!(http(node.http_address(), path, "console").body.contains(shown), "{path}");
         }
     }
 }

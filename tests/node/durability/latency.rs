@@ -3,6 +3,7 @@
 use std::io::Read;
 
 use support::harness::{Client, Process, Reply, wait_until};
+use support::http::{get, logged_address};
 use support::power::strace;
 
 use crate::cluster::metrics::assert_stages_add_up;
@@ -46,11 +47,7 @@ fn a_slow_sync_is_shown_in_the_latency_the_disk_stage_and_the_slow_log() {
     assert!(slow.contains(r#""once", "1", "... (disk: "#) && slow.matches("once").count() == 1, "{slow}");
 
     let log = std::fs::read_to_string(log).unwrap();
-    let (_, address) = log.split_once("http://").unwrap();
-    let mut http = Client::connect(address.split(['/', ' ', '\n']).next().unwrap().parse().unwrap());
-    http.send(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-    let mut metrics = String::new();
-    http.stream.read_to_string(&mut metrics).unwrap();
+    let metrics = get(logged_address(&log), "/metrics").body;
     assert_stages_add_up(&metrics, "disk");
     assert!(metrics.contains(r#"annulus_wait_duration_seconds_count{reason="log"}"#));
     let is_listed = |line: &String| line.contains("log-sync: a sync of the commit log; 1 request waited");
