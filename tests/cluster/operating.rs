@@ -89,7 +89,7 @@ fn the_status_the_console_and_the_metrics_have_one_verdict() {
         Cluster::start_with_options(3, &["--http-listen", "127.0.0.1:0", "--durability", "interval"]);
     let agree = |cluster: &Cluster, code: u8, problem: Option<&str>| {
         wait_until(&format!("all show {problem:?}"), || {
-            let (status, console) = (status(cluster, 0), ask(cluster, 0, "/events"));
+            let (status, console) = (status(cluster, 0), console(cluster, 0));
             let metrics = get(cluster, 0, "/metrics").body;
             let is_set = |problem: &str| {
                 let series = format!("annulus_health_problem{{problem=\"{problem}\"");

@@ -102,7 +102,7 @@ fn a_verification_lists_long_names_in_shorter_pages_and_misses_none() {
 fn slow_link(server: &Server) -> (String, Arc<AtomicUsize>) {
     let crossings = Arc::<AtomicUsize>::default();
     let counted = Arc::clone(&crossings);
-    let count = move |direction, _| {
+    let count = move |direction: Direction, _| {
         if direction == Direction::There {
             counted.fetch_add(1, Ordering::Relaxed);
         }

@@ -1,7 +1,7 @@
 //! Which processor core serves and which one loads.
 //!
 //! Invariant: the two differ wherever the process may use more than one core; where it may not, the note says so.
-//! Pinning itself is `taskset`'s work, which executes the program in its own place, so the process id stays the child's.
+//! Pinning is left to `taskset`, which executes the program in its own place, so the process id stays the child's.
 
 use annulus_tools::servers::find;
 use rustix::thread::{CpuSet, sched_getaffinity};

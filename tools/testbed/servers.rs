@@ -255,7 +255,7 @@ impl Servers {
             Software::Annulus if self.count() > 1 => {
                 self.describe(0).is_some_and(|cluster| cluster.nodes.len() > node)
             }
-            Software::Redis => self.ask(node, &["PING"]).is_ok(),
+            Software::Redis if self.count() > 1 => self.ask(node, &["PING"]).is_ok(),
             _ => true,
         }
     }
