@@ -73,7 +73,7 @@ impl Server {
     }
 
     fn started(mut setup: Setup) -> Result<Self, String> {
-        if matches!(setup.software, Software::Memcached | Software::Etcd) {
+        if setup.software == Software::Memcached {
             return Err(format!("{} does not speak RESP", setup.program.display()));
         }
         // The setup gives a node this option too, and a node refuses to get it twice.
