@@ -11,10 +11,11 @@ use std::os::unix::net::UnixDatagram;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Sender};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use clap::{CommandFactory, FromArgMatches};
+use parking_lot::Mutex;
 use sd_notify::NotifyState;
 use signal_hook::consts::{SIGALRM, SIGCONT, SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::{Handle, Signals};
@@ -129,7 +130,7 @@ fn run(config: &mut Config, renewal: Renewal, stops_at_eof: bool) -> Result<(), 
     );
     let renewal = watch_files(renewal)?;
     let node = RunningNode::start(config)?;
-    locked(&renewal).begin_serving(&node);
+    renewal.lock().begin_serving(&node);
     // If the thread has ended, so does the process.
     let _ = started.as_ref().map(|started| started.send(node.stopper()));
     early_signals.close();
@@ -147,7 +148,7 @@ fn run(config: &mut Config, renewal: Renewal, stops_at_eof: bool) -> Result<(), 
         for signal in signals.forever() {
             if signal == SIGHUP && !was_ready.load(Ordering::SeqCst) {
                 // The end of a reload would be taken for the end of the start.
-                locked(&renewal).reload();
+                renewal.lock().reload();
                 continue;
             }
             if signal == SIGHUP {
@@ -155,7 +156,7 @@ fn run(config: &mut Config, renewal: Renewal, stops_at_eof: bool) -> Result<(), 
                     &[&[NotifyState::Reloading], &*Vec::from_iter(NotifyState::monotonic_usec_now())]
                         .concat(),
                 );
-                locked(&renewal).reload();
+                renewal.lock().reload();
                 notify(&[NotifyState::Ready]);
                 continue;
             }
@@ -275,15 +276,11 @@ fn watch_files(renewal: Renewal) -> io::Result<Arc<Mutex<Renewal>>> {
         std::thread::Builder::new().name("renewal".into()).spawn(move || {
             loop {
                 pause(RENEWAL_INTERVAL);
-                locked(&watched).poll();
+                watched.lock().poll();
             }
         })?;
     }
     Ok(renewal)
-}
-
-fn locked(renewal: &Mutex<Renewal>) -> MutexGuard<'_, Renewal> {
-    renewal.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Raises the soft limit of open files as far as the hard limit allows, and reduces the maximum number of

@@ -5,7 +5,6 @@
 //! seconds at a higher speed. The topology log decides whether the other replicas can do without a node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use crate::asking::Wanted;
@@ -143,8 +142,7 @@ impl Collecting {
             return;
         }
         let dead: BTreeSet<NodeNumber> = core.dead().into_iter().collect();
-        let (epoch, mut hindering) =
-            core.cluster.hindering.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let (epoch, mut hindering) = core.cluster.hindering.lock().clone();
         hindering.retain(|_| epoch == topology.epoch);
         let state = |node: &NodeNumber| topology.nodes.get(node).map(|node| node.state);
         if is_needy && state(&own) == Some(NodeState::Active) {

@@ -13,7 +13,6 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::config::control::{ANSWER_PAUSE, ASK_PAUSE, JOIN_TIMEOUT, REDIRECT_PAUSE};
@@ -39,6 +38,7 @@ pub(super) use callers::Member;
 use callers::{Callers, encode_ranked, rank_in, read_handshake};
 use founder::Waiting;
 pub(super) use own_name::advertised;
+use parking_lot::Mutex;
 
 /// How long a process listens before it creates a cluster: longer than the members of an existing one pause between
 /// their attempts to connect.
@@ -198,7 +198,7 @@ impl Applicant<'_> {
                 }
             }
             log.record(clock.now(), &waits_for);
-            *response.lock().unwrap_or_else(PoisonError::into_inner) = waits_for;
+            *response.lock() = waits_for;
             pause(ASK_PAUSE);
         }
     }

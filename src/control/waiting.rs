@@ -4,10 +4,11 @@
 //! for waiting, with or without TLS, on a bounded number of threads, so that a silent one keeps no other waiting.
 
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rustls::StreamOwned;
 
 use crate::config::control::PROBES_AT_ONCE;
@@ -45,7 +46,7 @@ pub struct ClientPorts {
 impl Ports<'_> {
     /// Tells clients what the process waits for.
     pub(super) fn answer_clients(&self, waits_for: &Mutex<String>) {
-        let reason = waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let reason = waits_for.lock().clone();
         self.clients.put_off(&format!("waiting to join its cluster: {reason}"));
     }
 }
@@ -53,7 +54,7 @@ impl Ports<'_> {
 impl ClientPorts {
     /// Tells the clients that have connected why they are not served.
     fn put_off(&self, status: &str) {
-        status.clone_into(&mut self.status.lock().unwrap_or_else(PoisonError::into_inner));
+        status.clone_into(&mut self.status.lock());
         for (listeners, identity) in [(&self.plain, None), (&self.tls, self.identity.as_ref())] {
             for listener in listeners {
                 self.put_off_at(|| listener.accept().map(|(socket, _)| socket), identity, status);

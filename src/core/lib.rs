@@ -24,3 +24,4 @@ pub mod seeded_bug;
 pub mod space;
 pub mod terminal;
 pub mod types;
+pub mod unpoisoned;

@@ -5,11 +5,13 @@
 //! that of a single thread. The bytes in between are bounded. With one core, the calling thread does everything.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{mem, panic, thread};
+
+use parking_lot::Mutex;
 
 use crate::config::durability::{
     LOAD_AHEAD_BYTES_MAX, LOAD_AHEAD_BYTES_MIN, LOAD_AHEAD_SHARE, LOAD_BATCH_BYTES, LOADERS_MAX,
@@ -144,7 +146,7 @@ fn load_parts(
     on_own_threads(loaders, |loader| {
         while let Some(part) = parts.get(next.fetch_add(1, Ordering::Relaxed)) {
             read_part(disk, part, |page| {
-                progress.lock().unwrap_or_else(PoisonError::into_inner)(page.len());
+                progress.lock()(page.len());
                 loader.apply_page(page)
             })?;
         }

@@ -6,9 +6,11 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::inspect::ReadOnly;
 use annulus_cluster::config::mirror::{CATCH_UP_BYTES_MAX, CATCH_UP_PAUSE};
@@ -55,7 +57,7 @@ impl LogCatchUp {
     }
 
     fn lock(&self) -> MutexGuard<'_, Found> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The last position that the log shares with the follower; `None` if the follower needs a copy.

@@ -6,8 +6,9 @@
 
 use std::io;
 use std::mem;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
 
 use crate::open_log::OpenLog;
 use annulus_durability::{LogState, is_passing};
@@ -149,7 +150,7 @@ impl NodeLog {
 
     /// Has an event loop write what waits, unless it would have to wait itself. Returns whether all of it is saved.
     pub(super) fn write_short(&self, shared: &Shared) -> bool {
-        let Ok(mut state) = self.state.try_lock() else { return false };
+        let Some(mut state) = self.state.try_lock() else { return false };
         // The log writer repeats a write after a passing error, and the thread `files` stops the node after any other.
         shared.saving.holding_loop(self.clock.now(), || {
             state.work(shared, |log| log.write_short(shared)).unwrap_or(false)

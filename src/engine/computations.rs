@@ -11,7 +11,7 @@
 use std::collections::HashMap;
 use std::panic::catch_unwind;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
@@ -25,6 +25,7 @@ use crate::error::EngineError;
 use crate::fork::Origin;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::KeyHash;
+use annulus_core::unpoisoned::Unpoisoned;
 use annulus_store::Absence;
 
 type Part = HashMap<KeyHash, Vec<Arc<Computation>>>;
@@ -90,7 +91,7 @@ pub(crate) struct Waiter<'c> {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock().unpoisoned()
 }
 
 impl Computations {

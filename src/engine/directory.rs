@@ -8,12 +8,13 @@ use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::error::EngineError;
 use crate::lock::DirectoryLock;
 use annulus_core::config::StoreConfig;
 use annulus_core::types::WallTime;
+use annulus_core::unpoisoned::Unpoisoned;
 use annulus_durability::layout::{
     ACKNOWLEDGED, DIRECTORY_MODE, LOCK, MARKER, METADATA, PAUSED, VALUES, VOID, check_formats, file_bytes,
     free_bytes, names_in, open_private,
@@ -93,7 +94,7 @@ impl Directory {
     }
 
     fn needed(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.needed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.needed.lock().unpoisoned()
     }
 
     fn record_name(&self, name: &str) {

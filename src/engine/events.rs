@@ -3,11 +3,12 @@
 //! Invariant: the store's list of events has no bound, so whoever may have added some collects them as soon as it has
 //! unlocked its shards.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use crate::listener::{EngineEvent, EventSender};
 use annulus_core::notification::{EventClasses, EventList, KeyEvent};
 use annulus_core::space::Space;
+use annulus_core::unpoisoned::Unpoisoned;
 use annulus_store::Store;
 
 pub(crate) struct Events {
@@ -35,7 +36,7 @@ impl Events {
     }
 
     fn collected(&self) -> MutexGuard<'_, Collected> {
-        self.collected.lock().unwrap_or_else(PoisonError::into_inner)
+        self.collected.lock().unpoisoned()
     }
 
     /// Takes the events that wait in the store.

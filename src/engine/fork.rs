@@ -8,10 +8,11 @@
 use std::io;
 use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use crate::config::engine::{FORK_PAUSE, FORK_WAIT_MAX};
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// Rises in the child of each `fork`.
 static GENERATION: AtomicU64 = AtomicU64::new(0);
@@ -76,12 +77,12 @@ impl Postponement {
 
     /// Has each child close its copy of this descriptor, and set `is_barred`. The child must never drop the owner.
     pub(crate) fn add_lock_file(&self, descriptor: RawFd, is_barred: Arc<AtomicBool>) {
-        LOCK_FILES.lock().unwrap_or_else(PoisonError::into_inner).push((descriptor, is_barred));
+        LOCK_FILES.lock().unpoisoned().push((descriptor, is_barred));
     }
 
     /// Takes that back, before the descriptor is closed.
     pub(crate) fn remove_lock_file(&self, descriptor: RawFd) {
-        LOCK_FILES.lock().unwrap_or_else(PoisonError::into_inner).retain(|(other, _)| *other != descriptor);
+        LOCK_FILES.lock().unpoisoned().retain(|(other, _)| *other != descriptor);
     }
 }
 

@@ -5,7 +5,7 @@
 //! Reads do none.
 
 use std::sync::atomic::{AtomicBool, Ordering, fence};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Mutex, MutexGuard, OnceLock, Weak};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
@@ -18,6 +18,7 @@ use crate::fork::Origin;
 use crate::log::Log;
 use crate::state::State;
 use annulus_core::types::WallTime;
+use annulus_core::unpoisoned::Unpoisoned;
 use annulus_store::defragmentation::AssistedPasses;
 use annulus_store::expiry::idle::{IDLE_PERIODS, IdlePass};
 use annulus_store::{Chore, Keeper, LockMode, Store, Swept};
@@ -66,7 +67,7 @@ impl Housekeeping {
     }
 
     fn aging(&self) -> Option<MutexGuard<'_, Aging>> {
-        self.aging.as_ref().map(|aging| aging.lock().unwrap_or_else(PoisonError::into_inner))
+        self.aging.as_ref().map(|aging| aging.lock().unpoisoned())
     }
 
     /// The time until the next step of a pass over idle keys is due.

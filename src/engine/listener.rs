@@ -5,13 +5,14 @@
 
 use std::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::{io, mem, thread};
 
 use bytes::Bytes;
 
 use crate::config::engine::{EVENT_BYTES, QUEUED_EVENT_BYTES_MAX};
 use crate::fork::Origin;
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// What a [listener](crate::EngineBuilder::listener) learns.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -72,14 +73,14 @@ struct Waiting {
 
 impl Queue {
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock().unpoisoned()
     }
 
     /// Waits for events, and takes all. Returns `None` when no more can come.
     fn take(&self) -> Option<Vec<EventWithValue>> {
         let is_idle = |waiting: &mut Waiting| waiting.events.is_empty() && !waiting.is_closed;
         let waiting = self.has_changed.wait_while(self.waiting(), is_idle);
-        let mut waiting = waiting.unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = waiting.unpoisoned();
         let mut events = mem::take(&mut waiting.events);
         waiting.bytes = 0;
         if waiting.dropped > 0 {

@@ -6,7 +6,7 @@
 //! written to them, and all writes are refused. The child of a `fork` takes none of the locks here.
 
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Instant;
 
 use crate::directory::Directory;
@@ -14,6 +14,7 @@ use crate::error::EngineError;
 use crate::fork::Origin;
 use annulus_core::config::Durability;
 use annulus_core::types::Timestamp;
+use annulus_core::unpoisoned::Unpoisoned;
 use annulus_durability::{BackgroundSync, Disk, Loaded, LogState, LogWriter, is_full, is_passing};
 use annulus_store::Store;
 
@@ -81,7 +82,7 @@ impl Log {
     }
 
     fn turn(&self) -> MutexGuard<'_, Turn> {
-        self.turn.lock().unwrap_or_else(PoisonError::into_inner)
+        self.turn.lock().unpoisoned()
     }
 
     /// Waits for the writer, and takes it, unless the caller's work `is_done` before.
@@ -95,7 +96,7 @@ impl Log {
                 return Ok(turn.writer.take());
             }
             turn.waiting += 1;
-            turn = self.turn_ended.wait(turn).unwrap_or_else(PoisonError::into_inner);
+            turn = self.turn_ended.wait(turn).unpoisoned();
             turn.waiting -= 1;
         }
         Ok(None)
@@ -201,7 +202,7 @@ impl Log {
     }
 
     fn write_and_sync(&self, store: &Store, is_awaited: bool) -> Result<(LogState, Timestamp), EngineError> {
-        let _syncing = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _syncing = self.syncing.lock().unpoisoned();
         let sync = self.with(store, |writer| {
             self.write(writer, store, self.durability == Durability::Always)?;
             self.begin_sync(writer, is_awaited)
@@ -235,7 +236,7 @@ impl Log {
     /// this.
     pub(crate) fn begin_segment(&self, store: &Store) -> Result<LogState, EngineError> {
         let prepared = self.with(store, |writer| Ok(writer.log_mut().next_segment()))?.prepare();
-        let _syncing = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _syncing = self.syncing.lock().unpoisoned();
         let (state, sync) = self.with(store, |writer| {
             writer.log_mut().switch_to(prepared?)?;
             let state = writer.log().state();

@@ -4,13 +4,14 @@
 //! its own one ends. Threads beyond [`METERED_THREADS_MAX`] share a further slot, and are counted as exactly.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
 use crossbeam::utils::CachePadded;
 
 use crate::config::engine::METERED_THREADS_MAX;
 use crate::statistics::{Latencies, Statistics};
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// Declares [`Operation`] from its variants, and the names of their methods.
 macro_rules! operations {
@@ -62,7 +63,7 @@ struct Slot {
 
 impl Slot {
     fn latencies(&self) -> MutexGuard<'_, [Option<Latencies>; NAMES.len()]> {
-        self.latencies.lock().unwrap_or_else(PoisonError::into_inner)
+        self.latencies.lock().unpoisoned()
     }
 }
 

@@ -6,9 +6,10 @@
 //! would block is left undone. Commands that only read begin without locks, and take
 //! copies of short values; they lock only the shards of the other keys.
 
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::MutexGuard;
 
 use crate::commit::{Commit, WrittenKey};
 use crate::config::program::{HELD_KEYS_MAX, PASSES_BEFORE_ALL_SHARDS, STEPS_ON_WORKER_MAX};

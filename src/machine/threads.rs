@@ -1,11 +1,12 @@
 //! The threads of a node. Every wait for another thread goes through this file, so that the simulator can run all of
 //! them on one.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 #[cfg(not(all(feature = "simulation", debug_assertions)))]
 pub use std::thread::{JoinHandle, Thread, current};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::simulate;
 #[cfg(all(feature = "simulation", debug_assertions))]
@@ -49,12 +50,11 @@ pub fn let_others_run() {
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     simulate!(kernel => loop {
         match mutex.try_lock() {
-            Ok(guard) => break guard,
-            Err(std::sync::TryLockError::Poisoned(error)) => break error.into_inner(),
-            Err(std::sync::TryLockError::WouldBlock) => kernel.sleep(Duration::from_micros(200)),
+            Some(guard) => break guard,
+            None => kernel.sleep(Duration::from_micros(200)),
         }
     });
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Runs `main`, and each of `helpers` on a thread of its own. Returns when all have ended.

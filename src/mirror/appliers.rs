@@ -10,9 +10,10 @@
 
 use std::collections::VecDeque;
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::config::mirror::{APPLIER_IDLE_MAX, APPLIERS_MAX, PART_RECORDS_MIN};
 use annulus_core::encoding::record::Record;
@@ -55,7 +56,7 @@ impl Job {
             shared.store.journal().collect(|| loader.apply_part(group, offsets))
         };
         let recorded: Vec<Records> = self.groups.iter().map(apply).collect();
-        let mut progress = lock(progress);
+        let mut progress = progress.lock();
         let (applied, jobs) = &mut *progress;
         applied[part].recorded.extend(recorded);
         applied[part].followed.join(loader.pause().0);
@@ -122,7 +123,7 @@ impl Appliers {
             shares.iter_mut().zip(offsets).for_each(|(share, own)| share.push((group.clone(), own)));
             // The threads work while further groups are divided.
             if records >= parts * PART_RECORDS_MIN || divided.peek().is_none() {
-                lock(&batch.progress).1 += parts;
+                batch.progress.lock().1 += parts;
                 records = 0;
                 for (part, share) in shares.iter_mut().enumerate() {
                     hand_out(
@@ -133,15 +134,15 @@ impl Appliers {
                 }
             }
         }
-        while lock(&batch.progress).1 > 0 {
+        while batch.progress.lock().1 > 0 {
             threads::park_timeout(APPLIER_IDLE_MAX);
         }
-        mem::take(&mut lock(&batch.progress).0)
+        mem::take(&mut batch.progress.lock().0)
     }
 }
 
 fn hand_out(desk: &Arc<Mutex<Desk>>, job: Job, part: usize) {
-    let mut own = lock(desk);
+    let mut own = desk.lock();
     own.jobs.push_back(job);
     let before = mem::replace(&mut own.thread, Presence::Busy);
     drop(own);
@@ -151,7 +152,7 @@ fn hand_out(desk: &Arc<Mutex<Desk>>, job: Job, part: usize) {
         Presence::Absent => {
             let own = Arc::clone(desk);
             if threads::spawn(&format!("apply-{part}"), move || work(&own, part)).is_err() {
-                let Desk { jobs, .. } = mem::take(&mut *lock(desk));
+                let Desk { jobs, .. } = mem::take(&mut *desk.lock());
                 jobs.into_iter().for_each(|job| job.run(part));
             }
         }
@@ -161,7 +162,7 @@ fn hand_out(desk: &Arc<Mutex<Desk>>, job: Job, part: usize) {
 /// Runs its jobs, until none has come for a while.
 fn work(desk: &Mutex<Desk>, part: usize) {
     loop {
-        let mut own = lock(desk);
+        let mut own = desk.lock();
         if let Some(job) = own.jobs.pop_front() {
             drop(own);
             job.run(part);
@@ -173,8 +174,4 @@ fn work(desk: &Mutex<Desk>, part: usize) {
             return;
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,7 +1,9 @@
 //! What a member of a mirror uses of its node.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::heartbeats::ToHeartbeats;
 use annulus_cluster::config::mirror::DISK_SILENCE_MAX;

@@ -32,8 +32,8 @@ mod showing_uses;
 mod succession;
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mio::Token;
@@ -57,6 +57,7 @@ use heartbeats::Peer;
 use host::Host;
 use link::StreamEnd;
 use member::Member;
+use parking_lot::Mutex;
 pub use readers::{Reader, follower_of};
 
 pub const WAKER: Token = Token(0);
@@ -117,7 +118,7 @@ impl Mirroring {
 
     /// Has a worker act for the member, and then write the group that it has made. Returns whether the member was free.
     fn act(&self, act: impl FnOnce(&mut Member)) -> bool {
-        let Ok(mut member) = self.member.try_lock() else { return false };
+        let Some(mut member) = self.member.try_lock() else { return false };
         let cut_before = member.last_cut();
         act(&mut member);
         let has_cut = member.last_cut() != cut_before;
@@ -128,8 +129,8 @@ impl Mirroring {
         drop(member);
         if write() {
             match self.member.try_lock() {
-                Ok(mut member) => member.commit(&self.host),
-                Err(_) => self.host.mirror().wake(),
+                Some(mut member) => member.commit(&self.host),
+                None => self.host.mirror().wake(),
             }
         }
         true

@@ -7,9 +7,10 @@
 //! follower of a mirror can keep a copy of its primary's cache.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::program::{CACHED_SCRIPT_BYTES_MAX, CACHED_SCRIPTS_MAX};
@@ -68,11 +69,11 @@ pub struct Update {
 
 impl Library {
     fn read(&self) -> RwLockReadGuard<'_, Cached> {
-        self.cached.read().unwrap_or_else(PoisonError::into_inner)
+        self.cached.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Cached> {
-        self.cached.write().unwrap_or_else(PoisonError::into_inner)
+        self.cached.write()
     }
 
     /// The present edition, after so many `flushes` of the space of scripts.

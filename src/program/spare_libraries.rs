@@ -6,7 +6,8 @@
 //! Invariant: this is a bounded cache. Each entry has one library in a Lua state of its own, and one user at a time.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::config::script::LOADED_BYTES_MAX;
 use crate::script::{Libraries, Sha};
@@ -24,7 +25,7 @@ fn bytes_of(entries: &VecDeque<(Sha, Box<Libraries>)>) -> usize {
 
 impl SpareLibraries {
     pub(crate) fn take(&self, sha: Sha) -> Option<Box<Libraries>> {
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock();
         let place = entries.iter().rposition(|entry| entry.0 == sha)?;
         entries.remove(place).map(|entry| entry.1)
     }
@@ -37,7 +38,7 @@ impl SpareLibraries {
         }
         // These are dropped after the lock is released.
         let mut dropped = Vec::new();
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock();
         entries.push_back((sha, libraries));
         while entries.len() > ENTRIES_MAX
             || entries.len() > 1 && bytes_of(&entries) > bytes_max.min(LOADED_BYTES_MAX)
@@ -48,6 +49,6 @@ impl SpareLibraries {
 
     /// The memory of the entries.
     pub fn bytes(&self) -> usize {
-        bytes_of(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        bytes_of(&self.0.lock())
     }
 }

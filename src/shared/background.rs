@@ -4,7 +4,7 @@
 //! never for a request. Its holder may still lose its core, so the calls that event loops repeat only try it. A report
 //! that finds it taken is dropped, which costs the budget one sample.
 
-use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
+use parking_lot::{Mutex, MutexGuard};
 
 use annulus_cluster::background::{Background, ClientTurns, Job};
 use annulus_core::types::Timestamp;
@@ -23,25 +23,19 @@ impl BackgroundBudget {
     }
 
     fn machine(&self) -> MutexGuard<'_, Background> {
-        self.machine.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn try_machine(&self) -> Option<MutexGuard<'_, Background>> {
-        match self.machine.try_lock() {
-            Ok(machine) => Some(machine),
-            Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
-            Err(TryLockError::WouldBlock) => None,
-        }
+        self.machine.lock()
     }
 
     /// When `job` may do its next piece: `now` means at once.
     pub fn next(&self, job: Job, now: Timestamp) -> Timestamp {
-        self.try_machine().map_or(now.after(SWEEP_PAUSE), |machine| machine.next(job, now))
+        self.machine.try_lock().map_or(now.after(SWEEP_PAUSE), |machine| machine.next(job, now))
     }
 
     /// Records that a piece of `job` took `worked_ns` nanoseconds until `now`; returns when the next one may follow.
     pub fn spent(&self, job: Job, now: Timestamp, worked_ns: u64) -> Timestamp {
-        self.try_machine().map_or(now.after(SWEEP_PAUSE), |mut machine| machine.spent(job, now, worked_ns))
+        self.machine
+            .try_lock()
+            .map_or(now.after(SWEEP_PAUSE), |mut machine| machine.spent(job, now, worked_ns))
     }
 
     /// The same for a job that must not be late, and goes on at once.
@@ -56,7 +50,7 @@ impl BackgroundBudget {
 
     /// Adds the turns of a worker since its last report; returns whether there may be background work.
     pub fn served(&self, now: Timestamp, turns: ClientTurns, objective_ns: u64) -> bool {
-        self.try_machine().is_none_or(|mut machine| machine.served(now, turns, objective_ns))
+        self.machine.try_lock().is_none_or(|mut machine| machine.served(now, turns, objective_ns))
     }
 
     /// The state for INFO and metrics.

@@ -8,9 +8,9 @@ mod key_order;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::Shared;
 use crate::channels::key_order::KeyOrder;
@@ -162,16 +162,16 @@ impl Channels {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Known> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner)
+        self.known.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Known> {
-        self.known.write().unwrap_or_else(PoisonError::into_inner)
+        self.known.write()
     }
 
     /// The inbox of a worker.
     pub fn inbox(&self, worker: usize) -> MutexGuard<'_, Inbox> {
-        self.inboxes[worker].lock().unwrap_or_else(PoisonError::into_inner)
+        self.inboxes[worker].lock()
     }
 
     /// Whether some worker has so many messages to deliver that other nodes must wait.
@@ -200,7 +200,7 @@ impl Channels {
     /// Keeps the other workers from posting their clients' messages meanwhile. On a node with all keys it has the
     /// latest moment at which a message was published.
     pub fn in_order(&self) -> MutexGuard<'_, Moment> {
-        self.order.lock().unwrap_or_else(PoisonError::into_inner)
+        self.order.lock()
     }
 
     /// Adds a message to the inboxes of these workers, where it stays until the group `awaited` is saved. Returns the
@@ -209,9 +209,7 @@ impl Channels {
         // The lock is held up to the last inbox, so that no later event of the key passes this one.
         let mut key_order = None;
         if let Some((hash, version)) = publication.change.filter(|_| !workers.is_empty())
-            && !key_order
-                .insert(self.key_order.lock().unwrap_or_else(PoisonError::into_inner))
-                .admits(hash, version)
+            && !key_order.insert(self.key_order.lock()).admits(hash, version)
         {
             self.on_dropped(1);
             return Vec::new();

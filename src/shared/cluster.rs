@@ -12,8 +12,10 @@ pub mod published_view;
 pub mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+use parking_lot::{Mutex, RwLock};
 
 use crate::background::BackgroundBudget;
 use crate::cluster::events::{ClusterEvent, ClusterEvents};
@@ -187,11 +189,11 @@ impl ClusterHandle {
 
     /// The present state.
     pub fn snapshot(&self) -> Arc<ClusterSnapshot> {
-        Arc::clone(&self.snapshot.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.snapshot.read())
     }
 
     pub fn set_snapshot(&self, snapshot: ClusterSnapshot) {
-        *self.snapshot.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(snapshot);
+        *self.snapshot.write() = Arc::new(snapshot);
     }
 
     /// Checks the handshake of a link for requests.
@@ -234,51 +236,51 @@ impl ClusterHandle {
     }
 
     pub fn record_link(&self, node: NodeNumber, up: bool) {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         let count = links.entry(node).or_default();
         *count = if up { *count + 1 } else { count.saturating_sub(1) };
         if up {
-            self.stopping.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
+            self.stopping.lock().remove(&node);
         } else {
             self.events.record(ClusterEvent::LinkLost);
         }
     }
 
     pub fn record_goodbye(&self, node: NodeNumber) {
-        self.stopping.lock().unwrap_or_else(PoisonError::into_inner).insert(node);
+        self.stopping.lock().insert(node);
     }
 
     /// Whether a node is out of reach although it has not said goodbye.
     pub fn misses(&self, node: NodeNumber) -> bool {
         seeded_bug!(StoppingNodeMissed => return !self.reaches(node));
-        !self.reaches(node) && !self.stopping.lock().unwrap_or_else(PoisonError::into_inner).contains(&node)
+        !self.reaches(node) && !self.stopping.lock().contains(&node)
     }
 
     /// Number of links to a node, of all workers.
     pub fn links(&self, node: NodeNumber) -> u64 {
-        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let links = self.links.lock();
         links.get(&node).copied().unwrap_or(0)
     }
 
     /// Records how much of its data a node has received, in thousandths.
     pub fn record_received(&self, node: NodeNumber, permille: u16) {
-        self.received.lock().unwrap_or_else(PoisonError::into_inner).insert(node, permille);
+        self.received.lock().insert(node, permille);
     }
 
     /// The same of all nodes that have told it.
     pub fn received(&self) -> BTreeMap<NodeNumber, u16> {
-        self.received.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.received.lock().clone()
     }
 
     /// Records whether a node does not answer on its link to a worker.
     pub fn record_silence(&self, node: NodeNumber, worker: usize, silent: bool) {
-        let mut all = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.silent.lock();
         _ = if silent { all.insert((node, worker)) } else { all.remove(&(node, worker)) };
     }
 
     /// Whether all workers reach a node, and it answers them.
     pub fn reaches(&self, node: NodeNumber) -> bool {
-        let silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
+        let silent = self.silent.lock();
         let is_silent = silent.range((node, 0)..=(node, usize::MAX)).next().is_some();
         !is_silent && self.links(node) >= self.workers().into()
     }

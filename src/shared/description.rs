@@ -6,7 +6,6 @@ pub mod sentinel;
 pub mod survey;
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 
 use crate::Shared;
 use crate::cluster::ClusterHandle;
@@ -97,7 +96,7 @@ pub fn describe(shared: &Shared, cluster: &ClusterHandle, now: Timestamp) -> Clu
         rebalance,
         paused: topology.paused,
         nodes: nodes.collect(),
-        rounds: cluster.rounds.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+        rounds: cluster.rounds.lock().clone(),
         mirror: mirror::describe_mirror(shared, topology),
     }
 }
@@ -138,7 +137,7 @@ pub fn describe_rounds(
     };
     let mut oldest: Vec<_> = sets.iter().collect();
     oldest.sort_by_key(|(_, set)| set.agreed_at);
-    *cluster.rounds.lock().unwrap_or_else(PoisonError::into_inner) = RoundsDescription {
+    *cluster.rounds.lock() = RoundsDescription {
         behind: behind.iter().filter_map(|(node, cells)| Some((name(node)?, *cells))).collect(),
         sets: oldest.into_iter().take(DESCRIBED_SETS_MAX).map(describe).collect(),
     };

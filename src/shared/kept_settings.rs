@@ -3,7 +3,8 @@
 //! Invariant: nothing that the node does depends on them.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use annulus_core::config::Eviction;
 
@@ -13,11 +14,11 @@ pub struct KeptSettings(Mutex<BTreeMap<&'static str, String>>);
 
 impl KeptSettings {
     pub fn get(&self, name: &str) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
+        self.0.lock().get(name).cloned()
     }
 
     pub fn set(&self, name: &'static str, text: String) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(name, text);
+        self.0.lock().insert(name, text);
     }
 
     /// The present policy of eviction, under the name with which CONFIG SET has chosen it.

@@ -12,7 +12,6 @@ pub mod sessions;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::messages::{ToWorker, wake_all};
 use annulus_cluster::mirror::Lease;
@@ -24,6 +23,7 @@ use annulus_reactor::net::mailbox::Mailbox;
 
 use awaited::AwaitedMembers;
 use handover::Handover;
+use parking_lot::Mutex;
 use sessions::MovingSessions;
 
 /// What the workers do with requests that need the primary.
@@ -134,10 +134,6 @@ pub struct MirrorHandle {
     mailbox: Mailbox<()>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl MirrorHandle {
     pub fn new(workers: usize, mailbox: Mailbox<()>) -> Self {
         let standing = Standing::Recovering;
@@ -224,14 +220,14 @@ impl MirrorHandle {
 
     /// The role, with that number.
     pub fn role(&self) -> (WorkerRole, u64) {
-        let role = lock(&self.role);
+        let role = self.role.lock();
         (*role, self.role_changes())
     }
 
     /// Changes the role, and wakes the workers. A worker may miss a role, but not [`WorkerRole::Waits`], which lasts
     /// until [all have adopted](Self::is_adopted) it, and which lies between serving and proxying clients.
     pub fn set_role(&self, new: WorkerRole, workers: &[Mailbox<ToWorker>]) {
-        let mut role = lock(&self.role);
+        let mut role = self.role.lock();
         *role = new;
         if new != WorkerRole::Waits {
             self.has_served.store(!matches!(new, WorkerRole::Passes(_)), Ordering::Relaxed);
@@ -279,19 +275,19 @@ impl MirrorHandle {
     }
 
     pub fn wish(&self) -> Option<MirrorChange> {
-        *lock(&self.wish)
+        *self.wish.lock()
     }
 
     /// Returns whether the wish is a new one.
     pub fn set_wish(&self, wish: Option<MirrorChange>) -> bool {
-        std::mem::replace(&mut *lock(&self.wish), wish) != wish
+        std::mem::replace(&mut *self.wish.lock(), wish) != wish
     }
 
     pub fn status(&self) -> MemberStatus {
-        lock(&self.status).clone()
+        self.status.lock().clone()
     }
 
     pub fn set_status(&self, status: MemberStatus) {
-        *lock(&self.status) = status;
+        *self.status.lock() = status;
     }
 }

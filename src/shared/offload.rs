@@ -4,9 +4,11 @@
 //! thread ends when no job waits. Each job belongs to a request that waits for it, which bounds their number.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
+
+use parking_lot::Mutex;
 
 use crate::Shared;
 use crate::messages::ToWorker;
@@ -57,12 +59,12 @@ impl Helpers {
     }
 
     pub fn take_interpreter(&self) -> Interpreter {
-        lock(&self.interpreters).pop().unwrap_or_default()
+        self.interpreters.lock().pop().unwrap_or_default()
     }
 
     /// Keeps an interpreter for a later job, unless there are enough.
     pub fn keep_interpreter(&self, interpreter: Interpreter) {
-        let mut kept = lock(&self.interpreters);
+        let mut kept = self.interpreters.lock();
         if kept.len() < SPARE_HELPERS {
             kept.push(interpreter);
         }
@@ -70,13 +72,13 @@ impl Helpers {
 
     /// Names a large command as the cause of locked shards, until the result is dropped.
     pub fn begin_commit<'h>(&'h self, command: &'h Arc<Culprit>) -> Committing<'h> {
-        lock(&self.committing).push(Arc::clone(command));
+        self.committing.lock().push(Arc::clone(command));
         Committing { helpers: self, command }
     }
 
     /// The large command that holds shards, if exactly one does.
     pub fn committing(&self) -> Option<Arc<Culprit>> {
-        if let [only] = &lock(&self.committing)[..] { Some(Arc::clone(only)) } else { None }
+        if let [only] = &self.committing.lock()[..] { Some(Arc::clone(only)) } else { None }
     }
 
     /// Whether a job of a ring's worker has ended since that has last asked.
@@ -92,7 +94,7 @@ pub struct Committing<'h> {
 
 impl Drop for Committing<'_> {
     fn drop(&mut self) {
-        lock(&self.helpers.committing).retain(|other| !Arc::ptr_eq(other, self.command));
+        self.helpers.committing.lock().retain(|other| !Arc::ptr_eq(other, self.command));
     }
 }
 
@@ -112,28 +114,24 @@ pub struct Offloaded<T> {
 impl<T> Offloaded<T> {
     /// Its result, if it has ended.
     pub fn take(&self) -> Option<T> {
-        lock(&self.slot).result.take()
+        self.slot.lock().result.take()
     }
 
     /// The same, and otherwise has the waker called when it has.
     pub fn poll(&self, waker: &Waker) -> Option<T> {
-        let mut slot = lock(&self.slot);
+        let mut slot = self.slot.lock();
         slot.waker = Some(waker.clone());
         slot.result.take()
     }
 
     /// Drops the job unless a helper has begun it, and returns whether it has done so.
     pub fn withdraw(&self, helpers: &Helpers) -> bool {
-        let mut jobs = lock(&helpers.jobs[self.pool as usize]);
+        let mut jobs = helpers.jobs[self.pool as usize].lock();
         let place = jobs.waiting.binary_search_by_key(&self.number, |(number, _)| *number);
         let job = place.ok().and_then(|place| jobs.waiting.remove(place));
         drop(jobs);
         job.is_some()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Shared {
@@ -167,12 +165,12 @@ impl Shared {
         then: impl FnOnce(&Self) + Send + 'static,
     ) -> Offloaded<T> {
         let slot = Arc::new(Mutex::new(Slot { result: None, waker: None }));
-        let mut jobs = lock(&self.helpers.jobs[pool as usize]);
+        let mut jobs = self.helpers.jobs[pool as usize].lock();
         jobs.last_number += 1;
         let offloaded = Offloaded { slot: Arc::clone(&slot), pool, number: jobs.last_number };
         let run = move |shared: &Arc<Self>| {
             let result = Some(job(shared));
-            let earlier = std::mem::replace(&mut *lock(&slot), Slot { result, waker: None });
+            let earlier = std::mem::replace(&mut *slot.lock(), Slot { result, waker: None });
             if let Some(waker) = earlier.waker {
                 waker.wake();
             }
@@ -194,7 +192,7 @@ impl Shared {
     /// Runs jobs until none waits.
     fn help(self: &Arc<Self>, pool: HelperPool) {
         loop {
-            let mut jobs = lock(&self.helpers.jobs[pool as usize]);
+            let mut jobs = self.helpers.jobs[pool as usize].lock();
             let Some((_, job)) = jobs.waiting.pop_front() else {
                 jobs.threads -= 1;
                 return;

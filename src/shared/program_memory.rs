@@ -6,8 +6,10 @@
 //! keeps the account: the caller decides whether a program waits, or begins again on a helper.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use annulus_protocol::node::budget::PROGRAM_POOL_SHARE;
 
@@ -26,7 +28,7 @@ struct Account {
 
 impl ProgramMemory {
     fn lock(&self) -> MutexGuard<'_, Account> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// An empty reservation.

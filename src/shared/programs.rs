@@ -1,7 +1,9 @@
 //! What the workers of a node share of programs: stored and running scripts, and figures of the local replica.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
 
 use crate::program_memory::ProgramMemory;
 use annulus_core::types::Timestamp;
@@ -22,10 +24,6 @@ struct Running {
     function: Option<RunningFunction>,
 }
 
-fn lock(all: &Mutex<Vec<Running>>) -> MutexGuard<'_, Vec<Running>> {
-    all.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// A program that SCRIPT KILL can end, until this is ended or dropped.
 ///
 /// Kills and ends take the same lock. So a kill either finds the program, which then learns of it at its end at the
@@ -42,7 +40,7 @@ impl RunningScript {
 
     /// Tells FUNCTION STATS and FUNCTION KILL which function the program is calling.
     pub fn set_function(&self, function: Option<RunningFunction>) {
-        if let Some(own) = lock(&self.all).iter_mut().find(|it| Arc::ptr_eq(&it.killer, &self.killer)) {
+        if let Some(own) = self.all.lock().iter_mut().find(|it| Arc::ptr_eq(&it.killer, &self.killer)) {
             own.function = function;
         }
     }
@@ -57,7 +55,7 @@ impl RunningScript {
 
 impl Drop for RunningScript {
     fn drop(&mut self) {
-        lock(&self.all).retain(|it| !Arc::ptr_eq(&it.killer, &self.killer));
+        self.all.lock().retain(|it| !Arc::ptr_eq(&it.killer, &self.killer));
     }
 }
 
@@ -99,22 +97,22 @@ impl Programs {
     }
 
     pub(crate) fn overdue_lock(&self) -> Option<(Vec<u8>, u64)> {
-        self.overdue_lock.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.overdue_lock.lock().clone()
     }
 
     pub fn set_overdue_lock(&self, lock: Option<(Vec<u8>, u64)>) {
-        *self.overdue_lock.lock().unwrap_or_else(PoisonError::into_inner) = lock;
+        *self.overdue_lock.lock() = lock;
     }
 
     pub fn begin_script(&self) -> RunningScript {
         let killer = Killer::default();
-        lock(&self.running).push(Running { killer: Arc::clone(&killer), function: None });
+        self.running.lock().push(Running { killer: Arc::clone(&killer), function: None });
         RunningScript { all: Arc::clone(&self.running), killer }
     }
 
     /// The function that has run longest.
     pub fn oldest_function(&self) -> Option<RunningFunction> {
-        lock(&self.running).iter().filter_map(|it| it.function.as_ref()).min_by_key(|it| it.since).cloned()
+        self.running.lock().iter().filter_map(|it| it.function.as_ref()).min_by_key(|it| it.since).cloned()
     }
 
     /// Has all running functions end; returns whether there are any.
@@ -129,7 +127,7 @@ impl Programs {
 
     fn kill(&self, is_meant: impl Fn(&Running) -> bool) -> bool {
         let mut has_any = false;
-        let all = lock(&self.running);
+        let all = self.running.lock();
         for running in all.iter().filter(|it| is_meant(it)) {
             running.killer.get_or_init(|| if running.function.is_some() { "FUNCTION" } else { "SCRIPT" });
             has_any = true;

@@ -6,8 +6,10 @@
 pub(crate) mod snapshot_requests;
 pub mod until_saved;
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::messages::{self, ToWorker};
 use crate::saving::snapshot_requests::SnapshotRequests;
@@ -266,7 +268,7 @@ impl Saving {
     /// Records what the process has loaded.
     pub fn set_loaded(&self, kept: KeptValues, group: u64) {
         self.loaded_group.store(group, Ordering::Relaxed);
-        *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = kept;
+        *self.kept.lock() = kept;
     }
 
     /// Records that what it has loaded must not be used.
@@ -276,22 +278,22 @@ impl Saving {
 
     /// What the process has loaded.
     pub fn kept(&self) -> KeptValues {
-        *self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.kept.lock()
     }
 
     /// Why it cannot trust what it has loaded, if so.
     pub fn doubt(&self) -> Option<Doubt> {
-        *self.doubt.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.doubt.lock()
     }
 
     /// Records that, before the process joins its cluster.
     pub fn set_doubt(&self, doubt: Doubt) {
-        *self.doubt.lock().unwrap_or_else(PoisonError::into_inner) = Some(doubt);
+        *self.doubt.lock() = Some(doubt);
     }
 
     /// Has the values on disk marked; returns whether that is done, or no next process would load them.
     pub fn mark(&self, mark: KeptValues) -> bool {
-        let mut marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marks = self.marks.lock();
         marks.1 = Some(mark);
         let is_done = marks.0 == marks.1 || self.durability() == Durability::None;
         drop(marks);
@@ -303,23 +305,23 @@ impl Saving {
 
     /// The mark that the values are to get.
     pub fn wanted_marker(&self) -> Option<KeptValues> {
-        let marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
+        let marks = self.marks.lock();
         marks.1.filter(|_| marks.0 != marks.1)
     }
 
     /// Has them marked again, because the setting has changed.
     pub fn mark_again(&self) {
-        self.marks.lock().unwrap_or_else(PoisonError::into_inner).0 = None;
+        self.marks.lock().0 = None;
     }
 
     /// The mark that they have.
     pub fn marked(&self) -> Option<KeptValues> {
-        self.marks.lock().unwrap_or_else(PoisonError::into_inner).0
+        self.marks.lock().0
     }
 
     /// Records that they have it.
     pub fn set_marked(&self, mark: KeptValues) {
-        self.marks.lock().unwrap_or_else(PoisonError::into_inner).0 = Some(mark);
+        self.marks.lock().0 = Some(mark);
     }
 
     /// Has an event loop write what waits for the log, or else the log writer. Returns whether the loop has saved it.

@@ -4,8 +4,9 @@
 //! clock, unless that clock was set back: the time then goes on a little slower, until the clock has caught up with it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use annulus_core::config::control::SLEW_SHARE;
 use annulus_core::types::{Timestamp, WallTime};
@@ -49,7 +50,7 @@ impl NodeTime {
 
     #[cold]
     fn slewed(&self, store: &Store, clock: Clock, wall: WallTime) -> WallTime {
-        let mut since = self.ahead_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut since = self.ahead_since.lock();
         let time = store.time();
         let now = clock.now();
         let elapsed = Duration::from_nanos(now.nanos_since(since.1));

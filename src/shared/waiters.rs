@@ -9,7 +9,6 @@ mod queue;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use crate::config::blocking::BUCKETS;
 use crate::config::metrics::AWAITED_COMPARED_MAX;
@@ -27,6 +26,7 @@ use annulus_protocol::message::peer::Kind;
 use annulus_store::key_locks::WakeLock;
 use annulus_store::{LiveCell, LockMode, Store};
 use notices::Notices;
+use parking_lot::Mutex;
 use queue::{Queue, Waking};
 
 /// A stored key and its hash.
@@ -81,8 +81,7 @@ impl Waiters {
         let mut most = Vec::<(Box<[u8]>, usize)>::new();
         let mut left = AWAITED_COMPARED_MAX;
         for bucket in self.buckets.iter().filter(|bucket| bucket.len.load(Ordering::Relaxed) > 0) {
-            for (key, queue) in bucket.queues.lock().unwrap_or_else(PoisonError::into_inner).iter().take(left)
-            {
+            for (key, queue) in bucket.queues.lock().iter().take(left) {
                 left -= 1;
                 let place = most.partition_point(|(_, waiters)| *waiters >= queue.len());
                 if place < count {
@@ -117,7 +116,7 @@ impl Waiters {
         if !adds && bucket.len.load(Ordering::Relaxed) == 0 {
             return false;
         }
-        let mut queues = bucket.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = bucket.queues.lock();
         let queue = match queues.get_mut(key) {
             Some(queue) => queue,
             None if adds => queues.entry(key.into()).or_default(),
@@ -159,7 +158,7 @@ impl Waiters {
     pub fn on_flush(&self, store: &Store, spaces: Spaces, notices: &mut Notices) {
         store.key_locks().begin_commit();
         for bucket in self.buckets.iter().filter(|bucket| bucket.len.load(Ordering::Relaxed) > 0) {
-            let mut queues = bucket.queues.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut queues = bucket.queues.lock();
             for (key, queue) in queues.iter_mut().filter(|(key, _)| spaces.contains(Space::of(key).0)) {
                 queue.on_change(None, false, &mut Waking { key, notices });
             }
@@ -308,7 +307,7 @@ impl Waiters {
     /// Removes the waiters that were not renewed in time.
     pub fn expire(&self, now: Timestamp, notices: &mut Notices) {
         for bucket in self.buckets.iter().filter(|bucket| bucket.len.load(Ordering::Relaxed) > 0) {
-            let mut queues = bucket.queues.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut queues = bucket.queues.lock();
             queues.retain(|key, queue| {
                 queue.expire(now, &mut Waking { key, notices });
                 !queue.is_empty()

@@ -2,7 +2,9 @@
 //!
 //! Invariant: a count that has ended never goes on, and no two counts of a process have the same id.
 
-use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::Weak;
+
+use parking_lot::{Mutex, MutexGuard};
 
 #[derive(Default)]
 pub struct WriteCount(Mutex<State>);
@@ -25,7 +27,7 @@ impl State {
 
 impl WriteCount {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// What tells the count that is on from earlier ones.

@@ -6,8 +6,8 @@
 
 mod assisted;
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::config::defragmentation::{
@@ -16,6 +16,7 @@ use crate::config::defragmentation::{
 use crate::config::purge::CHANGE_BYTES_MIN;
 use crate::{Defragmented, Defragmenter, SlabUsage, Store};
 use annulus_core::types::Timestamp;
+use annulus_core::unpoisoned::Unpoisoned;
 pub use assisted::AssistedPasses;
 
 /// The passes over a store.
@@ -65,7 +66,7 @@ impl Defragmentation {
             planner.measured = (now, unused_bytes.unwrap_or(0));
             self.hole_bytes.store(planner.usage.hole_bytes, Ordering::Relaxed);
         }
-        let pass = || self.pass.lock().unwrap_or_else(PoisonError::into_inner);
+        let pass = || self.pass.lock().unpoisoned();
         if has_ended {
             let last = std::mem::take(&mut *pass());
             planner.end(last.moved > 0 || last.has_skipped, now);

@@ -6,7 +6,8 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::harness::program;
 use annulus_testbed::SmallDisk;
@@ -90,7 +91,7 @@ pub fn former_release() -> PathBuf {
 pub fn note_unchecked(why: &str) {
     // The harness of tests has no hook at its end.
     static RUNNING: Mutex<Option<Child>> = Mutex::new(None);
-    let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut running = RUNNING.lock();
     let start =
         || Command::new("sh").args(["-c", REPORTER]).stdin(Stdio::piped()).spawn().expect("sh starts");
     let input = running.get_or_insert_with(start).stdin.as_mut().expect("it was piped");

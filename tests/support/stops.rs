@@ -7,9 +7,11 @@
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::os::unix::thread::JoinHandleExt;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 use std::thread::JoinHandle;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// The ends of the thread that is stopped, and of the one that stops it.
 static SOCKETS: LazyLock<(UnixStream, UnixStream)> = LazyLock::new(|| {
@@ -33,7 +35,7 @@ pub fn while_stopped<T, R>(
     work: impl FnOnce() -> R,
 ) -> (R, bool) {
     static ALONE: Mutex<()> = Mutex::new(());
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let _alone = ALONE.lock();
     let (mut theirs, mut own, mut said) = (&SOCKETS.0, &SOCKETS.1, [0]);
     theirs
         .set_read_timeout(Some(time_max))

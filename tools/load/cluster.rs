@@ -6,14 +6,15 @@
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use annulus_protocol::codec::resp::slot::SLOTS;
 
 use crate::load::dialect::Redirection;
-use crate::load::locked;
 use crate::load::shards::{Shards, node_name};
 use crate::resp::{Connection, Reply};
 use crate::targets::{Login, Target};
@@ -81,7 +82,7 @@ impl Cluster {
         });
         let failed = |why: String| format!("--cluster: {why}");
         let shards = cluster.shards(FIRST_PATIENCE).map_err(failed)?;
-        *locked(&cluster.map) =
+        *cluster.map.lock() =
             cluster.numbered(&shards).ok_or_else(|| failed("it has too many primaries".to_owned()))?;
         let primaries = cluster.resolve_all(&shards).map_err(failed)?;
         let tracked = Arc::downgrade(&cluster);
@@ -98,7 +99,7 @@ impl Cluster {
     }
 
     pub(crate) fn map(&self) -> SlotMap {
-        locked(&self.map).clone()
+        self.map.lock().clone()
     }
 
     /// A number that changes whenever the cluster was asked.
@@ -113,19 +114,19 @@ impl Cluster {
     }
 
     pub(crate) fn names(&self) -> Vec<String> {
-        locked(&self.names).clone()
+        self.names.lock().clone()
     }
 
     /// The number of the node to which the node `asked` has redirected.
     pub(crate) fn number_of(&self, host: &str, port: &str, asked: usize) -> Option<usize> {
-        let mut names = locked(&self.names);
+        let mut names = self.names.lock();
         let name = node_name(host, port, &names[asked])?;
         number(&mut names, &name)
     }
 
     /// The present address of the node with this number.
     pub(crate) fn node(&self, number: usize) -> Result<Target, String> {
-        let name = locked(&self.names)[number].clone();
+        let name = self.names.lock()[number].clone();
         self.resolve(&name)
     }
 
@@ -155,7 +156,7 @@ impl Cluster {
 
     /// The reply of the node that has answered last, or else of the next one that answers.
     fn shards(&self, patience: Duration) -> Result<Shards, String> {
-        let mut asking = locked(&self.asking);
+        let mut asking = self.asking.lock();
         let mut nodes = asking.nodes.clone();
         let turn = asking.turn % nodes.len().max(1);
         nodes.rotate_left(turn);
@@ -181,7 +182,7 @@ impl Cluster {
     }
 
     fn numbered(&self, shards: &Shards) -> Option<SlotMap> {
-        let mut names = locked(&self.names);
+        let mut names = self.names.lock();
         let primaries: Vec<usize> =
             shards.primaries.iter().map(|name| number(&mut names, name)).collect::<Option<_>>()?;
         drop(names);
@@ -192,13 +193,13 @@ impl Cluster {
     fn refresh(&self, is_doubted: bool) {
         if is_doubted {
             // The node that was asked may be cut off from the others.
-            let mut asking = locked(&self.asking);
+            let mut asking = self.asking.lock();
             asking.open = None;
             asking.turn += 1;
         }
         let asked_at = Instant::now();
         let map = self.shards(PATIENCE).ok().and_then(|shards| self.numbered(&shards));
-        *locked(&self.map) = SlotMap { asked_at, ..map.unwrap_or_else(|| self.map()) };
+        *self.map.lock() = SlotMap { asked_at, ..map.unwrap_or_else(|| self.map()) };
         self.version.fetch_add(1, Ordering::Release);
     }
 }

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use crate::load::counters::Counters;
 use crate::load::dialect::Outcome;
-use crate::load::locked;
 use crate::load::pool::StagePlan;
 use crate::load::process::{Moment, Unreadable};
 use crate::load::settings::Settings;
@@ -109,5 +108,5 @@ fn is_lost(stage_plan: &StagePlan, sum: &Counters) -> bool {
 fn recycle(stage: &Stage<'_>, spare: Option<Counters>) {
     let Some(mut spare) = spare else { return };
     spare.clear();
-    locked(stage.spares).push(spare);
+    stage.spares.lock().push(spare);
 }

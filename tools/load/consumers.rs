@@ -6,7 +6,7 @@
 mod consumer;
 
 use std::io::{self, Write};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -14,12 +14,12 @@ use hdrhistogram::Histogram;
 
 use crate::load::command::Template;
 use crate::load::counters::{histogram, latency_us};
-use crate::load::locked;
 use crate::load::settings::Settings;
 use crate::load::stage::Loss;
 use crate::report::Delivery;
 use crate::resp::Reply;
 use consumer::Team;
+use parking_lot::Mutex;
 
 /// A stamp is a tag, and nanoseconds in so many hexadecimal digits.
 const DIGITS: usize = 16;
@@ -52,7 +52,7 @@ impl Stamps {
 
     /// Replaces `stamp` by that of a request which is `due` at this time.
     pub(crate) fn make(&self, due: Instant, stamp: &mut Vec<u8>) {
-        let mut tally = locked(&self.tally);
+        let mut tally = self.tally.lock();
         tally.produced += u64::from(due >= tally.count_from);
         stamp.clear();
         // Writing to a vector cannot fail.
@@ -69,7 +69,7 @@ impl Stamps {
         let nanos = |rest: &str| u64::from_str_radix(rest.get(..DIGITS)?, 16).ok();
         for due in reply.text().split(&self.tag).skip(1).filter_map(nanos) {
             let due = self.origin + Duration::from_nanos(due);
-            let mut tally = locked(&self.tally);
+            let mut tally = self.tally.lock();
             tally.heard_at = now;
             if due >= tally.count_from {
                 tally.latency_ns.saturating_record((now - due).as_nanos() as u64);
@@ -104,13 +104,13 @@ impl Consumers {
 
     /// Moves their lost connections to `losses`, and the servers of the replaced ones to `replaced`.
     pub(crate) fn take_losses(&self, losses: &mut Vec<Loss>, replaced: &mut Vec<usize>) {
-        losses.append(&mut locked(&self.team.losses));
-        replaced.append(&mut locked(&self.team.replaced));
+        losses.append(&mut self.team.losses.lock());
+        replaced.append(&mut self.team.replaced.lock());
     }
 
     /// Begins a stage whose measurement starts at `count_from`.
     pub(crate) fn begin(&self, count_from: Instant) {
-        let mut tally = locked(&self.stamps.tally);
+        let mut tally = self.stamps.tally.lock();
         tally.count_from = count_from;
         tally.produced = 0;
         tally.latency_ns.reset();
@@ -120,7 +120,7 @@ impl Consumers {
     pub(crate) fn end(&self, patience: Duration) -> io::Result<Delivery> {
         let ended_at = Instant::now();
         loop {
-            let mut tally = locked(&self.stamps.tally);
+            let mut tally = self.stamps.tally.lock();
             tally.failure.take().map_or(Ok(()), Err)?;
             let produced = tally.produced;
             let received = tally.latency_ns.len();

@@ -6,10 +6,10 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::load::locked;
+use parking_lot::Mutex;
+
 use crate::load::parts::Share;
 
 /// The growing set of keys, shared by all connections. Indexes are relative to the first key.
@@ -37,7 +37,7 @@ impl Inserts {
 
     /// The insert of `index` was answered or has failed.
     pub(crate) fn settle(&self, index: u64) {
-        let mut early = locked(&self.early);
+        let mut early = self.early.lock();
         early.push(Reverse(index));
         let mut answered = self.answered.load(Ordering::Relaxed);
         while early.peek() == Some(&Reverse(answered)) {

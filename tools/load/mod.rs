@@ -92,7 +92,6 @@ use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::process::ExitCode;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::report::{Against, Report};
 use crate::targets::without_logins;
@@ -317,10 +316,6 @@ fn json(report: &Report) -> io::Result<String> {
 
 /// Takes a lock, even if a thread has panicked while holding it.
 #[inline]
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn fail(cause: &dyn Display, code: u8) -> ExitCode {
     eprintln!("annulus-load: {cause}");
     ExitCode::from(code)

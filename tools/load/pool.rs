@@ -6,11 +6,12 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::report::{Phase, TargetLoss};
+use parking_lot::Mutex;
 use thiserror::Error;
 
 use crate::load::collect::{Collected, collect};

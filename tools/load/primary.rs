@@ -7,11 +7,12 @@ mod mirror;
 mod sentinel;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::load::locked;
+use parking_lot::Mutex;
+
 use crate::readable::printable;
 use crate::targets::Target;
 pub(crate) use mirror::Mirror;
@@ -118,7 +119,7 @@ impl PrimaryFinder {
     /// a connection. Threads that want it together share one question.
     pub(crate) fn resolve(&self, trusts: bool) -> Result<Found, String> {
         let wanted_at = Instant::now();
-        let mut search = locked(&self.search);
+        let mut search = self.search.lock();
         if let Some((asked_at, has_trusted, found)) = &search.last
             && *asked_at >= wanted_at
             && (trusts || !has_trusted)
@@ -129,7 +130,7 @@ impl PrimaryFinder {
         let before = self.current();
         let is_trusted = trusts && search.last.as_ref().is_none_or(|(.., found)| found.is_ok());
         let found = search.round(&*self.discovery, is_trusted.then_some(&before), PATIENCE).map(|server| {
-            *locked(&self.current) = server.clone();
+            *self.current.lock() = server.clone();
             let change = u64::from(server.address != before.address);
             Found { server, generation: self.generation.fetch_add(change, Ordering::Relaxed) + change }
         });
@@ -138,7 +139,7 @@ impl PrimaryFinder {
 
     /// The last primary that was found.
     pub(crate) fn current(&self) -> Target {
-        locked(&self.current).clone()
+        self.current.lock().clone()
     }
 
     pub(crate) fn generation(&self) -> u64 {
@@ -205,7 +206,7 @@ impl Search {
 fn watch(watched: &Weak<PrimaryFinder>) {
     while let Some(finder) = watched.upgrade() {
         let discovery = Arc::clone(&finder.discovery);
-        let node = locked(&finder.search).nodes[0].clone();
+        let node = finder.search.lock().nodes[0].clone();
         let primary = finder.current();
         drop(finder);
         let began = Instant::now();

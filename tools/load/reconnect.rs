@@ -5,13 +5,13 @@
 //! to ask again.
 
 use std::io;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::{self, Scope};
 use std::time::Duration;
 
 use mio::{Registry, Token, Waker};
+use parking_lot::Mutex;
 
 use crate::Protocol;
 use crate::load::connection::Connection;
@@ -20,7 +20,6 @@ use crate::load::distribution::Stream;
 use crate::load::explain::Explainer;
 use crate::load::greeting::{Unwelcome, connect};
 use crate::load::locator::Locator;
-use crate::load::locked;
 use crate::load::primary::Found;
 use crate::load::settings::Settings;
 use crate::resp::{self, Reply};
@@ -130,7 +129,7 @@ impl<D: Dialect> Openers<'_, D> {
 
     /// Waits for a missing connection; `None` once the stage is over.
     fn next(&self) -> Option<Missing> {
-        let missing = locked(&self.reconnector.missing);
+        let missing = self.reconnector.missing.lock();
         while !self.over.load(Ordering::Relaxed) {
             if let Ok(next) = missing.recv_timeout(PAUSE) {
                 return Some(next);

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::load::locked;
+use parking_lot::Mutex;
+
 use crate::load::summary::overlaps;
 use crate::report::{Outage, Phase, ShardOutage, Slice};
 
@@ -68,7 +68,7 @@ impl Served {
 
     #[cold]
     fn keep(&self, from_ns: u64, gap_ns: u64) {
-        let mut gaps_ns = locked(&self.gaps_ns);
+        let mut gaps_ns = self.gaps_ns.lock();
         gaps_ns.insert((gap_ns, from_ns));
         if gaps_ns.len() > GAPS_MAX {
             gaps_ns.pop_first();
@@ -80,7 +80,7 @@ impl Served {
         let [from_ns, until_ns] = [pause.start, pause.end]
             .map(|at| at.saturating_duration_since(self.count_from).as_nanos() as u64);
         if worker < self.workers && from_ns < until_ns {
-            let mut pauses_ns = locked(&self.pauses_ns);
+            let mut pauses_ns = self.pauses_ns.lock();
             pauses_ns.insert((until_ns - from_ns, from_ns, worker));
             if pauses_ns.len() > PAUSES_MAX {
                 pauses_ns.pop_first();
@@ -90,7 +90,7 @@ impl Served {
 
     /// The times in which at least so many `workers` have paused, in their order.
     fn paused(&self, workers: usize) -> Vec<Outage> {
-        let pauses_ns = locked(&self.pauses_ns);
+        let pauses_ns = self.pauses_ns.lock();
         overlaps(pauses_ns.iter().map(|&(length_ns, from_ns, _)| time((length_ns, from_ns))), workers)
     }
 
@@ -103,7 +103,7 @@ impl Served {
     pub(crate) fn outages(&self, phase: &Phase) -> Vec<Outage> {
         let end_ns = (phase.duration_ms * 1e6) as u64;
         let last_ns = self.last_ns.load(Ordering::Relaxed);
-        let gaps_ns = locked(&self.gaps_ns);
+        let gaps_ns = self.gaps_ns.lock();
         let tail = (end_ns.saturating_sub(last_ns), last_ns);
         let within = |(gap_ns, from_ns): (u64, u64)| (gap_ns.min(end_ns.saturating_sub(from_ns)), from_ns);
         let has_served = phase.operations > phase.errors;

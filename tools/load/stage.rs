@@ -3,9 +3,11 @@
 //! Invariant: a request belongs to the measurement if it was due within it, whenever its reply comes.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::load::connection::Broken;
 use crate::load::counters::{Counters, Shape};

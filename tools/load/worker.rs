@@ -30,7 +30,6 @@ use crate::load::connection::{Broken, Connection, Kind, Read, ReadBuffer, Times,
 use crate::load::counters::{Counters, Shape};
 use crate::load::dialect::{Dialect, Outcome};
 use crate::load::explain::Absences;
-use crate::load::locked;
 use crate::load::plan::{Plan, Requests};
 use crate::load::reconnect::{Reconnector, Replacements};
 use crate::load::routes::Route;
@@ -421,7 +420,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
         let passed = (now - stage.count_from).as_nanos() / stage.interval.as_nanos().max(1);
         let number = u32::try_from(passed).unwrap_or(u32::MAX - 1);
         if self.counting {
-            let spare = locked(stage.spares).pop();
+            let spare = stage.spares.lock().pop();
             let room = spare.unwrap_or_else(|| Counters::new(stage.shape));
             let counters = std::mem::replace(&mut self.counters, room);
             self.widen_counters();

@@ -5,9 +5,11 @@
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Weak;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, Weak};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::relay::{Direction, LOOK_PAUSE, Passage, join};
 
@@ -55,7 +57,7 @@ impl Passages {
     }
 
     fn table(&self) -> MutexGuard<'_, Vec<Passage>> {
-        self.table.lock().expect("only nodes of the cluster are named")
+        self.table.lock()
     }
 
     fn resets_of(&self, caller: Option<usize>, node: usize) -> u64 {

@@ -6,8 +6,9 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::clock::pause;
 use annulus_machine::log_queue::{AuditRoom, count_dropped_line, set_audit_room};
@@ -95,7 +96,7 @@ static IS_DRAINED: Condvar = Condvar::new();
 
 /// No thread waits for a pipe or a disk while it holds this lock.
 fn lines() -> MutexGuard<'static, Lines> {
-    LINES.lock().unwrap_or_else(PoisonError::into_inner)
+    LINES.lock()
 }
 
 /// Queues a line, and never waits.
@@ -111,14 +112,16 @@ pub(super) fn push(priority: Priority, line: Vec<u8>) {
 
 /// Waits until all lines are written, for at most `timeout`.
 pub(super) fn drain(timeout: Duration) {
-    drop(IS_DRAINED.wait_timeout_while(lines(), timeout, |it| it.droppable_bytes + it.kept_bytes > 0));
+    IS_DRAINED.wait_while_for(&mut lines(), |it| it.droppable_bytes + it.kept_bytes > 0, timeout);
 }
 
 /// Writes the lines until the process ends. `report_gap` logs how many were dropped.
 pub(super) fn write_all(report_gap: fn(u64)) {
     loop {
-        let next = HAS_LINES.wait_while(lines(), |lines| lines.waiting.is_empty());
-        let next = next.unwrap_or_else(PoisonError::into_inner).waiting.pop_front();
+        let mut queued = lines();
+        HAS_LINES.wait_while(&mut queued, |lines| lines.waiting.is_empty());
+        let next = queued.waiting.pop_front();
+        drop(queued);
         let Some((priority, line)) = next else { continue };
         if write(&line).is_err() {
             // A log that is closed, or whose disk is full, must not stop the node.

@@ -6,8 +6,10 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use annulus_backup::FileDraft;
 
@@ -37,7 +39,7 @@ impl BytesAhead {
     }
 
     fn lock(&self) -> MutexGuard<'_, AheadState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Adds as many of the bytes as have room, in the ring and on the disk, and returns their number.
@@ -72,8 +74,7 @@ impl BytesAhead {
     /// Whether a read returns at once, after at most so long a wait.
     pub(super) fn is_readable(&self, patience: Duration) -> bool {
         let is_empty = |state: &mut AheadState| state.added == state.taken && state.end.is_none();
-        let waited = self.has_grown.wait_timeout_while(self.lock(), patience, is_empty);
-        !waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
+        !self.has_grown.wait_while_for(&mut self.lock(), is_empty, patience).timed_out()
     }
 }
 

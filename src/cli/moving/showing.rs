@@ -3,10 +3,11 @@
 //! Invariant: the target is called in step only by offsets of a history that the source has confirmed.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use bytesize::ByteSize;
+use parking_lot::Mutex;
 use serde_json::json;
 
 use super::position::must_begin_again;
@@ -73,12 +74,12 @@ impl Shown {
 
     pub(super) fn enter(&self, phase: Phase) {
         self.done.store(0, Ordering::Relaxed);
-        *self.phase.lock().unwrap_or_else(PoisonError::into_inner) = phase;
+        *self.phase.lock() = phase;
     }
 
     /// Shows the progress, and fails if the operator interrupts.
     pub(super) fn show(&self, progress: &mut Progress, lag: &mut Lag) -> Result<(), CliError> {
-        let phase = *self.phase.lock().unwrap_or_else(PoisonError::into_inner);
+        let phase = *self.phase.lock();
         let done = self.done.load(Ordering::Relaxed);
         let size = |bytes| ByteSize(bytes).display().iec();
         let shown = match phase {

@@ -3,8 +3,7 @@
 //! Invariant: a shard is known by its slots, so its primary may change. If the slots change, keys may have gone to a
 //! server that nobody follows, and the import cannot go on.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::{Mutex, MutexGuard};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::position::Standing;
@@ -47,7 +46,7 @@ impl SourceShards {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Server>> {
-        self.primaries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.primaries.lock()
     }
 
     pub(super) fn all(&self) -> Vec<Server> {

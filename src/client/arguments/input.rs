@@ -8,7 +8,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// Maximum length of a file. A bundle of all public authorities has a quarter of this.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -21,7 +22,7 @@ static PIPES: Mutex<BTreeMap<PathBuf, Vec<u8>>> = Mutex::new(BTreeMap::new());
 
 /// The bytes of a file as they are.
 pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
-    let mut pipes = PIPES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut pipes = PIPES.lock();
     if let Some(bytes) = pipes.get(path) {
         return Ok(bytes.clone());
     }

@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::config::control::{JOINING_SILENCE_MAX, PROBE_TIMEOUT};
 use crate::waiting::callers;
@@ -77,7 +78,7 @@ pub(super) struct Callers<'l> {
 
 impl Callers<'_> {
     pub(super) fn heard(&self) -> MutexGuard<'_, Heard> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.heard.lock()
     }
 
     /// Answers the leader, which checks whether this process is reachable, and other processes that have connected.

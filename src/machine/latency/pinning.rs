@@ -4,9 +4,10 @@
 //! new thread inherits the cores of its parent, so one that a worker starts must [`leave_worker_core`].
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, OnceLock};
+use std::sync::OnceLock;
 use std::{fs, io, thread};
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::process::{Pid, getpid};
 use rustix::thread::{CpuSet, gettid, sched_getaffinity, sched_setaffinity};

@@ -1,8 +1,10 @@
 //! Handles of threads that are real or simulated, with the methods of `std::thread` that a node uses.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread;
+
+use parking_lot::Mutex;
 
 use super::{Handle, issuer, kernel};
 
@@ -24,7 +26,7 @@ pub(crate) fn spawn<T: Send + 'static>(
     let slot = Arc::clone(&result);
     let run = move || {
         let ended = run();
-        *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(ended);
+        *slot.lock() = Some(ended);
     };
     Ok(JoinHandle::Simulated(kernel.spawn(Box::new(run)), result))
 }
@@ -49,7 +51,7 @@ impl<T> JoinHandle<T> {
             Self::Real(thread) => thread.join(),
             Self::Simulated(thread, result) => {
                 issuer().join(thread);
-                let result = result.lock().unwrap_or_else(PoisonError::into_inner).take();
+                let result = result.lock().take();
                 result.ok_or_else(|| Box::new("its process was killed") as _)
             }
         }

@@ -1,8 +1,9 @@
 //! The identity of a node: its certificate, and the authorities whose nodes and clients it accepts.
 
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, UnbufferedClientConnection};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -135,14 +136,14 @@ impl Identity {
     }
 
     fn credentials(&self) -> Arc<Credentials> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.read())
     }
 
     /// Makes this identity and its clones use the certificate and the authorities of another. Existing sessions stay,
     /// but cannot be resumed.
     pub fn renew(&self, renewed: &Self) {
         let renewed = renewed.credentials();
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = renewed;
+        *self.0.write() = renewed;
     }
 
     /// When the first certificate of the operator's chain expires, up to its root, in seconds since 1970; `None` with a

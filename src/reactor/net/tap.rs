@@ -4,7 +4,9 @@
 //! TLS, so the client can count the same.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::net::stream::Read;
 use annulus_core::types::Timestamp;
@@ -17,12 +19,12 @@ pub struct Recording(Arc<Mutex<Vec<u8>>>);
 
 impl Recording {
     pub fn add(&self, record: &TraceRecord) {
-        record.encode(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        record.encode(&mut self.0.lock());
     }
 
     /// Passes the records on, and forgets them.
     pub fn drain(&self, take: impl FnOnce(&[u8])) {
-        let mut records = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut records = self.0.lock();
         take(&records);
         records.clear();
     }

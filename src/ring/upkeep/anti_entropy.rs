@@ -3,7 +3,6 @@
 //! Invariant: a turn contains at most one step for the local replica, which takes about a millisecond. Steps wait until
 //! the budget for background work allows them, unless a replica is crowded.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use crate::coordinating::operations::Operations;
@@ -101,7 +100,7 @@ impl Rounds {
         };
         if let Some(machine) = self.machine.as_ref().filter(is_due) {
             self.described_at = now;
-            *cluster.hindering.lock().unwrap_or_else(PoisonError::into_inner) = machine.hindering();
+            *cluster.hindering.lock() = machine.hindering();
             describe_rounds(cluster, now, machine.sets(), view, store);
         }
     }

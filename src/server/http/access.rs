@@ -4,7 +4,6 @@
 //! only if any client of this machine may read them. Nothing is remembered, so a stream can ask again for each event.
 
 use std::net::IpAddr;
-use std::sync::PoisonError;
 
 use hyper::header::{AUTHORIZATION, HOST};
 use hyper::{HeaderMap, Response, StatusCode};
@@ -52,7 +51,7 @@ impl Endpoint {
     /// What a request with these headers may see of the console and its data.
     pub(super) fn access(&self, headers: &HeaderMap) -> Result<Access, Denied> {
         let Some(tokens) = &self.tokens else { return self.access_without_tokens(headers) };
-        let tokens = tokens.read().unwrap_or_else(PoisonError::into_inner);
+        let tokens = tokens.read();
         let given = headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
         let is_given = |token: &str| given.is_some_and(|given| given.ct_eq(token.as_bytes()).into());
         if is_given(&tokens.metrics) {

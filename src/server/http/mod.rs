@@ -16,7 +16,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use http_body_util::channel::Channel;
 use http_body_util::{Either, Full};
@@ -36,6 +36,7 @@ use tokio::task::AbortHandle;
 
 use access::{Access, Denied};
 use console::Updates;
+use parking_lot::{Mutex, RwLock};
 
 use crate::config::metrics::{HTTP_CONNECTIONS_MAX, HTTP_HEADER_TIMEOUT};
 use annulus_core::space::Space;
@@ -119,7 +120,7 @@ impl HttpPort {
         let tokens = self.tokens.clone();
         move |renewed| {
             if let Some(tokens) = &tokens {
-                *tokens.write().unwrap_or_else(PoisonError::into_inner) = renewed;
+                *tokens.write() = renewed;
             }
         }
     }
@@ -139,7 +140,7 @@ impl Source {
         match self.endpoint.get() {
             Some(endpoint) => endpoint.answer(request).await,
             None => {
-                let status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
+                let status = self.status.lock();
                 health::starting(&status, request.uri().path() == "/livez")
             }
         }

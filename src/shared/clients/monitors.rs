@@ -5,8 +5,10 @@
 
 use std::mem;
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use annulus_command::config::monitor::{ALL_BACKLOGS_BYTES_MAX, BACKLOG_BYTES_MAX, MONITORS_MAX};
 
@@ -33,7 +35,7 @@ pub struct Monitor {
 
 impl Monitor {
     pub fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+        self.backlog.lock()
     }
 
     pub fn take(&self) -> Backlog {
@@ -54,7 +56,7 @@ pub struct Monitors {
 
 impl Monitors {
     fn all(&self) -> RwLockReadGuard<'_, Vec<Arc<Monitor>>> {
-        self.all.read().unwrap_or_else(PoisonError::into_inner)
+        self.all.read()
     }
 
     /// Whether the node has a monitor, or its primary has.
@@ -78,7 +80,7 @@ impl Monitors {
 
     /// Adds a connection of a worker; returns `None` if there are too many.
     pub fn add(&self, worker: u16, sample: NonZeroU32) -> Option<Arc<Monitor>> {
-        let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.all.write();
         let monitor = Arc::new(Monitor { worker, sample, backlog: Mutex::default() });
         (all.len() < MONITORS_MAX).then(|| all.push(Arc::clone(&monitor)))?;
         self.count.store(all.len(), Ordering::Relaxed);
@@ -86,7 +88,7 @@ impl Monitors {
     }
 
     pub fn remove(&self, monitor: &Arc<Monitor>) {
-        let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.all.write();
         all.retain(|other| !Arc::ptr_eq(other, monitor));
         self.count.store(all.len(), Ordering::Relaxed);
     }

@@ -5,10 +5,11 @@
 
 use std::mem;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use crossbeam::atomic::AtomicCell;
 use crossbeam::utils::CachePadded;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::config::balancing::LOAD_AGE_MAX;
 use crate::session::Session;
@@ -84,6 +85,6 @@ impl Moves {
     }
 
     fn arrivals(&self, worker: usize) -> MutexGuard<'_, Vec<Arrival>> {
-        self.places[worker].arrivals.lock().unwrap_or_else(PoisonError::into_inner)
+        self.places[worker].arrivals.lock()
     }
 }

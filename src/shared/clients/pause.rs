@@ -4,10 +4,11 @@
 //! of a node with a pause look at this state, so other requests pay nothing for it. Without a pause no worker takes a
 //! lock here, so none waits for another that has lost its core.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crossbeam::atomic::AtomicCell;
+use parking_lot::{Mutex, MutexGuard};
 
 use annulus_core::types::Timestamp;
 use annulus_machine::log_queue::{AuditRoom, audit_room};
@@ -40,7 +41,7 @@ pub struct ClientPause {
 
 impl ClientPause {
     fn state(&self) -> MutexGuard<'_, Option<(Paused, Timestamp)>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn state_if_set(&self) -> Option<MutexGuard<'_, Option<(Paused, Timestamp)>>> {
@@ -71,7 +72,7 @@ impl ClientPause {
     /// The command that has begun the present pause. A request asks when it begins to wait, because the pause has ended
     /// when it goes on.
     pub fn culprit(&self) -> Option<Arc<Culprit>> {
-        self.culprit.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.culprit.lock().clone()
     }
 
     pub fn waiting(&self) -> u64 {
@@ -88,7 +89,7 @@ impl ClientPause {
     pub(crate) fn begin(&self, now: Timestamp, paused: Paused, until: Timestamp, culprit: Culprit) {
         let mut state = self.state();
         if state.is_none_or(|(_, until)| until <= now) {
-            *self.culprit.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(culprit));
+            *self.culprit.lock() = Some(Arc::new(culprit));
         }
         let (earlier, earlier_until) = state.filter(|(_, until)| now < *until).unwrap_or((paused, until));
         *state = Some((paused.max(earlier), until.max(earlier_until)));
@@ -101,7 +102,7 @@ impl ClientPause {
         let has_ended = state.take_if(|(_, until)| *until <= time).is_some();
         if has_ended {
             self.is_set.store(false, Ordering::SeqCst);
-            *self.culprit.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *self.culprit.lock() = None;
         }
         has_ended
     }

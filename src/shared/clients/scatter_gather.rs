@@ -3,10 +3,11 @@
 //! Invariant: each worker adds its part once, and the last one knows that all parts are present.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use crossbeam::queue::ArrayQueue;
+use parking_lot::Mutex;
 
 use crate::cluster::ClusterHandle;
 use crate::config::metrics::{COLLECTION_PAUSE, COLLECTION_TIMEOUT};
@@ -202,13 +203,13 @@ impl ClusterSearch {
     /// Records the answer of a node, or that it could not be asked.
     pub fn add(&self, from: NodeNumber, answer: Option<ControlMessage>) {
         if self.nodes.contains(&from) {
-            self.found.lock().unwrap_or_else(PoisonError::into_inner).insert(from, answer);
+            self.found.lock().insert(from, answer);
         }
     }
 
     /// Whether no further answer will come.
     pub fn is_complete(&self) -> bool {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner).len() == self.nodes.len()
+        self.found.lock().len() == self.nodes.len()
     }
 
     /// Waits until the search is complete, or until the nodes that are left count as not answering.
@@ -223,7 +224,7 @@ impl ClusterSearch {
 
     /// The answers so far.
     pub fn found(&self) -> BTreeMap<NodeNumber, ControlMessage> {
-        let found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = self.found.lock();
         found.iter().filter_map(|(node, answer)| Some((*node, answer.clone()?))).collect()
     }
 }

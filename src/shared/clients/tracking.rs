@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::clients::moves::Survey;
 use annulus_command::config::tracking::ALLOCATED_BYTES_MAX;
@@ -118,14 +119,14 @@ impl SharedTracking {
 
     /// Records whether a worker follows the changes of the store.
     pub fn set_follows(&self, store: &Store, worker: usize, follows: bool) {
-        let mut inboxes = lock(&self.inboxes);
+        let mut inboxes = self.inboxes.lock();
         inboxes[worker] = follows.then(Changes::default);
         store.listeners().set_followed(inboxes.iter().any(Option::is_some));
     }
 
     /// Moves the latest changes into the inboxes. Returns those of this worker, and the workers that must be woken.
     pub fn collect(&self, store: &Store, worker: usize) -> (Changes, Vec<u16>) {
-        let mut inboxes = lock(&self.inboxes);
+        let mut inboxes = self.inboxes.lock();
         let mut idle = Vec::new();
         store.listeners().take_changes(|changes| {
             for (follower, inbox) in (0..).zip(inboxes.iter_mut()) {
@@ -138,7 +139,7 @@ impl SharedTracking {
     }
 
     pub fn notices(&self, worker: usize) -> MutexGuard<'_, TrackingRequests> {
-        lock(&self.notices[worker])
+        self.notices[worker].lock()
     }
 
     /// Records a worker's numbers, in the order of [`Self::named`], and its memory.
@@ -160,8 +161,4 @@ impl SharedTracking {
         let sum = |place: usize| self.counts.iter().map(|counts| counts[place].load(Ordering::Relaxed)).sum();
         std::array::from_fn(|place| (COUNTED[place], sum(place)))
     }
-}
-
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,9 +6,9 @@ pub mod audit;
 pub mod history;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use history::RecentEvents;
+use parking_lot::{Mutex, MutexGuard};
 
 /// An event in the cluster, as this node sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -102,7 +102,7 @@ impl ClusterEvents {
 
     /// The latest events in words.
     pub fn history(&self) -> MutexGuard<'_, RecentEvents> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.history.lock()
     }
 
     /// All counters with their names in metrics.

@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use annulus_core::types::{NodeNumber, ProcessId};
 use annulus_protocol::message::endpoint::Endpoint;
@@ -51,6 +53,6 @@ impl OtherPorts {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeNumber, (ProcessId, Endpoint)>> {
-        self.others.lock().unwrap_or_else(PoisonError::into_inner)
+        self.others.lock()
     }
 }

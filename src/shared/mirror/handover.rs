@@ -6,7 +6,8 @@
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use annulus_cluster::mirror::GroupBacklog;
 use annulus_core::seeded_bug::seeded_bug;
@@ -66,7 +67,7 @@ impl State {
 
 impl Handover {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn set_primary(&self, is_primary: bool, journal: &Journal) {

@@ -3,9 +3,11 @@
 //! Invariant: a kill has one entry however often it arrives, and concerns only connections that are older than it.
 //! Entries are numbered in the order in which this node has learnt of them.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::session::client_filter::ClientFilter;
 use annulus_cluster::config::proxy::{KILL_KEPT_FOR, KILLS_KEPT_MAX};
@@ -57,7 +59,7 @@ pub struct Kills {
 
 impl Kills {
     fn lock(&self) -> MutexGuard<'_, Vec<(u64, Arc<Kill>)>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock()
     }
 
     /// The number of the last entry.

@@ -3,7 +3,9 @@
 //! Invariant: the workers and mux links that still owe lines hold the question, so it ends when the last one drops it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 use annulus_core::types::Timestamp;
 
@@ -32,7 +34,7 @@ impl Listing {
     }
 
     pub fn add(&self, line: &str) {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner).push_str(line);
+        self.lines.lock().push_str(line);
     }
 }
 
@@ -44,7 +46,7 @@ impl AwaitedListing {
     /// The lines of the followers among this node's `own`, by their ids. A client that was proxied meanwhile has
     /// only its own line.
     pub fn merged_with(&self, own: &[u8]) -> String {
-        let others = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let others = self.lines.lock();
         let own = String::from_utf8_lossy(own);
         let id = |line: &str| line.strip_prefix("id=")?.split(' ').next()?.parse::<u64>().ok();
         let lines = others.split_inclusive('\n').chain(own.split_inclusive('\n'));

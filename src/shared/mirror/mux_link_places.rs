@@ -2,7 +2,9 @@
 //!
 //! Invariant: the mux links of each follower are spread evenly, because all clients may come through one follower.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 use annulus_core::types::NodeNumber;
 
@@ -15,7 +17,7 @@ pub struct MuxLinkPlaces(Mutex<Vec<(usize, NodeNumber, Weak<()>)>>);
 impl MuxLinkPlaces {
     /// Chooses the worker with the fewest mux links of this follower, and then with the fewest of all.
     pub(crate) fn choose(&self, follower: NodeNumber, workers: usize) -> (usize, MuxLinkPlace) {
-        let mut places = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut places = self.0.lock();
         places.retain(|(.., place)| place.strong_count() > 0);
         let load = |worker: &usize| {
             let all = places.iter().filter(|(its, ..)| its == worker);

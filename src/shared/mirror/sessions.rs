@@ -4,9 +4,9 @@
 //! gathering open after its subscriptions are in place has missed no message.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard};
 
-use super::lock;
+use parking_lot::{Mutex, MutexGuard};
+
 use annulus_cluster::mirror::Gathering;
 use annulus_protocol::codec::mirror::ServerState;
 
@@ -56,11 +56,11 @@ impl MovingSessions {
 
     /// The state of the last hand-over that has reached this node.
     pub fn handed_over(&self) -> MutexGuard<'_, Option<HandedOver>> {
-        lock(&self.handed_over)
+        self.handed_over.lock()
     }
 
     /// On the next primary, its wait for the sessions, while that lasts.
     pub fn gathering(&self) -> MutexGuard<'_, Option<Gathering>> {
-        lock(&self.gathering)
+        self.gathering.lock()
     }
 }

@@ -16,8 +16,10 @@ pub mod readiness;
 pub mod tracking;
 pub mod transaction;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::session::binding::Binding;
 use crate::session::capture::SessionCapture;

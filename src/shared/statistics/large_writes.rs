@@ -6,7 +6,8 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::Mutex;
+
+use parking_lot::Mutex;
 
 use crate::config::trace::{LARGE_WRITE_NS_PER_BYTE, LARGE_WRITES_KEPT};
 use annulus_core::types::Timestamp;
@@ -27,7 +28,7 @@ pub struct LargeWrites(Mutex<VecDeque<LargeWrite>>);
 impl LargeWrites {
     /// Records that a session has written so many bytes, which now wait for the commit of a group.
     pub fn add(&self, session: u64, bytes: usize, group: u64, now: Timestamp, culprit: Culprit) {
-        let Ok(mut writes) = self.0.try_lock() else { return };
+        let Some(mut writes) = self.0.try_lock() else { return };
         if writes.len() == LARGE_WRITES_KEPT {
             writes.pop_front();
         }
@@ -37,7 +38,7 @@ impl LargeWrites {
 
     /// Records that a session's wait for a group has ended. Returns the write of another one that has taken most of it.
     pub fn end_wait(&self, session: u64, group: u64, wait: &Range<Timestamp>) -> Option<Culprit> {
-        let mut writes = self.0.try_lock().ok()?;
+        let mut writes = self.0.try_lock()?;
         let ahead = writes.iter_mut().filter(|write| write.group <= group).map(|write| {
             write.time.end = write.time.end.min(wait.end);
             (write.time.end.nanos_since(write.time.start.max(wait.start)), &*write)

@@ -5,9 +5,10 @@
 
 use std::mem;
 use std::ops::Range;
-use std::sync::RwLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+
+use parking_lot::RwLock;
 
 use crate::config::trace::{COUNTER_READING_TIME, COUNTER_READINGS_KEPT};
 use annulus_core::types::Timestamp;
@@ -133,7 +134,7 @@ impl StallReasons {
     /// Keeps a reading for later stalls, and leaves the oldest one in `spare`.
     pub fn take_reading(&self, spare: &mut KernelCounters, now: Timestamp) {
         self.files.read_into(spare);
-        if let Ok(mut readings) = self.readings.try_write() {
+        if let Some(mut readings) = self.readings.try_write() {
             readings[0].0 = now;
             mem::swap(&mut readings[0].1, spare);
             readings.rotate_left(1);

@@ -8,8 +8,10 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::cluster::ClusterHandle;
 use crate::config::trace::{
@@ -228,11 +230,11 @@ pub struct Stalls {
 
 impl Stalls {
     pub fn series(&self) -> MutexGuard<'_, BTreeMap<&'static str, Series>> {
-        self.with_deferred(self.by_event.lock().unwrap_or_else(PoisonError::into_inner))
+        self.with_deferred(self.by_event.lock())
     }
 
     fn with_deferred<'a>(&self, mut all: MutexGuard<'a, ByEvent>) -> MutexGuard<'a, ByEvent> {
-        for mut list in self.deferred.iter().filter_map(|list| list.try_lock().ok()) {
+        for mut list in self.deferred.iter().filter_map(|list| list.try_lock()) {
             for report in list.drain(..) {
                 report.enter(&mut all);
             }
@@ -243,10 +245,10 @@ impl Stalls {
     /// Enters a report and returns what identifies its stall, or defers it. It is dropped if all lists are full or
     /// locked.
     fn report(&self, report: Report) -> Option<Arc<Cause>> {
-        if let Ok(all) = self.by_event.try_lock() {
+        if let Some(all) = self.by_event.try_lock() {
             return Some(report.enter(&mut self.with_deferred(all)));
         }
-        let mut lists = self.deferred.iter().filter_map(|list| list.try_lock().ok());
+        let mut lists = self.deferred.iter().filter_map(|list| list.try_lock());
         lists.find(|list| list.len() < DEFERRED_STALLS_MAX)?.push(report);
         None
     }

@@ -5,7 +5,9 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::config::trace::{READERS_MAX, UNREAD_BYTES_MAX};
 use annulus_core::types::Timestamp;
@@ -24,7 +26,7 @@ pub struct Traces {
 
 impl Traces {
     fn readers(&self) -> MutexGuard<'_, Vec<Weak<Unread>>> {
-        let mut readers = self.readers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut readers = self.readers.lock();
         readers.retain(|reader| reader.strong_count() > 0);
         self.had_readers.store(!readers.is_empty(), Ordering::Relaxed);
         readers
@@ -49,7 +51,7 @@ impl Traces {
     /// Gives encoded records to every reader.
     pub fn publish(&self, records: &[u8]) {
         for reader in self.readers().iter().filter_map(Weak::upgrade) {
-            let mut unread = reader.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut unread = reader.lock();
             if unread.len() + records.len() > UNREAD_BYTES_MAX {
                 unread.clear();
                 TraceRecord::Lost.encode(&mut unread);
@@ -87,11 +89,11 @@ mod tests {
         readers.truncate(1);
         assert!(traces.is_on());
         traces.publish(&vec![0; UNREAD_BYTES_MAX]);
-        assert_eq!(readers[0].lock().unwrap().len(), UNREAD_BYTES_MAX);
+        assert_eq!(readers[0].lock().len(), UNREAD_BYTES_MAX);
         traces.publish(&[0]);
         let mut lost = Vec::new();
         TraceRecord::Lost.encode(&mut lost);
-        assert!(*readers[0].lock().unwrap() == lost);
+        assert!(*readers[0].lock() == lost);
         readers.clear();
         assert!(!traces.is_on());
     }

@@ -8,8 +8,8 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Mutex, PoisonError, RwLock};
 
+use parking_lot::{Mutex, RwLock};
 use ring::hmac;
 use ring::rand::SystemRandom;
 use subtle::ConstantTimeEq;
@@ -37,15 +37,14 @@ impl NodePassword {
 
     /// Whether a guess is right; none is if no password is set.
     pub fn is_right(&self, guess: &[u8]) -> bool {
-        let password =
-            self.0.as_ref().map(|password| password.read().unwrap_or_else(PoisonError::into_inner));
+        let password = self.0.as_ref().map(|password| password.read());
         password.is_some_and(|password| is_right(&password, guess))
     }
 
     /// Replaces the password. Authenticated clients stay connected.
     pub fn replace(&self, password: Password) {
         if let Some(present) = &self.0 {
-            *present.write().unwrap_or_else(PoisonError::into_inner) = password;
+            *present.write() = password;
         }
     }
 }
@@ -92,7 +91,7 @@ impl Account {
 
     /// Whether this was one of the last right passwords; answers at once.
     pub fn knows(&self, key: &PasswordKey, password: &[u8]) -> bool {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.lock();
         let digest = hmac::sign(&key.0, password);
         known.iter().any(|known| known.as_ref().ct_eq(digest.as_ref()).into())
     }
@@ -104,7 +103,7 @@ impl Account {
         }
         let accepts = self.user.accepts(password);
         if accepts {
-            let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut known = self.known.lock();
             known.insert(0, hmac::sign(&key.0, password));
             known.truncate(PASSWORDS_MAX);
         }
@@ -133,7 +132,7 @@ impl WrongPasswords {
 
     /// Records a wrong password; returns when the error is due.
     fn record(&self, address: Option<SocketAddr>, now: Timestamp) -> Timestamp {
-        let mut due = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut due = self.0.lock();
         if due.len() >= WRONG_PASSWORD_ADDRESSES_MAX {
             due.retain(|_, at| *at > now);
             if due.len() >= WRONG_PASSWORD_ADDRESSES_MAX
@@ -151,7 +150,7 @@ impl WrongPasswords {
     /// Lets every address begin anew.
     pub(crate) fn forget(&self) {
         seeded_bug!(NewPasswordsBarAddress => return);
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.0.lock().clear();
     }
 
     /// Whether so many errors are pending for an address that no further password is checked.
@@ -161,7 +160,7 @@ impl WrongPasswords {
             // An operator on the machine itself is never locked out.
             return false;
         }
-        let due = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let due = self.0.lock();
         due.get(&source).is_some_and(|at| at.after(WRONG_PASSWORD_DELAY) > now.after(WRONG_PASSWORDS_BACKLOG))
     }
 }
@@ -253,7 +252,7 @@ mod tests {
             let address = SocketAddr::from((std::net::Ipv4Addr::from(0x0a00_0000 + host), 1));
             wrong.record(Some(address), Timestamp(u64::from(host)));
         }
-        assert_eq!(wrong.0.lock().unwrap().len(), WRONG_PASSWORD_ADDRESSES_MAX);
+        assert_eq!(wrong.0.lock().len(), WRONG_PASSWORD_ADDRESSES_MAX);
     }
 
     #[test]

@@ -8,10 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use crossbeam::utils::CachePadded;
+use parking_lot::{Mutex, RwLock};
 
 use crate::config::users::{LOG_GROUPED_FOR, WAITING_MAX};
 use crate::messages::Requester;
@@ -323,7 +324,7 @@ impl UserRegistry {
 
     /// The present users.
     pub fn current(&self) -> Arc<Users> {
-        Arc::clone(&self.users.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.users.read())
     }
 
     /// Rises with each change.
@@ -358,14 +359,14 @@ impl UserRegistry {
             return false;
         }
         let users = Users::new(table, Some(&before));
-        *self.users.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(users);
+        *self.users.write() = Arc::new(users);
         self.version.fetch_add(1, Ordering::Release);
         true
     }
 
     /// Queues a task; returns `false` for a change if too many wait.
     pub fn send(&self, task: UserTask) -> bool {
-        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = self.tasks.lock();
         let is_added = match task {
             UserTask::Login(login, requester) => {
                 tasks.logins.push(login, requester);
@@ -386,13 +387,13 @@ impl UserRegistry {
 
     /// Drops the logins of clients that have left, if there may be many; returns their number.
     pub fn drop_abandoned_logins(&self) -> usize {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).logins.drop_abandoned()
+        self.tasks.lock().logins.drop_abandoned()
     }
 
     /// Waits for the next task, but no longer than `timeout`.
     pub fn next_task(&self, timeout: Duration) -> Option<UserTask> {
         self.thread.get_or_init(threads::current);
-        let next = || self.tasks.lock().unwrap_or_else(PoisonError::into_inner).next();
+        let next = || self.tasks.lock().next();
         next().or_else(|| {
             threads::park_timeout(timeout);
             next()
@@ -411,7 +412,7 @@ impl UserRegistry {
         client: &str,
     ) {
         let object = &object[..object.len().min(annulus_command::config::work::QUOTED_BYTES_MAX)];
-        let mut records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut records = self.records.lock();
         let (category, what) = match reason {
             "auth" => ("login", "wrong password".into()),
             _ => (reason, String::from_utf8_lossy(object)),
@@ -449,7 +450,7 @@ impl UserRegistry {
 
     /// The numbers of refusals, with their names in INFO.
     pub fn refusal_counts(&self) -> [(&'static str, u64); 5] {
-        let records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
+        let records = self.records.lock();
         [
             ("acl_access_denied_auth", "auth"),
             ("acl_access_denied_cmd", "command"),
@@ -462,12 +463,12 @@ impl UserRegistry {
 
     /// Resets those numbers.
     pub fn forget_counts(&self) {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner).counts.clear();
+        self.records.lock().counts.clear();
     }
 
     /// The last refusals, the newest first.
     pub(crate) fn refusals(&self) -> Vec<RefusalEntry> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner).refusals.iter().cloned().collect()
+        self.records.lock().refusals.iter().cloned().collect()
     }
 
     /// So many of them as ACL LOG shows them at `now`.
@@ -484,7 +485,7 @@ impl UserRegistry {
 
     /// Empties ACL LOG.
     pub fn forget_refusals(&self) {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner).refusals.clear();
+        self.records.lock().refusals.clear();
     }
 
     /// Logs a login.
@@ -494,7 +495,7 @@ impl UserRegistry {
 
     /// Logs a login or a refusal.
     pub fn audit(&self, now: Timestamp, line: &Audit<'_>) {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner).lines.write(now, line);
+        self.records.lock().lines.write(now, line);
     }
 }
 

@@ -9,8 +9,8 @@
 
 use std::collections::VecDeque;
 use std::ops::Deref;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use bytes::{Bytes, BytesMut};
 
@@ -18,6 +18,7 @@ use crate::allocation::pages::discard;
 use crate::allocation::slabs;
 use crate::config::purge::{KEPT_BUFFER_BYTES_MAX, KEPT_BUFFER_SHARE};
 use annulus_core::cell_size::size_class_bytes;
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// The bytes that the buffers may have: the sum of what each guest allows. It is 0 only if there is no guest.
 static KEPT_BYTES_MAX: AtomicUsize = AtomicUsize::new(0);
@@ -50,7 +51,7 @@ impl GuestMemory {
 
 impl Drop for GuestMemory {
     fn drop(&mut self) {
-        let kept = std::mem::take(&mut *KEPT.lock().unwrap_or_else(PoisonError::into_inner));
+        let kept = std::mem::take(&mut *KEPT.lock().unpoisoned());
         drop(kept);
         slabs::purge_all();
         KEPT_BYTES_MAX.fetch_sub(self.kept_bytes, Ordering::Relaxed);

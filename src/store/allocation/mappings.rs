@@ -6,12 +6,13 @@
 #![allow(unsafe_code)]
 
 use std::ptr::{NonNull, null_mut};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use crate::allocation::pages::discard;
 use crate::config::purge::{RETIRED_BYTES_KEPT, RETIRED_FOR, RETIRED_MAX};
 use crate::config::store::SPARE_SHARE;
 use annulus_core::types::Timestamp;
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// The length of every mapping is a multiple of this, so that the kernel can move whole page tables. It is also the
 /// size of the smallest allocation that gets a mapping.
@@ -137,7 +138,7 @@ impl Mappings {
     }
 
     fn list(&self) -> MutexGuard<'_, RetiredList> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unpoisoned()
     }
 
     /// Retires freed ranges from now on. The caller calls [`release_due`](Self::release_due) regularly, and soon after

@@ -20,7 +20,7 @@ use std::alloc::{GlobalAlloc, Layout, System, handle_alloc_error};
 use std::cell::Cell;
 use std::ptr::{NonNull, null_mut};
 use std::sync::atomic::{AtomicPtr, AtomicU8, AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::thread::Thread;
 
 use crossbeam::utils::CachePadded;
@@ -33,6 +33,7 @@ use crate::config::store::{DOMAINS, IDLE_SLAB_BYTES_MAX, LONG_BLOCK_DOMAINS, SHO
 use annulus_core::cell_size::{
     SIZE_CLASSES, SLAB_BLOCK_BYTES_MAX, SMALL_BLOCK_BYTES_MAX, size_class, size_class_bytes,
 };
+use annulus_core::unpoisoned::Unpoisoned;
 
 const SMALL_SLAB_BYTES: usize = 64 << 10;
 const LARGE_SLAB_BYTES: usize = 512 << 10;
@@ -546,7 +547,7 @@ fn spin_for<G>(try_lock: impl Fn() -> Option<G>) -> Option<G> {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock().unpoisoned()
 }
 
 /// Allocates a block of `bytes`, which must be the size of a size class, aligned to 8 bytes.

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::mem;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use bytes::Bytes;
 
@@ -26,6 +26,7 @@ use crate::cell::background_bytes::{Account, Charge};
 use crate::config::capture::VALUE_SEGMENT_BYTES;
 use crate::config::store::SPARE_SHARE;
 use annulus_core::patch::Difference;
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// The allocator rounds a long value up to a multiple of this, at most.
 const ALLOCATION_UNIT_BYTES: usize = 64 << 10;
@@ -173,7 +174,7 @@ pub(crate) fn changes_value(difference: Difference<'_>, value_bytes: usize) -> b
 }
 
 fn lock(source: &Mutex<Source>) -> MutexGuard<'_, Source> {
-    source.lock().unwrap_or_else(PoisonError::into_inner)
+    source.lock().unpoisoned()
 }
 
 /// Cuts a value, or fills it with zeros. Some spare memory keeps a value that grows from being moved each time.

@@ -3,12 +3,13 @@
 //! Invariant: the key of every such cell is in the list. A key stays there until a visit finds that its cell is
 //! something else, so storing a lock appends to a buffer, and removing it costs nothing.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use crate::cell::Cell;
 use annulus_core::space::Space;
 use annulus_core::types::WallTime;
+use annulus_core::unpoisoned::Unpoisoned;
 
 #[derive(Default)]
 pub(crate) struct Unresolved {
@@ -34,11 +35,11 @@ impl Unresolved {
 
     /// Empties the list, and returns its keys, each after its length in four bytes.
     pub(crate) fn take(&self) -> Vec<u8> {
-        std::mem::take(&mut *self.keys.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.keys.lock().unpoisoned())
     }
 
     pub(crate) fn add(&self, key: &[u8]) {
-        let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = self.keys.lock().unpoisoned();
         keys.extend_from_slice(&(key.len() as u32).to_le_bytes());
         keys.extend_from_slice(key);
     }

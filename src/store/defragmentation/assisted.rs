@@ -9,8 +9,8 @@
 //! size of the store.
 
 use std::mem::take;
+use std::sync::Mutex;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, PoisonError};
 
 use super::PassPlanner;
 use crate::allocation::slabs;
@@ -20,6 +20,7 @@ use crate::config::defragmentation::{
 };
 use crate::{Chore, Defragmented, Defragmenter, SlabUsage, Store};
 use annulus_core::types::Timestamp;
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// The passes over a store, which a background thread advances with the help of the writers.
 pub struct AssistedPasses(Mutex<Passes>);
@@ -79,7 +80,7 @@ impl AssistedPasses {
             return;
         }
         // The writer waits for its turn, or it would leave further holes while the one before it has lost its core.
-        let mut passes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut passes = self.0.lock().unpoisoned();
         if measures {
             passes.on_freed(store);
         }

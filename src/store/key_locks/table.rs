@@ -4,11 +4,12 @@ use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 
 use super::index::Index;
 use annulus_core::types::KeyHash;
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// What the owner of keys tells those who wait for them about itself.
 pub type Label = Arc<dyn Any + Send + Sync>;
@@ -80,7 +81,7 @@ pub struct KeyLocks {
 
 impl KeyLocks {
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unpoisoned()
     }
 
     /// Whether a woken client has locked this key.

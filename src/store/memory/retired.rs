@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use crossbeam::utils::CachePadded;
 
@@ -21,6 +21,7 @@ use crate::config::store::DOMAINS;
 use crate::lock_free::grace::{Grace, is_simulated};
 use crate::lock_free::slots::{OwnedView, bytes_of};
 use crate::shard_lock::congestion::{Chore, Congestion};
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// Memory that a reader may still look at.
 pub(crate) enum Retiree {
@@ -132,7 +133,7 @@ impl Retired {
     #[cold]
     fn other_queue(&self, own: usize) -> MutexGuard<'_, Queue> {
         let free = (own + 1..DOMAINS).chain(0..own).find_map(|domain| self.queues[domain].try_lock().ok());
-        free.unwrap_or_else(|| self.queues[own].lock().unwrap_or_else(PoisonError::into_inner))
+        free.unwrap_or_else(|| self.queues[own].lock().unpoisoned())
     }
 
     fn end_batch(&self, queue: &mut Queue, grace: Grace) {

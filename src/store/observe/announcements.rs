@@ -5,12 +5,13 @@
 //! far waits for its own.
 
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 
 use crate::cell::Cell;
 use annulus_core::notification::{EventClasses, EventList, KeyEvent};
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// The setting of keyspace notifications, and the events that wait.
 #[derive(Default)]
@@ -54,7 +55,7 @@ impl Announcements {
     }
 
     fn events(&self) -> MutexGuard<'_, (EventList, Values)> {
-        self.waiting.events.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.events.lock().unpoisoned()
     }
 
     /// Adds the event of a change that has taken effect, or of an expired cell, which is read under its lock.

@@ -8,7 +8,7 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
 use crate::cell::Cell;
 use crate::cell::background_bytes::Account;
@@ -17,6 +17,7 @@ use crate::observe::cell_page::{CellPage, RECORD_HEAD_BYTES_MAX};
 use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::Stamp;
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// What a capture gives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -83,7 +84,7 @@ pub(crate) struct Captures {
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock().unpoisoned()
 }
 
 pub(crate) fn put(page: &mut CellPage, key: &[u8], cell: Option<&Cell>) {

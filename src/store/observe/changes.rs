@@ -5,8 +5,8 @@
 //! that everything has changed.
 
 use std::mem;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use crossbeam::utils::CachePadded;
 
@@ -15,6 +15,7 @@ use crate::config::store::DOMAINS;
 use crate::config::tracking::{CHANGES_BYTES_MAX, NAME_BYTES};
 use annulus_core::space::Space;
 use annulus_core::types::Version;
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// A change of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -115,7 +116,7 @@ const _: () = assert!(DOMAINS <= u32::BITS as usize);
 impl PendingChanges {
     pub(crate) fn fill(&self, add: impl FnOnce(&mut Changes)) {
         let domain = own_domain();
-        let mut changes = self.domains[domain].lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changes = self.domains[domain].lock().unpoisoned();
         if changes.is_empty() {
             self.filled.fetch_or(1 << domain, Ordering::SeqCst);
             self.fillings.fetch_add(1, Ordering::SeqCst);
@@ -131,7 +132,7 @@ impl PendingChanges {
         let Self { domains, filled, .. } = self;
         let filled = filled.swap(0, Ordering::SeqCst);
         for domain in (0..DOMAINS).filter(|domain| filled >> domain & 1 == 1) {
-            let changes = mem::take(&mut *domains[domain].lock().unwrap_or_else(PoisonError::into_inner));
+            let changes = mem::take(&mut *domains[domain].lock().unpoisoned());
             take(&changes);
         }
     }

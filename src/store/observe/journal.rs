@@ -19,7 +19,7 @@ use std::cell::{Cell as ThreadCell, RefCell};
 use std::collections::HashSet;
 use std::mem::{self, ManuallyDrop};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, TryLockError};
+use std::sync::{Mutex, MutexGuard, OnceLock, TryLockError};
 
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
@@ -37,6 +37,7 @@ use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Stamp};
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// Exchanges the state that a thread keeps between calls, for a simulator that runs several threads on one.
 #[cfg(all(feature = "simulation", debug_assertions))]
@@ -339,12 +340,12 @@ impl Journal {
     /// Records whether the files lack what was stored before [`begin`](Self::begin).
     pub fn set_partial(&self, is_partial: bool) {
         self.is_partial.store(is_partial, Ordering::SeqCst);
-        *self.based.lock().unwrap_or_else(PoisonError::into_inner) = HashSet::new();
+        *self.based.lock().unpoisoned() = HashSet::new();
     }
 
     /// Whether a change of this key may be recorded as a patch. If not, the caller must record its whole cell.
     pub(crate) fn takes_patch(&self, hash: KeyHash) -> bool {
-        let is_first = || self.based.lock().unwrap_or_else(PoisonError::into_inner).insert(hash);
+        let is_first = || self.based.lock().unpoisoned().insert(hash);
         !(self.is_partial.load(Ordering::SeqCst) && is_first())
     }
 
@@ -729,7 +730,7 @@ impl Journal {
 }
 
 fn lock(domain: &Mutex<Domain>) -> MutexGuard<'_, Domain> {
-    domain.lock().unwrap_or_else(PoisonError::into_inner)
+    domain.lock().unpoisoned()
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 //! keys alone.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use hashbrown::HashTable;
 
@@ -14,6 +14,7 @@ use crate::config::program::{READ_SET_PARTS, READ_SET_PATTERN_STEPS_MAX, READ_SE
 use annulus_core::config::KEY_BYTES_MAX;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::KeyHash;
+use annulus_core::unpoisoned::Unpoisoned;
 use annulus_value::budget::Budget;
 use annulus_value::glob::{Pattern, Search};
 
@@ -86,7 +87,7 @@ impl ReadSet {
     }
 
     fn part(&self, hash: KeyHash) -> MutexGuard<'_, HashTable<u64>> {
-        self.hashes[(hash.0 >> 32) as usize % READ_SET_PARTS].lock().unwrap_or_else(PoisonError::into_inner)
+        self.hashes[(hash.0 >> 32) as usize % READ_SET_PARTS].lock().unpoisoned()
     }
 
     /// Adds a key; returns whether its hash is new.
@@ -165,9 +166,9 @@ pub(crate) struct ReadSets {
 }
 
 pub(crate) fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
-    lock.read().unwrap_or_else(PoisonError::into_inner)
+    lock.read().unpoisoned()
 }
 
 pub(crate) fn write<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
-    lock.write().unwrap_or_else(PoisonError::into_inner)
+    lock.write().unpoisoned()
 }

@@ -6,12 +6,13 @@
 //! never below a floor. Floors are never taken over from another node: a node that receives cells has none for them.
 
 use std::collections::BTreeMap;
+use std::sync::RwLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{PoisonError, RwLock};
 
 use crate::config::anti_entropy::FLOORS_MAX;
 use annulus_core::cells::ranges::CollectionFloor;
 use annulus_core::types::{Stamp, Token, TokenSpan};
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// Marks that tokens have different floors.
 const MIXED: u64 = u64::MAX;
@@ -63,13 +64,13 @@ impl Floors {
 
     /// A token's floor.
     pub(crate) fn of(&self, token: Token) -> CollectionFloor {
-        let pieces = self.pieces.read().unwrap_or_else(PoisonError::into_inner);
+        let pieces = self.pieces.read().unpoisoned();
         pieces.range(..=token.0).next_back().map_or_else(CollectionFloor::default, |(_, floor)| *floor)
     }
 
     /// The lowest stamp of a floor in `span`.
     pub(crate) fn lowest(&self, span: TokenSpan) -> Stamp {
-        let pieces = self.pieces.read().unwrap_or_else(PoisonError::into_inner);
+        let pieces = self.pieces.read().unpoisoned();
         let first = pieces.range(..=span.first.0).next_back();
         let others = pieces.range(span.first.0..=span.last.0);
         first.into_iter().chain(others).map(|(_, floor)| floor.stamp).min().unwrap_or_default()
@@ -78,7 +79,7 @@ impl Floors {
     /// Raises the floor of the tokens in `span`, where it is lower.
     pub(crate) fn raise(&self, span: TokenSpan, floor: CollectionFloor) {
         self.raise_fence(floor.stamp);
-        let mut pieces = self.pieces.write().unwrap_or_else(PoisonError::into_inner);
+        let mut pieces = self.pieces.write().unpoisoned();
         if pieces.len() >= FLOORS_MAX {
             return;
         }
@@ -115,8 +116,7 @@ impl Floors {
 
     /// Forgets all floors; the fence stays.
     pub(crate) fn forget(&self) {
-        *self.pieces.write().unwrap_or_else(PoisonError::into_inner) =
-            BTreeMap::from([(0, CollectionFloor::default())]);
+        *self.pieces.write().unpoisoned() = BTreeMap::from([(0, CollectionFloor::default())]);
         self.common.store(0, Ordering::Relaxed);
     }
 }

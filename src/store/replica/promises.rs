@@ -6,12 +6,13 @@
 //! with the same hash share a promise.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 
 use crate::lock_free::processor::prefetch;
 use annulus_core::cells::cell::Supersession;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Stamp, Version};
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// Promises per bucket. Each bucket has a lock.
 const BUCKET: usize = 8;
@@ -135,7 +136,7 @@ impl Promises {
 
     fn with<R>(&self, hash: KeyHash, act: impl FnOnce(&mut Bucket) -> R) -> R {
         let bucket = &self.buckets()[self.place_of(hash)];
-        act(&mut bucket.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut bucket.lock().unpoisoned())
     }
 }
 

@@ -9,7 +9,9 @@
 
 use std::ops::DerefMut;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// The gate of an empty queue.
 pub const OPEN: u32 = 0;
@@ -61,7 +63,7 @@ impl Primitives for Standard {
     }
 
     fn lock<T: Default>(mutex: &Mutex<T>) -> impl DerefMut<Target = T> {
-        mutex.lock().unwrap_or_else(PoisonError::into_inner)
+        mutex.lock().unpoisoned()
     }
 
     fn wait(signal: &OnceLock<()>) {

@@ -7,7 +7,7 @@
 use std::cell::Cell as ThreadCell;
 use std::mem::ManuallyDrop;
 use std::sync::atomic::{AtomicU64, Ordering, fence};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use crate::config::retired::{KEPT_ITEMS_MAX, UNDO_PAGE_WORDS};
 use crate::lock_free::undo::{Before, SeqLock, Undo};
@@ -15,6 +15,7 @@ use crate::memory::retired::{Retired, Retiree};
 use crate::memory::space_counts::SpaceCounts;
 use crate::observe::changes::{Changes, PendingChanges};
 use annulus_core::types::KeyHash;
+use annulus_core::unpoisoned::Unpoisoned;
 
 /// The parts of a store through which its commits reach other threads.
 pub(crate) struct Outlets {
@@ -63,12 +64,12 @@ impl Drop for SparesKept {
 
 #[cold]
 fn spare(buffers: Box<Buffers>) {
-    SPARE.lock().unwrap_or_else(PoisonError::into_inner).push(buffers);
+    SPARE.lock().unpoisoned().push(buffers);
 }
 
 #[cold]
 fn spare_or_new() -> Box<Buffers> {
-    let spare = SPARE.lock().unwrap_or_else(PoisonError::into_inner).pop();
+    let spare = SPARE.lock().unpoisoned().pop();
     // A reader who meets the records of this thread must find closed the seqlocks of the last one.
     fence(Ordering::Release);
     let mut buffers = spare.unwrap_or_else(|| {

@@ -3,7 +3,6 @@
 //! Whoever changes a cell records it in the journal, because the record depends on how the change was made.
 
 use std::cell::Cell as ThreadCell;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use crate::Store;
@@ -18,6 +17,7 @@ use crate::table::shard::{Found, Shard};
 use annulus_core::notification::EventClasses;
 use annulus_core::space::Spaces;
 use annulus_core::types::KeyHash;
+use annulus_core::unpoisoned::Unpoisoned;
 
 thread_local! {
     /// The client whose command this thread runs, if that client wants to recognize its own changes.
@@ -164,7 +164,7 @@ impl<'s> Listeners<'s> {
     /// A commit that is under way tells a new listener nothing, and a read without a lock would not show it either. So
     /// reads take locks until each shard has been found unlocked.
     fn switch_listener(self, is_new: bool, switch: impl FnOnce()) {
-        let mut unpassed = self.store.table.unpassed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unpassed = self.store.table.unpassed.lock().unpoisoned();
         if is_new {
             *unpassed = 0..self.store.table.shards();
             self.store.table.journal.observers.set(Observers::NEW_LISTENER, true);
@@ -179,7 +179,7 @@ impl<'s> Listeners<'s> {
         if !self.store.table.has(Observers::NEW_LISTENER) {
             return;
         }
-        let mut unpassed = self.store.table.unpassed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unpassed = self.store.table.unpassed.lock().unpoisoned();
         let taken = unpassed.clone().find(|shard| self.store.table.try_reading(*shard).is_none());
         unpassed.start = taken.unwrap_or(unpassed.end);
         self.store.table.journal.observers.set(Observers::NEW_LISTENER, taken.is_some());

@@ -6,7 +6,6 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt::Write;
-use std::sync::PoisonError;
 
 use crate::admin::cluster_request::ClusterRequest;
 use crate::local::context::Context;
@@ -258,7 +257,7 @@ fn shown(session: &Session, culprit: Culprit) -> Culprit {
 fn take_trace(Context { worker, session, out, .. }: &mut Context<'_>) -> Result<(), CommandError> {
     session.trace = session.trace.take().or_else(|| worker.shared.traces.add_reader());
     let unread = session.trace.as_ref().ok_or(CommandError::TraceReaders(READERS_MAX))?;
-    let mut records = std::mem::take(&mut *unread.lock().unwrap_or_else(PoisonError::into_inner));
+    let mut records = std::mem::take(&mut *unread.lock());
     if session.restricted_user().is_some() {
         records = without_foreign_keys(session, &records);
     }

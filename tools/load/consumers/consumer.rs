@@ -5,16 +5,17 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{Shutdown, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Instant;
+
+use parking_lot::Mutex;
 
 use super::Stamps;
 use crate::load::command::{Filling, Template};
 use crate::load::connection::Broken;
 use crate::load::locator::Locator;
-use crate::load::locked;
 use crate::load::primary::Found;
 use crate::load::reconnect::PAUSE;
 use crate::load::settings::Settings;
@@ -64,7 +65,7 @@ impl Team {
 
     /// Connects the consumers to the `targets` in turn, and starts their threads.
     pub(super) fn start(self: &Arc<Self>, targets: &[Target]) -> io::Result<()> {
-        let count = locked(&self.sockets).len();
+        let count = self.sockets.lock().len();
         for number in 0..count {
             let target = number % targets.len();
             let connection = self.open(number, &Found { server: targets[target].clone(), generation: 0 })?;
@@ -90,7 +91,7 @@ impl Team {
     }
 
     fn close_before(&self, generation: u64) {
-        for (socket, _) in locked(&self.sockets).iter().flatten().filter(|(_, its)| *its < generation) {
+        for (socket, _) in self.sockets.lock().iter().flatten().filter(|(_, its)| *its < generation) {
             // It fails only for a socket that is closed.
             let _ = socket.shutdown(Shutdown::Both);
         }
@@ -114,7 +115,7 @@ impl Team {
             self.receive(&mut connection)?;
         }
         connection.stream().set_read_timeout(None)?;
-        locked(&self.sockets)[number] = Some((connection.stream().try_clone()?, *generation));
+        self.sockets.lock()[number] = Some((connection.stream().try_clone()?, *generation));
         Ok(connection)
     }
 
@@ -140,13 +141,13 @@ impl Team {
                 kind => kind != ErrorKind::InvalidData,
             };
             if !self.keeps_going || !is_absence {
-                locked(&self.stamps.tally).failure = Some(error);
+                self.stamps.tally.lock().failure = Some(error);
                 return;
             }
             let reason = if error.kind() == ErrorKind::UnexpectedEof { Broken::Closed } else { error.into() };
-            locked(&self.losses).push(Loss { target, reason, requests: 0, is_in_preload: false });
+            self.losses.lock().push(Loss { target, reason, requests: 0, is_in_preload: false });
             let Some(next) = self.reopen(number, target) else { return };
-            locked(&self.replaced).push(target);
+            self.replaced.lock().push(target);
             connection = next;
         }
     }

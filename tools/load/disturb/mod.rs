@@ -8,18 +8,19 @@ mod options;
 mod pipeline;
 
 use std::io;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, OnceLock};
 use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
+use parking_lot::Mutex;
 
 use crate::load::counters::{histogram, latency_us};
+use crate::load::run;
 use crate::load::settings::{Settings, Until};
 use crate::load::stop::Stop;
 use crate::load::watch::Watch;
-use crate::load::{locked, run};
 use crate::report::Disturbed;
 use crate::resp::Connection;
 use crate::socket::BlockingSocket;
@@ -83,7 +84,7 @@ impl Windows {
         let meets =
             |it: &&Window| it.began.get().is_some() && it.ended.get().is_none_or(|ended| due <= *ended);
         for window in self.windows.iter().filter(meets) {
-            locked(&window.latency_ns).saturating_record((now - due).as_nanos() as u64);
+            window.latency_ns.lock().saturating_record((now - due).as_nanos() as u64);
         }
     }
 
@@ -179,7 +180,7 @@ impl Windows {
                 name: disturbance.name.clone(),
                 at_ms: began.map(|began| ms(*began - from)),
                 duration_ms: began.zip(ended).map(|(began, ended)| ms(*ended - *began)),
-                latency_us: latency_us(&locked(&window.latency_ns)),
+                latency_us: latency_us(&window.latency_ns.lock()),
                 failure: window.failure.get().cloned().or_else(|| ended.is_none().then(unfinished)),
             }
         };

@@ -4,9 +4,11 @@
 
 use std::io::{self, BufReader, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::inference::{CAUSE_NS_MIN, Cause, INTERVAL, Observer};
 use super::joiner::Joiner;
@@ -16,7 +18,6 @@ use super::reader::{NoTrace, Reader, Source, line};
 use super::statistics::{Sight, Statistics};
 use super::tap::{Client, Sample, Tap};
 use crate::Protocol;
-use crate::load::locked;
 use crate::load::primary::PrimaryFinder;
 use crate::load::settings::Settings;
 use crate::resp::Connection;
@@ -141,7 +142,8 @@ impl Follower {
         };
         let opened = (settings.protocol == Protocol::Resp).then(&open).transpose();
         let mut statistics = opened.unwrap_or_else(|error| {
-            locked(&self.sight)
+            self.sight
+                .lock()
                 .gaps
                 .push(format!("could not be asked for SLOWLOG, LATENCY and INFO ({error})"));
             None
@@ -154,7 +156,7 @@ impl Follower {
             }
         };
         if let Some(first) = &statistics {
-            *locked(&self.sight) = first.sight();
+            *self.sight.lock() = first.sight();
             let own = Arc::clone(self);
             self.observe(Observer::Statistics, move || {
                 let kept = statistics.take().filter(|_| own.take_successor().is_none());
@@ -162,7 +164,7 @@ impl Follower {
                 let mut opened = kept.map_or_else(&open, Ok)?;
                 let seen = opened.look()?;
                 if refusals != Some(opened.refusals()) {
-                    *locked(&own.sight) = opened.sight();
+                    *own.sight.lock() = opened.sight();
                 }
                 statistics = Some(opened);
                 Ok(seen)
@@ -193,13 +195,13 @@ impl Follower {
         observer: Observer,
         mut look: impl FnMut() -> io::Result<(Vec<Cause>, i64)> + Send + 'static,
     ) {
-        locked(&self.joiner).inference.advance(observer, Some(nanos(Instant::now())));
+        self.joiner.lock().inference.advance(observer, Some(nanos(Instant::now())));
         let own = Arc::clone(self);
         thread::spawn(move || {
             while !own.has_ended.load(Ordering::Relaxed) {
                 let (causes, until) =
                     look().map_or((Vec::new(), None), |(causes, until)| (causes, Some(until)));
-                let mut joiner = locked(&own.joiner);
+                let mut joiner = own.joiner.lock();
                 for cause in causes.into_iter().filter(|cause| cause.length_ns >= CAUSE_NS_MIN) {
                     joiner.events.add_inferred(&cause);
                     joiner.inference.add(cause);
@@ -214,7 +216,7 @@ impl Follower {
 
     /// Whether the target proxies its clients to the primary of a mirror.
     pub(super) fn has_primary(&self) -> bool {
-        locked(&self.joiner).follows
+        self.joiner.lock().follows
     }
 
     /// Has its requests looked up in the trace of that primary too.
@@ -223,14 +225,14 @@ impl Follower {
     }
 
     fn joiner_of_primary(&self) -> Option<MutexGuard<'_, Joiner>> {
-        self.primary.get().map(|primary| locked(&primary.joiner))
+        self.primary.get().map(|primary| primary.joiner.lock())
     }
 
     /// Reads the trace until the run ends. It is opened again at `source` if the node restarts or has a successor.
     fn follow(&self, mut source: Option<Source>, mut reader: Option<Reader>) {
         while !self.has_ended.load(Ordering::Relaxed) {
             if let Some(source) = source.as_mut().filter(|_| self.is_behind()) {
-                let mut joiner = locked(&self.joiner);
+                let mut joiner = self.joiner.lock();
                 self.empty_inbox(&mut joiner);
                 joiner.end_trace("its primary has changed".to_owned());
                 self.take_successor().iter().for_each(|successor| source.move_to(successor));
@@ -244,7 +246,7 @@ impl Follower {
                 }),
                 (None, None) => None,
             };
-            let mut joiner = locked(&self.joiner);
+            let mut joiner = self.joiner.lock();
             match fetched {
                 Some(Ok(fetched)) => joiner.add_trace(fetched),
                 Some(Err(error)) => {
@@ -262,7 +264,7 @@ impl Follower {
     }
 
     fn empty_inbox(&self, joiner: &mut Joiner) {
-        let mut inbox = locked(&self.inbox);
+        let mut inbox = self.inbox.lock();
         let samples = std::mem::take(&mut inbox.samples);
         let closed = std::mem::take(&mut inbox.closed);
         drop(inbox);
@@ -272,7 +274,7 @@ impl Follower {
     /// Opens a connection with `open`. If the node has restarted, and its trace begins only after that, the connection
     /// is opened once more.
     pub(crate) fn traced<C, E>(&self, mut open: impl FnMut() -> Result<C, E>) -> Result<C, E> {
-        let is_missed = || self.had_trace && (self.is_behind() || !locked(&self.joiner).has_trace());
+        let is_missed = || self.had_trace && (self.is_behind() || !self.joiner.lock().has_trace());
         let was_missed = is_missed();
         let connection = open()?;
         let deadline = Instant::now() + RESUME_TIMEOUT;
@@ -306,7 +308,7 @@ impl Follower {
             sent += ASK_ID.len();
             received = received + reply.len() + 2;
         }
-        let mut joiner = locked(&self.joiner);
+        let mut joiner = self.joiner.lock();
         // An earlier connection may have had the same name.
         self.empty_inbox(&mut joiner);
         joiner.open(client);
@@ -314,7 +316,7 @@ impl Follower {
     }
 
     pub(super) fn add(&self, sample: Sample) {
-        let mut inbox = locked(&self.inbox);
+        let mut inbox = self.inbox.lock();
         if inbox.samples.len() < INBOX_MAX {
             inbox.samples.push(sample);
         } else {
@@ -323,13 +325,13 @@ impl Follower {
     }
 
     pub(super) fn close(&self, client: Client) {
-        locked(&self.inbox).closed.push(client);
+        self.inbox.lock().closed.push(client);
     }
 
     /// Waits until the trace has what happened before `ended`, or for the deadline. Then no request is left to join.
     pub(super) fn settled(&self, ended: Instant, deadline: Instant) -> MutexGuard<'_, Joiner> {
         loop {
-            let mut joiner = locked(&self.joiner);
+            let mut joiner = self.joiner.lock();
             self.empty_inbox(&mut joiner);
             if joiner.is_settled(nanos(ended)) || Instant::now() >= deadline {
                 joiner.give_up(self.joiner_of_primary().as_deref_mut());
@@ -344,8 +346,8 @@ impl Follower {
     /// Why the stage that has ended, in which so many requests were `unexplained`, is not explained in full.
     pub(super) fn obstacles(&self, joiner: &mut Joiner, unexplained: u64) -> Vec<String> {
         let name = &self.name;
-        let dropped = std::mem::take(&mut locked(&self.inbox).dropped);
-        let sight = locked(&self.sight);
+        let dropped = std::mem::take(&mut self.inbox.lock().dropped);
+        let sight = self.sight.lock();
         let kernel = self.has_kernel.load(Ordering::Relaxed).then_some("the kernel's counters");
         let inferred = match &Vec::from_iter(sight.sources.iter().copied().chain(kernel))[..] {
             [] => String::new(),

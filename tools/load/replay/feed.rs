@@ -4,14 +4,15 @@
 //! reads ahead by a bounded number of batches, and ends when a worker drops its feed.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, SyncSender, TryRecvError};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{io, thread};
 
+use parking_lot::Mutex;
+
 use super::{Entry, Notes, Recording, Replay};
 use crate::load::dialect::Recorded;
-use crate::load::locked;
 
 /// Maximum number and length of the requests in one batch for each worker, taken together.
 const BATCH_MAX: u64 = 1024;
@@ -87,7 +88,7 @@ impl Replay {
     /// worker of each connection, and its number there. The connections of other parts have the worker behind the last.
     /// A recording that has been dealt has no feeds until it is restarted.
     pub(crate) fn feeds(&self, workers: usize, routes: Vec<(usize, usize)>) -> io::Result<Vec<Feed>> {
-        let Some(recording) = locked(&self.recording).take() else { return Ok(Vec::new()) };
+        let Some(recording) = self.recording.lock().take() else { return Ok(Vec::new()) };
         let (senders, receivers): (_, Vec<_>) = (0..workers).map(|_| mpsc::sync_channel(BATCHES_MAX)).unzip();
         let dealer = Dealer {
             recording,
@@ -143,7 +144,7 @@ impl Dealer {
                 let (worker, routed) = self.route(entry);
                 batches[worker].push_back(routed);
             }
-            locked(notes).clone_from(&self.recording.notes);
+            notes.lock().clone_from(&self.recording.notes);
             for (sender, batch) in self.senders.iter().zip(batches) {
                 is_finished |= sender.send(Dealt::Batch(batch)).is_err();
             }

@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::fmt::{self, Display, Formatter};
 use std::io;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use feed::Feed;
@@ -41,13 +41,13 @@ pub(crate) use session::Session;
 use crate::Protocol;
 use crate::load::command::is_name;
 use crate::load::dialect::Recorded;
-use crate::load::locked;
 use crate::load::pool::usual_interval;
 use crate::load::settings::Settings;
 use crate::report::{ReplayReport, SnapshotReport};
 use folder::Folder;
 use lines::Lines;
 use monitor::Monitor;
+use parking_lot::Mutex;
 use preload::{Survey, Writes};
 use scripts::Scripts;
 use twitter::Twitter;
@@ -305,7 +305,7 @@ impl Replay {
 
     /// Lets the next feeds begin the recording anew, at this `speed`.
     pub(crate) fn restart(&self, speed: Speed, protocol: Protocol) -> Result<(), String> {
-        *locked(&self.recording) = locked(&self.reopen(speed, protocol, None)?.recording).take();
+        *self.recording.lock() = self.reopen(speed, protocol, None)?.recording.lock().take();
         Ok(())
     }
 
@@ -389,7 +389,7 @@ impl Replay {
 
     /// Visits the requests that were read before the run. They are all of them if there is a `span`.
     pub(crate) fn for_each_ahead(&self, visit: impl FnMut(&Recorded) -> io::Result<()>) -> io::Result<()> {
-        let recording = locked(&self.recording);
+        let recording = self.recording.lock();
         recording.iter().flat_map(|it| &it.ahead).map(|entry| &entry.request).try_for_each(visit)
     }
 
@@ -409,7 +409,7 @@ impl Replay {
 
     /// What was not replayed as it was recorded, and why the recording could not be read to its end.
     pub(crate) fn report(&self) -> (ReplayReport, Option<String>) {
-        let notes = locked(&self.notes).clone();
+        let notes = self.notes.lock().clone();
         let report = ReplayReport {
             format: self.format.to_owned(),
             skipped: notes.skipped.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect(),

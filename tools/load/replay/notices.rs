@@ -4,7 +4,6 @@
 
 use super::Replay;
 use super::folder::SCRIPTS;
-use crate::load::locked;
 use crate::load::settings::{Refused, Settings};
 use crate::readable::printable;
 
@@ -23,7 +22,7 @@ pub(crate) fn listed(subjects: &[impl AsRef<str>]) -> String {
 impl Replay {
     /// The scripts and functions that are called, and that neither the recording nor a target has.
     fn unknown(&self) -> Vec<String> {
-        locked(&self.notes).stand_ins.keys().cloned().collect()
+        self.notes.lock().stand_ins.keys().cloned().collect()
     }
 
     fn remedy(&self) -> String {
@@ -64,8 +63,7 @@ pub(crate) fn check_scripts(a: &Settings, b: Option<&Settings>) -> Result<(), Re
         unknown.retain(|it| !of_b.contains(it));
         unknown.extend(only_of_b);
         "only one side has them, so the sides would do different work"
-    } else if !unknown.is_empty() && !replay.has_snapshot() && !locked(&replay.notes).has_commands_of_scripts
-    {
+    } else if !unknown.is_empty() && !replay.has_snapshot() && !replay.notes.lock().has_commands_of_scripts {
         "the target lacks them, and the recording has neither their texts nor the commands that they have run"
     } else {
         return Ok(());

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use annulus_protocol::message::address::Address;
+use parking_lot::Mutex;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use super::folder::{Folder, SCRIPTS};
-use crate::load::locked;
 use crate::load::safety::PATIENCE_MIN;
 use crate::resp::{Connection, Reply};
 use crate::targets::{Login, Target};
@@ -140,11 +140,11 @@ impl Scripts {
 
     /// The texts that are loaded before the replay, by their digests.
     pub(super) fn texts(&self) -> BTreeMap<String, Arc<[u8]>> {
-        locked(&self.sent).clone().into_iter().chain(self.recorded.clone()).collect()
+        self.sent.lock().clone().into_iter().chain(self.recorded.clone()).collect()
     }
 
     pub(super) fn load_first(&self, digest: &str, text: &Arc<[u8]>) {
-        locked(&self.sent).insert(digest.to_owned(), Arc::clone(text));
+        self.sent.lock().insert(digest.to_owned(), Arc::clone(text));
     }
 
     /// Whether the recorded server may have lacked this script at its first calls.
@@ -171,9 +171,7 @@ impl Scripts {
             let server = Connection::with_patience(*address, login, PATIENCE_MIN);
             server.and_then(|mut it| it.call(&[command.to_vec()])).is_ok_and(|replies| lacks(&replies[0]))
         };
-        *locked(&self.answers)
-            .entry(subject.to_owned())
-            .or_insert_with(|| !self.targets.iter().any(is_lacking))
+        *self.answers.lock().entry(subject.to_owned()).or_insert_with(|| !self.targets.iter().any(is_lacking))
     }
 }
 

@@ -6,12 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::VerifySettings;
 use super::value::Found;
-use crate::load::locked;
 use crate::load::settings::Settings;
 use crate::report::{EXAMPLES_MAX, Verification};
 
@@ -107,7 +107,7 @@ impl Ledger {
     }
 
     fn section(&self, key: u64) -> MutexGuard<'_, Section> {
-        locked(&self.sections[(key % SECTIONS as u64) as usize])
+        self.sections[(key % SECTIONS as u64) as usize].lock()
     }
 
     /// The word of a key in the `preloaded` bits of its section, and its bit there.
@@ -218,7 +218,7 @@ impl Ledger {
     /// The counts of the writes and reads of the load.
     pub(super) fn counts(&self) -> Verification {
         let counts = |section: &Mutex<Section>| {
-            let Section { keys, unacknowledged, found, .. } = &*locked(section);
+            let Section { keys, unacknowledged, found, .. } = &*section.lock();
             Verification {
                 acknowledged: keys.values().map(|writes| u64::from(writes.acknowledged)).sum(),
                 written_once: keys.values().filter(|writes| writes.acknowledged == 1).count() as u64,
@@ -231,7 +231,7 @@ impl Ledger {
 
     /// Number of the acknowledged writes that reads of the load have found absent. An eviction explains one each.
     pub(super) fn absences(&self) -> u64 {
-        self.sections.iter().map(|section| locked(section).absences).sum()
+        self.sections.iter().map(|section| section.lock().absences).sum()
     }
 
     /// All keys that were preloaded, or to which a write was sent, a section at a time.

@@ -17,7 +17,7 @@ use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_reactor::connection::ConnectionId;
 use annulus_reactor::net::output::Output;
-use annulus_shared::clients::tracking::{Invalidations, lock};
+use annulus_shared::clients::tracking::Invalidations;
 use annulus_shared::session::Session;
 
 /// The channel that a message names for a subscriber of RESP2.
@@ -43,14 +43,14 @@ pub(crate) fn send_invalidations(connections: &mut Connections, worker: &mut Wor
     for slot in mem::take(&mut connections.service.tracking.due_recipients).into_iter().chain(notified) {
         let Some(recipient) = connections.service.tracking.recipients.get(&slot).cloned() else { continue };
         if takes_invalidations(connections, slot, false) {
-            let held = mem::take(&mut *lock(&recipient.held));
+            let held = mem::take(&mut *recipient.held.lock());
             let mut output = connections.take_output(slot);
             encode(&held, &connections.slab[slot].session, true, output.bytes());
             connections.slab[slot].output = Some(output);
             connections.service.channels.deliveries.written.insert(slot);
             continue;
         }
-        let mut held = lock(&recipient.held);
+        let mut held = recipient.held.lock();
         if allocated_bytes >= worker.tracker.allocated_bytes_max {
             held.add_everything();
         }
@@ -118,7 +118,7 @@ pub(crate) fn release(worker: &mut WorkerContext, slot: usize, session: &mut Ses
         }
         return;
     }
-    let mut waiting = lock(&recipient.held);
+    let mut waiting = recipient.held.lock();
     let was_empty = waiting.is_empty();
     waiting.append(&held);
     drop(waiting);

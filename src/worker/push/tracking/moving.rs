@@ -10,12 +10,12 @@ use crate::state::features::Connections;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_reactor::connection::ConnectionId;
-use annulus_shared::clients::tracking::{Recipient, lock};
+use annulus_shared::clients::tracking::Recipient;
 
 /// Lets other clients go on redirecting their invalidations to a connection that has arrived.
 pub(crate) fn resume_recipient(connections: &mut Connections, worker: &WorkerContext, slot: usize) {
     let recipient = Arc::new(Recipient { worker: connections.index as u16, slot, ..Recipient::default() });
-    let mut moved = lock(&worker.shared.tracking.moved);
+    let mut moved = worker.shared.tracking.moved.lock();
     moved.retain(|_, recipient| recipient.strong_count() > 0);
     moved.insert(connections.slab[slot].session.id, Arc::downgrade(&recipient));
     connections.service.tracking.recipients.insert(slot, recipient);
@@ -31,7 +31,7 @@ pub(crate) fn resume_tracking(connections: &mut Connections, worker: &mut Worker
             continue;
         };
         let recipient = (tracking.redirection != 0).then(|| {
-            let moved = lock(&worker.shared.tracking.moved);
+            let moved = worker.shared.tracking.moved.lock();
             let gone = || Arc::new(Recipient { is_gone: true.into(), ..Recipient::default() });
             moved.get(&tracking.redirection).and_then(Weak::upgrade).unwrap_or_else(gone)
         });

@@ -3,7 +3,9 @@
 //! Invariant: a worker has at most one such job, so the helpers always have threads left for requests. Each step that
 //! changes the store is a commit of its task, so none follows the end of a primary's role.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::state::features::{Connections, Features, TaskContext};
 use annulus_core::config::turn::SWEEP_SLOTS;
