@@ -21,68 +21,31 @@ pub mod command {
     pub use annulus_value::{budget, demand, glob, mutation};
 }
 
-/// The configuration, and the constants of each subject.
+/// The configuration, and the constants that tests need.
 pub mod config {
-    pub use annulus_client::config::client;
-    pub use annulus_cluster::config::background;
-    pub use annulus_cluster::config::gossip;
-    pub use annulus_cluster::config::gossip::MembershipConfig;
-    pub use annulus_cluster::config::streaming;
-    pub use annulus_command::config::monitor;
+    pub use annulus_client::config::KNOWLEDGE_LASTS;
+    pub use annulus_cluster::config::{
+        ACCEPT_REPEATED_AFTER, BUSY_VALUE_BYTES_MIN, ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX,
+        INDEX_JUMP_MAX, LEAVE_LASTS_MIN, MESSAGE_ENTRIES_MAX, MembershipConfig, PROPOSALS_MAX,
+        RENEWAL_JUMP_BY_OTHERS_MAX, RENEWAL_JUMP_MAX, RENEWALS_MAX, REST_MAX, TERM_JUMP_MAX,
+        TERM_RAISE_INTERVAL, TERM_RAISES_MAX, TRANSFER_INTERVAL,
+    };
+    pub use annulus_command::config::{
+        ARGUMENT_BYTES_MAX, COMMAND_KEYS_MAX, CONNECTION_PREFIXES_MAX, MONITORS_MAX, PATTERNS_MAX,
+        QUOTED_OPTION_BYTES_MAX,
+    };
+    pub use annulus_control::config::CONTROL_BYTES_MAX;
     pub use annulus_core::config::*;
-    pub use annulus_protocol::config::coordinator::CoordinatorConfig;
+    pub use annulus_mirror::config::LEASE_WAIT;
+    pub use annulus_program::config::{STEPS_PER_ANSWER, STEPS_PER_KEY};
+    pub use annulus_protocol::config::{
+        ALL_WRITTEN_BYTES, CHANNEL_PATTERN_BYTES_MAX, COUNTER_MAX, CoordinatorConfig, INLINE_BYTES_MAX,
+        MEMBERS_MAX, NAME_BYTES_MAX, PREFIX_BYTES_MAX, TURN_STEPS, UNCOMMITTED_BYTES_MAX,
+        WRITTEN_BYTES_LEAST,
+    };
     pub use annulus_protocol::message::settings::of_node as settings;
     pub use annulus_protocol::node::*;
-    pub use annulus_server::config::metrics;
-    pub use annulus_worker::config::blocking;
-
-    /// The constants of this subject, from several crates.
-    pub mod channels {
-        pub use annulus_command::config::channels::*;
-        pub use annulus_protocol::config::channels::*;
-    }
-
-    /// The constants of this subject, from several crates.
-    pub mod coordinator {
-        pub use annulus_cluster::config::coordinator::*;
-        pub use annulus_protocol::config::coordinator::*;
-    }
-
-    /// The constants of this subject, from several crates.
-    pub mod mirror {
-        pub use annulus_mirror::config::mirror::*;
-        pub use annulus_protocol::config::mirror::*;
-    }
-
-    /// The constants of this subject, from several crates.
-    pub mod topology {
-        pub use annulus_cluster::config::topology::*;
-        pub use annulus_protocol::config::topology::*;
-    }
-
-    /// The constants of this subject, from several crates.
-    pub mod tracking {
-        pub use annulus_command::config::tracking::*;
-        pub use annulus_protocol::config::tracking::*;
-    }
-
-    /// The constants of this subject, from several crates.
-    pub mod turn {
-        pub use annulus_protocol::config::turn::*;
-        pub use annulus_reactor::config::turn::*;
-        pub use annulus_worker::config::turn::*;
-    }
-
-    /// The constants of this subject, from several crates.
-    pub mod wire {
-        pub use annulus_control::config::wire::*;
-        pub use annulus_protocol::config::wire::*;
-    }
-
-    /// The constants of this subject, from several crates.
-    pub mod work {
-        pub use annulus_command::config::work::*;
-        pub use annulus_program::config::work::*;
-        pub use annulus_protocol::config::work::*;
-    }
+    pub use annulus_reactor::config::{STOP_TIMEOUT, WRITTEN_BYTES};
+    pub use annulus_server::config::{HTTP_CONNECTIONS_MAX, WATCHERS_MAX};
+    pub use annulus_worker::config::{CONNECTION_COMMANDS_MAX, RENEWAL_INTERVAL, WAITED_KEYS_MAX};
 }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use annulus_client::config::client::{PAUSE_MAX, PAUSE_MIN};
+use annulus_client::config::{PAUSE_MAX, PAUSE_MIN};
 use annulus_client::{ClientOptions, ClusterClient, CommandClient, CommandReply, Error, NamedAddress};
 use annulus_command::dump::TOO_LARGE;
 use annulus_command::error::WRONG_TYPE;

@@ -10,7 +10,7 @@ use super::layers::Unmet;
 use super::source::{AllKeys, Counter};
 use annulus_client::ClusterClient;
 use annulus_durability::{CellFileWriter, DiskFile};
-use annulus_protocol::config::durability::PAGE_BYTES;
+use annulus_protocol::config::PAGE_BYTES;
 use annulus_store::Records;
 
 /// The size of a backup.

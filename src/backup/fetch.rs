@@ -8,7 +8,7 @@ use super::commands::{Commands, Words};
 use super::known::KnownBlocks;
 use super::saved_key::{LONG_BYTES, SavedKey};
 use annulus_client::Error;
-use annulus_client::config::client::SENT_AT_ONCE_BYTES_MAX;
+use annulus_client::config::SENT_AT_ONCE_BYTES_MAX;
 use annulus_command::dump::blocks::{BLOCK_BYTES, BLOCKS_MAX, Digest};
 use annulus_core::space::Space;
 use annulus_protocol::message::Refusal;

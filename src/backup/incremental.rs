@@ -24,7 +24,7 @@ use annulus_client::ClusterClient;
 use annulus_core::encoding::record::Record;
 use annulus_core::types::Stamp;
 use annulus_durability::{CellFileError, CellFileReader, CellFileWriter, Manifest, NO_SEGMENT, Part};
-use annulus_protocol::config::durability::PAGE_BYTES;
+use annulus_protocol::config::PAGE_BYTES;
 use annulus_store::Records;
 
 /// The name of the manifest.

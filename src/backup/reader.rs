@@ -11,7 +11,7 @@ use super::commands::{Commands, is_of_collection};
 use super::known::KnownBlocks;
 use super::layers::Unmet;
 use super::saved_key::{LONG_BYTES, SavedKey};
-use annulus_client::config::client::PAGE_KEYS;
+use annulus_client::config::PAGE_KEYS;
 use annulus_client::{ClusterClient, Error, Operations};
 use annulus_core::space::{Space, Spaces};
 use annulus_protocol::message::peer::{Cell, Content};

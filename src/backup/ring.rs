@@ -17,7 +17,7 @@ use super::reader::KeyReader;
 use annulus_client::{ClusterClient, Error, Operations};
 use annulus_core::space::Spaces;
 use annulus_core::types::WallTime;
-use annulus_protocol::config::capture::{HOLD, HOLD_INTERVAL};
+use annulus_protocol::config::{HOLD, HOLD_INTERVAL};
 use annulus_protocol::message::description::{Cluster, ClusterNode};
 
 /// How often the nodes are asked during a scan, which keeps their lists of changes short.

@@ -14,7 +14,7 @@ use super::layers::id_of;
 use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
 use annulus_durability::DiskFile;
-use annulus_protocol::config::durability::PAGE_BYTES;
+use annulus_protocol::config::PAGE_BYTES;
 use annulus_store::Records;
 
 pub struct Spool {

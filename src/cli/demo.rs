@@ -4,19 +4,25 @@
 //! Invariant: each step is verified before it is printed. The first failed one ends the demonstration.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
 
 use super::clock::{self, time_of_day};
 use super::output::{CliError, write};
-use crate::config::local::{DEMO_NODES, DEMO_WITHIN};
 use annulus_client::{Client, ClientOptions, Operations};
 use annulus_core::types::Level;
 use annulus_protocol::message::OperationStats;
 use annulus_protocol::message::description::{Cluster, ClusterNode};
 use annulus_protocol::message::topology::ClusterLayout;
 use annulus_testbed::{LocalAddresses, Nodes, Plan, ask, free_addresses, workers_each};
+
+/// Number of nodes in the demonstration of a failure.
+const DEMO_NODES: usize = 3;
+
+/// Timeout of each step of the demonstration.
+const DEMO_WITHIN: Duration = Duration::from_secs(15);
 
 /// Keys, values, and the node that each is written through.
 const PEOPLE: [(&str, &str, usize); 5] = [

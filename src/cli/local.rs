@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
@@ -18,18 +19,20 @@ use super::clock::pause;
 use super::cluster::status;
 use super::options::OptionsError;
 use super::output::{CliError, show};
-use crate::config::local::TICK_INTERVAL;
 use annulus_client::arguments::credentials::password;
 use annulus_client::arguments::values::Microseconds;
 use annulus_core::config::WorkerCount;
 use annulus_machine::latency::choice::{Share, Wanted, choose};
 use annulus_machine::latency::resources::Resources;
-use annulus_protocol::config::mirror::MEMBERS_MAX;
+use annulus_protocol::config::MEMBERS_MAX;
 use annulus_protocol::message::description::Cluster;
 use annulus_protocol::message::topology::{ClusterLayout, ModeSetting, Settings};
 use annulus_protocol::tls::authority::Secret;
 use annulus_server::read_metadata;
 use annulus_testbed::{LocalAddresses, Nodes, Plan, Proxy, workers_each};
+
+/// Interval at which `local` checks for a signal and for exited nodes.
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The names of the nodes, without their numbers.
 const PREFIX: &str = "n";

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches};
 use parking_lot::Mutex;
@@ -30,10 +31,13 @@ use annulus_machine::process::CONTINUED;
 use annulus_machine::shortage::outlast;
 use annulus_protocol::message::topology::Denial;
 use annulus_protocol::node::Config;
-use annulus_reactor::config::process::{RENEWAL_INTERVAL, other_descriptors};
+use annulus_reactor::config::other_descriptors;
 use annulus_server::{
     BeginError, OldValues, RunningNode, StartError, Stopper, raise_open_files_for, set_log_level,
 };
+
+/// Interval at which the files with secrets and certificates are read, to notice their renewal.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the program with the arguments of this process.
 pub fn main() -> ExitCode {

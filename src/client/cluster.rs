@@ -13,18 +13,21 @@ use std::net::ToSocketAddrs;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{
     Answers, Client, ClientOptions, Error, HostAndPort, NamedAddress, Operations, lookup, refusal_or_reply,
     resolve, unix_address,
 };
-use crate::config::client::{KNOWLEDGE_LASTS, PAUSE_MAX, PAUSE_MIN, UNUSED_MAX};
+use crate::config::{KNOWLEDGE_LASTS, PAUSE_MAX, PAUSE_MIN};
 use annulus_core::types::{Level, NodeNumber};
 use annulus_protocol::message::address::Address;
 use annulus_protocol::message::description::{Cluster, ClusterNode};
 use annulus_protocol::message::{Refusal, Reply, Request};
 use annulus_protocol::placement::Placement;
+
+/// A connection that was unused for longer is checked before it is used again.
+const UNUSED_MAX: Duration = Duration::from_millis(50);
 
 /// The cached state of the cluster.
 #[derive(Debug)]

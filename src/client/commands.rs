@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::connection::open_stream;
 use super::stream::{Stream, Writing};
 use super::{ClientOptions, Error, NamedAddress};
-use crate::config::client::{CHUNK_BYTES, SENT_AT_ONCE_BYTES_MAX};
+use crate::config::{CHUNK_BYTES, SENT_AT_ONCE_BYTES_MAX};
 use annulus_protocol::codec::resp::reply::{END, array_head, bulk, bulk_head};
 use annulus_protocol::message::Refusal;
 

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use super::stream::{Stream, Writing, open_socket};
 use super::{ClientOptions, Error, NamedAddress};
-use crate::config::client::{CHUNK_BYTES, SENT_AT_ONCE_BYTES_MAX};
+use crate::config::{CHUNK_BYTES, SENT_AT_ONCE_BYTES_MAX};
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::client::decode_response;
 use annulus_protocol::codec::frame::{Split, split_frame};

@@ -25,7 +25,6 @@
 //! # }
 //! ```
 
-use crate::config::client::BUFFER_BYTES_KEPT;
 use annulus_core::space::Space;
 
 #[cfg(feature = "cli")]
@@ -74,6 +73,9 @@ use annulus_protocol::message::{Envelope, Hidden, Outcome, Reply, Request, Reque
 #[cfg(feature = "tls")]
 use annulus_protocol::tls::TlsOptions;
 use connection::{Connection, Places};
+
+/// Capacity of a buffer that is kept between requests.
+const BUFFER_BYTES_KEPT: usize = 1 << 20;
 
 /// Options of a client. Their `Debug` output does not contain the password.
 #[derive(Clone)]

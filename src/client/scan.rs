@@ -4,7 +4,7 @@
 //! meanwhile may be missing or returned twice. Pages are requested only when needed.
 
 use super::{Error, Operations, wrong_kind};
-use crate::config::client::PAGE_KEYS;
+use crate::config::PAGE_KEYS;
 use annulus_core::space::Space;
 use annulus_protocol::message::{Reply, Request};
 

@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use rustls::ClientConnection;
 
 #[cfg(feature = "tls")]
-use crate::config::client::CHUNK_BYTES;
+use crate::config::CHUNK_BYTES;
 use annulus_protocol::message::address::{Address, SocketPath};
 #[cfg(feature = "tls")]
 use annulus_protocol::tls::TlsOptions;

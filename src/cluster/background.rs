@@ -13,10 +13,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::background::{
-    ACTIVE_FOR, GROWTH, HURRIED_SHARE, LATE_SHARE_MAX, REST_MAX, SHARE_MIN, SNAPSHOT_SHARE_MAX, WINDOW,
-};
+use crate::config::{BACKGROUND_WINDOW, REST_MAX, SHARE_GROWTH, SHARE_MIN};
 use annulus_core::types::{NodeNumber, Timestamp};
+
+/// Share of turns that may keep clients waiting longer than the setting `background-p99`.
+const LATE_SHARE_MAX: f64 = 0.01;
+
+/// Recoveries and rebalances get at least this share while dead cells are crowded: none is dropped until they end.
+const HURRIED_SHARE: f64 = 0.5;
+
+/// A snapshot gets no more than this while clients are served. Its thread takes a core from them, or from the
+/// commit log, without making any turn of a worker longer.
+const SNAPSHOT_SHARE_MAX: f64 = 0.125;
+
+/// A job that has done nothing for this long does not divide the share any more.
+const ACTIVE_FOR: Duration = Duration::from_millis(200);
 
 /// A kind of background work, or one of several jobs of a kind that advance independently.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -137,7 +148,7 @@ pub struct Background {
     /// The share of a thread's time that background work may use, from [`SHARE_MIN`] to 1.
     share: f64,
     quiet: bool,
-    /// Whether recoveries and rebalances get at least [`HURRIED_SHARE`], because new keys would be refused if they took
+    /// Whether recoveries and rebalances get at least `HURRIED_SHARE`, because new keys would be refused if they took
     /// long.
     pub is_hurried: bool,
     window_end: Timestamp,
@@ -221,7 +232,7 @@ impl Background {
     /// Whether a client was served in the window before `now` or since. It needs no report of an idle worker.
     #[must_use]
     pub fn has_clients(&self, now: Timestamp) -> bool {
-        now < self.window_end.after(WINDOW) && (!self.quiet || self.turns.turns > 0)
+        now < self.window_end.after(BACKGROUND_WINDOW) && (!self.quiet || self.turns.turns > 0)
     }
 
     /// The share of its time that a thread may use for background work.
@@ -263,17 +274,17 @@ impl Background {
         self.quiet = turns == 0;
         self.share = if turns == 0 {
             // A long time without events is several windows without clients.
-            if now >= self.window_end.after(WINDOW) { 1.0 } else { self.share * 2.0 }
+            if now >= self.window_end.after(BACKGROUND_WINDOW) { 1.0 } else { self.share * 2.0 }
         } else if late as f64 > turns as f64 * LATE_SHARE_MAX {
             self.share / 2.0
         } else {
-            self.share * GROWTH
+            self.share * SHARE_GROWTH
         };
         self.share = self.share.clamp(SHARE_MIN, 1.0);
         if turns > 0 {
             self.last = ClientTurns { turns, late: late.min(turns), queued_ns };
         }
-        self.window_end = now.after(WINDOW);
+        self.window_end = now.after(BACKGROUND_WINDOW);
     }
 }
 
@@ -287,7 +298,7 @@ mod tests {
     fn after(background: &mut Background, now: &mut Timestamp, windows: u32, late: u64) -> f64 {
         for _ in 0..windows {
             background.served(*now, ClientTurns { turns: 1000, late, queued_ns: 0 }, MS);
-            *now = now.after(WINDOW);
+            *now = now.after(BACKGROUND_WINDOW);
         }
         background.share()
     }
@@ -301,7 +312,7 @@ mod tests {
             after(&mut background, &mut now, 1, 0);
             assert!(background.has_clients(now));
         }
-        assert!(!background.has_clients(now.after(WINDOW)));
+        assert!(!background.has_clients(now.after(BACKGROUND_WINDOW)));
     }
 
     #[test]
@@ -316,7 +327,7 @@ mod tests {
         for _ in 0..2 {
             background.served(now, ClientTurns { turns: 100, late: 0, queued_ns: 3 * MS / 2 }, MS);
             assert_eq!(background.share(), 1.0, "one of a hundred can have waited for a CPU");
-            now = now.after(WINDOW);
+            now = now.after(BACKGROUND_WINDOW);
         }
         background.served(now, ClientTurns::default(), MS);
         assert_eq!(background.share(), 0.5, "and then two");
@@ -331,7 +342,7 @@ mod tests {
         assert!(share > SHARE_MIN && share < 2.0 * SHARE_MIN, "{share}: it grows step by step");
         for _ in 0..2 {
             background.served(now, ClientTurns::default(), MS);
-            now = now.after(WINDOW * 4);
+            now = now.after(BACKGROUND_WINDOW * 4);
         }
         assert_eq!(background.share(), 1.0, "the clients are gone");
     }

@@ -20,13 +20,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::streaming::TURNS_PER_TIMEOUT;
 use crate::view::RoutingView;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Timestamp, Token, WallTime};
 use annulus_protocol::message::peer::{Fetch, OperationId};
 use annulus_protocol::ring::Ring;
+
+/// Other sources wait for a page for this fraction of its timeout.
+const TURNS_PER_TIMEOUT: u32 = 4;
 
 /// The progress of a source.
 #[derive(Clone, Copy, Debug)]

@@ -7,8 +7,10 @@
 
 use std::time::Duration;
 
-use crate::config::cache::BURST;
 use annulus_core::types::Timestamp;
+
+/// How much of the pace of tombstones a worker can save up.
+const BURST: Duration = Duration::from_millis(50);
 
 /// The bytes of tombstones that a worker may make.
 #[derive(Default, Debug)]

@@ -5,9 +5,12 @@
 
 use std::time::Duration;
 
-use crate::config::turn::{STUCK_AFTER, WATCH_INTERVAL};
+use crate::config::WATCH_INTERVAL;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
+
+/// A worker whose loop has made no turn for so long is stuck.
+const STUCK_AFTER: Duration = Duration::from_secs(10);
 
 /// The progress of one worker.
 #[derive(Clone, Default, Debug)]

@@ -10,14 +10,14 @@ use crate::spec::{CommandId, NodeCommand, Subject, entry};
 use crate::users::actions::Action;
 use crate::users::categories::has_subcommands;
 use annulus_protocol::codec::resp::request::Arguments;
-use annulus_protocol::config::channels::{NAME_BYTES_MAX, PATTERN_BYTES_MAX, SUBSCRIPTION_BYTES};
+use annulus_protocol::config::{CHANNEL_PATTERN_BYTES_MAX, NAME_BYTES_MAX, SUBSCRIPTION_BYTES};
 use annulus_protocol::message::peer::Subscription;
 pub use error::ChannelError;
 
 /// Refuses a channel's name or a pattern that is too long.
 pub const fn check_name(kind: Subscription, name: &[u8]) -> Result<(), ChannelError> {
     match kind {
-        Subscription::Pattern if name.len() > PATTERN_BYTES_MAX => Err(ChannelError::PatternTooLong),
+        Subscription::Pattern if name.len() > CHANNEL_PATTERN_BYTES_MAX => Err(ChannelError::PatternTooLong),
         _ if name.len() > NAME_BYTES_MAX => Err(ChannelError::NameTooLong),
         _ => Ok(()),
     }

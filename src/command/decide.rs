@@ -15,13 +15,12 @@ use crate::parse::Bounds;
 use crate::{Command, CommandError, Computed, Dialect, Reply, Update};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::change::{CellAction, ChangeInput, Evaluated};
-use annulus_core::config::KEY_BYTES_MAX;
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::{KEY_BYTES_MAX, LONG_VALUE_BYTES_MIN};
 use annulus_core::patch::{Draft, PATCHED_BYTES_ABOVE, View};
 use annulus_core::space::Space;
 use annulus_core::types::{Version, WallTime};
 use annulus_protocol::codec::resp::RespVersion;
-use annulus_protocol::config::work::CHANGES_PER_ROUND_MAX;
+use annulus_protocol::config::CHANGES_PER_ROUND_MAX;
 use annulus_protocol::message::peer::{Content, Kind};
 use annulus_value::mutation::{Current, Mutation, NewValue, Rejection};
 

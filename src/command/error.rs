@@ -4,16 +4,14 @@
 
 use crate::admin_error::AdminError;
 use crate::channels::error::ChannelError;
-use crate::config::work::{
-    NAME_PATTERN_BYTES_MAX, NAMES_MAX, QUOTED_BYTES_MAX, QUOTED_OPTION_BYTES_MAX, WORD_BYTES_MAX,
-};
+use crate::config::{NAMES_MAX, QUOTED_BYTES_MAX, QUOTED_OPTION_BYTES_MAX};
 use crate::program_error::ProgramError;
 use crate::string::error::StringError;
 use crate::tracking_error::TrackingError;
 use crate::users::error::{RuleError, UserError};
 use annulus_core::types::Version;
 use annulus_protocol::codec::ProtocolError;
-use annulus_protocol::config::work::CLIENT_NAME_BYTES_MAX;
+use annulus_protocol::config::CLIENT_NAME_BYTES_MAX;
 use annulus_protocol::message::Refusal;
 use annulus_protocol::message::failure::{Cause, Failure};
 use annulus_protocol::message::topology::Denial;
@@ -21,6 +19,12 @@ use annulus_protocol::metrics::ErrorKind;
 use annulus_value::demand::OutOfMemory;
 use annulus_value::glob::Pattern;
 use annulus_value::mutation::Rejection;
+
+/// Maximum length of a pattern for names of settings or commands.
+const NAME_PATTERN_BYTES_MAX: usize = 256;
+
+/// Maximum number of bytes that are compared of an option, subcommand, section or setting. All known ones are shorter.
+const WORD_BYTES_MAX: usize = 64;
 
 /// The error for a key of another type.
 pub const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";

@@ -6,7 +6,7 @@
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
 
 use crate::cells::Cells;
-use crate::config::work::{BYTES_PER_STEP, UNMETERED_BYTES_MAX};
+use crate::config::{BYTES_PER_STEP, UNMETERED_BYTES_MAX};
 use crate::multi_key::{put_if_none, relocate, same_name_in, transfer};
 use crate::parse::Bounds;
 use crate::program_error::ProgramError;

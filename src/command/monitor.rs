@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::io::Write;
 
-use crate::config::monitor::{ARGUMENT_BYTES_MAX, LINE_BYTES_MAX};
+use crate::config::ARGUMENT_BYTES_MAX;
 use crate::spec::{CommandId, Flags, Subject, entry};
 use crate::string::versions;
 use crate::users::actions::Action;
@@ -15,6 +15,9 @@ use annulus_core::space::Space;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::address::Address;
 use annulus_protocol::message::{Condition, ExpiryChange, Request};
+
+/// A line of this length shows only the number of its further arguments.
+const LINE_BYTES_MAX: usize = 2 << 20;
 
 const REDACTED: &[u8] = b"(redacted)";
 

@@ -5,7 +5,7 @@
 //! BITFIELD, BITOP and LCS have their own files in `string`.
 
 use crate::cells::Cells;
-use crate::config::work::BYTES_PER_STEP;
+use crate::config::BYTES_PER_STEP;
 use crate::error::CommandError;
 use crate::keyspace::{self, store_unless_expired};
 use crate::reply::Reply;

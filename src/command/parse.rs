@@ -3,7 +3,6 @@
 //! Invariant: all arguments are checked before any key is accessed. The arity was checked before, so the arguments that
 //! it guarantees can be indexed. Relative expiry times are converted into absolute ones here, once.
 
-use crate::config::work::KEYS_LOCKED_MAX;
 use crate::error::CommandError;
 use crate::{Command, MultiKey, PerKey, Read, Update, string};
 use annulus_core::space::Space;
@@ -13,6 +12,9 @@ use annulus_protocol::codec::resp::request::Arguments;
 pub use crate::argument::integer;
 pub(crate) use crate::argument::word;
 pub use crate::bounds::Bounds;
+
+/// Maximum number of keys of an atomic command. Their shards are locked together, and other workers wait.
+const KEYS_LOCKED_MAX: usize = 16 << 10;
 
 /// The result of parsing.
 pub(crate) type Parsed<'a> = Result<Command<'a>, CommandError>;

@@ -1,6 +1,6 @@
 //! Errors of transactions and scripts.
 
-use crate::config::program::{LOADED_SCRIPTS_MAX, PASSES_MAX, TIME_MAX_IN_CLUSTER};
+use crate::config::{LOADED_SCRIPTS_MAX, PASSES_MAX, TIME_MAX_IN_CLUSTER};
 use crate::error::DAMAGED;
 use annulus_protocol::metrics::ErrorKind;
 

@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-use crate::config::work::UNMETERED_BYTES_MAX;
+use crate::config::UNMETERED_BYTES_MAX;
 use crate::encoding::of_collection;
 use crate::error::{DAMAGED, WRONG_TYPE};
 use crate::reply::Reply;

@@ -1,6 +1,6 @@
 //! Converts requests of the native protocol into commands.
 
-use crate::config::turn;
+use crate::config::PAGE_KEYS_MAX;
 use crate::keyspace::scan::KeyFilter;
 use crate::update::{ExpiryRule, SetReply};
 use crate::{Command, Read, Scan, Update};
@@ -24,7 +24,7 @@ impl<'a> Command<'a> {
             }
             Request::Scan { cursor, count } => {
                 let filter = KeyFilter::default();
-                let count = (count as usize).clamp(1, turn::PAGE_KEYS_MAX);
+                let count = (count as usize).clamp(1, PAGE_KEYS_MAX);
                 let (space, cursor) = Space::of_cursor(cursor);
                 return Some(Self::Scan(Box::new(Scan::Page { space, filter, count, cursor })));
             }

@@ -2,7 +2,7 @@
 
 use crate::CommandError;
 use crate::collections::refusal;
-use annulus_core::config::capture::CAPTURES_MAX;
+use annulus_core::config::CAPTURES_MAX;
 
 /// The texts that Valkey has too are the same as there.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

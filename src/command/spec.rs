@@ -6,7 +6,7 @@
 use std::num::{NonZeroU8, NonZeroUsize};
 
 use crate::collections::Run;
-use crate::config::work;
+use crate::config::OPTIONS_MAX;
 use crate::keyspace::{parse as keyspace, scan};
 use crate::parse::Parser;
 use crate::role::{Blocking, ChannelUse, OtherDatabases, Role};
@@ -17,6 +17,9 @@ use crate::{dump, hash, hyperloglog, list, set, sort, stream};
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::peer::Subscription;
 use annulus_value::demand::Purpose;
+
+/// A command of collections with more words may take long, however fast it is for each.
+const BRIEF_WORDS_MAX: usize = 16;
 
 /// The index of a command in the table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -381,7 +384,7 @@ const fn command(
         }
         // Their parsers limit the number of keys, and that of bit fields.
         _ if keys.count_at.is_some() || group.overlaps(BITMAP) => usize::MAX / 2,
-        _ => work::OPTIONS_MAX,
+        _ => OPTIONS_MAX,
     };
     Spec {
         name,
@@ -409,7 +412,7 @@ impl Spec {
             _ if !self.may_take_long() => usize::MAX,
             (Role::KeyByKey, _) => 2,
             (Role::Blocks(_), _) => 0,
-            (_, Subject::Collection(_)) if self.flags.has(Flags::FAST) => work::BRIEF_WORDS_MAX,
+            (_, Subject::Collection(_)) if self.flags.has(Flags::FAST) => BRIEF_WORDS_MAX,
             _ => 0,
         };
         Self { role, brief_words_max, ..self }

@@ -1,7 +1,7 @@
 //! Why a command about client-side caching can fail, in the words that its client reads.
 
-use crate::config::tracking::{CONNECTION_PREFIXES_MAX, WORKER_PREFIXES_MAX};
-use annulus_protocol::config::tracking::PREFIX_BYTES_MAX;
+use crate::config::{CONNECTION_PREFIXES_MAX, WORKER_PREFIXES_MAX};
+use annulus_protocol::config::PREFIX_BYTES_MAX;
 
 /// Why CLIENT TRACKING or CLIENT CACHING failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

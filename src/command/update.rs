@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{whole, whole_or_none};
-use crate::config::work::{BYTES_PER_STEP, STEPS_PER_ADDED_BYTE};
+use crate::config::{BYTES_PER_STEP, STEPS_PER_ADDED_BYTE};
 use crate::keyspace;
 use crate::reply::Reply;
 use crate::string::comparison::Comparison;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: words that are added are copied, so they outlive their source. The buffers can be reused.
 
-use crate::config::program::KEPT_BYTES_MAX;
+use crate::config::KEPT_BYTES_MAX;
 use crate::spec::{CommandId, Spec, find};
 use annulus_core::space::Space;
 use annulus_protocol::codec::resp::request::{Argument, Arguments};

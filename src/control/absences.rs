@@ -9,14 +9,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::asking::Wanted;
-use crate::config::control::{ABSENCE_CHECK_INTERVAL, ABSENCE_RETRY_PAUSE};
 use crate::core::Core;
-use annulus_cluster::config::mirror::MEMBERS_KEPT;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_protocol::message::topology::{MirrorChange, Node, Topology, TopologyChange};
 use annulus_protocol::topology::rules::RingChange;
 use annulus_shared::cluster::events::audit::AuditedChange;
 use annulus_shared::description::survey::Surveying;
+
+/// `--remove-dead-after` leaves at least so many members, the fewest that survive a failure.
+const MEMBERS_KEPT: usize = 3;
+
+/// Interval at which a node checks how long others have been dead.
+const ABSENCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Pause after the leader has tried to remove a dead node.
+const ABSENCE_RETRY_PAUSE: Duration = Duration::from_secs(60);
 
 /// The dead nodes, and since when this node knows.
 #[derive(Default)]

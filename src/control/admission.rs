@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use crate::asking::Wanted;
 use crate::clock_bound::ClockBound;
 use crate::clocks::Clocks;
-use crate::config::control::ASK_PAUSE;
+use crate::config::ASK_PAUSE;
 use crate::core::Core;
 use crate::survivor::Stopped;
 use crate::waiting::WaitLog;

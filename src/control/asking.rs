@@ -14,9 +14,9 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use crate::between_terms::Arrival;
-use crate::config::control::{ASK_PAUSE, LAST_REQUEST_BEFORE, ORDER_TIMEOUT, REQUESTERS_MAX};
+use crate::config::{ASK_PAUSE, LAST_REQUEST_BEFORE, ORDER_TIMEOUT};
 use crate::core::Core;
-use annulus_cluster::config::control::WANTED_MAX;
+use annulus_cluster::config::WANTED_MAX;
 use annulus_cluster::topology::ChangeStatus;
 use annulus_command::error::{CommandError, NotAsked};
 use annulus_core::seeded_bug::seeded_bug;
@@ -26,6 +26,9 @@ use annulus_protocol::message::topology::{Denial, TopologyChange};
 use annulus_shared::Shared;
 use annulus_shared::messages::{Requester, ToWorker};
 use annulus_shared::users::registry::UserTask;
+
+/// Maximum number of clients that wait for the outcome of one command.
+const REQUESTERS_MAX: usize = 64;
 
 /// A requested change.
 struct Pending {

@@ -6,11 +6,14 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use crate::config::control::{ASK_PAUSE, LAST_REQUEST_BEFORE, MEMBERS_AWAITED_FOR, ORDER_TIMEOUT};
+use crate::config::{ASK_PAUSE, LAST_REQUEST_BEFORE, ORDER_TIMEOUT};
 use annulus_cluster::topology::ChangeStatus;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::NodeNumber;
 use annulus_protocol::message::topology::{Denial, Mirror, MirrorChange, Topology, TopologyChange};
+
+/// How long a switch-over waits for changes of a mirror's members. A new node may need minutes for its copy.
+const MEMBERS_AWAITED_FOR: Duration = Duration::from_secs(2);
 
 /// How a request has found the mirror.
 pub(super) struct Arrival {

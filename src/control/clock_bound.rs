@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::config::control::{CLOCK_BOUND_INTERVAL, CLOCK_BOUND_NEAR, WAIT_LOGGED_MIN};
+use crate::config::{CLOCK_BOUND_NEAR, WAIT_LOGGED_MIN};
 use crate::core::Core;
 use crate::file::MetadataFile;
-use annulus_cluster::config::control::{CLOCK_BOUND_AHEAD, PERSISTED_AHEAD_MAX, WAIT_LOG_INTERVAL};
+use annulus_cluster::config::{CLOCK_BOUND_AHEAD, PERSISTED_AHEAD_MAX, WAIT_LOG_INTERVAL};
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::CLOCK_AHEAD_MAX;
 use annulus_core::seeded_bug::seeded_bug;
@@ -24,8 +24,11 @@ use annulus_protocol::message::topology::Denial;
 use annulus_shared::Shared;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::cluster::events::ClusterEvent;
-use annulus_shared::config::durability::VERSION_AHEAD_MIN;
+use annulus_shared::config::VERSION_AHEAD_MIN;
 use annulus_shared::saving::Doubt;
+
+/// Interval at which the bound is checked.
+const CLOCK_BOUND_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The state of the clock bound.
 pub(super) struct ClockBound {

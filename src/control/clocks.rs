@@ -8,17 +8,20 @@ use std::io;
 use std::mem::discriminant;
 use std::time::Duration;
 
-use crate::config::control::{CLOCK_CHECK_INTERVAL, CLOCK_INTERVAL, CLOCK_WAIT_MAX, WAIT_LOGGED_MIN};
+use crate::config::{CLOCK_CHECK_INTERVAL, CLOCK_WAIT_MAX, WAIT_LOGGED_MIN};
 use crate::core::Core;
 use crate::lines::Source;
 use crate::positions::Positions;
 use annulus_cluster::clock::Comparison;
-use annulus_cluster::config::control::WAIT_LOG_INTERVAL;
+use annulus_cluster::config::WAIT_LOG_INTERVAL;
 use annulus_cluster::topology::Leadership;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::Link;
 use annulus_protocol::message::control::{ClockMessage, ControlMessage};
 use annulus_protocol::message::topology::{NodeState, TopologyChange};
+
+/// Interval at which a starting node requests the clocks of other nodes.
+const CLOCK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The state of the exchange.
 #[derive(Default)]

@@ -6,18 +6,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use crate::asking::Wanted;
-use crate::config::anti_entropy::{FULL_WITHIN_SECONDS, GROWTH_WINDOW, NEEDS_HOLD_FOR, NEEDS_INTERVAL};
 use crate::core::Core;
 use crate::transfers::Transfers;
-use annulus_cluster::config::anti_entropy::PATIENCE;
-use annulus_cluster::config::topology::LEAVE_LASTS_MIN;
+use annulus_cluster::config::{LEAVE_LASTS_MIN, PATIENCE};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_protocol::message::control::{ControlMessage, Needs};
 use annulus_protocol::message::topology::NodeState;
 use annulus_store::Store;
+
+/// Interval at which a node tells others that it is crowded, or that its transfer advances …
+const NEEDS_INTERVAL: Duration = Duration::from_millis(250);
+
+/// … and how long they rely on that.
+const NEEDS_HOLD_FOR: Duration = Duration::from_secs(1);
+
+/// The time in which the growth of dead cells is measured.
+const GROWTH_WINDOW: Duration = Duration::from_secs(1);
+
+/// A crowded node needs room if that growth would reach the limit within so many seconds.
+const FULL_WITHIN_SECONDS: u64 = 4;
 
 /// What this node knows about its own need for room and that of others.
 #[derive(Default)]

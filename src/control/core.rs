@@ -9,8 +9,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use crate::config::control::{CLOCK_AGREED_FOR, LEADERLESS_WARNED_MIN};
 use crate::file::MetadataFile;
 use crate::lines::Lines;
 use annulus_cluster::clock::ClusterClock;
@@ -29,6 +29,12 @@ use annulus_reactor::net::limited_log::LimitedLog;
 use annulus_shared::Shared;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::cluster::events::ClusterEvent;
+
+/// How long most machines must agree on a time later than the one in use before all nodes step to it.
+const CLOCK_AGREED_FOR: Duration = Duration::from_secs(10);
+
+/// The time without a leader after which that is a warning. An election or a hand-over takes less.
+const LEADERLESS_WARNED_MIN: Duration = Duration::from_secs(2);
 
 /// When changes of the topology log are written.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags};
 
 use annulus_cluster::topology::PersistentStateError;
-use annulus_core::config::durability::RESERVE_BYTES_LEAST;
+use annulus_core::config::RESERVE_BYTES_LEAST;
 use annulus_durability::layout::METADATA as COPIES;
 use annulus_machine::files::{
     DIRECTORY_MODE, VALUES, before_write, create_directory, is_permanent, open_if_there, open_private,

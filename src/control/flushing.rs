@@ -5,11 +5,13 @@
 use std::time::Duration;
 
 use crate::asking::Wanted;
-use crate::config::control::FLUSH_PAUSE;
 use crate::core::Core;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{Epoch, Timestamp, WallTime};
 use annulus_protocol::message::topology::TopologyChange;
+
+/// Interval at which a flush checks whether the workers and the disk have followed.
+const FLUSH_PAUSE: Duration = Duration::from_millis(1);
 
 /// The progress.
 #[derive(Default)]

@@ -5,10 +5,11 @@
 //! the metrics.
 
 use std::io;
+use std::time::Duration;
 
-use crate::config::control::GOSSIP_SLACK;
+use crate::config::GOSSIP_SLACK;
 use crate::core::Core;
-use annulus_cluster::config::gossip::{MembershipConfig, REACH_INTERVAL};
+use annulus_cluster::config::MembershipConfig;
 use annulus_cluster::membership::connectivity::Connectivity;
 use annulus_cluster::membership::{GossipEffect, Input, Liveness, Membership};
 use annulus_core::types::{NodeNumber, Timestamp};
@@ -17,6 +18,9 @@ use annulus_protocol::codec::gossip::GossipCodec;
 use annulus_protocol::message::control::ControlMessage;
 use annulus_protocol::message::gossip::Peer;
 use annulus_shared::cluster::events::ClusterEvent;
+
+/// Interval at which a node checks which others it reaches.
+const REACH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The membership; `None` until the log has this process's incarnation.
 #[derive(Default)]

@@ -3,12 +3,12 @@
 //! Invariant: each link has completed its handshake before it gets here. A link with an invalid message is closed.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use mio::{Interest, Token};
 use slab::Slab;
 
-use crate::config::control::{INBOUND_MAX, JOINER_FRAME_BYTES_MAX, JOINER_TIME_MAX, JOINERS_MAX};
-use crate::config::wire::CONTROL_BYTES_MAX;
+use crate::config::CONTROL_BYTES_MAX;
 use annulus_cluster::link::ReceivedMessage;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::{LinkError, Wire};
@@ -22,6 +22,18 @@ use annulus_reactor::net::limited_log::LimitedLog;
 use annulus_reactor::net::stream::Stream;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::cluster::events::ClusterEvent;
+
+/// Maximum number of control links from other nodes.
+const INBOUND_MAX: usize = 1024;
+
+/// How many of those may belong to joining processes.
+const JOINERS_MAX: usize = 64;
+
+/// Maximum duration of a joining process's link.
+const JOINER_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Maximum length of a frame from a joining process, in bytes.
+const JOINER_FRAME_BYTES_MAX: u32 = 4 << 10;
 
 /// The token of the inbound link in slot 0.
 const FIRST: usize = 1;

@@ -9,14 +9,14 @@ mod chronicle;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use crate::config::control::CLOCK_CHECK_INTERVAL;
+use crate::config::CLOCK_CHECK_INTERVAL;
 use crate::core::Core;
 use crate::lines::Source;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_protocol::message::control::ControlMessage;
 use annulus_protocol::message::topology::NodeState;
 use annulus_shared::clients::scatter_gather::{ClusterSearch, ScatterGather, Sought, Wanted, copy_of};
-use annulus_shared::config::metrics::KEYS_SHOWN;
+use annulus_shared::config::KEYS_SHOWN;
 use annulus_shared::description::culprits::own_culprits;
 use annulus_shared::description::mirror::describe_member;
 use annulus_shared::description::survey::own_report;

@@ -15,11 +15,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::config::control::{ANSWER_PAUSE, ASK_PAUSE, JOIN_TIMEOUT, REDIRECT_PAUSE};
-use crate::config::wire::CONTROL_BYTES_MAX;
+use crate::config::{ANSWER_PAUSE, ASK_PAUSE, CONTROL_BYTES_MAX};
 use crate::seeds::resolve;
 use crate::waiting::{Ports, WaitLog};
-use annulus_cluster::config::link::RETRY_PAUSE_MAX;
+use annulus_cluster::config::RETRY_PAUSE_MAX;
 use annulus_core::types::{ClusterId, NodeNumber, ProcessId};
 use annulus_machine::clock::{Clock, pause};
 use annulus_machine::sockets::{BlockingStream, block_for};
@@ -39,6 +38,12 @@ use callers::{Callers, encode_ranked, rank_in, read_handshake};
 use founder::Waiting;
 pub(super) use own_name::advertised;
 use parking_lot::Mutex;
+
+/// How long a node may take to answer a joining process.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Pause before a redirected node contacts the next leader, so that circular redirects are not followed at full speed.
+const REDIRECT_PAUSE: Duration = Duration::from_millis(5);
 
 /// How long a process listens before it creates a cluster: longer than the members of an existing one pause between
 /// their attempts to connect.

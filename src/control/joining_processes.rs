@@ -6,14 +6,13 @@
 //! process over links that prove no secret. The state kept for joining processes is bounded in number and time.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use mio::Token;
 use slab::Slab;
 
 use crate::clock_bound::judge_report;
-use crate::config::control::{
-    ENTRIES_MAX, ENTRY_INTERVAL, JOINING_MAX, JOINING_SILENCE_MAX, RETURN_INTERVAL, RETURNS_MAX,
-};
+use crate::config::JOINING_SILENCE_MAX;
 use crate::core::Core;
 use crate::lines::Source;
 use annulus_cluster::membership::Liveness;
@@ -26,6 +25,21 @@ use annulus_protocol::codec::handshake::{Handshake, LinkRefusal, Purpose, encode
 use annulus_protocol::message::control::{ClockMessage, ControlMessage};
 use annulus_protocol::message::topology::{Denial, JoinRequest, MirrorChange, Node, TopologyChange};
 use annulus_protocol::tls::Principal;
+
+/// Maximum number of joining processes whose addresses a leader checks at the same time.
+const JOINING_MAX: usize = 64;
+
+/// Burst and interval of the rate limit for admitting nodes. It exists because node numbers are never reused.
+const ENTRIES_MAX: u32 = 128;
+
+/// See [`ENTRIES_MAX`].
+const ENTRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Burst and interval of the rate limit for processes that return as the node they were.
+const RETURNS_MAX: u32 = 16;
+
+/// See [`RETURNS_MAX`].
+const RETURN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The first token of links to joining processes, above those of links to nodes.
 pub(super) const JOINING_LINKS: usize = 1 << 33;

@@ -50,9 +50,7 @@ use std::time::Duration;
 
 use mio::Token;
 
-use crate::config::control::{
-    CALM_TICK_INTERVAL, GOSSIP_SLACK, HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL,
-};
+use crate::config::{CALM_TICK_INTERVAL, GOSSIP_SLACK, TICK_INTERVAL};
 use annulus_cluster::membership::Input;
 use annulus_cluster::topology::ChangeStatus;
 use annulus_core::seeded_bug::seeded_bug;
@@ -62,7 +60,7 @@ use annulus_machine::sockets::{Event, Events, Poll};
 use annulus_protocol::codec::handshake::Purpose;
 use annulus_protocol::message::control::{ChangeResponse, ControlMessage};
 use annulus_protocol::message::topology::{NodeState, TopologyChange};
-use annulus_reactor::config::turn::{STOP_TIMEOUT, VISITORS_WAIT_MAX};
+use annulus_reactor::config::{STOP_TIMEOUT, VISITORS_WAIT_MAX};
 use annulus_shared::Shared;
 use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::cluster::callers::give_to_worker;
@@ -101,6 +99,12 @@ use survivor::Stopped;
 use transfers::Transfers;
 use unowned_cells::UnownedCells;
 pub use waiting::{Ports, while_loading};
+
+/// How long a stopping leader waits for another node to take over leadership.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Interval at which a stopping control thread checks whether it is finished.
+const STOP_PAUSE: Duration = Duration::from_millis(5);
 
 pub const WAKER: Token = Token(0);
 

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use mio::Token;
 
-use crate::config::wire::CONTROL_BYTES_MAX;
+use crate::config::CONTROL_BYTES_MAX;
 use crate::inbound_links::InboundLinks;
 use annulus_cluster::link::{ReceivedMessage, Staged};
 use annulus_core::types::{NodeNumber, Timestamp};

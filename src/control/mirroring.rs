@@ -7,14 +7,16 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::config::control::TICK_INTERVAL;
+use crate::config::TICK_INTERVAL;
 use crate::core::Core;
-use annulus_cluster::config::mirror::STOP_HAND_OVER_MAX;
 use annulus_cluster::topology::ChangeStatus;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_protocol::message::control::ControlMessage;
 use annulus_protocol::message::topology::{MirrorChange, Setting, TopologyChange};
 use annulus_shared::mirror::MirrorHandle;
+
+/// How long a node that is told to stop waits for another one to become the primary.
+const STOP_HAND_OVER_MAX: Duration = Duration::from_secs(4);
 
 /// How often a primary tries to pass on the leadership of the topology log.
 const PASS_ON_PAUSE: Duration = Duration::from_secs(1);

@@ -12,8 +12,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use crate::config::control::{CLOCK_WAIT_MAX, REMOVAL_PAUSE};
+use crate::config::CLOCK_WAIT_MAX;
 use crate::core::Core;
 use crate::join::Member;
 use crate::lines::Source;
@@ -27,6 +28,9 @@ use annulus_protocol::message::control::{ChangeResponse, ControlMessage};
 use annulus_protocol::message::topology::Topology;
 
 use mark::Reason;
+
+/// Interval at which a removed node is notified of its removal.
+const REMOVAL_PAUSE: Duration = Duration::from_secs(1);
 
 /// Whether this node still has its place.
 pub(super) struct Removal {

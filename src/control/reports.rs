@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use crate::asking::Wanted;
 use crate::clock_bound::ClockBound;
-use crate::config::control::{MARK_PAUSE, RECOVERY_DEFERRED_MAX, RECOVERY_PAUSE_MAX, RECOVERY_PAUSE_MIN};
 use crate::core::Core;
 use annulus_cluster::kept_values::{KeptValues, Owners};
 use annulus_core::types::{Epoch, Stamp, Timestamp};
@@ -17,6 +16,18 @@ use annulus_machine::clock::pause;
 use annulus_protocol::message::topology::{NodeState, ProtocolVersions, Topology, TopologyChange};
 use annulus_shared::cluster::events::ClusterEvent;
 use annulus_shared::messages::Whole;
+
+/// How long a revoked node lets the others drop dead cells, at most, before it recovers.
+const RECOVERY_DEFERRED_MAX: Duration = Duration::from_secs(5);
+
+/// The pause before the next recovery if one was revoked. It doubles each time …
+const RECOVERY_PAUSE_MIN: Duration = Duration::from_secs(8);
+
+/// … up to this.
+const RECOVERY_PAUSE_MAX: Duration = Duration::from_secs(64);
+
+/// How long to wait before looking again whether the values on disk are marked.
+const MARK_PAUSE: Duration = Duration::from_millis(5);
 
 /// The node has joined with an old copy of its files, so its last ones must be adopted too. No restart helps.
 #[derive(Debug, thiserror::Error)]

@@ -7,10 +7,10 @@
 
 use std::cell::Cell;
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::time::Duration;
 
 use mio::Token;
 
-use crate::config::control::{SEED_INTERVAL, SEEDS_MAX};
 use crate::core::Core;
 use annulus_core::types::Timestamp;
 use annulus_link::{Link, LinkEvent};
@@ -18,6 +18,12 @@ use annulus_machine::sockets::{Event, Registry};
 use annulus_machine::threads::{self, JoinHandle};
 use annulus_protocol::codec::handshake::{Handshake, Purpose, encode_extended};
 use annulus_protocol::tls::Principal;
+
+/// Interval at which a node that finds no other resolves the names in `--join` again.
+const SEED_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Maximum number of resolved addresses that are tried.
+const SEEDS_MAX: usize = 64;
 
 /// The first token of these links, above those of links to joining processes.
 pub(super) const SEEDS: usize = 1 << 34;

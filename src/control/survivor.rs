@@ -9,8 +9,8 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
-use crate::config::control::LEADERLESS_MIN;
 use crate::core::Core;
 use crate::file::{MetadataFile, MetadataFileError};
 use crate::joining_processes::JoiningProcesses;
@@ -19,6 +19,9 @@ use annulus_core::types::{ClusterId, NodeNumber, Timestamp};
 use annulus_machine::files::VALUES;
 use annulus_protocol::message::consensus::Metadata;
 use annulus_protocol::message::topology::TopologyChange;
+
+/// Minimum time without a leader before a node may continue without the only voter.
+const LEADERLESS_MIN: Duration = Duration::from_secs(2);
 
 /// Why a node was not made a new cluster. Nothing was changed, unless it could not be written.
 #[derive(Debug, thiserror::Error)]

@@ -4,15 +4,28 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use crate::config::control::{
-    RETURN_WAIT, STOP_STALL_MAX, STOP_WAIT_MAX, TRANSFER_PATIENCE, TRANSFER_STALL_MAX,
-};
 use crate::core::Core;
 use annulus_core::config::Durability;
 use annulus_core::types::{Incarnation, NodeNumber, ProcessId, Timestamp};
 use annulus_protocol::message::topology::NodeState;
 use annulus_shared::cluster::events::ClusterEvent;
+
+/// A recovery or rebalance that has not advanced for this long may be ended if dead cells need room.
+const TRANSFER_STALL_MAX: Duration = Duration::from_secs(2);
+
+/// So may one that advances, once it has taken this long. A short one spends some seconds on the wait for its clock.
+const TRANSFER_PATIENCE: Duration = Duration::from_secs(8);
+
+/// How long a node that is told to stop goes on serving for a node that recovers from it …
+const STOP_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// … unless that node has not advanced for this long.
+const STOP_STALL_MAX: Duration = Duration::from_secs(10);
+
+/// How long a node without durability waits for a sign of a node that is away, when it is told to stop.
+const RETURN_WAIT: Duration = Duration::from_secs(1);
 
 /// What is known of a node that receives data.
 struct Transfer {

@@ -6,10 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::control::{TIDIED_SHARDS, TIDY_PAUSE};
 use crate::core::Core;
 use annulus_core::types::Epoch;
 use annulus_protocol::ring::Ring;
+
+/// Shards from which one turn of the control thread removes keys that this node does not own.
+const TIDIED_SHARDS: usize = 64;
+
+/// Pause between two turns that remove keys which this node does not own.
+const TIDY_PAUSE: Duration = Duration::from_millis(1);
 
 /// The progress.
 #[derive(Default)]

@@ -7,20 +7,31 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustls::StreamOwned;
 
-use crate::config::control::PROBES_AT_ONCE;
-use annulus_cluster::config::control::{WAITING_LOG_INTERVAL, WAITING_WARNED_MIN};
+use crate::config::PROBES_AT_ONCE;
+use annulus_cluster::config::WAITING_WARNED_MIN;
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::{BlockingStream, TcpListener, TcpStream, block_for};
 use annulus_machine::threads;
 use annulus_protocol::codec::resp::request::{Arguments, parse};
 use annulus_protocol::tls::Identity;
-use annulus_reactor::config::process::{EARLY_CLIENT_TIMEOUT, EARLY_CLIENTS_MAX};
 use annulus_reactor::net::unix::UnixListener;
-use annulus_shared::config::durability::LOADING_ANSWER_INTERVAL;
+
+/// Interval of log lines while a node waits to join.
+const WAITING_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Maximum number of clients that a node answers at a time while it waits to join or loads its values.
+const EARLY_CLIENTS_MAX: usize = 32;
+
+/// How long such a client may be silent.
+const EARLY_CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How often a node that loads its values answers the clients that have connected meanwhile.
+const LOADING_ANSWER_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The ports of a waiting process.
 pub struct Ports<'l> {

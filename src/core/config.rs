@@ -1,31 +1,14 @@
-//! The settings of a store, and the constants that the store shares with other crates.
-//!
-//! Invariant: a constant is in the `config` of the highest crate that all its users depend on, so that a change of it
-//! rebuilds little. Units are the last part of a name.
-
-pub mod capture;
-pub mod control;
-pub mod coordinator;
-pub mod durability;
-pub mod huge_pages;
-pub mod link;
-mod memory;
-pub mod retired;
-pub mod streaming;
-pub mod turn;
+//! The settings of a store, and the constants that several crates use. Units are the last part of a name.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use serde::Serialize;
+
 use crate::types::WORKERS_MAX;
 
 pub use crate::types::Durability;
-pub use memory::{
-    AMPLE_BYTES, CRAMPED_FOR, DEAD_BYTES_MAX_LEAST, DEAD_SHARE_DEFAULT, Eviction, HugePages,
-    MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT, RESERVE_BYTES_MAX, RESERVE_ON_FULL_DISK_BYTES_MAX,
-    RESERVE_SHARE, RESIDENT_BYTES_FREE, RESIDENT_PERCENT_MAX, StoreConfig,
-};
 
 /// Default address for clients.
 pub const LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7400);
@@ -38,9 +21,6 @@ pub const SHARDS_DEFAULT: usize = 4096;
 
 /// Maximum time of busy polling of an event loop, in microseconds.
 pub const SPIN_US_MAX: i64 = 1_000_000;
-
-/// Maximum number of requests in one native batch.
-pub const BATCH_COUNT_MAX: u32 = 4096;
 
 /// Number of shards: a power of two from 2 to 2^16.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -100,21 +80,8 @@ impl Default for WorkerCount {
 /// Maximum length of a password, in bytes.
 pub const PASSWORD_BYTES_MAX: usize = 512;
 
-/// Maximum length of a request of an unauthenticated client, in bytes.
-pub const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 16 << 10;
-
 /// Delay of the reply to a wrong password.
 pub const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(500);
-
-/// Maximum total delay of the replies to wrong passwords from one address. Above it, passwords from that address are
-/// refused unchecked, unless it is a loopback address.
-pub const WRONG_PASSWORDS_BACKLOG: Duration = Duration::from_secs(10);
-
-/// Maximum number of addresses whose wrong passwords are counted.
-pub const WRONG_PASSWORD_ADDRESSES_MAX: usize = 4096;
-
-/// Connections reserved for clients on the node's own machine; at most an eighth of all connections.
-pub const LOOPBACK_CONNECTIONS: usize = 16;
 
 /// The password of clients: 1 to [`PASSWORD_BYTES_MAX`] bytes. Its `Debug` output does not contain it.
 #[derive(Clone, Eq)]
@@ -176,6 +143,7 @@ pub const CLOCK_AHEAD_MAX: Duration = Duration::from_secs(300);
 /// for this long. By then, all operations that began with those have ended, also on nodes that learned of the change
 /// late.
 pub const EXPIRY_SETTINGS_HELD: Duration = Duration::from_secs(120);
+
 const _: () = assert!(EXPIRY_SETTINGS_HELD.as_millis() >= 2 * OPERATION_TIMEOUT_MS_MAX as u128);
 
 /// The zone of nodes for which none is configured.
@@ -198,3 +166,203 @@ pub const OPERATION_TIMEOUT_MS_MAX: i64 = 60_000;
 
 /// Maximum length of a key, in bytes.
 pub const KEY_BYTES_MAX: usize = 64 << 10;
+
+/// Minimum of `--memory-max`, in bytes.
+pub const MEMORY_BYTES_MAX_LEAST: u64 = 16 << 20;
+
+/// If the resident memory of values exceeds this percentage of `--memory-max`, the effective limit is lowered by the
+/// allocator's unused memory.
+pub const RESIDENT_PERCENT_MAX: i64 = 122;
+
+/// Resident memory for stacks, histograms and the like, which does not lower the limit.
+pub const RESIDENT_BYTES_FREE: i64 = 16 << 20;
+
+/// Minimum of the limit for dead cells, in bytes.
+pub const DEAD_BYTES_MAX_LEAST: u64 = 1 << 20;
+
+/// The default limit for dead cells, in addition to `--memory-max`, is that setting divided by this.
+pub const DEAD_SHARE_DEFAULT: i64 = 4;
+
+/// The reserve for writes that drain a full node, in addition to `--memory-max`, is that setting divided by this, …
+pub const RESERVE_SHARE: i64 = 16;
+
+/// … at most this many bytes, …
+pub const RESERVE_BYTES_MAX: i64 = 256 << 20;
+
+/// … and at most this many while the disk is full.
+pub const RESERVE_ON_FULL_DISK_BYTES_MAX: i64 = 8 << 20;
+
+/// While less memory than this is free, a coordinator asks the replicas for room before each change of a key.
+pub const AMPLE_BYTES: i64 = 256 << 10;
+
+/// Which keys a node may remove at its memory limit to make room for a write.
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
+#[derive(Serialize, Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum Eviction {
+    /// None: the write is refused.
+    #[default]
+    #[cfg_attr(feature = "cli", value(name = "noeviction"))]
+    #[serde(rename = "noeviction")]
+    Never,
+    /// All keys, the least used ones first.
+    #[cfg_attr(feature = "cli", value(name = "allkeys"))]
+    #[serde(rename = "allkeys")]
+    All,
+    /// Only keys with an expiry time, the least used ones first.
+    #[cfg_attr(feature = "cli", value(name = "volatile"))]
+    #[serde(rename = "volatile")]
+    Volatile,
+}
+
+impl Eviction {
+    /// All policies, by number.
+    pub const ALL: [Self; 3] = [Self::Never, Self::All, Self::Volatile];
+
+    /// The policy of this name, in upper or lower case. Redis's policies differ in the order in
+    /// which keys go; here each of them has the same one.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Some(match &*name.to_ascii_lowercase() {
+            "noeviction" => Self::Never,
+            "allkeys" | "allkeys-lru" | "allkeys-lfu" | "allkeys-random" => Self::All,
+            "volatile" | "volatile-lru" | "volatile-lfu" | "volatile-random" | "volatile-ttl" => {
+                Self::Volatile
+            }
+            _ => return None,
+        })
+    }
+
+    /// The name that CONFIG GET maxmemory-policy returns.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Never => "noeviction",
+            Self::All => "allkeys",
+            Self::Volatile => "volatile",
+        }
+    }
+}
+
+/// Configuration of the store.
+#[derive(Clone, Debug, Default)]
+pub struct StoreConfig {
+    /// Number of shards.
+    pub shards: ShardCount,
+    /// Seed of the key hash; equal in the whole cluster.
+    pub hash_seed: u64,
+    /// Maximum memory of values and tables; `None` means no limit.
+    pub memory_bytes_max: Option<u64>,
+    /// Maximum memory of dead cells, in addition to that; by default that divided by [`DEAD_SHARE_DEFAULT`].
+    pub dead_bytes_max: Option<u64>,
+    /// Which keys may be removed at the memory limit.
+    pub eviction: Eviction,
+}
+
+/// When memory is backed by huge pages.
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
+#[derive(Serialize, Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[serde(rename_all = "kebab-case")]
+pub enum HugePages {
+    /// Never.
+    Never,
+    /// In the background, when memory is filled and no longer grows.
+    #[default]
+    Later,
+    /// On first access; a write may then wait for milliseconds.
+    Always,
+}
+
+impl HugePages {
+    /// The setting of this name, in upper or lower case. `true` and `false` are from when the option was a flag.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Some(match &*name.to_ascii_lowercase() {
+            "never" | "false" => Self::Never,
+            "later" => Self::Later,
+            "always" | "true" => Self::Always,
+            _ => return None,
+        })
+    }
+}
+
+/// How long coordinators check the free memory of each replica after they have seen that some lack it.
+pub const CRAMPED_FOR: Duration = Duration::from_secs(10);
+
+// Limits and times of captures, with which backups and exports read the keys of one moment.
+
+/// Maximum number of captures of a node. Each makes every write dearer.
+pub const CAPTURES_MAX: usize = 16;
+
+// Limits and times of the control thread.
+
+/// The time in use is slewed by one part in this many.
+pub const SLEW_SHARE: u64 = 10;
+
+// Settings and limits of coordinators.
+
+/// Maximum number of ballots that a node has promised and that are unused: 7 MiB in a node of a ring.
+pub const PROMISES_MAX: usize = 256 << 10;
+
+/// How long a promise without an accepted value delays plain writes of its key, as the difference of the two versions
+/// in milliseconds. Such writes are proposed instead, so that they do not overtake a running consensus round at some
+/// replicas.
+pub const PROMISE_HOLDS_OFF_MS: u64 = 1000;
+
+// Settings and constants of the commit log and of snapshots.
+
+/// How often `Durability::Interval` syncs the commit log.
+pub const SYNC_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A snapshot is written when the commit log has become longer than this, and longer than the parts of the last
+/// snapshot that are outdated.
+pub const LOG_BYTES_MIN: u64 = 256 << 20;
+
+/// While less space than this is free on the disk, no value of a client is stored.
+pub const FREE_BYTES_MIN: u64 = 128 << 20;
+
+/// Space that a node which saves values holds in its reserve, for removals and snapshots on a full disk.
+pub const RESERVE_BYTES: u64 = 32 << 20;
+
+/// The part of the disk's reserve that is kept for the metadata, a restart and `FLUSHALL`. Each node of a cluster holds
+/// it.
+pub const RESERVE_BYTES_LEAST: u64 = 1 << 20;
+
+/// Space that a snapshot leaves free for the commit log.
+pub const SNAPSHOT_LEAVES_BYTES: u64 = 4 << 20;
+
+/// Pause before a snapshot is tried again that has lacked descriptors or space; removals may have made it shorter.
+pub const FULL_SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+// Limits and times of collapsing memory into huge pages.
+
+/// A new pass starts when resident memory has changed by this fraction (1/16).
+pub const REPORTED_SHARE: u64 = 16;
+
+/// Pause between two ranges. Requests that need a range wait while the kernel collapses it.
+pub const HUGE_PAGE_PAUSE: Duration = Duration::from_millis(10);
+
+/// The advice of Linux that collapses pages into a huge one. The bindings have it only for the GNU C library.
+pub const MADV_COLLAPSE: std::ffi::c_int = 25;
+
+// Limits and times of links between nodes.
+
+/// Messages with values of at least this length are sent in chunks, and their values are shared instead of copied.
+pub const LONG_VALUE_BYTES_MIN: usize = 64 << 10;
+
+// Reads without locks: the memory that writers keep for such readers, and how often a reader tries.
+
+/// How often a read of several keys begins without locks, before it takes them.
+pub const UNLOCKED_TRIES: u32 = 3;
+
+// Limits of the comparison by which a page leaves out cells that its receiver holds.
+
+/// Maximum number of digests in a request.
+pub const SPAN_DIGESTS_MAX: usize = 512;
+
+// Limits of an event loop's turn.
+
+/// Slots that one step of the expiry sweep examines, approximately: tens of microseconds.
+pub const SWEEP_SLOTS: usize = 8 << 10;
+
+/// The sweep continues if more than one in this many examined slots had expired.
+pub const SWEEP_YIELD_MIN: u64 = 16;

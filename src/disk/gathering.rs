@@ -6,10 +6,24 @@
 //! Invariant: pauses begin only under such a load, and end as soon as they cost throughput, as they do if clients wait
 //! for their replies before they send more.
 
-use crate::config::durability::{
-    GATHERED_BYTES, GATHERED_RATE_MIN, GATHERING_KEEPS_PERCENT, GATHERING_WINDOW, GATHERING_WINDOWS,
-};
+use std::time::Duration;
+
 use annulus_core::types::Timestamp;
+
+/// The log writer pauses between synced groups if they are shorter than this on average.
+const GATHERED_BYTES: u64 = 8 << 10;
+
+/// The log writer pauses between groups only while the log grows by so many bytes a second.
+const GATHERED_RATE_MIN: u64 = 24 << 20;
+
+/// The pauses go on as long as they keep this percentage of the throughput.
+const GATHERING_KEEPS_PERCENT: u64 = 85;
+
+/// The throughput is judged at this interval, …
+const GATHERING_WINDOW: Duration = Duration::from_millis(100);
+
+/// … and is measured without pauses again after so many of them.
+const GATHERING_WINDOWS: u32 = 20;
 
 #[derive(Default)]
 pub(super) struct Gathering {
@@ -61,7 +75,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::config::durability::GATHERING_PAUSE;
+    use crate::config::GATHERING_PAUSE;
 
     /// The share of ten seconds in which the log writer pauses, if a sync takes `sync_us`, and a cycle of so many
     /// microseconds brings `bytes`.

@@ -12,7 +12,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
-use crate::config::durability::ASSUMED_HISTORY_BYTES_MIN;
 use crate::earlier::earlier_in;
 use crate::files::Directory;
 use crate::history::{HISTORY, files_in};
@@ -22,6 +21,9 @@ use annulus_machine::files::{NodeFile, VALUES, check_format, open_private, sync_
 use annulus_machine::reserve::free_bytes;
 use annulus_protocol::message::settings::of_node::{KEEP_LOG_FOR, KEEP_LOG_SIZE};
 use annulus_shared::Shared;
+
+/// A history whose limits are not known may grow to at least this size, if the disk has twice as much free.
+const ASSUMED_HISTORY_BYTES_MIN: u64 = 1 << 30;
 
 /// The name of the file, beside the directory of values, and its name until it is complete.
 const NAME: &str = "history.limits";

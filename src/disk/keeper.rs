@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::Opened;
-use crate::config::durability::{BUSY_TICK, TICK};
+use crate::config::TICK;
 use crate::files::Directory;
 use crate::gathering::Gathering;
 use crate::history_limits::LimitsFile;
@@ -21,13 +21,16 @@ use crate::scrubs::Scrubs;
 use crate::snapshots::Snapshots;
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::Durability;
-use annulus_core::config::durability::RESERVE_BYTES_LEAST;
+use annulus_core::config::RESERVE_BYTES_LEAST;
 use annulus_core::types::Timestamp;
 use annulus_durability::{is_full, unless_passing};
 use annulus_machine::clock::Clock;
 use annulus_machine::shortage::outlast;
 use annulus_machine::threads;
 use annulus_shared::Shared;
+
+/// How often the thread `files` looks for the end of a snapshot or a check.
+const BUSY_TICK: Duration = Duration::from_millis(20);
 
 /// The state of the thread.
 pub(super) struct Keeper<'l> {

@@ -38,8 +38,8 @@ mod write_pace;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use crate::config::durability::PROGRESS_INTERVAL;
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::Durability;
 use annulus_core::seeded_bug::seeded_bug;
@@ -58,6 +58,9 @@ pub use history_limits::resume_history_limits;
 pub use inspect::{PastState, PastValues, adopt_values, read_values};
 pub use loading::expired_in_ring;
 pub use switch::save_while_wanted;
+
+/// How often a starting node logs how much it has loaded.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Why a node cannot use its values.
 #[derive(Debug, thiserror::Error)]

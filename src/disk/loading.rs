@@ -13,9 +13,6 @@ use std::{mem, panic, thread};
 
 use parking_lot::Mutex;
 
-use crate::config::durability::{
-    LOAD_AHEAD_BYTES_MAX, LOAD_AHEAD_BYTES_MIN, LOAD_AHEAD_SHARE, LOAD_BATCH_BYTES, LOADERS_MAX,
-};
 use annulus_cluster::mirror::GroupBacklog;
 use annulus_core::encoding::logged_groups::LoggedGroups;
 use annulus_core::encoding::record::Record;
@@ -28,6 +25,21 @@ use annulus_machine::threads::cores;
 use annulus_protocol::message::topology::Topology;
 use annulus_shared::Shared;
 use annulus_store::{ExpiredValues, Loader, Store};
+
+/// Maximum number of threads that load values. Each looks at every key, so more would gain little.
+const LOADERS_MAX: usize = 8;
+
+/// Bytes that these threads get at once, approximately …
+const LOAD_BATCH_BYTES: usize = 1 << 20;
+
+/// … and the share of the store's bytes that may wait for them while the next group is read …
+const LOAD_AHEAD_SHARE: usize = 32;
+
+/// … but at least so many bytes …
+const LOAD_AHEAD_BYTES_MIN: usize = 3 << 20;
+
+/// … and at most so many.
+const LOAD_AHEAD_BYTES_MAX: usize = 64 << 20;
 
 /// Groups that are handed over together.
 type Groups = Arc<Vec<Vec<u8>>>;

@@ -9,11 +9,11 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::inspect::ReadOnly;
-use annulus_cluster::config::mirror::{CATCH_UP_BYTES_MAX, CATCH_UP_PAUSE};
 use annulus_cluster::mirror::GroupRun;
 use annulus_core::encoding::logged_groups::LoggedGroups;
 use annulus_durability::{Disk, LogReader, segment_in};
@@ -23,6 +23,12 @@ use annulus_protocol::codec::mirror::{KeptGroups, StreamedParts, encode_logged};
 use annulus_protocol::message::topology::GroupPosition;
 use annulus_shared::Shared;
 use annulus_shared::mirror::MirrorHandle;
+
+/// So many bytes of groups are read from the log ahead of the stream that needs them.
+const CATCH_UP_BYTES_MAX: usize = 4 << 20;
+
+/// How long the reader of the log pauses for that stream, or for the log writer.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(2);
 
 /// What is looked for.
 pub struct Search {

@@ -9,11 +9,11 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::config::durability::{GATHERING_PAUSE, IDLE, LONG_IDLE, MEASUREMENT_PAUSE, SHORT_GROUP_BYTES};
+use crate::config::{GATHERING_PAUSE, SHORT_GROUP_BYTES};
 use crate::gathering::Gathering;
 use crate::node_log::NodeLog;
 use crate::open_log::OpenLog;
-use annulus_core::config::durability::RESERVE_BYTES_LEAST;
+use annulus_core::config::RESERVE_BYTES_LEAST;
 use annulus_core::space::Spaces;
 use annulus_durability::config::SPACE_INTERVAL;
 use annulus_durability::{Group, is_full, is_passing};
@@ -21,7 +21,16 @@ use annulus_machine::clock::pause;
 use annulus_machine::shortage::outlast;
 use annulus_machine::threads;
 use annulus_shared::Shared;
-use annulus_store::config::durability::CROWDED_BYTES;
+use annulus_store::config::CROWDED_BYTES;
+
+/// How long the log writer sleeps if it is not woken.
+const IDLE: Duration = Duration::from_millis(100);
+
+/// The same for a thread that is woken for all its work.
+const LONG_IDLE: Duration = Duration::from_secs(60);
+
+/// How often the log writer looks whether the space on the disk was measured, if it waits for that.
+const MEASUREMENT_PAUSE: Duration = Duration::from_millis(1);
 
 /// Runs the log writer.
 pub(super) fn run_writes(log: &NodeLog, shared: &Shared) {

@@ -7,6 +7,7 @@
 use std::io;
 use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -16,7 +17,9 @@ use annulus_machine::clock::Clock;
 use annulus_machine::threads;
 use annulus_protocol::message::trace::EventKind;
 use annulus_shared::Shared;
-use annulus_shared::config::trace::SLOW_SYNC;
+
+/// The time from which a sync of the commit log is an event.
+const SLOW_SYNC: Duration = Duration::from_millis(10);
 
 enum State {
     Closed,

@@ -5,8 +5,9 @@
 
 use std::io;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use crate::config::durability::{HUNG_SYNC, SHORT_GROUP_BYTES};
+use crate::config::SHORT_GROUP_BYTES;
 use crate::files::Directory;
 use crate::write_pace::WritePace;
 use annulus_core::types::Timestamp;
@@ -17,7 +18,10 @@ use annulus_machine::files::NodeFile;
 use annulus_protocol::message::trace::EventKind;
 use annulus_shared::Shared;
 use annulus_store::Records;
-use annulus_store::config::store::DOMAINS;
+use annulus_store::config::DOMAINS;
+
+/// Behind a sync that has taken so long, at most a segment's bytes are acknowledged.
+const HUNG_SYNC: Duration = Duration::from_secs(5);
 
 pub(super) struct OpenLog {
     pub(super) writer: LogWriter<Directory>,

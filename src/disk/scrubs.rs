@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use crate::node_log::NodeLog;
 use crate::snapshots::Snapshots;
-use annulus_core::config::durability::{FULL_SNAPSHOT_RETRY_PAUSE, LOG_BYTES_MIN};
+use annulus_core::config::{FULL_SNAPSHOT_RETRY_PAUSE, LOG_BYTES_MIN};
 use annulus_core::types::Timestamp;
 use annulus_durability::config::SPACE_INTERVAL;
 use annulus_durability::{LoadError, scrub, segment_name, unless_passing};

@@ -6,14 +6,14 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use crate::backlog;
-use crate::config::durability::{HISTORY_INTERVAL, SNAPSHOT_LEAD, SNAPSHOT_SYNC_PAUSE};
 use crate::files::Directory;
 use crate::history::{self, Keeping};
 use crate::node_log::NodeLog;
 use crate::pace::Pace;
-use annulus_core::config::durability::{RESERVE_BYTES, RESERVE_BYTES_LEAST};
+use annulus_core::config::{RESERVE_BYTES, RESERVE_BYTES_LEAST};
 use annulus_core::types::Timestamp;
 use annulus_durability::{
     LogState, Manifest, SnapshotPolicy, SnapshotStep, is_passing, is_shortage, unless_passing,
@@ -22,6 +22,15 @@ use annulus_machine::clock::{Clock, pause};
 use annulus_machine::threads::{self, JoinHandle};
 use annulus_protocol::message::trace::EventKind;
 use annulus_shared::Shared;
+
+/// A snapshot rests only while it has written this many times what the commit log has grown by since its beginning.
+const SNAPSHOT_LEAD: u64 = 2;
+
+/// How often a node looks for old files that it need not keep any more.
+const HISTORY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How often a snapshot that is written looks whether the commit log has been synced as far.
+const SNAPSHOT_SYNC_PAUSE: Duration = Duration::from_millis(2);
 
 /// A snapshot that is being written.
 struct Writing {

@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::config::durability::TICK;
+use crate::config::TICK;
 use crate::files::Directory;
 use crate::history::Keeping;
 use crate::keeper::Keeper;
@@ -25,7 +25,7 @@ use crate::quarantine::OUTDATED;
 use crate::{Opened, Remedies, ValuesError};
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::Durability;
-use annulus_core::config::durability::RESERVE_BYTES_LEAST;
+use annulus_core::config::RESERVE_BYTES_LEAST;
 use annulus_core::types::Timestamp;
 use annulus_durability::{Loaded, LogWriter, Manifest, is_passing, is_shortage, retry_pause};
 use annulus_machine::clock::Clock;

@@ -7,11 +7,20 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::config::durability::{
-    QUICK_BYTES_PER_MICROSECOND, SLOW_WRITE, SLOW_WRITE_REST_FACTOR, SLOW_WRITE_REST_MAX,
-};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
+
+/// A write is slow if it takes longer than this, …
+const SLOW_WRITE: Duration = Duration::from_millis(1);
+
+/// … plus the time that its bytes take at this rate.
+const QUICK_BYTES_PER_MICROSECOND: u64 = 200;
+
+/// The loops then leave the disk to the log writer for so many times as long, …
+const SLOW_WRITE_REST_FACTOR: u32 = 10;
+
+/// … up to this time.
+const SLOW_WRITE_REST_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct WritePace {

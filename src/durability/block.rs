@@ -14,9 +14,11 @@ use std::io;
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::config::READ_AHEAD_BYTES;
 use crate::disk::{DiskFile, is_full, is_unreadable};
 use crate::format::{Format, Magic};
+
+/// So many bytes of the log are read at once where its blocks are short.
+const READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// The unit in which disks write.
 pub(crate) const SECTOR_BYTES: u64 = 512;

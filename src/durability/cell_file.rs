@@ -6,10 +6,12 @@
 use std::io;
 
 use crate::block::{BlockFile, BlockHead, BlockKind};
-use crate::config::SNAPSHOT_PIECE_BYTES;
 use crate::disk::DiskFile;
 use crate::format::Format;
 use annulus_store::{CellPage, Records};
+
+/// A longer page of a snapshot is written in pieces of this size.
+const SNAPSHOT_PIECE_BYTES: usize = 1 << 20;
 
 /// The number of a file that no log follows: it is complete alone, like a backup.
 pub const NO_SEGMENT: u64 = 0;
@@ -165,7 +167,7 @@ mod tests {
     use annulus_core::hybrid_clock::HybridClock;
     use annulus_core::types::{Token, TokenSpan, ValueType, WallTime, WriterId};
     use annulus_store::Store;
-    use annulus_store::config::capture::VALUE_SEGMENT_BYTES;
+    use annulus_store::config::VALUE_SEGMENT_BYTES;
     use annulus_value::mutation::{Mutation, NewValue};
 
     const KEY: &[u8] = b"long";

@@ -6,7 +6,7 @@
 use std::io;
 
 use crate::block::{BlockFile, BlockHead, BlockKind};
-use crate::config::{PREALLOCATED_BYTES_MAX, SEGMENT_BYTES, SHORT_SYNC_BYTES};
+use crate::config::SEGMENT_BYTES;
 use crate::disk::{Disk, DiskFile, LogEnd, final_sync_error, unless_passing};
 use crate::load::Loaded;
 use crate::names::segment_name;
@@ -14,6 +14,12 @@ use crate::segment::{NextSegment, PreparedSegment};
 use crate::spares::remove_spares;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_store::Records;
+
+/// If groups up to this length are synced one by one, zeros are written ahead of them …
+const SHORT_SYNC_BYTES: u64 = 32 << 10;
+
+/// … as many as the segment has bytes, up to this number.
+const PREALLOCATED_BYTES_MAX: u64 = 1 << 20;
 
 /// How far a log has come.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

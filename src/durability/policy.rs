@@ -10,20 +10,24 @@ use std::io;
 use std::time::Duration;
 
 use crate::commit_log::LogState;
-use crate::config::{
-    LOG_PER_OUTDATED, SEGMENT_BYTES, SHORT_SEGMENTS_MAX, SPACE_INTERVAL, SPACE_INTERVAL_BYTES,
-    SPARES_UNUSED_MAX,
-};
+use crate::config::{SEGMENT_BYTES, SHORT_SEGMENTS_MAX, SPACE_INTERVAL, SPACE_INTERVAL_BYTES};
 use crate::disk::{LogDirectory, is_passing, unless_passing};
 use crate::manifest::Manifest;
 use crate::snapshot::{SnapshotSizes, SnapshotWriter};
 use crate::space::Space;
 use crate::spares::remove_spares;
-use annulus_core::config::durability::{
-    FULL_SNAPSHOT_RETRY_PAUSE, LOG_BYTES_MIN, RESERVE_BYTES_LEAST, SNAPSHOT_RETRY_PAUSE,
-};
+use annulus_core::config::{FULL_SNAPSHOT_RETRY_PAUSE, LOG_BYTES_MIN, RESERVE_BYTES_LEAST};
 use annulus_core::types::Timestamp;
 use annulus_store::Store;
+
+/// Pause before a failed snapshot is tried again.
+const SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// Spares are removed if no segment of the commit log has begun for this long.
+const SPARES_UNUSED_MAX: Duration = Duration::from_secs(600);
+
+/// While the disk has ample space, the log may be this many times as long as the outdated parts of the last snapshot.
+const LOG_PER_OUTDATED: u64 = 2;
 
 /// The pause before work on the files is tried again that has failed with this error, and for which no write waits.
 #[must_use]

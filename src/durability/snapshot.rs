@@ -18,13 +18,19 @@ use std::collections::VecDeque;
 use std::io;
 
 use crate::cell_file::CellFileWriter;
-use crate::config::{PART_BYTES, SNAPSHOT_PAGE_BYTES_MIN, SNAPSHOT_PAGE_BYTES_PER_CELL};
+use crate::config::PART_BYTES;
 use crate::disk::Disk;
 use crate::load::newest_snapshot;
 use crate::manifest::{Manifest, Part, RING, remove_replaced};
 use crate::names::{UNFINISHED, part_name, snapshot_name};
 use annulus_core::types::{Token, TokenSpan};
 use annulus_store::Store;
+
+/// Size of a page of a snapshot, approximately. A client may wait for a core while one is written …
+const SNAPSHOT_PAGE_BYTES_MIN: usize = 64 << 10;
+
+/// … but each one begins by sorting a shard, so it has at least so many bytes for each cell of that.
+const SNAPSHOT_PAGE_BYTES_PER_CELL: usize = 64;
 
 /// Approximate lengths in bytes.
 #[derive(Clone, Copy, Debug)]

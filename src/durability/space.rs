@@ -5,10 +5,13 @@
 
 use std::io;
 
-use crate::config::{CELL_BYTES_ON_DISK_MORE, PART_BYTES};
+use crate::config::PART_BYTES;
 use crate::disk::LogDirectory;
-use annulus_core::config::durability::{FREE_BYTES_MIN, RESERVE_BYTES, SNAPSHOT_LEAVES_BYTES};
+use annulus_core::config::{FREE_BYTES_MIN, RESERVE_BYTES, SNAPSHOT_LEAVES_BYTES};
 use annulus_store::Store;
+
+/// By how much a cell may be longer in a file than in memory.
+const CELL_BYTES_ON_DISK_MORE: u64 = 16;
 
 /// What was found at one time, in bytes.
 #[derive(Clone, Copy, Default, Debug)]

@@ -13,10 +13,10 @@ use crate::commit_log::{BackgroundSync, CommitLog};
 use crate::disk::{DiskFile, LogDirectory, final_sync_error, unless_passing};
 use crate::load::Loaded;
 use crate::note::Note;
-use annulus_core::config::durability::SYNC_INTERVAL;
+use annulus_core::config::SYNC_INTERVAL;
 use annulus_core::types::Timestamp;
 use annulus_store::Records;
-use annulus_store::config::store::DOMAINS;
+use annulus_store::config::DOMAINS;
 
 /// The writer of one directory's log.
 pub struct LogWriter<D: LogDirectory> {

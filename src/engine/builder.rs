@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::Engine;
 use crate::clock::wall_time;
 use crate::computations::Computations;
-use crate::config::engine::{BYTES_PER_SHARD, LIFETIME_MAX, MEMORY_BYTES_LEAST, SHARDS_LEAST};
+use crate::config::LIFETIME_MAX;
 use crate::directory::Directory;
 use crate::error::EngineError;
 use crate::events::Events;
@@ -22,6 +22,15 @@ use crate::snapshots::Snapshots;
 use crate::state::State;
 use annulus_core::config::{Durability, Eviction, SHARDS_DEFAULT, ShardCount, StoreConfig};
 use annulus_store::{GuestMemory, Store};
+
+/// The lowest memory limit.
+const MEMORY_BYTES_LEAST: u64 = 1 << 20;
+
+/// An engine with a low limit has a shard for about so many bytes of it, so that their heads stay in a core's cache, …
+const BYTES_PER_SHARD: u64 = 64 << 10;
+
+/// … but at least so many.
+const SHARDS_LEAST: usize = 256;
 
 /// The settings of an [`Engine`].
 #[derive(Clone, Default, Debug)]

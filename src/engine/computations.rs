@@ -20,13 +20,26 @@ use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 use slab::Slab;
 
-use crate::config::engine::{COMPUTATION_PARTS, NESTED_RUNS_MAX, PATIENCE_MAX, PATIENCE_MIN, PATIENCE_RUNS};
+use crate::config::PATIENCE_MIN;
 use crate::error::EngineError;
 use crate::fork::Origin;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::KeyHash;
 use annulus_core::unpoisoned::Unpoisoned;
 use annulus_store::Absence;
+
+/// The running computations are divided among so many locks.
+const COMPUTATION_PARTS: usize = 64;
+
+/// The first and longest patience of those who wait for a computation, unless the builder sets one.
+const PATIENCE_MAX: Duration = Duration::from_secs(5);
+
+/// After a further run has overtaken the first one, the patience is so many times its duration.
+const PATIENCE_RUNS: u32 = 4;
+
+/// A call fails as a cycle if its thread is within so many closures of its key. A pool that runs other tasks within a
+/// closure nests a few, and a cycle nests them without end.
+const NESTED_RUNS_MAX: usize = 32;
 
 type Part = HashMap<KeyHash, Vec<Arc<Computation>>>;
 

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use crate::Engine;
 use crate::computations::{End, Role, Run};
 use crate::computed::Computed;
-use crate::config::engine::{PATIENCE_MIN, PATIENCE_TICK};
+use crate::config::PATIENCE_MIN;
 use crate::error::EngineError;
 use crate::meter::Operation;
 use crate::state::{State, check_value, clock, expiry_after, string_of};
@@ -23,6 +23,9 @@ use annulus_core::types::KeyHash;
 use annulus_store::access::accessor::Precedence;
 use annulus_store::{LockMode, is_long};
 use annulus_value::mutation::{Mutation, NewValue};
+
+/// A thread that waits looks at the patience again after this time at the latest.
+const PATIENCE_TICK: Duration = Duration::from_millis(100);
 
 impl Engine {
     /// A copy of the key's value. If the key is absent, `compute` makes the value, which is stored and never expires,

@@ -3,12 +3,14 @@
 //! Invariant: each key is read or written as by a call of its own, so the keys share no moment and no lock.
 
 use crate::Engine;
-use crate::config::engine::WINDOW_KEYS;
 use crate::error::EngineError;
 use crate::meter::Operation;
 use crate::state::{State, check_value};
 use annulus_core::types::KeyHash;
 use annulus_store::Access;
+
+/// The number of keys whose memory `read_each` and `put_each` fetch together.
+const WINDOW_KEYS: usize = 32;
 
 impl Engine {
     /// Passes the value of each key to `read`, in their order and without an allocation. That is faster than one

@@ -9,10 +9,13 @@ use std::io;
 use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use crate::config::engine::{FORK_PAUSE, FORK_WAIT_MAX};
+use crate::config::FORK_PAUSE;
 use annulus_core::unpoisoned::Unpoisoned;
+
+/// A `fork` waits at most so long for the threads of engines, which may wait for a thread that stands still.
+const FORK_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Rises in the child of each `fork`.
 static GENERATION: AtomicU64 = AtomicU64::new(0);

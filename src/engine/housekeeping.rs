@@ -10,10 +10,7 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use crate::clock::wall_time;
-use crate::config::engine::{
-    AGING_LATE_SHARE, DEFRAGMENTING_SHARE_TIME, SHARE_BYTES, SHARE_CELLS, SHARE_KEYS, SHARE_SHARDS,
-    SWEEP_WAIT, URGENT_YIELD,
-};
+use crate::config::URGENT_YIELD;
 use crate::fork::Origin;
 use crate::log::Log;
 use crate::state::State;
@@ -22,6 +19,27 @@ use annulus_core::unpoisoned::Unpoisoned;
 use annulus_store::defragmentation::AssistedPasses;
 use annulus_store::expiry::idle::{IDLE_PERIODS, IdlePass};
 use annulus_store::{Chore, Keeper, LockMode, Store, Swept};
+
+/// Writers help with a pass over idle keys when the pass has taken its period divided by this.
+const AGING_LATE_SHARE: u32 = 8;
+
+/// A writer's share of either ends after so many cells, …
+const SHARE_CELLS: u64 = 256;
+
+/// … or shards.
+const SHARE_SHARDS: u32 = 64;
+
+/// Its share of closing holes ends after this time.
+const DEFRAGMENTING_SHARE_TIME: Duration = Duration::from_micros(250);
+
+/// A large write does a further share for so many keys, …
+const SHARE_KEYS: usize = 16;
+
+/// … or bytes.
+const SHARE_BYTES: usize = 32 << 10;
+
+/// How long a write that waits for a sweep sleeps, before it looks for room again.
+const SWEEP_WAIT: Duration = Duration::from_millis(1);
 
 pub(crate) struct Housekeeping {
     pub(crate) passes: AssistedPasses,

@@ -4,14 +4,19 @@
 //! Invariant: a key that has expired gets a record of its removal, so no clock brings it back. Any other string is
 //! saved with as long left by the clock as it has by the engine's time.
 
+use std::time::Duration;
+
 use crate::clock::wall_time;
-use crate::config::engine::{IGNORED_LEAD, PAGE_KEYS};
+use crate::config::PAGE_KEYS;
 use crate::error::EngineError;
 use crate::state::{State, clock};
 use annulus_core::space::Space;
 use annulus_core::types::WallTime;
 use annulus_store::LiveCell;
 use annulus_value::mutation::{Mutation, NewValue};
+
+/// An engine whose time is no further ahead of the clock saves its expiry times as they are.
+const IGNORED_LEAD: Duration = Duration::from_millis(500);
 
 impl State {
     /// The time from which a lifetime counts that is about to be saved.

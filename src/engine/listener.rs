@@ -10,9 +10,14 @@ use std::{io, mem, thread};
 
 use bytes::Bytes;
 
-use crate::config::engine::{EVENT_BYTES, QUEUED_EVENT_BYTES_MAX};
 use crate::fork::Origin;
 use annulus_core::unpoisoned::Unpoisoned;
+
+/// Events are dropped while so many bytes of them wait for the listener, …
+const QUEUED_EVENT_BYTES_MAX: usize = 4 << 20;
+
+/// … where each counts as its key, its value if that is wanted, and so many bytes more.
+const EVENT_BYTES: usize = 64;
 
 /// What a [listener](crate::EngineBuilder::listener) learns.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -11,21 +11,27 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::clock::wall_time;
-use crate::config::engine::{
-    FORK_PAUSE, MEASURING_INTERVAL, QUIET_ROUNDS, REST_MAX, STEP_TIME_MAX, URGENT_YIELD,
-};
+use crate::config::{FORK_PAUSE, URGENT_YIELD};
 use crate::fork::Postponement;
 use crate::housekeeping::Yield;
 use crate::snapshots::Snapshots;
 use crate::state::State;
-use annulus_core::config::control::SLEW_SHARE;
-use annulus_core::config::durability::SYNC_INTERVAL;
-use annulus_core::config::huge_pages;
-use annulus_core::config::turn::SWEEP_YIELD_MIN;
+use annulus_core::config::{HUGE_PAGE_PAUSE, REPORTED_SHARE, SLEW_SHARE, SWEEP_YIELD_MIN, SYNC_INTERVAL};
 use annulus_core::types::{Timestamp, WallTime};
-use annulus_store::config::defragmentation::BLOCKED_PAUSE;
-use annulus_store::config::store::SETTLING_LOOKS;
+use annulus_store::config::{BLOCKED_PAUSE, SETTLING_LOOKS};
 use annulus_store::{Chore, Defragmented, LockMode, Settler, allow_light_pins, collapse_next_span};
+
+/// The longest time for which the engine's thread does one kind of work.
+const STEP_TIME_MAX: Duration = Duration::from_millis(5);
+
+/// It rests after so many rounds without writes and without work, …
+const QUIET_ROUNDS: u32 = 4;
+
+/// … for at most this time, after which it notices a step of the clock.
+const REST_MAX: Duration = Duration::from_secs(3);
+
+/// How often the thread looks for sparse slabs.
+const MEASURING_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Maintenance(JoinHandle<()>);
 
@@ -160,7 +166,7 @@ impl Rounds {
         let removes = self.state.may_remove() && (self.evict() | self.sweep() | self.age());
         self.state.computations.wake_overdue();
         let until_defragmenting = self.defragment();
-        let pause = if self.collapse() { huge_pages::PAUSE } else { SYNC_INTERVAL };
+        let pause = if self.collapse() { HUGE_PAGE_PAUSE } else { SYNC_INTERVAL };
         if frees | settles | removes { Duration::ZERO } else { pause.min(until_defragmenting) }
     }
 
@@ -199,7 +205,7 @@ impl Rounds {
         let (Some(pass), used_bytes) = (&mut self.collapsing, self.state.store.memory().used_bytes()) else {
             return false;
         };
-        let has_changed = used_bytes.abs_diff(pass.used_bytes) > pass.used_bytes / huge_pages::REPORTED_SHARE;
+        let has_changed = used_bytes.abs_diff(pass.used_bytes) > pass.used_bytes / REPORTED_SHARE;
         if pass.next_span.is_none() && has_changed {
             *pass = Collapsing { next_span: Some(0), used_bytes };
         }

@@ -9,9 +9,11 @@ use std::time::Instant;
 
 use crossbeam::utils::CachePadded;
 
-use crate::config::engine::METERED_THREADS_MAX;
 use crate::statistics::{Latencies, Statistics};
 use annulus_core::unpoisoned::Unpoisoned;
+
+/// So many threads of a process have counters of their own at a time.
+const METERED_THREADS_MAX: usize = 1024;
 
 /// Declares [`Operation`] from its variants, and the names of their methods.
 macro_rules! operations {

@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use crate::Engine;
-use crate::config::engine::{PAGE_BYTES, PAGE_KEYS};
+use crate::config::{PAGE_BYTES, PAGE_KEYS};
 use crate::error::EngineError;
 use crate::meter::Operation;
 use crate::state::{State, string_of};
-use annulus_core::config::retired::UNLOCKED_TRIES;
+use annulus_core::config::UNLOCKED_TRIES;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Version, WallTime};
 use annulus_store::access::accessor::{Precedence, Reader};

@@ -6,7 +6,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::Engine;
-use crate::config::engine::{PAGE_BYTES, PAGE_KEYS};
+use crate::config::{PAGE_BYTES, PAGE_KEYS};
 use crate::error::EngineError;
 use crate::meter::Operation;
 use crate::state::State;

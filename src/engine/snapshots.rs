@@ -5,16 +5,18 @@
 use std::io;
 use std::time::Duration;
 
-use crate::config::engine::CHECKING_INTERVAL;
 use crate::directory::Directory;
 use crate::error::EngineError;
 use crate::log::Log;
-use annulus_core::config::durability::SYNC_INTERVAL;
+use annulus_core::config::SYNC_INTERVAL;
 use annulus_core::types::Timestamp;
 use annulus_durability::{
     LogDirectory, LogState, Manifest, SnapshotPolicy, SnapshotStep, SnapshotWriter, is_passing,
 };
 use annulus_store::Store;
+
+/// How often an engine checks that the files of its directory are still there.
+const CHECKING_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) struct Snapshots {
     directory: Directory,

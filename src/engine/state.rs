@@ -9,7 +9,7 @@ use crossbeam::utils::CachePadded;
 
 use crate::clock::{time_ahead, wall_time};
 use crate::computations::Computations;
-use crate::config::engine::LIFETIME_MAX;
+use crate::config::LIFETIME_MAX;
 use crate::error::EngineError;
 use crate::events::Events;
 use crate::housekeeping::Housekeeping;

@@ -10,7 +10,6 @@ use std::time::Duration;
 use crossbeam::utils::Backoff;
 
 use crate::Engine;
-use crate::config::engine::UPDATE_TRIES;
 use crate::error::EngineError;
 use crate::log::Log;
 use crate::meter::Operation;
@@ -20,6 +19,9 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
 use annulus_store::{LiveCell, LongCopy, OutOfMemory, is_long};
 use annulus_value::mutation::{Mutation, NewValue};
+
+/// How often an update runs its closure. Among hundreds of threads that update one key, each succeeds far sooner.
+const UPDATE_TRIES: u32 = 20_000;
 
 /// What an [update](Engine::update) does with its key.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -12,8 +12,7 @@ use bytes::Bytes;
 use parking_lot::MutexGuard;
 
 use crate::commit::{Commit, WrittenKey};
-use crate::config::program::{HELD_KEYS_MAX, PASSES_BEFORE_ALL_SHARDS, STEPS_ON_WORKER_MAX};
-use crate::config::retired::UNLOCKED_KEYS_MAX;
+use crate::config::{HELD_KEYS_MAX, STEPS_ON_WORKER_MAX, UNLOCKED_KEYS_MAX};
 use crate::copies::Copies;
 use crate::environment::Node;
 use crate::rules::NodeRules;
@@ -22,16 +21,15 @@ use crate::stop::{Obstacle, Stop};
 use crate::workbench::Workbench;
 use crate::worker_context::WorkerContext;
 use annulus_command::CommandError;
-use annulus_command::config::program::KEPT_BYTES_MAX;
-use annulus_command::config::work::BYTES_PER_STEP;
+use annulus_command::config::{BYTES_PER_STEP, KEPT_BYTES_MAX};
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::{CommandId, Flags, Spec, Subject, entry};
-use annulus_core::config::retired::UNLOCKED_TRIES;
+use annulus_core::config::UNLOCKED_TRIES;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, ValueType, WallTime};
-use annulus_program::config::work::STEPS_PER_KEY;
+use annulus_program::config::STEPS_PER_KEY;
 use annulus_program::evaluate::{Environment, Unfinished};
 use annulus_program::overlay::Writes;
 use annulus_program::source::{Found, Keyspace, Source, Visited};
@@ -47,6 +45,9 @@ use annulus_store::{
     Access, Entitlement, LiveCell, LockMode, LockedShards, Need, OutOfMemory, ReadSet, ShardWouldBlock, Store,
 };
 use annulus_value::budget::Budget;
+
+/// After so many passes a standalone node locks all shards.
+const PASSES_BEFORE_ALL_SHARDS: usize = 3;
 
 /// How a program gets its result.
 #[derive(Clone, Copy)]

@@ -1,7 +1,7 @@
 //! Measures how long a worker's turns keep clients waiting, and reports that to the budget for background work.
 
 use annulus_cluster::background::{ClientTurns, OtherWork};
-use annulus_cluster::config::background::REPORT_INTERVAL;
+use annulus_cluster::config::REPORT_INTERVAL;
 use annulus_core::types::Timestamp;
 use annulus_machine::process::CpuQueue;
 use annulus_shared::Shared;

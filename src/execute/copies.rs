@@ -7,8 +7,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::config::retired::UNLOCKED_KEYS_MAX;
-use annulus_command::config::program::KEPT_BYTES_MAX;
+use crate::config::UNLOCKED_KEYS_MAX;
+use annulus_command::config::KEPT_BYTES_MAX;
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};

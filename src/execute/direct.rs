@@ -5,7 +5,7 @@
 //! meets an obstacle has changed nothing and has written no reply.
 
 use crate::commit::Commit;
-use crate::config::program::STEPS_ON_WORKER_MAX;
+use crate::config::STEPS_ON_WORKER_MAX;
 use crate::copies::needs_no_lock;
 use crate::environment::{collection_bytes_max, reply_bytes_max};
 use crate::rules::{NodeRules, WakeUps};
@@ -13,13 +13,12 @@ use crate::stop::Obstacle;
 use crate::workbench::Workbench;
 use crate::worker_context::WorkerContext;
 use annulus_command::blocking::only_consumes;
-use annulus_command::config::program::KEPT_BYTES_MAX;
-use annulus_command::config::work::{BYTES_PER_STEP, UNMETERED_BYTES_MAX};
+use annulus_command::config::{BYTES_PER_STEP, KEPT_BYTES_MAX, UNMETERED_BYTES_MAX};
 use annulus_command::spec::{CommandId, Flags, entry};
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::space::Space;
 use annulus_core::types::KeyHash;
-use annulus_program::config::work::STEPS_PER_KEY;
+use annulus_program::config::STEPS_PER_KEY;
 use annulus_program::direct::{Code, Direct, Evaluated, Parsed};
 use annulus_program::written::{DIRECT_KEYS_MAX, DirectWrites};
 use annulus_protocol::codec::resp::RespVersion;

@@ -7,9 +7,8 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::program::{MEMORY_PAUSE, TIME_PER_COMMAND};
 use annulus_command::CommandError;
-use annulus_command::config::work::STEPS_OF_PERMISSION;
+use annulus_command::config::STEPS_OF_PERMISSION;
 use annulus_command::spec::entry;
 use annulus_command::users::error::Forbidden;
 use annulus_command::users::forbidden_of_command;
@@ -21,7 +20,7 @@ use annulus_core::types::{Epoch, Stamp, Timestamp, WallTime};
 use annulus_machine::clock::{Clock, thread_time};
 use annulus_machine::threads;
 use annulus_program::Program;
-use annulus_program::config::program::WRITTEN_BYTES_BOUND;
+use annulus_program::config::WRITTEN_BYTES_BOUND;
 use annulus_program::evaluate::{Environment, Invocation, ProgramLimits, Question};
 use annulus_program::library::Edition;
 use annulus_program::overlay::WriteLimit;
@@ -40,6 +39,12 @@ use annulus_shared::users::registry::Users;
 use annulus_shared::waiters::notices::Notices;
 use annulus_value::budget::Budget;
 use annulus_value::collection::{Compaction, TimeLimit};
+
+/// Additional time for each command of a transaction.
+const TIME_PER_COMMAND: Duration = Duration::from_micros(20);
+
+/// How long a program that waits for memory sleeps before it asks again.
+const MEMORY_PAUSE: Duration = Duration::from_millis(2);
 
 /// A program that has run for longer ends the turn of its worker.
 const SLOW: Duration = Duration::from_millis(1);

@@ -10,10 +10,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::trace::{
-    ABSENCE_MIN, AFTER_STALL_NS, AFTER_STALL_PARTS, CPU_READINGS_PER_STALL, SAMPLED_COMMAND_NS_MIN,
-    STALLS_PER_BASELINE, WATCH_AFTER_STALL, WORK_STRETCH_MAX,
-};
 use crate::thread_counters::{Baselines, ThreadCounters};
 use crate::worker_context::WorkerContext;
 use annulus_core::types::Timestamp;
@@ -23,6 +19,31 @@ use annulus_machine::simulate;
 use annulus_protocol::message::trace::{Culprit, TraceRecord, Work, WorkerAbsence};
 use annulus_shared::statistics::stall_reasons::StallReason;
 use annulus_shared::statistics::stalls::{Cause, Waiting};
+
+/// The time from which a stall or one piece of work is recorded as an absence of the worker.
+const ABSENCE_MIN: Duration = Duration::from_millis(1);
+
+/// The time from which a command is a lap of its own while its worker traces, so that a sample can name it.
+const SAMPLED_COMMAND_NS_MIN: u64 = 20_000;
+
+/// What a worker finds this soon after the turn of a stall has waited for the stall, and so has what it finds within
+/// one part in [`AFTER_STALL_PARTS`] of the stall's length.
+const AFTER_STALL_NS: u64 = 1_000_000;
+
+/// See [`AFTER_STALL_NS`].
+const AFTER_STALL_PARTS: u64 = 16;
+
+/// For how long after a stall a worker watches its CPU time.
+const WATCH_AFTER_STALL: Duration = Duration::from_secs(60);
+
+/// It then reads that so many times within the shortest stall that it records. A trace has a sample of each reading.
+const CPU_READINGS_PER_STALL: u64 = 4;
+
+/// A worker reads how long it has waited for a core once in so many times the shortest stall that it records.
+const STALLS_PER_BASELINE: u32 = 8;
+
+/// An absence is work if the thread ran for one part in so many of it: a busy machine slows a long command down.
+const WORK_STRETCH_MAX: u64 = 20;
 
 /// The state of a worker.
 pub struct Laps {

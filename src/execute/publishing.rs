@@ -21,7 +21,7 @@ use crate::worker_context::WorkerContext;
 use annulus_cluster::link::{Backlog, StreamSender};
 use annulus_command::CommandError;
 use annulus_command::channels::check_name;
-use annulus_command::config::work::BYTES_PER_STEP;
+use annulus_command::config::BYTES_PER_STEP;
 use annulus_command::role::ChannelUse;
 use annulus_command::spec::Spec;
 use annulus_command::users::error::Forbidden;
@@ -31,7 +31,7 @@ use annulus_core::types::NodeNumber;
 use annulus_machine::clock::Clock;
 use annulus_program::Effect;
 use annulus_protocol::codec::resp::request::Arguments;
-use annulus_protocol::config::work;
+use annulus_protocol::config::TURN_STEPS;
 use annulus_protocol::message::peer::{Publication, Subscription};
 use annulus_shared::Shared;
 use annulus_shared::channels::Route;
@@ -220,7 +220,7 @@ impl WorkerContext {
     /// Whether the receivers of a command that publishes are behind.
     pub fn is_congested(&self, spec: &Spec, arguments: &Arguments<'_>) -> bool {
         let sharded = matches!(spec.channel_use(), Some(ChannelUse::Publish { sharded: true }));
-        let route = self.shared.channels.route(&arguments[1], sharded, &mut Budget::new(work::STEPS));
+        let route = self.shared.channels.route(&arguments[1], sharded, &mut Budget::new(TURN_STEPS));
         self.any_backlog(&route, Backlog::is_congested)
     }
 

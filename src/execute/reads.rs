@@ -3,11 +3,11 @@
 //! Invariant: the reply is written from one state of the key, which is mostly read without a lock. A long value is
 //! shared with the store, not copied. [`Read`] computes the reply.
 
-use crate::config::program::STEPS_ON_WORKER_MAX;
+use crate::config::STEPS_ON_WORKER_MAX;
 use crate::rules::Keys;
 use crate::stop::Stop;
 use crate::worker_context::WorkerContext;
-use annulus_command::config::work::BYTES_PER_STEP;
+use annulus_command::config::BYTES_PER_STEP;
 use annulus_command::error::WRONG_TYPE;
 use annulus_command::spec::{GET, named};
 use annulus_command::string::versions;

@@ -4,7 +4,7 @@ use std::mem;
 use std::sync::atomic::Ordering;
 
 use crate::worker_context::WorkerContext;
-use annulus_command::config::program::KEPT_BYTES_MAX;
+use annulus_command::config::KEPT_BYTES_MAX;
 use annulus_command::counted::{operation_name, reveals_secrets};
 use annulus_command::keyspace::scan::Listing;
 use annulus_command::string::parse_integer;

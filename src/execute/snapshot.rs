@@ -11,7 +11,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hashbrown::HashTable;
 
-use crate::config::program::{KEYS_BEFORE_ALL_SHARDS, READ_SET_KEY_BYTES};
 use crate::environment::Node;
 use annulus_command::program_error::ProgramError;
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
@@ -29,6 +28,12 @@ use annulus_shared::time::Moment;
 use annulus_store::{LockMode, ReadSet};
 use annulus_value::hash::times::Outlook;
 use annulus_value::mutation::Current;
+
+/// The commit of a large program that has used more keys than this locks all shards.
+const KEYS_BEFORE_ALL_SHARDS: usize = 64;
+
+/// Memory that each key of a read set takes, in bytes.
+const READ_SET_KEY_BYTES: usize = 16;
 
 /// The read set of a program, which ends when this is dropped.
 pub struct ReadSetGuard {

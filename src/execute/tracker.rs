@@ -19,18 +19,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::worker_context::WorkerContext;
-use annulus_command::config::tracking::{WORKER_ALLOCATED_BYTES_MAX, WORKER_PREFIXES_MAX};
+use annulus_command::config::WORKER_PREFIXES_MAX;
 use annulus_command::tracking_error::TrackingError;
 use annulus_core::types::Version;
 use annulus_protocol::node::budget::AuxiliaryLimits;
 use annulus_reactor::connection::ConnectionId;
 use annulus_shared::clients::tracking::{Invalidations, Recipient};
 use annulus_shared::session::tracking::{Mode, Tracking};
-use annulus_store::config::tracking::NAME_BYTES;
+use annulus_store::config::CHANGED_NAME_BYTES;
 use annulus_store::{Changes, KeyChange};
 
 use prefixes::Prefixes;
 use table::{Table, TrackingPeriod};
+
+/// Memory of the invalidations that wait for all clients of a worker, unless the node has less for them.
+const WORKER_ALLOCATED_BYTES_MAX: usize = 32 << 20;
 
 /// A client that tracks.
 pub struct Client {
@@ -240,7 +243,7 @@ impl Tracker {
         match name.filter(|_| self.allocated_bytes < self.allocated_bytes_max) {
             Some(name) => {
                 client.held.add(name);
-                self.allocated_bytes += NAME_BYTES + name.len();
+                self.allocated_bytes += CHANGED_NAME_BYTES + name.len();
             }
             None => client.held.add_everything(),
         }

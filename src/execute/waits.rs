@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use crate::config::trace::LONG_WAIT_NS_MIN;
+use crate::config::LONG_WAIT_NS_MIN;
 use crate::held_back::HeldBack;
 use crate::worker_context::WorkerContext;
 use annulus_core::types::{NodeNumber, Timestamp};

@@ -1,7 +1,7 @@
 //! What a worker keeps from one program to the next, so that a program allocates little.
 
 use crate::copies::Copies;
-use annulus_command::config::program::KEPT_BYTES_MAX;
+use annulus_command::config::KEPT_BYTES_MAX;
 use annulus_command::words::Words;
 use annulus_core::types::KeyHash;
 use annulus_program::evaluate::Evaluator;

@@ -18,7 +18,7 @@ use crate::thread_counters::Baselines;
 use crate::tracker::Tracker;
 use crate::workbench::Workbench;
 use annulus_command::CommandError;
-use annulus_command::config::work::BYTES_PER_STEP;
+use annulus_command::config::BYTES_PER_STEP;
 use annulus_command::counted::OPERATIONS;
 use annulus_command::owned::OwnedCommand;
 use annulus_command::parse::Bounds;
@@ -30,12 +30,11 @@ use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Level, NodeNumber, Timestamp, WallTime};
 use annulus_machine::clock::Clock;
 use annulus_protocol::codec::resp::request::Arguments;
-use annulus_protocol::config::work;
+use annulus_protocol::config::TURN_STEPS;
 use annulus_protocol::message::failure::{Cause, Failure};
 use annulus_protocol::message::trace::{Culprit, WaitReason, Work};
 use annulus_protocol::metrics::Recorder;
 use annulus_protocol::node::Limits;
-use annulus_reactor::config::turn::TIMES_ALL_BELOW_US;
 use annulus_reactor::net::account::LinkBuffers;
 use annulus_reactor::service::LoopContext;
 use annulus_shared::Shared;
@@ -50,6 +49,10 @@ use annulus_store::access::accessor::{Accessor, Precedence};
 use annulus_store::key_locks::WouldBlock;
 use annulus_store::{LockMode, Shareable};
 use annulus_value::budget::Budget;
+
+/// If the slow log's threshold is below this, in microseconds, every command is timed; otherwise only those that can
+/// take this long.
+const TIMES_ALL_BELOW_US: i64 = 1_000;
 
 /// The state of one worker.
 pub struct WorkerContext {
@@ -150,7 +153,7 @@ impl WorkerContext {
         self.now = self.time.now();
         self.arrived_at = self.now;
         self.client_waits.end_turn(elapsed_ns, self.now, &self.shared);
-        self.budget = Budget::new(work::STEPS);
+        self.budget = Budget::new(TURN_STEPS);
         self.read_clock();
         self.recorder.totals.turns += 1;
         self.times_all = (0..TIMES_ALL_BELOW_US).contains(&self.shared.settings.slow_threshold_us());

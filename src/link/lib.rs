@@ -17,9 +17,8 @@ use std::time::Duration;
 
 use mio::{Interest, Token};
 
-use crate::config::link::HANDSHAKE_TIMEOUT;
-use annulus_cluster::config::control::WAITING_WARNED_MIN;
-use annulus_cluster::config::link::SILENCE_MAX;
+use crate::config::HANDSHAKE_TIMEOUT;
+use annulus_cluster::config::{SILENCE_MAX, WAITING_WARNED_MIN};
 use annulus_cluster::link::{Breach, LinkLiveness, Retry, Staged};
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp};
 use annulus_machine::sockets::{Event, Registry, TcpStream};

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use socket2::SockRef;
 
-use annulus_cluster::config::proxy::MUX_LINK_READ_BYTES;
 use annulus_cluster::link::{Breach, Multiplexer};
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::{Event, real};
@@ -18,6 +17,12 @@ use annulus_protocol::codec::mux_link::{MuxFrame, MuxStreamId};
 use annulus_reactor::net::stream::{Read, Stream};
 use annulus_reactor::net::tap::Tap;
 use annulus_reactor::net::transport::{self, VirtualSocket};
+
+/// The kernel holds about so many unsent bytes of a mux link.
+const MUX_LINK_UNSENT_BYTES_MAX: u32 = 256 << 10;
+
+/// A worker reads about so many bytes of a mux link in a turn.
+const MUX_LINK_READ_BYTES: usize = 256 << 10;
 
 struct Socket {
     stream: Stream,
@@ -75,8 +80,7 @@ impl MuxLinkEnd {
         // A short reply would otherwise wait behind megabytes of other clients in the kernel.
         #[cfg(target_os = "linux")]
         if let Some(socket) = real(socket.borrow_mut().stream.socket()) {
-            let _ = SockRef::from(socket)
-                .set_tcp_notsent_lowat(annulus_cluster::config::proxy::MUX_LINK_UNSENT_BYTES_MAX);
+            let _ = SockRef::from(socket).set_tcp_notsent_lowat(MUX_LINK_UNSENT_BYTES_MAX);
         }
         let common =
             Rc::new(Common { socket, multiplexer: RefCell::default(), leased_until: Cell::default() });

@@ -5,11 +5,11 @@
 
 use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 
-use crate::config::link::{KEEPALIVE_AFTER, KEEPALIVE_INTERVAL, KEEPALIVE_RETRIES, UNCONFIRMED_MAX};
-use annulus_cluster::config::link::TURN_BYTES;
+use annulus_cluster::config::TURN_BYTES;
 use annulus_cluster::link::{Incoming, Outgoing, ReceivedMessage, Taken};
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::{Event, TcpStream, real};
@@ -18,6 +18,19 @@ use annulus_protocol::codec::{FrameLimits, ProtocolError};
 use annulus_protocol::message::peer::OperationId;
 use annulus_protocol::tls::Principal;
 use annulus_reactor::net::stream::{Read, Stream};
+
+/// TCP keep-alive: idle time before the first probe, interval of probes and number of probes. It detects a node that
+/// disappeared without closing the connection.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(10);
+
+/// See [`KEEPALIVE_AFTER`].
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// See [`KEEPALIVE_AFTER`].
+const KEEPALIVE_RETRIES: u32 = 3;
+
+/// How long sent bytes may stay unacknowledged by the other machine's kernel.
+const UNCONFIRMED_MAX: Duration = Duration::from_secs(25);
 
 /// One end of a connection.
 pub struct Wire {

@@ -20,11 +20,8 @@ use procfs_core::FromBufRead;
 use procfs_core::process::{MMPermissions, MMapPath, MemoryMap, MemoryMaps};
 
 use crate::clock::{Clock, process_time, thread_time};
-use crate::config::huge_pages::{
-    GROWTH_BYTES_MAX, LOOK_INTERVAL, RESIDENT_BYTES_MIN, SMALL_PAGES_MIN, STEP_TIME,
-};
 use crate::memory::resident_bytes;
-use annulus_core::config::huge_pages::{MADV_COLLAPSE, REPORTED_SHARE};
+use annulus_core::config::{MADV_COLLAPSE, REPORTED_SHARE};
 use annulus_core::types::Timestamp;
 use annulus_durability::is_shortage;
 use annulus_store::Frontier;
@@ -32,6 +29,21 @@ use annulus_store::Frontier;
 use ahead::{Ahead, Step};
 pub use budget::Clients;
 use budget::Rest;
+
+/// Minimum resident memory for collapsing, in bytes.
+const RESIDENT_BYTES_MIN: u64 = 64 << 20;
+
+/// Interval between two measurements of resident memory.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Maximum growth within an interval during which pages are collapsed.
+const GROWTH_BYTES_MAX: u64 = 4 << 20;
+
+/// Minimum number of resident small pages in a range, of 512.
+const SMALL_PAGES_MIN: usize = 504;
+
+/// A step of a pass ends when it has taken so much CPU time. To collapse one range takes longer.
+const STEP_TIME: Duration = Duration::from_micros(250);
 
 /// Bytes of a huge page.
 const HUGE_BYTES: usize = 2 << 20;

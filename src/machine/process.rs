@@ -14,7 +14,7 @@ use procfs_core::FromRead;
 use procfs_core::process::Stat;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::config::process::{FILE_DESCRIPTORS, KEPT_DESCRIPTORS};
+use crate::config::{FILE_DESCRIPTORS, KEPT_DESCRIPTORS};
 
 /// The limit of open files, once the node has raised it.
 static OPEN_FILES_MAX: AtomicU64 = AtomicU64::new(u64::MAX);

@@ -12,14 +12,35 @@ use std::{io, thread};
 use libmimalloc_sys::{mi_collect, mi_option_eager_commit_delay, mi_option_set, mi_option_t};
 
 use crate::clock::Clock;
-use crate::config::purge::{
-    GROWTH_BYTES_MIN, LAST_LOOKS, MEASURING_PAUSE_MAX, MEASURING_PAUSE_NEAR_LIMIT, PAUSE_MAX, PAUSE_MIN,
-    SEGMENT_DELAY_MS, TIME_SHARE,
-};
 use crate::memory::resident_bytes;
 use annulus_core::types::Timestamp;
 use annulus_store::MAPPINGS;
-use annulus_store::config::purge::{CHANGE_BYTES_MIN, MEASURING_PAUSE_MIN};
+use annulus_store::config::{CHANGE_BYTES_MIN, MEASURING_PAUSE_MIN};
+
+/// The longest interval, while nothing changes.
+const MEASURING_PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// The same while half of the limit is resident. Clients can replace 100 MiB within the longer one.
+const MEASURING_PAUSE_NEAR_LIMIT: Duration = Duration::from_millis(40);
+
+/// A worker purges its heap when its unused memory has changed by at least this.
+const GROWTH_BYTES_MIN: u64 = 4 << 20;
+
+/// Number of purges after such a change, because blocks that other threads free are collected with a delay.
+const LAST_LOOKS: u32 = 50;
+
+/// Pause between two purges, as a multiple of the time that the last one took, …
+const TIME_SHARE: u32 = 5;
+
+/// … with this minimum …
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+
+/// … and this maximum.
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// Delay before free parts of a segment in use are returned. Mostly the rest of the segment becomes free as well,
+/// and event loops need not return the parts one by one.
+const SEGMENT_DELAY_MS: std::ffi::c_long = 1000;
 
 /// `mi_option_purge_delay`, which the bindings lack.
 const PURGE_DELAY: mi_option_t = mi_option_eager_commit_delay + 1;

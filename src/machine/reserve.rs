@@ -9,8 +9,10 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::files::open_private;
-use annulus_core::config::durability::RESERVE_STEP_BYTES;
 use annulus_durability::{is_full, layout};
+
+/// How much of the reserve is given up first when a write finds no space.
+const RESERVE_STEP_BYTES: u64 = 64 << 10;
 
 /// The name of the file in the directory of a node.
 pub const RESERVE: &str = "reserve";

@@ -4,8 +4,13 @@ use std::io;
 use std::time::Duration;
 
 use crate::clock::pause;
-use crate::config::process::{SHORTAGE_PAUSE, SHORTAGE_WAIT_AT_STOP};
 use annulus_durability::is_shortage;
+
+/// Pause before work is repeated for which the system has lacked descriptors, threads or memory, …
+const SHORTAGE_PAUSE: Duration = Duration::from_millis(20);
+
+/// … and how long a node that stops goes on repeating it.
+const SHORTAGE_WAIT_AT_STOP: Duration = Duration::from_secs(5);
 
 /// Repeats `work` while it fails in a shortage, and logs that the node cannot do `what`. Once the node `is_stopping`,
 /// it waits only a few seconds more. Only for a thread that has nothing else to do.

@@ -11,16 +11,25 @@
 use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::config::mirror::{APPLIER_IDLE_MAX, APPLIERS_MAX, PART_RECORDS_MIN};
 use annulus_core::encoding::record::Record;
 use annulus_machine::simulate;
 use annulus_machine::threads::{self, Thread};
 use annulus_shared::Shared;
 use annulus_store::{Followed, Loader, Records};
+
+/// Groups are applied on a thread for each so many of their records, if these are enough for two threads.
+const PART_RECORDS_MIN: usize = 192;
+
+/// Maximum number of threads that apply groups. A follower also uses no more than it has workers.
+const APPLIERS_MAX: usize = 8;
+
+/// Such a thread ends when it has had no work for so long.
+const APPLIER_IDLE_MAX: Duration = Duration::from_secs(1);
 
 /// The number of records from which the length of the others is estimated.
 const SAMPLED_RECORDS: usize = 16;

@@ -11,7 +11,7 @@ use slab::Slab;
 
 use crate::host::Host;
 use annulus_core::types::Timestamp;
-use annulus_link::config::link::{HANDSHAKE_TIMEOUT, INBOUND_MAX};
+use annulus_link::config::{HANDSHAKE_TIMEOUT, INBOUND_MAX};
 use annulus_link::{LinkError, Wire};
 use annulus_machine::process::spares_files;
 use annulus_machine::sockets::{Event, Registry, TcpListener};

@@ -4,13 +4,13 @@
 //! before the follower has spoken.
 
 use std::io::ErrorKind;
+use std::time::Duration;
 
 use mio::{Interest, Token};
 
-use crate::config::mirror::RECONNECT_PAUSE;
 use crate::host::Host;
 use annulus_core::types::Timestamp;
-use annulus_link::config::link::HANDSHAKE_TIMEOUT;
+use annulus_link::config::HANDSHAKE_TIMEOUT;
 use annulus_link::{LinkError, Wire};
 use annulus_machine::sockets::{Event, Registry, TcpStream};
 use annulus_protocol::codec::handshake::{
@@ -19,6 +19,9 @@ use annulus_protocol::codec::handshake::{
 use annulus_reactor::net::stream::Stream;
 use annulus_shared::cluster::callers::detach;
 use annulus_shared::mirror::PrimaryAddress;
+
+/// The pause before a follower connects to its primary again.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(25);
 
 pub(super) struct Dialing {
     primary: PrimaryAddress,

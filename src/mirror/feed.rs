@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::config::mirror::{CELLS_BYTES_MAX, COPY_PAGE_BYTES, QUEUED_BYTES_MAX};
+use crate::config::QUEUED_BYTES_MAX;
 use crate::history::MemberGroups;
 use crate::host::Host;
 use crate::link::StreamEnd;
 use crate::readers::Readers;
 use crate::server_state::StateFeed;
-use annulus_cluster::config::mirror::PIECE_BYTES;
+use annulus_cluster::config::PIECE_BYTES;
 use annulus_core::encoding::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp, Token};
@@ -27,6 +27,12 @@ use annulus_protocol::codec::mirror::{
 };
 use annulus_protocol::message::topology::{GroupPosition, Standing};
 use annulus_store::{CellPage, Records};
+
+/// A follower gets a copy if the cells that replace its own changes have more bytes than these, beside the longest.
+const CELLS_BYTES_MAX: usize = 256 << 20;
+
+/// The approximate size of a page of a copy.
+const COPY_PAGE_BYTES: usize = 256 << 10;
 
 /// What a feed does next.
 #[derive(PartialEq, Eq, Debug)]

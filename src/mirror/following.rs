@@ -4,17 +4,17 @@
 //! is applied before the turn ends, so the position never runs ahead of the store.
 
 use std::sync::Weak;
+use std::time::Duration;
 
 use mio::Token;
 
-use crate::config::mirror::GATHERED_BYTES_MAX;
 use crate::dialing::Dialing;
 use crate::heartbeats::{self, Peer};
 use crate::history::{MemberGroups, Replacement};
 use crate::host::Host;
 use crate::link::StreamEnd;
 use crate::receiver::{Phase, Receiver};
-use annulus_cluster::config::mirror::{BEAT_INTERVAL, IDLE_BEAT_SLACK};
+use annulus_cluster::config::BEAT_INTERVAL;
 use annulus_cluster::mirror::{Contact, Timeouts};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
@@ -22,10 +22,16 @@ use annulus_link::LinkError;
 use annulus_machine::sockets::{Event, Registry};
 use annulus_protocol::codec::handshake::Purpose;
 use annulus_protocol::codec::mirror::{Beat, ToPrimary};
-use annulus_protocol::config::mirror::UNWRITTEN_BYTES_MAX;
+use annulus_protocol::config::UNWRITTEN_BYTES_MAX;
 use annulus_protocol::message::topology::{Standing, Topology};
 use annulus_shared::mirror::PrimaryAddress;
 use annulus_shared::mirror::handover::LeftFiles;
+
+/// An idle follower sleeps so much longer than that, so that the heartbeat wakes it before its timer does.
+const IDLE_BEAT_SLACK: Duration = Duration::from_millis(10);
+
+/// A follower reads up to about so many bytes of groups that have arrived, and then applies them together.
+const GATHERED_BYTES_MAX: usize = 1 << 20;
 
 /// The tokens of the stream, and of the link for heartbeats during its handshake.
 const TO_PRIMARY: Token = Token(1);

@@ -14,8 +14,7 @@ use slab::Slab;
 
 use crate::host::Host;
 use crate::link::StreamEnd;
-use annulus_cluster::config::mirror::BEAT_INTERVAL;
-use annulus_cluster::config::turn::WATCH_INTERVAL;
+use annulus_cluster::config::{BEAT_INTERVAL, WATCH_INTERVAL};
 use annulus_cluster::mirror::Timeouts;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp};
 use annulus_link::LinkError;

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use crate::host::Host;
 use crate::link::Frame;
-use annulus_cluster::config::mirror::PIECE_BYTES;
+use annulus_cluster::config::PIECE_BYTES;
 use annulus_cluster::kept_values::{KeptValues, Owners};
 use annulus_cluster::mirror::GroupBacklog;
 use annulus_core::config::Durability;
@@ -21,7 +21,7 @@ use annulus_protocol::codec::mirror::{StreamedParts, ToFollower, encode_streamed
 use annulus_protocol::message::topology::{GroupPosition, Standing};
 use annulus_shared::Shared;
 use annulus_shared::mirror::handover::LeftFiles;
-use annulus_store::config::store::DOMAINS;
+use annulus_store::config::DOMAINS;
 use annulus_store::{Followed, Records};
 
 /// How far the replacement of a store is.

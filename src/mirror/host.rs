@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::heartbeats::ToHeartbeats;
-use annulus_cluster::config::mirror::DISK_SILENCE_MAX;
+use annulus_cluster::config::DISK_SILENCE_MAX;
 use annulus_cluster::mirror::{Grants, Heartbeats};
 use annulus_core::config::Durability;
 use annulus_core::types::{NodeNumber, Timestamp, WallTime};

@@ -6,15 +6,16 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use crate::config::mirror::{COPY_DELAY, DIGEST_INTERVAL, LEASE_WAIT, QUEUED_BYTES_MAX, RECONNECTION_MAX};
+use crate::config::{LEASE_WAIT, QUEUED_BYTES_MAX};
 use crate::feed::FollowerStream;
 use crate::history::MemberGroups;
 use crate::host::Host;
 use crate::readers::Reader;
 use crate::server_state;
 use crate::showing_uses::ShowingUses;
-use annulus_cluster::config::mirror::{BEAT_INTERVAL, PACED_BYTES_MAX};
+use annulus_cluster::config::BEAT_INTERVAL;
 use annulus_cluster::mirror::{FollowerNews, Grants, Pacing, PrimaryHealth, Tally, Timeouts};
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;
@@ -22,10 +23,21 @@ use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_link::LinkError;
 use annulus_machine::sockets::Registry;
 use annulus_protocol::codec::mirror::{Beat, FollowerState, ServerState, ToFollower};
-use annulus_protocol::config::metrics::FOLLOWER_LAG_MS_MAX;
-use annulus_protocol::config::mirror::{UNCOMMITTED_BYTES_MAX, UNWRITTEN_BYTES_MAX};
+use annulus_protocol::config::{FOLLOWER_LAG_MS_MAX, UNCOMMITTED_BYTES_MAX, UNWRITTEN_BYTES_MAX};
 use annulus_protocol::message::topology::{Mirror, Standing};
 use annulus_shared::mirror::{FollowerStatus, WorkerRole};
+
+/// A follower that commits do not need gets its groups early when so many bytes wait for it.
+const PACED_BYTES_MAX: u64 = 256 << 10;
+
+/// A member that was in step before a planned change counts as such for so long afterwards, while it connects.
+const RECONNECTION_MAX: Duration = Duration::from_secs(2);
+
+/// How long a term tries to open without a follower that needs a copy, before that follower gives up its store.
+const COPY_DELAY: Duration = Duration::from_millis(500);
+
+/// How often a primary has its followers compare the next shard.
+const DIGEST_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The followers that are sent their groups.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -13,10 +13,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use crate::config::mirror::{
-    CHANGE_WAIT_MAX, CHOICE_WAIT_MAX, FREEING_TIME, REPORT_DELAY, STUCK_REPORT_DELAY,
-};
+use crate::config::CHANGE_WAIT_MAX;
 use crate::feed::FollowerStream;
 use crate::following::Following;
 use crate::gathering::{gather, handed_back};
@@ -26,7 +25,7 @@ use crate::leading::Leading;
 use crate::readers::Reader;
 use crate::server_state;
 use crate::succession::{Abdication, change_of_members, end_of_switch_over};
-use annulus_cluster::config::mirror::{BEAT_INTERVAL, ISOLATION_MAX};
+use annulus_cluster::config::{BEAT_INTERVAL, ISOLATION_MAX};
 use annulus_cluster::mirror::{DiskWatch, Heartbeats, Idleness, Timeouts};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
@@ -38,6 +37,18 @@ use annulus_shared::cluster::ClusterSnapshot;
 use annulus_shared::messages::ToControl;
 use annulus_shared::mirror::handover::LeftFiles;
 use annulus_shared::mirror::{MemberStatus, PrimaryAddress, WorkerRole};
+
+/// A member that would be a bad primary reports so much later, so that the others can choose without it.
+const REPORT_DELAY: Duration = Duration::from_millis(500);
+
+/// A former primary with a stuck worker can neither lead nor follow, so it waits longer.
+const STUCK_REPORT_DELAY: Duration = Duration::from_secs(4);
+
+/// A term that has no primary after so long is sealed again, without wishes. A witness returns to its files then.
+const CHOICE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// For so long, the memory of a backlog that has shrunk does not lower the limit of values.
+const FREEING_TIME: Duration = Duration::from_secs(10);
 
 enum Part {
     /// The topology log does not have this process yet, so the highest term is not known.

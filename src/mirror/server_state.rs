@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::config::mirror::{QUEUED_BYTES_MAX, SCRIPTS_PIECE_BYTES};
+use crate::config::QUEUED_BYTES_MAX;
 use crate::host::Host;
 use crate::link::StreamEnd;
 use annulus_core::seeded_bug::seeded_bug;
@@ -22,6 +22,9 @@ use annulus_program::library::{Cursor, Library, Update};
 use annulus_program::script::Script;
 use annulus_protocol::codec::mirror::{ServerState, ToFollower, decode_scripts, encode_scripts};
 use annulus_shared::mirror::sessions::HandedOver;
+
+/// The approximate size of a message with scripts.
+const SCRIPTS_PIECE_BYTES: usize = 256 << 10;
 
 fn library(host: &Host) -> &Library {
     &host.shared.programs.library

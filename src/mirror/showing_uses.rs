@@ -3,12 +3,20 @@
 //! Invariant: the primary goes round its shards at a bounded rate of cells, whatever its clients do. A follower that is
 //! behind gets nothing, and learns it in a later round.
 
-use crate::config::mirror::QUEUED_BYTES_MAX;
+use std::time::Duration;
+
+use crate::config::QUEUED_BYTES_MAX;
 use crate::feed::FollowerStream;
 use crate::host::Host;
-use annulus_cluster::config::cache::{SHOWN_CELL_PAUSE, SHOWN_CELLS};
 use annulus_core::types::Timestamp;
 use annulus_protocol::codec::mirror::ToFollower;
+
+/// With a heartbeat, the primary of a mirror shows its followers the counts of whole shards with about so many cells: a
+/// million keys take about 25 s, and 4 bytes for each key that was used.
+const SHOWN_CELLS: usize = 2048;
+
+/// The primary then pauses so long for each cell, which skips heartbeats after a large shard.
+const SHOWN_CELL_PAUSE: Duration = Duration::from_micros(12);
 
 /// The primary's place in its round.
 #[derive(Default)]

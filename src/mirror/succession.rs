@@ -6,18 +6,26 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use crate::config::mirror::{CHANGE_WAIT_MAX, HAND_BACK_MIN, PREPARATION_MAX};
+use crate::config::CHANGE_WAIT_MAX;
 use crate::history::MemberGroups;
 use crate::host::Host;
 use crate::leading::Leading;
 use crate::server_state::StateFeed;
-use annulus_cluster::config::mirror::DRAIN_MAX;
+use annulus_cluster::config::DRAIN_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
-use annulus_protocol::config::mirror::MEMBERS_MAX;
+use annulus_protocol::config::MEMBERS_MAX;
 use annulus_protocol::message::topology::{Mirror, MirrorChange, Succession};
 use annulus_shared::mirror::WorkerRole;
+
+/// Before a primary stops its clients for a hand-over, it waits at most so long until its heir was sent the scripts.
+const PREPARATION_MAX: Duration = Duration::from_millis(1_500);
+
+/// A primary that hands over has at least so long to hand back the sessions that can move, even if its time to drain is
+/// over.
+const HAND_BACK_MIN: Duration = Duration::from_millis(100);
 
 /// A hand-over in progress.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,7 @@
 //! Invariant: calls are an effect of the program, so monitors see those of the evaluation that counts, once. They take
 //! no more memory than a monitor may have waiting, and do not count against the limits of the program.
 
-use annulus_command::config::monitor::BACKLOG_BYTES_MAX;
+use annulus_command::config::BACKLOG_BYTES_MAX;
 use annulus_command::monitor::write_arguments;
 use annulus_core::space::Space;
 use annulus_protocol::codec::resp::request::Arguments;

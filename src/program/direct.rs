@@ -3,7 +3,7 @@
 //! Invariant: the evaluation changes nothing. Its reply and its writes are those of the same command as a program. A
 //! command that would use a further key or exceed a limit needs a program, which then has the last word.
 
-use crate::config::work::{STEPS_PER_KEY, STEPS_PER_WORD};
+use crate::config::{STEPS_PER_KEY, STEPS_PER_WORD};
 use crate::estimates::Estimates;
 use crate::evaluate::{Evaluator, count_sources};
 use crate::source::Found;
@@ -18,7 +18,7 @@ use annulus_command::parse::Bounds;
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::{CountedReads, Spec};
 use annulus_command::{Command, CommandError, write_resp};
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::notification::EventClasses;
 use annulus_core::patch::View;
 use annulus_core::types::{KeyHash, ValueType, Version};

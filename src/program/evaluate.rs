@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::calls::Calls;
-use crate::config::program::{COMMAND_BATCH_TIME_MAX, RESERVED_STEP_BYTES};
-use crate::config::script::LOADED_BYTES_MAX;
-use crate::config::work::{STEPS_PER_ANSWER, STEPS_PER_KEY, STEPS_PER_WORD};
+use crate::config::{
+    COMMAND_BATCH_TIME_MAX, LOADED_BYTES_MAX, STEPS_PER_ANSWER, STEPS_PER_KEY, STEPS_PER_WORD,
+};
 use crate::estimates::Estimates;
 use crate::library::Edition;
 use crate::listings::Walk;
@@ -47,6 +47,9 @@ use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::message::peer::Subscription;
 use annulus_value::collection::{Compaction, Meter, TimeLimit};
 use annulus_value::demand::Purpose;
+
+/// A program reserves memory from its node in steps of this size. It has the first step without asking.
+const RESERVED_STEP_BYTES: usize = 256 << 10;
 
 /// The end of a program whose scripts take too long for a command batch or a shared attempt. No client gets it.
 pub const SLOW_GROUP: ProgramError = ProgramError::TooSlow(COMMAND_BATCH_TIME_MAX.as_millis() as u64);

@@ -6,15 +6,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::script::LOADING_TIME_MAX;
-use crate::config::work::{STEPS_PER_COMPILED_BYTE, STEPS_PER_KEY, STEPS_PER_LOOK};
+use crate::config::{STEPS_PER_KEY, STEPS_PER_LOOK};
 use crate::evaluate::Run;
 use crate::function_calls::FunctionCell;
 use crate::script::{Host, HostStop, Libraries, Sha, Stopped};
 use annulus_command::CommandError;
 use annulus_command::cells::Cells;
-use annulus_command::config::script::FUNCTION_NAME_BYTES_MAX;
-use annulus_command::config::work::STEPS_PER_PAYLOAD_BYTE;
+use annulus_command::config::{FUNCTION_NAME_BYTES_MAX, STEPS_PER_PAYLOAD_BYTE};
 use annulus_command::error::{Capitals, capitals, name_pattern};
 use annulus_command::functions::{
     Catalog, FUNCTION, FunctionCommand, FunctionError, Library, LibraryHeader, catalog_key, function_key,
@@ -25,6 +23,12 @@ use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_value::demand::Purpose;
 use annulus_value::mutation::{Mutation, NewValue};
+
+/// Maximum time of the top level of a library, as in Valkey.
+const LOADING_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// Cost of a byte of a library that is checked and compiled, in steps.
+const STEPS_PER_COMPILED_BYTE: usize = 30;
 
 /// The only engine, as replies name it.
 const ENGINE: &[u8] = b"LUA";

@@ -13,8 +13,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::config::program::{CACHED_SCRIPT_BYTES_MAX, CACHED_SCRIPTS_MAX};
 use crate::script::{Script, Sha};
+
+/// Maximum number and bytes of the scripts that a node keeps at hand.
+const CACHED_SCRIPTS_MAX: usize = 2000;
+
+/// See [`CACHED_SCRIPTS_MAX`].
+const CACHED_SCRIPT_BYTES_MAX: usize = annulus_protocol::node::budget::SCRIPT_CACHE_BYTES;
 
 #[derive(Default)]
 pub struct Library {

@@ -7,12 +7,10 @@
 
 use std::sync::Arc;
 
-use crate::config::program::PAGE_GROWTH;
-use crate::config::work::{self, DRAWN_FROM};
+use crate::config::{DRAWN_FROM, KEYS_PER_STEP, PAGE_KEYS, STEPS_PER_KEY, STEPS_PER_PASSED_OVER};
 use crate::evaluate::{Run, Unfinished};
 use annulus_command::cells::Cells;
-use annulus_command::config::turn;
-use annulus_command::config::work::STEPS_PER_FOUND;
+use annulus_command::config::{PAGE_KEYS_MAX, STEPS_PER_FOUND};
 use annulus_command::keyspace::scan::{FoundKeys, KeyFilter, Listing, Needs};
 use annulus_command::{CommandError, Scan};
 use annulus_core::config::KEY_BYTES_MAX;
@@ -20,10 +18,13 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{CURSOR_SHIFT, KeyHash};
 use annulus_protocol::codec::resp::{RespVersion, reply};
-use annulus_protocol::config::work::STEPS;
+use annulus_protocol::config::TURN_STEPS;
 use annulus_value::budget::Budget;
 use annulus_value::glob::Pattern;
 use annulus_value::mutation::Mutation;
+
+/// Each page that a program lists for a loop over SCAN has so many times the keys of the one before.
+const PAGE_GROWTH: usize = 4;
 
 /// The result of a scan: the next cursor and the keys, or for DBSIZE only their number.
 pub(crate) type Listed = (u64, FoundKeys);
@@ -132,16 +133,15 @@ impl Run<'_> {
             None => Listing::of_all(None, filter, self.limits.memory_bytes_max),
         };
         loop {
-            let mut budget = Budget::new(STEPS);
+            let mut budget = Budget::new(TURN_STEPS);
             let needs = listing.resume(&mut budget)?;
-            let mut steps = (STEPS - budget.steps_left()) as usize;
+            let mut steps = (TURN_STEPS - budget.steps_left()) as usize;
             if let (Needs::Keys(cursor), Some(keyspace)) = (needs, self.cells.source.keyspace(space, pattern))
             {
                 let count = listing.missing().unwrap_or(usize::MAX);
                 let visited = keyspace.scan(space, (cursor, count), &mut |key, kind| listing.add(key, kind));
                 listing.end_page(visited.next, visited.keys);
-                steps +=
-                    visited.keys * work::STEPS_PER_KEY + visited.passed_over * work::STEPS_PER_PASSED_OVER;
+                steps += visited.keys * STEPS_PER_KEY + visited.passed_over * STEPS_PER_PASSED_OVER;
             }
             self.spend(steps)?;
             if needs == Needs::Nothing {
@@ -190,7 +190,7 @@ impl Run<'_> {
                 self.spend(STEPS_PER_FOUND + name_bytes)?;
             }
         }
-        self.spend(self.cells.writes.as_slice().len() + keys.len() * work::STEPS_PER_KEY)?;
+        self.spend(self.cells.writes.as_slice().len() + keys.len() * STEPS_PER_KEY)?;
         keys.sort_unstable();
         Ok(Page { keys, next })
     }
@@ -210,7 +210,7 @@ impl Run<'_> {
         let mut walk = match self.walk.take().filter(|walk| goes_on(walk)) {
             Some(walk) if walk.returned < walk.page.keys.len() => walk,
             earlier => {
-                let grown = earlier.map_or(0, |walk| (walk.count * PAGE_GROWTH).min(turn::PAGE_KEYS_MAX));
+                let grown = earlier.map_or(0, |walk| (walk.count * PAGE_GROWTH).min(PAGE_KEYS_MAX));
                 let count = count.max(grown);
                 let page = self.list(space, &filter, Some((cursor, count)))?;
                 Box::new(Walk { space, filter, count, page, returned: 0, cursor })
@@ -258,12 +258,12 @@ impl Run<'_> {
         let start = if is_here { self.random.u64(..) >> CURSOR_SHIFT } else { 0 };
         let mut keys = Vec::new();
         for (mut cursor, end) in [(start, u64::MAX), (0, start)] {
-            let mut count = if is_here { DRAWN_FROM } else { work::PAGE_KEYS };
+            let mut count = if is_here { DRAWN_FROM } else { PAGE_KEYS };
             while keys.len() < DRAWN_FROM && cursor < end {
                 let page = self.list(space, &KeyFilter::default(), Some((cursor, count)))?;
                 keys.extend(page.keys.into_iter().filter(|(position, _)| *position < end));
                 cursor = if page.next == 0 { u64::MAX } else { page.next };
-                count = (count * PAGE_GROWTH).min(turn::PAGE_KEYS_MAX);
+                count = (count * PAGE_GROWTH).min(PAGE_KEYS_MAX);
             }
         }
         Ok((!keys.is_empty()).then(|| keys.swap_remove(self.random.usize(..keys.len())).1))
@@ -284,7 +284,7 @@ impl Run<'_> {
         for space in spaces.iter() {
             keys.append(&mut self.list(space, &KeyFilter::default(), None)?.keys);
         }
-        for some in keys.chunks(work::KEYS_PER_STEP) {
+        for some in keys.chunks(KEYS_PER_STEP) {
             some.iter().try_for_each(|(_, key)| self.cells.put(key, Mutation::Remove))?;
             self.spend(0)?;
         }

@@ -6,23 +6,29 @@
 use hashbrown::HashTable;
 
 use crate::LookupCounter;
-use crate::config::program::{ASSEMBLED_BYTES_MIN, ASSEMBLED_SHARE, WRITTEN_BYTES_BOUND};
+use crate::config::WRITTEN_BYTES_BOUND;
 use crate::estimates::Estimates;
 use crate::source::{Found, Source};
 use crate::written::{FIRST_KEPT_BYTES_MAX, Written};
 use annulus_command::CommandError;
 use annulus_command::cells::Cells;
 use annulus_command::collections::{Change, CollectionCells, Derive};
-use annulus_command::config::program::KEPT_BYTES_MAX;
-use annulus_command::config::work::UNMETERED_BYTES_MAX;
+use annulus_command::config::{KEPT_BYTES_MAX, UNMETERED_BYTES_MAX};
 use annulus_command::events::Events;
 use annulus_command::program_error::ProgramError;
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::patch::{Draft, View};
 use annulus_core::types::{KeyHash, ValueType, Version, WallTime};
 use annulus_value::collection::{Compaction, Meter};
 use annulus_value::demand::{Demand, Portion, Purpose};
 use annulus_value::mutation::{Current, Edited, Mutation};
+
+/// If a large program has edited so many bytes of a value, and at least this share of it, the helper of a standalone
+/// node assembles the new value. Smaller edits are stored, logged and mirrored as a patch.
+const ASSEMBLED_BYTES_MIN: usize = 512 << 10;
+
+/// See [`ASSEMBLED_BYTES_MIN`].
+const ASSEMBLED_SHARE: usize = 2;
 
 /// Number of entries whose buffers are kept.
 const KEPT_KEYS_MAX: usize = 64;

@@ -3,7 +3,7 @@
 //! Invariant: a program is judged by the rules that the node of its client knew when it began, or by later ones of the
 //! same user. Refusals are a part of its outcome, so only those of the evaluation that counts are logged.
 
-use annulus_command::config::users::LOG_ENTRIES_MAX;
+use annulus_command::config::LOG_ENTRIES_MAX;
 use annulus_command::users::error::Forbidden;
 
 /// A user whose rules must be checked.

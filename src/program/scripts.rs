@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
-use crate::config::work::{STEPS_PER_CALL, STEPS_PER_LOOK};
+use crate::config::STEPS_PER_LOOK;
 use crate::evaluate::Run;
 use crate::script::{Call, Host, HostStop, Interpreter, Script, Sha, Stopped};
 use annulus_command::CommandError;
 use annulus_command::cells::Cells;
-use annulus_command::config::program::LOADED_SCRIPTS_MAX;
+use annulus_command::config::LOADED_SCRIPTS_MAX;
 use annulus_command::parse::integer;
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::{entry, find};
@@ -20,6 +20,9 @@ use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_value::demand::Purpose;
 use annulus_value::mutation::{Mutation, NewValue};
+
+/// Cost of a call of a command from a script, beside that command, in steps.
+const STEPS_PER_CALL: usize = 100;
 
 /// The subcommands of SCRIPT.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 
-use crate::config::script::LOADED_BYTES_MAX;
+use crate::config::LOADED_BYTES_MAX;
 use crate::script::{Libraries, Sha};
 
 /// Maximum number of entries. A library that several threads call at once has one for each.

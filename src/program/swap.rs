@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::work::{KEYS_PER_STEP, STEPS_PER_KEY};
+use crate::config::{KEYS_PER_STEP, STEPS_PER_KEY};
 use crate::evaluate::Run;
 use crate::overlay::WriteLimit;
 use annulus_command::CommandError;

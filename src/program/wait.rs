@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use crate::config::blocking::{LOOKS_MAX, LOOKS_MIN, REFUSAL_PAUSE_MAX, REFUSAL_PAUSE_MIN, WAITED_KEY_BYTES};
 use crate::waiter::{Try, Waiter};
 use crate::{Outcome, Program};
 use annulus_command::CommandError;
@@ -22,6 +21,21 @@ use annulus_core::types::{KeyHash, Level, Timestamp, Version};
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::Refusal;
 use annulus_protocol::message::failure::Failure;
+
+/// The pause after a try that the cluster has refused. It doubles with each further refusal …
+const REFUSAL_PAUSE_MIN: Duration = Duration::from_millis(10);
+
+/// … up to this.
+const REFUSAL_PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// Memory that is charged to a connection for each key that it waits for, in addition to the key.
+const WAITED_KEY_BYTES: usize = 256;
+
+/// In a ring, a blocking pop looks at its further keys together if they are at least so many, and at most at so many.
+const LOOKS_MIN: usize = 3;
+
+/// See [`LOOKS_MIN`].
+const LOOKS_MAX: usize = 256;
 
 /// A longer timeout is cut to this, so that its end can be computed.
 const TIMEOUT_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);

@@ -3,15 +3,18 @@
 //! Invariant: a write is kept as edits of the value below, so a small change of a long value is small. Each change
 //! returns whether it has changed anything.
 
-use crate::config::program::STRING_BYTES_PER_PART_MIN;
 use crate::source::{Found, Source};
 use annulus_command::CommandError;
 use annulus_command::collections::Change;
-use annulus_command::config::program::KEPT_BYTES_MAX;
+use annulus_command::config::KEPT_BYTES_MAX;
 use annulus_command::program_error::ProgramError;
 use annulus_core::patch::Draft;
 use annulus_core::types::{KeyHash, ValueType};
 use annulus_value::mutation::{Edited, Mutation, NewValue};
+
+/// A program copies a string once it has overwritten one part for every so many bytes of it. The index of the parts
+/// would otherwise outgrow the string.
+const STRING_BYTES_PER_PART_MIN: usize = 64;
 
 /// The first key of a program keeps room for the pages that a command batch of changes of one collection touches. So do
 /// the keys of a direct command.

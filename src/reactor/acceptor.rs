@@ -7,10 +7,13 @@ use std::net::SocketAddr;
 
 use mio::{Interest, Token};
 
-use crate::config::turn::{ACCEPTED_MAX, HOUSEKEEPING_INTERVAL};
+use crate::config::HOUSEKEEPING_INTERVAL;
 use crate::net::unix::UnixListener;
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::{Registry, TcpListener, TcpStream};
+
+/// Maximum number of connections accepted in a turn.
+const ACCEPTED_MAX: usize = 64;
 
 const LISTENER: Token = Token(0);
 const TLS_LISTENER: Token = Token(2);

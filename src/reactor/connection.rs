@@ -6,11 +6,11 @@
 use std::io::{self, ErrorKind};
 use std::mem;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use mio::{Interest, Token};
 use slab::Slab;
 
-use crate::config::turn;
 use crate::net::input::Input;
 use crate::net::output::Output;
 use crate::net::stream::Read;
@@ -20,6 +20,12 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::{Registry, has_hung_up};
 use annulus_protocol::node::Limits;
+
+/// A connection with a final error is closed after the client has sent nothing for this long …
+const HALF_CLOSED_SILENCE: Duration = Duration::from_millis(500);
+
+/// … and at the latest after this time.
+const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection.
 pub struct Connection<S: Service> {
@@ -234,8 +240,7 @@ impl<S: Service> Connection<S> {
     /// Whether the client has been silent since the node closed its sending side, or has had enough time.
     pub fn may_close(&self, now: Timestamp) -> bool {
         self.half_closed_since.is_some_and(|since| {
-            now > self.active_at.after(turn::HALF_CLOSED_SILENCE)
-                || now > since.after(turn::HALF_CLOSED_TIMEOUT)
+            now > self.active_at.after(HALF_CLOSED_SILENCE) || now > since.after(HALF_CLOSED_TIMEOUT)
         })
     }
 

@@ -16,7 +16,7 @@ use std::mem;
 use mio::Token;
 use slab::Slab;
 
-use crate::config::turn::{SPARES_MAX, WRITTEN_BYTES};
+use crate::config::{SPARES_MAX, WRITTEN_BYTES};
 use crate::connection::{
     BOTH_WAYS, BySession, Connection, ConnectionId, FIRST_CONNECTION, Presence, Received,
 };
@@ -29,7 +29,7 @@ use crate::service::{LoopContext, Overload, Service, SessionState};
 use crate::tasks::Running;
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::Registry;
-use annulus_protocol::config::turn;
+use annulus_protocol::config::{ALL_WRITTEN_BYTES, WRITTEN_BYTES_LEAST};
 use annulus_protocol::metrics::ErrorKind;
 use annulus_value::budget::Budget;
 
@@ -90,7 +90,7 @@ impl<S: Service> Connections<S> {
     pub(super) fn begin_turn(&mut self) {
         mem::swap(&mut self.active, &mut self.queued);
         let written_bytes = mem::take(&mut self.written_bytes);
-        if written_bytes >= turn::ALL_WRITTEN_BYTES && !self.active.is_empty() {
+        if written_bytes >= ALL_WRITTEN_BYTES && !self.active.is_empty() {
             self.active.rotate_left(1);
         }
     }
@@ -142,8 +142,8 @@ impl<S: Service> Connections<S> {
         let connection = &mut self.slab[slot];
         let free_bytes = if connection.unsaved > 0 { output.hold(connection.unsaved) } else { usize::MAX };
         // Short replies are always sent.
-        let much = self.written_bytes >= turn::ALL_WRITTEN_BYTES;
-        let bytes_max = if much { turn::WRITTEN_BYTES_LEAST } else { WRITTEN_BYTES };
+        let much = self.written_bytes >= ALL_WRITTEN_BYTES;
+        let bytes_max = if much { WRITTEN_BYTES_LEAST } else { WRITTEN_BYTES };
         match output.write_to(&mut connection.stream, bytes_max.min(free_bytes)) {
             Ok(written) => {
                 connection.writable = written >= bytes_max;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use mio::Token;
 
 use crate::acceptor::{Accepted, Acceptor, Listener};
-use crate::config::turn;
+use crate::config::{EVENTS, STOP_TIMEOUT};
 use crate::connection::FIRST_CONNECTION;
 use crate::connections::Connections;
 use crate::scheduler::Queue;
@@ -104,7 +104,7 @@ impl<S: Service, H: Handler<S>> EventLoop<S, H> {
     /// # Errors
     /// An error of polling.
     pub fn run(mut self) -> io::Result<()> {
-        let mut events = Events::with_capacity(turn::EVENTS);
+        let mut events = Events::with_capacity(EVENTS);
         self.acceptor.register(self.poll.registry())?;
         self.handler.start(self.poll.registry())?;
         loop {
@@ -230,7 +230,7 @@ impl<S: Service, H: Handler<S>> EventLoop<S, H> {
         let worker = handler.context();
         let now = worker.now();
         // The first call sets the deadline; later turns must not extend it.
-        let is_late = now >= *self.stop_at.get_or_insert(now.after(turn::STOP_TIMEOUT));
+        let is_late = now >= *self.stop_at.get_or_insert(now.after(STOP_TIMEOUT));
         let slots: Vec<_> = connections.slab.iter().map(|(slot, _)| slot).collect();
         for slot in slots {
             let connection = &mut connections.slab[slot];

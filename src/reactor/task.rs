@@ -8,7 +8,6 @@ use std::any::Any;
 use std::sync::Arc;
 use std::task::Waker;
 
-use crate::config::work::STEPS_PER_REPLY;
 use crate::connection::{BySession, Connection, ConnectionId, Presence};
 use crate::connections::Connections;
 use crate::net::output::Output;
@@ -18,6 +17,9 @@ use crate::service::{LoopContext, Service};
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::Registry;
 use annulus_protocol::message::trace::{Culprit, WaitReason};
+
+/// Cost of sending a reply to a connection that has waited, in steps.
+const STEPS_PER_REPLY: usize = 10_000;
 
 /// The rest of a request, or other work of a worker that must wait.
 pub trait Task<S: Service>: Any + Send {

@@ -8,7 +8,6 @@ use std::any::Any;
 use std::mem;
 use std::sync::Arc;
 
-use crate::config::work::STEPS_PER_POLL;
 use crate::connection::{BySession, ConnectionId};
 use crate::connections::Connections;
 use crate::net::output::Output;
@@ -19,9 +18,12 @@ use crate::task::{Cancellation, Host, Poll, Spawn, Task, TaskContext};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_machine::sockets::Registry;
-use annulus_protocol::config::work;
+use annulus_protocol::config::TURN_STEPS;
 use annulus_protocol::message::trace::{Culprit, WaitReason};
 use annulus_value::budget::Budget;
+
+/// The steps of one poll of a task, apart from its work.
+const STEPS_PER_POLL: usize = 1_000;
 
 /// The present wait of a task.
 struct Waiting {
@@ -211,7 +213,7 @@ impl<S: Service> Connections<S> {
 
     /// Gives the worker what a queue has left of this turn, and returns the worker's own budget.
     fn lend_budget(&mut self, worker: &mut S::Context, queue: Queue) -> Budget {
-        let left = self.task_budgets[queue as usize].take().unwrap_or(Budget::new(work::STEPS));
+        let left = self.task_budgets[queue as usize].take().unwrap_or(Budget::new(TURN_STEPS));
         mem::replace(worker.budget(), left)
     }
 

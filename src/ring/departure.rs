@@ -9,14 +9,21 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::clients::programs::Programs;
 use super::coordinating::operations::Operations;
 use crate::serving::inbound_links::InboundLinks;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
-use annulus_reactor::config::turn::{GOODBYE_WAIT_MAX, PROPOSALS_WAIT_MAX, STOP_TIMEOUT, VISITORS_WAIT_MAX};
+use annulus_reactor::config::{STOP_TIMEOUT, VISITORS_WAIT_MAX};
 use annulus_shared::cluster::ClusterHandle;
+
+/// How long a stopping worker then works on the proposals of other nodes.
+const PROPOSALS_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// How long a stopping worker waits for other nodes to close their links.
+const GOODBYE_WAIT_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {

@@ -30,7 +30,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use mio::Token;
 
-use crate::config::recovery::RETRY_PAUSE;
 use crate::serving::inbound_link::{Host, ReplicaRequests};
 use crate::serving::inbound_links::{InboundLinks, InboundMessages};
 use annulus_cluster::background::OtherWork;
@@ -44,12 +43,11 @@ use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, WallTime, WriterId};
 use annulus_execute::worker_context::WorkerContext;
-use annulus_link::config::link::TICK_INTERVAL;
+use annulus_link::config::TICK_INTERVAL;
 use annulus_link::{INBOUND, LINKS, LinkEvent, PEER_LISTENER};
 use annulus_machine::clock::Clock;
 use annulus_machine::sockets::{Event, Registry, TcpListener};
-use annulus_protocol::config::coordinator::CoordinatorConfig;
-use annulus_protocol::config::work;
+use annulus_protocol::config::{CoordinatorConfig, TURN_STEPS};
 use annulus_protocol::message::trace::ConnectionStep;
 use annulus_protocol::metrics::Recorder;
 use annulus_protocol::node::Limits;
@@ -81,6 +79,9 @@ use serving::requests::LocalReplica;
 use upkeep::anti_entropy::{RoundContext, Rounds, floor_at};
 use upkeep::recovery::Recoveries;
 use upkeep::unresolved::resolve_overdue;
+
+/// Pause before the state of an unreachable source is looked at again.
+const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
 /// How often the programs of a worker go on in one turn.
 const PROGRAM_PASSES_PER_TURN: usize = 2;
@@ -391,7 +392,7 @@ impl RingWorker {
         self.operations.send_forwarded(shared);
         self.record_suspension(now);
         // Work on long values for other nodes has its own budget, so that busy clients do not delay them.
-        let peer_budget = &mut Budget::new(work::STEPS);
+        let peer_budget = &mut Budget::new(TURN_STEPS);
         let served = self.inbound_links.replica_requests.served;
         self.poll_inbound_links(now, wall, registry, store);
         for (node, answer) in self.received.answers.drain(..) {
@@ -535,7 +536,7 @@ impl RingWorker {
         }
         finished.clear();
         bytes.clear();
-        bytes.shrink_to(annulus_cluster::config::link::KEPT_BYTES_MAX);
+        bytes.shrink_to(annulus_cluster::config::KEPT_BYTES_MAX);
         self.operations.outbox.replies = Replies { finished, bytes };
     }
 

@@ -10,7 +10,12 @@ use annulus_machine::latency::{locking, pinning, touching};
 use annulus_protocol::node::{Config, LatencyConfig, Pinning};
 use annulus_shared::Shared;
 
-use crate::config::latency::{UNUSED_BYTES_FREE, UNUSED_SHARE};
+use crate::config::UNUSED_SHARE;
+use annulus_core::config::RESIDENT_BYTES_FREE;
+
+/// So many bytes may be resident and unused in addition to `UNUSED_SHARE`. Both are at most half of what lowers the
+/// limit of values.
+const UNUSED_BYTES_FREE: u64 = RESIDENT_BYTES_FREE.unsigned_abs() / 2;
 
 /// Takes all measures but those of the workers, which have not started yet.
 pub(crate) fn begin(config: &Config, shared: &Arc<Shared>) -> io::Result<()> {

@@ -30,7 +30,6 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use annulus_cluster::topology::Leadership;
-use annulus_control::config::control::{self, READY_PAUSE};
 use annulus_control::waiting::ClientPorts;
 use annulus_control::{Beginning, Control, FinalBound, Ports};
 use annulus_core::config::{Durability, HugePages, Password, StoreConfig};
@@ -46,13 +45,13 @@ use annulus_machine::sockets::{Poll, TcpListener, Waker};
 use annulus_machine::threads::{self, JoinHandle};
 use annulus_mirror::Mirroring;
 use annulus_protocol::codec::handshake::{Handshake, Purpose};
-use annulus_protocol::config::coordinator::CoordinatorConfig;
+use annulus_protocol::config::CoordinatorConfig;
 use annulus_protocol::message::consensus::VoterSet;
 use annulus_protocol::message::settings::of_node::NodeSettings;
 use annulus_protocol::node::{ClusterConfig, Config, HttpTokens, Limits};
 use annulus_protocol::tls::CurrentIdentity;
 use annulus_reactor::acceptor::Listener;
-use annulus_reactor::config::turn;
+use annulus_reactor::config::MAILBOX_MESSAGES;
 use annulus_reactor::event_loop::WAKER;
 use annulus_reactor::net::account::LinkBuffers;
 use annulus_ring::RingWorker;
@@ -95,6 +94,12 @@ pub use preflight::check_directory;
 pub use start_error::StartError;
 pub use users::file::{UserFileError, read_users};
 
+/// Capacity of the control thread's mailbox.
+const CONTROL_MAILBOX_MESSAGES: usize = 4096;
+
+/// Interval at which a node that starts looks whether it is ready.
+const READY_PAUSE: Duration = Duration::from_millis(10);
+
 /// A running node.
 pub struct RunningNode {
     shared: Arc<Shared>,
@@ -128,7 +133,7 @@ impl RunningNode {
         unadvertised.iter().zip(&cluster).for_each(|(port, cluster)| cluster.tls_ports.set_own(*port));
         let polls = (0..count).map(|_| Poll::new()).collect::<io::Result<Vec<_>>>()?;
         let mailbox = |poll: &Poll| {
-            Waker::new(poll.registry(), WAKER).map(|waker| Mailbox::new(turn::MAILBOX_MESSAGES, waker))
+            Waker::new(poll.registry(), WAKER).map(|waker| Mailbox::new(MAILBOX_MESSAGES, waker))
         };
         let mailboxes = polls.iter().map(mailbox).collect::<io::Result<Box<[_]>>>()?;
         let (file, users) = users(config, membership.as_ref())?;
@@ -561,7 +566,7 @@ fn meet(
         file.retire(&beginning.users())?;
     }
     let waker = Waker::new(beginning.poll.registry(), annulus_control::WAKER)?;
-    let mailbox = Mailbox::new(control::MAILBOX_MESSAGES, waker);
+    let mailbox = Mailbox::new(CONTROL_MAILBOX_MESSAGES, waker);
     let topology = beginning.topology().clone();
     let node = beginning.metadata.number;
     let id = topology.cluster;

@@ -11,7 +11,7 @@ use annulus_machine::threads;
 use annulus_shared::Shared;
 use annulus_shared::clients::scatter_gather::{Wanted, collect};
 use annulus_shared::cluster::ClusterHandle;
-use annulus_shared::config::metrics::COLLECTION_PAUSE;
+use annulus_shared::config::COLLECTION_PAUSE;
 use annulus_shared::messages::ToControl;
 
 /// Starts to call `report` at this interval.

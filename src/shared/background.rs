@@ -8,7 +8,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use annulus_cluster::background::{Background, ClientTurns, Job};
 use annulus_core::types::Timestamp;
-use annulus_reactor::config::turn::SWEEP_PAUSE;
+use annulus_reactor::config::SWEEP_PAUSE;
 
 /// The budget.
 #[derive(Debug)]

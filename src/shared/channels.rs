@@ -18,9 +18,9 @@ use crate::time::Moment;
 use annulus_cluster::link::Backlog;
 use annulus_command::channels::audience::{Audience, Listeners};
 use annulus_command::channels::{ChannelError, check_name, subscription_bytes};
-use annulus_command::config::channels::PATTERNS_MAX;
+use annulus_command::config::PATTERNS_MAX;
 use annulus_core::types::NodeNumber;
-use annulus_protocol::config::channels::NODE_BYTES_MAX;
+use annulus_protocol::config::NODE_BYTES_MAX;
 use annulus_protocol::message::peer::{Publication, StreamId, Subscription};
 use annulus_value::budget::Budget;
 

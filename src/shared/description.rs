@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use crate::Shared;
 use crate::cluster::ClusterHandle;
 use annulus_cluster::anti_entropy::{ReplicaSet, ReplicaSets};
-use annulus_cluster::config::anti_entropy::DESCRIBED_SETS_MAX;
 use annulus_cluster::membership::Liveness;
 use annulus_cluster::view::RoutingView;
 use annulus_core::types::{NodeNumber, Timestamp};
@@ -20,6 +19,9 @@ use annulus_protocol::message::description::{
 use annulus_protocol::message::settings::Settings;
 use annulus_protocol::message::topology::{ModeSetting, Topology};
 use annulus_store::Store;
+
+/// Sets of replicas that a node describes to operators.
+const DESCRIBED_SETS_MAX: usize = 32;
 
 /// The name of this node's state in its cluster.
 pub fn own_state(shared: &Shared, cluster: &ClusterHandle) -> &'static str {

@@ -4,11 +4,27 @@
 //! much does it in steps, and after each one waits until all workers have collected, or for a bounded time.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
 
-use crate::config::purge;
 use annulus_machine::threads;
 use annulus_store::Garbage;
 use annulus_store::defragmentation::Defragmentation;
+
+/// Cells that the background thread frees in one step, approximately. Small steps let workers keep up: each of
+/// these cells costs the worker that allocated it a cache miss.
+const STEP_CELLS: usize = 16 << 10;
+
+/// Bytes that it frees in one step.
+const STEP_BYTES: usize = 4 << 20;
+
+/// Maximum number of steps. Steps become larger for more cells.
+const STEPS_MAX: usize = 128;
+
+/// Pause between steps, repeated while workers have not caught up, …
+const STEP_PAUSE: Duration = Duration::from_millis(10);
+
+/// … at most this often.
+const STEP_PAUSES_MAX: u32 = 50;
 
 /// The steps of a node.
 #[derive(Default)]
@@ -38,12 +54,12 @@ impl Freeing {
     /// Frees cleared cells in steps. Each costs the workers time for everything else in their heaps too, so there must
     /// not be too many.
     pub(super) fn free(&self, mut garbage: Garbage, stopping: &AtomicBool) {
-        let cells = purge::STEP_CELLS.max(garbage.cells() / purge::STEPS_MAX);
-        let bytes = purge::STEP_BYTES.max(garbage.bytes() / purge::STEPS_MAX);
+        let cells = STEP_CELLS.max(garbage.cells() / STEPS_MAX);
+        let bytes = STEP_BYTES.max(garbage.bytes() / STEPS_MAX);
         while garbage.free_some(cells, bytes) {
             let step = self.step();
-            for _ in 0..purge::STEP_PAUSES_MAX {
-                threads::park_timeout(purge::STEP_PAUSE);
+            for _ in 0..STEP_PAUSES_MAX {
+                threads::park_timeout(STEP_PAUSE);
                 if self.is_followed(step) || stopping.load(Ordering::Relaxed) {
                     break;
                 }

@@ -38,7 +38,6 @@ use std::time::Duration;
 use crate::channels::Channels;
 use crate::clients::monitors::Monitors;
 use crate::clients::tracking::SharedTracking;
-use crate::config::work::{FLUSHED_BYTES_FREED_AT_ONCE, FREED_AT_ONCE_MAX};
 use crate::session::Session;
 use crate::statistics::stalls::Stalls;
 use crate::statistics::traces::Traces;
@@ -69,6 +68,12 @@ use cluster::ClusterHandle;
 use freeing::Freeing;
 use messages::{ToWorker, wake_all};
 use saving::Saving;
+
+/// Cells that FLUSHALL frees in the event loop; takes about 100 microseconds.
+const FREED_AT_ONCE_MAX: usize = 4096;
+
+/// Of a larger flush, as many cells are freed at once, or about so many bytes.
+const FLUSHED_BYTES_FREED_AT_ONCE: usize = 8 << 20;
 
 /// Answers a script's command about the node. That code is in a layer above the one that evaluates scripts.
 type AnswerScript = fn(&Shared, Clock, Question<'_>, &mut Vec<u8>) -> Result<usize, CommandError>;

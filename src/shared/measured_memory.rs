@@ -7,10 +7,16 @@
 use std::sync::atomic::Ordering;
 
 use crate::Shared;
-use crate::config::purge::{LONG_VALUES_WASTE_FACTOR, OUTSIDE_DECAY_SHARE};
 use annulus_core::config::RESIDENT_PERCENT_MAX;
 use annulus_core::space::Space;
 use annulus_store::SlabUsage;
+
+/// Values that are too long for slabs waste at most so many times their size: one of them can keep a page of the
+/// allocator that has room for eight.
+const LONG_VALUES_WASTE_FACTOR: u64 = 7;
+
+/// Memory that was freed outside the store stays resident for a moment. Each measurement forgets this fraction of it.
+const OUTSIDE_DECAY_SHARE: u64 = 32;
 
 impl Shared {
     /// Records the number of resident bytes since the start; returns how many of them are unused, and whether they are

@@ -17,7 +17,7 @@ use crate::messages::{ToWorker, wake_all};
 use annulus_cluster::mirror::Lease;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp, WallTime};
 use annulus_machine::clock::Clock;
-use annulus_protocol::config::mirror::LEASE;
+use annulus_protocol::config::LEASE;
 use annulus_protocol::message::topology::{GroupPosition, MirrorChange, Standing};
 use annulus_reactor::net::mailbox::Mailbox;
 

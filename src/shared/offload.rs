@@ -13,9 +13,11 @@ use parking_lot::Mutex;
 use crate::Shared;
 use crate::messages::ToWorker;
 use annulus_machine::threads;
-use annulus_program::config::program::SPARE_HELPERS;
 use annulus_program::script::Interpreter;
 use annulus_protocol::message::trace::Culprit;
+
+/// A node has so many more helpers than workers, so that a few long scripts do not hold up all large commands.
+const SPARE_HELPERS: usize = 4;
 
 type Job = Box<dyn FnOnce(&Arc<Shared>) + Send>;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use annulus_core::config::control::SLEW_SHARE;
+use annulus_core::config::SLEW_SHARE;
 use annulus_core::types::{Timestamp, WallTime};
 use annulus_machine::clock::Clock;
 use annulus_store::Store;

@@ -10,8 +10,6 @@ mod queue;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use crate::config::blocking::BUCKETS;
-use crate::config::metrics::AWAITED_COMPARED_MAX;
 use annulus_command::blocking::{Form, Shape, only_consumes};
 use annulus_command::spec::{entry, find};
 use annulus_core::cells::change::CellAction;
@@ -28,6 +26,12 @@ use annulus_store::{LiveCell, LockMode, Store};
 use notices::Notices;
 use parking_lot::Mutex;
 use queue::{Queue, Waking};
+
+/// Number of parts of a node's table of waiters, each with its own lock.
+const BUCKETS: usize = 256;
+
+/// A search for the awaited keys looks at so many keys.
+const AWAITED_COMPARED_MAX: usize = 10_000;
 
 /// A stored key and its hash.
 pub(crate) type Key<'a> = (KeyHash, &'a [u8]);

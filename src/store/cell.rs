@@ -42,7 +42,7 @@ use crate::lock_free::word::{address, pointer};
 use annulus_core::cell_size::{
     EXPIRY_BYTES, HEADER_BYTES, INLINE_VALUE_BYTES_MAX, SLAB_BLOCK_BYTES_MAX, WIDE_BYTES,
 };
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::space::Space;
 use annulus_core::types::{Stamp, ValueType, Version, WallTime, WriterId};
 use shape::Shape;

@@ -10,14 +10,27 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::config::defragmentation::{
-    GROWTH_SHARE, HOLE_BYTES_MIN, HOLE_SHARE, MEASURING_PAUSE, PAUSE_MAX, PAUSE_MIN,
-};
-use crate::config::purge::CHANGE_BYTES_MIN;
+use crate::config::{CHANGE_BYTES_MIN, HOLE_BYTES_MIN};
 use crate::{Defragmented, Defragmenter, SlabUsage, Store};
 use annulus_core::types::Timestamp;
 use annulus_core::unpoisoned::Unpoisoned;
 pub use assisted::AssistedPasses;
+
+/// A pass is worthwhile if the holes of all slabs exceed their used bytes divided by this.
+const HOLE_SHARE: u64 = 6;
+
+/// A pass begins at once if the holes have grown since the last one by the used bytes divided by this, and by
+/// `HOLE_BYTES_MIN`.
+const GROWTH_SHARE: u64 = 16;
+
+/// Otherwise it begins only if the last pass has moved or skipped something, and after this pause, …
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+
+/// … which doubles up to this after each pass that has gained less than `HOLE_BYTES_MIN`.
+const PAUSE_MAX: Duration = Duration::from_secs(16);
+
+/// The shortest interval at which the slabs are measured.
+const MEASURING_PAUSE: Duration = Duration::from_millis(100);
 
 /// The passes over a store.
 #[derive(Default)]

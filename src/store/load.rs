@@ -21,7 +21,7 @@ use hashbrown::HashTable;
 use crate::cell::peer_cell::rank;
 use crate::cell::unresolved::is_unresolved;
 use crate::cell::{Cell, DeadCellKind};
-use crate::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
+use crate::config::{CELLS_AHEAD, SLOTS_AHEAD};
 use crate::memory::{Exchange, hollow_bytes};
 use crate::table::entry::Entry;
 use crate::{Garbage, Store};

@@ -23,7 +23,7 @@ use crossbeam::utils::CachePadded;
 
 use crate::allocation::domain::own_domain;
 use crate::cell::Cell;
-use crate::config::store::{DOMAINS, LUMP_BYTES, SPARE_LUMPS_MAX};
+use crate::config::{DOMAINS, LUMP_BYTES};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::Source;
 use annulus_core::cells::cell::Room;
@@ -33,6 +33,9 @@ use annulus_core::config::{
 };
 pub use annulus_value::demand::OutOfMemory;
 use annulus_value::mutation::Edited;
+
+/// Number of lumps of the memory account that a domain may hold unused.
+const SPARE_LUMPS_MAX: i64 = 2;
 
 /// Marks a limit of dead cells that follows the limit of values.
 const FOLLOWS: i64 = -1;

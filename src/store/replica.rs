@@ -10,13 +10,14 @@ pub mod for_request;
 pub(crate) mod promises;
 pub(crate) mod transactions;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use crate::cell::peer_cell::{describe, rank};
 use crate::cell::sharing::{Shareable, is_long};
 use crate::cell::unresolved::{is_locked, is_unresolved};
 use crate::cell::{Cell, DeadCellKind};
-use crate::config::coordinator::BUSY_KEY_TIME;
 use crate::memory::{Allowance, Exchange, OutOfMemory, hollow_bytes};
 use crate::replica::promises::Bounds;
 use crate::table::entry::Entry;
@@ -27,10 +28,14 @@ use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::cell::{Cell as PeerCell, Content, Kind, Rank, Room, Summary, Supersession};
 use annulus_core::cells::patch_chain::PatchChain;
 use annulus_core::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
-use annulus_core::config::coordinator::PROMISE_HOLDS_OFF_MS;
+use annulus_core::config::PROMISE_HOLDS_OFF_MS;
 use annulus_core::patch::{Difference, Patch};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Stamp, Token, ValueType, Version, WallTime};
+
+/// For how long after a promise a key counts as busy, also if that was used. The replica of a forwarding node then
+/// makes no promise of its own, which would disturb the rounds of the key's proposer.
+const BUSY_KEY_TIME: Duration = Duration::from_millis(10);
 
 /// A cell to be stored, and the bytes that its value may be a part of.
 type Given<'a> = (PeerCell<'a>, Shareable<'a>);

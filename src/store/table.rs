@@ -38,7 +38,6 @@ pub(crate) use self::locks::{Writing, slept};
 pub(crate) use self::sampling::{Evictable, Search, sample_number};
 pub(crate) use self::several::{Locked, ShardGuards};
 use crate::cell::{Cell, CellRef};
-use crate::config::store::QUEUE_PASSES_MAX;
 use crate::key_locks::table::KeyLocks;
 use crate::lock_free::processor::prefetch;
 use crate::lock_free::slots::{Slot, keys_max};
@@ -63,6 +62,10 @@ use annulus_core::cell_size::SLOT_BYTES;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Spaces;
 use annulus_core::types::{KeyHash, STAMP_COUNTER_BITS, Stamp, TAG_BITS, Token};
+
+/// So many tries may pass the queue of a shard while its next sleeper wakes up. As many short commands take about
+/// as long as that.
+const QUEUE_PASSES_MAX: u32 = 1024;
 
 // The size of a slot and its control byte.
 const _: () = assert!(SLOT_BYTES == size_of::<Slot<AtomicU64>>() + 1);

@@ -9,7 +9,7 @@
 //! it stopped.
 
 use crate::budget::Budget;
-use crate::config::work::CHARGED_AT_ONCE;
+use crate::config::CHARGED_AT_ONCE;
 
 /// Number of search states in a word.
 const WORD_BITS: usize = u64::BITS as usize;

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use annulus::config::wire::CONTROL_BYTES_MAX;
+use annulus::config::CONTROL_BYTES_MAX;
 use annulus::message::consensus::{Message, MessageKind, Snapshot};
 use annulus::message::control::{ChangeResponse, ClockMessage, ClockReadings, ControlMessage};
 use annulus::message::gossip::Peer;

@@ -367,7 +367,7 @@ fn the_cluster_client_goes_to_the_primary_and_to_its_successor() {
     // The last primary proxies the connection, until the client renews what it knows of the cluster.
     assert!(writes_without(&cluster, &[]));
     // No event tells when that is due.
-    std::thread::sleep(annulus::config::client::KNOWLEDGE_LASTS);
+    std::thread::sleep(annulus::config::KNOWLEDGE_LASTS);
     assert!(writes_without(&cluster, &[]));
     assert!(writes_without(&cluster, &[first]));
     settle(&cluster, third);

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use annulus::client::Operations;
-use annulus::config::work::{STEPS, STEPS_PER_KEY};
+use annulus::config::{STEPS_PER_KEY, TURN_STEPS};
 use annulus::types::Level;
 use rustix::process::Signal;
 use support::harness::{Client, Reply, kill, request, wait_until};
@@ -86,7 +86,7 @@ fn a_command_that_names_one_key_very_often_is_looked_through_in_many_turns() {
         assert_eq!(client.call(&words), told);
         let turns = client.info("event_loop_turns") - before;
         let keys = if name == "DEL" { 2 * TIMES } else { TIMES };
-        let least = (keys * STEPS_PER_KEY) as u64 / STEPS;
+        let least = (keys * STEPS_PER_KEY) as u64 / TURN_STEPS;
         assert!(turns >= least, "{keys} keys were looked at in {turns} turns, not {least}");
     }
     assert_eq!(client.call(&["GET", "k"]), Reply::bulk("k"));

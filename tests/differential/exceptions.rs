@@ -1,6 +1,6 @@
 //! Where replies may differ, and why. Whatever is not listed here must be the same to the byte.
 
-use annulus::config::work::QUOTED_OPTION_BYTES_MAX;
+use annulus::config::QUOTED_OPTION_BYTES_MAX;
 
 use crate::differential::servers::bulks;
 use crate::differential::tree::Tree;

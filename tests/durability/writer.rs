@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use annulus::command::mutation::{Mutation, NewValue};
-use annulus::config::durability::{FREE_BYTES_MIN, FULL_SNAPSHOT_RETRY_PAUSE, LOG_BYTES_MIN, SYNC_INTERVAL};
+use annulus::config::{FREE_BYTES_MIN, FULL_SNAPSHOT_RETRY_PAUSE, LOG_BYTES_MIN, SYNC_INTERVAL};
 use annulus::durability::{
     Disk, Loaded, LogDirectory, LogState, LogWriter, Manifest, SnapshotPolicy, SnapshotStep, is_full,
 };

@@ -2,8 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use annulus::config::WorkerCount;
-use annulus::config::blocking::WAITED_KEYS_MAX;
+use annulus::config::{WAITED_KEYS_MAX, WorkerCount};
 use support::harness::{Client, Reply, node, request, wait_until};
 
 use crate::node::messages::says;

@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 
 use annulus::Operations;
-use annulus::config::metrics::{HTTP_CONNECTIONS_MAX, WATCHERS_MAX};
+use annulus::config::{HTTP_CONNECTIONS_MAX, WATCHERS_MAX};
 use annulus::config::{HttpConfig, HttpTokens};
 use support::harness::{Client, Reply, assert_serves, node, wait_until};
 use support::http::{Headers, Page, events, get, get_with, send};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use annulus::client::{Client as NativeClient, ClientOptions, Error, Operations};
-use annulus::config::channels::{NAME_BYTES_MAX, PATTERN_BYTES_MAX, PATTERNS_MAX};
+use annulus::config::{CHANNEL_PATTERN_BYTES_MAX, NAME_BYTES_MAX, PATTERNS_MAX};
 use annulus::message::Refusal;
 use annulus::space::Space;
 use support::harness::{Client, DEADLINE, Reply, node, request, wait_until};
@@ -151,7 +151,7 @@ fn subscriptions_past_a_limit_are_refused_as_a_whole() {
     for (command, why) in [
         (command("SUBSCRIBE", 1, NAME_BYTES_MAX + 1), "name of a channel is longer"),
         (command("PUBLISH", 2, NAME_BYTES_MAX + 1), "name of a channel is longer"),
-        (command("PSUBSCRIBE", 1, PATTERN_BYTES_MAX + 1), "pattern for channels is longer"),
+        (command("PSUBSCRIBE", 1, CHANNEL_PATTERN_BYTES_MAX + 1), "pattern for channels is longer"),
         (command("PSUBSCRIBE", PATTERNS_MAX + 1, 5), "more than 4096 patterns"),
         (command("SUBSCRIBE", 70_000, 5), "subscriptions of a connection"),
     ] {

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use annulus::config::monitor::{ARGUMENT_BYTES_MAX, MONITORS_MAX};
+use annulus::config::{ARGUMENT_BYTES_MAX, MONITORS_MAX};
 use annulus::message::{Condition, Envelope, ExpiryChange, Request, RequestId};
 use annulus::protocol::client::RequestBatchWriter;
 use support::harness::{Client, Reply, frame, node, request, wait_until};

@@ -1,6 +1,6 @@
 //! A node begins and ends to save its values while it runs, and writes snapshots beside its clients.
 
-use annulus::config::background::REST_MAX;
+use annulus::config::REST_MAX;
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, request, wait_until};
 

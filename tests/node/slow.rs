@@ -5,8 +5,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use annulus::client::{Client as NativeClient, Operations};
-use annulus::config::turn::CONNECTION_COMMANDS_MAX;
-use annulus::config::{VALUE_BYTES_MAX_DEFAULT, WorkerCount};
+use annulus::config::{CONNECTION_COMMANDS_MAX, VALUE_BYTES_MAX_DEFAULT, WorkerCount};
 use support::harness::{Client, Process, Reply, assert_serves, node, request, wait_until};
 
 #[test]

@@ -4,7 +4,8 @@ use std::io::Write;
 use std::time::Duration;
 
 use annulus::client::Operations;
-use annulus::config::{Config, turn};
+use annulus::config::Config;
+use annulus::config::STOP_TIMEOUT;
 use annulus::server::RunningNode;
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, node, request, wait_until};
@@ -46,7 +47,7 @@ fn assert_stops_cleanly(signal: Signal) {
         process.signal(signal);
         let (code, took) = process.exit();
         assert_eq!(code, Some(0));
-        assert!(took < turn::STOP_TIMEOUT + Duration::from_secs(1), "stopping took {took:?}");
+        assert!(took < STOP_TIMEOUT + Duration::from_secs(1), "stopping took {took:?}");
         for client in clients {
             client.join().unwrap();
         }
@@ -94,7 +95,7 @@ fn clients_that_do_not_read_delay_the_stop_no_longer_than_promised() {
     process.signal(Signal::TERM);
     let (code, took) = process.exit();
     assert_eq!(code, Some(0));
-    assert!(took < turn::STOP_TIMEOUT + Duration::from_secs(1), "stopping took {took:?}");
+    assert!(took < STOP_TIMEOUT + Duration::from_secs(1), "stopping took {took:?}");
 }
 
 /// What a client was told is done was done before the node stopped, and by one writer in its order.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use annulus::config::tracking::{COMMAND_KEYS_MAX, CONNECTION_PREFIXES_MAX, PREFIX_BYTES_MAX};
+use annulus::config::{COMMAND_KEYS_MAX, CONNECTION_PREFIXES_MAX, PREFIX_BYTES_MAX};
 use support::harness::{Client, Reply, StopOnDrop, node, request, wait_until};
 
 use crate::node::messages::says;

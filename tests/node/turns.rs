@@ -4,8 +4,7 @@
 //! depend on how busy the machine is.
 
 use annulus::client::Client as NativeClient;
-use annulus::config::turn::{ALL_WRITTEN_BYTES, WRITTEN_BYTES, WRITTEN_BYTES_LEAST};
-use annulus::config::work::{STEPS, STEPS_PER_ANSWER};
+use annulus::config::{ALL_WRITTEN_BYTES, STEPS_PER_ANSWER, TURN_STEPS, WRITTEN_BYTES, WRITTEN_BYTES_LEAST};
 use annulus::message::{Condition, ExpiryChange, Outcome, Refusal, Reply as NativeReply, Request};
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, request, wait_until};
@@ -246,7 +245,7 @@ fn questions_that_many_ask_at_once_are_answered_over_several_turns() {
             assert_eq!(lines, if question.len() > 1 { CLIENTS + 1 } else { 0 });
         }
         let turns = observer.info("event_loop_turns") - before;
-        let at_once = (STEPS as usize).div_ceil(STEPS_PER_ANSWER);
+        let at_once = (TURN_STEPS as usize).div_ceil(STEPS_PER_ANSWER);
         assert!(turns as usize >= CLIENTS / at_once, "{CLIENTS} times {question:?} took {turns} turns");
     }
     // Each asks for a list of its own.

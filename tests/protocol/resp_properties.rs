@@ -3,7 +3,7 @@
 //!
 //! The bytes are encoded and replies decoded here, by code that shares nothing with the node's.
 
-use annulus::config::wire::INLINE_BYTES_MAX;
+use annulus::config::INLINE_BYTES_MAX;
 use annulus::protocol::resp::request::{Argument, Arguments, Parsed, RequestError, parse};
 use annulus::protocol::resp::{RespVersion, reply};
 use proptest::collection::vec;

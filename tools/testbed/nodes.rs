@@ -13,7 +13,7 @@ use std::time::Duration;
 use std::{env, io};
 
 use annulus_client::{Client, ClientOptions, Operations};
-use annulus_protocol::config::mirror::MEMBERS_MAX;
+use annulus_protocol::config::MEMBERS_MAX;
 use annulus_protocol::message::description::Cluster;
 use annulus_protocol::message::topology::ClusterLayout;
 use rustix::process::Signal;

@@ -16,7 +16,7 @@ use crate::target::Target;
 use crate::times::TypedTime;
 use annulus_backup::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergeStanding, MergedKeys};
 use annulus_client::{Client, ClientOptions, CommandClient, CommandReply, NamedAddress, Operations};
-use annulus_cluster::config::control::CLOCK_BOUND_AHEAD;
+use annulus_cluster::config::CLOCK_BOUND_AHEAD;
 use annulus_core::encoding::record::Record;
 use annulus_core::types::{NodeNumber, Version, WallTime};
 use annulus_disk::inspect::{has_stopped, read_manifest, read_removals, read_selected};

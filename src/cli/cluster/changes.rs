@@ -6,6 +6,7 @@
 use std::cell::Cell;
 use std::fmt::Write;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::Args;
@@ -14,7 +15,6 @@ use serde_json::{Value, json};
 use super::operator::Operator;
 use super::wait::{self, Waiting};
 use super::{describe, find};
-use crate::config::local::SILENCE_MAX;
 use crate::output::{CliError, print};
 use crate::target::Target;
 use annulus_client::arguments::values::Size;
@@ -24,6 +24,9 @@ use annulus_protocol::message::description::{Cluster, RingPlan};
 use annulus_protocol::message::settings::row::Unit;
 use annulus_protocol::message::settings::{CLUSTER_ROWS, ClusterRow};
 use annulus_protocol::survey::room::NodeRoom;
+
+/// How long a command that waits for its change goes on while no node answers.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Number of addresses that a new node is given to join through.
 const JOINED_MAX: usize = 3;

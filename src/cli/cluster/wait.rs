@@ -11,10 +11,13 @@ use serde_json::json;
 
 use super::operator::Operator;
 use crate::clock::{now, pause};
-use crate::config::local::{ANSWERS_WITHIN, WATCH_PERIOD};
+use crate::config::WATCH_PERIOD;
 use crate::output::{CliError, EXIT_NO, note, show};
 use crate::target::Target;
 use annulus_protocol::message::description::survey::Survey;
+
+/// How long a command that waits gives a node for one answer.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
 
 /// The default of `--timeout` for a command that waits, in seconds.
 const TIMEOUT_DEFAULT: &str = "3600";

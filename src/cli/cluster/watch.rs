@@ -11,7 +11,7 @@ use super::super::output::write;
 use super::operator::Operator;
 use super::status::overview;
 use crate::clock::{now, now_in_utc, pause};
-use crate::config::local::WATCH_PERIOD;
+use crate::config::WATCH_PERIOD;
 use crate::output::CliError;
 use crate::target::Target;
 use annulus_protocol::message::description::survey::Survey;

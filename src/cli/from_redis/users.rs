@@ -15,7 +15,7 @@ use annulus_command::users::error::RuleError;
 use annulus_command::users::password::PasswordHash;
 use annulus_command::users::{DEFAULT_RULES, DEFAULT_USER, User, is_about_passwords, join_selectors};
 use annulus_core::config::PASSWORD_BYTES_MAX;
-use annulus_protocol::config::topology::{USERS_BYTES_MAX, USERS_MAX};
+use annulus_protocol::config::{USERS_BYTES_MAX, USERS_MAX};
 
 /// A user of the server.
 pub(super) struct Account<'a> {

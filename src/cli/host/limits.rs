@@ -4,7 +4,7 @@ use super::finding::{Unknown, Verdict};
 use super::system_files::{SystemFiles, unreadable};
 use annulus_machine::control_groups::quota_cores;
 use annulus_protocol::node::{CoreList, Limits};
-use annulus_reactor::config::process::{LISTEN_BACKLOG, other_descriptors};
+use annulus_reactor::config::{LISTEN_BACKLOG, other_descriptors};
 
 pub(super) fn cpu_quota(files: &SystemFiles, cores: &CoreList) -> Result<Verdict, Unknown> {
     let folders = files.control_groups("cpu")?;

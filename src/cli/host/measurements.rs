@@ -13,11 +13,29 @@ use serde_json::json;
 
 use super::finding::{Unknown, Verdict};
 use crate::clock::now;
-use crate::config::host::{
-    GAP_MIN, JITTER_MAX, MEASURING_TIME, MEASURING_TIME_MAX, SYNC_BYTES, SYNC_TIME_MAX, SYNCS,
-};
 use annulus_machine::latency::pinning::pin;
 use annulus_protocol::node::CoreList;
+
+/// For how long the cores are watched for interruptions, and for how long at most syncs are repeated.
+const MEASURING_TIME: Duration = Duration::from_secs(2);
+
+/// The time after which a measurement is given up. Both together leave the command within ten seconds.
+const MEASURING_TIME_MAX: Duration = Duration::from_secs(4);
+
+/// The shortest time between two readings of the clock that counts as an interruption.
+const GAP_MIN: Duration = Duration::from_micros(5);
+
+/// The delay at p99.9 above which a core is reported.
+const JITTER_MAX: Duration = Duration::from_micros(100);
+
+/// The number of syncs that are timed, and the bytes that are appended before each.
+const SYNCS: usize = 200;
+
+/// See [`SYNCS`].
+const SYNC_BYTES: usize = 4096;
+
+/// The median time of a sync above which a disk is reported.
+const SYNC_TIME_MAX: Duration = Duration::from_millis(2);
 
 const JITTER_REMEDY: &str = "Keep other programs and interrupts off these cores. If nothing else runs there, the \
                              hypervisor or the firmware interrupts them: use a machine with dedicated cores.";

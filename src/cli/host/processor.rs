@@ -5,8 +5,13 @@ use std::collections::BTreeSet;
 use super::cores::{in_both, named};
 use super::finding::{Unknown, Verdict};
 use super::system_files::SystemFiles;
-use crate::config::host::{INTERRUPTS_PER_SECOND_MIN, WAKE_UP_US_MAX};
 use annulus_protocol::node::CoreList;
+
+/// The microseconds that a core may take to leave a sleep state.
+const WAKE_UP_US_MAX: u64 = 20;
+
+/// The mean number of interrupts a second from which a device is reported.
+const INTERRUPTS_PER_SECOND_MIN: f64 = 10.0;
 
 const CORES: &str = "sys/devices/system/cpu";
 const CLOCK_SOURCE: &str = "sys/devices/system/clocksource/clocksource0/current_clocksource";

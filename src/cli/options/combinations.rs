@@ -8,7 +8,7 @@ use super::{Options, OptionsError};
 use annulus_client::arguments::values::Whole;
 use annulus_core::config::{LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
 use annulus_core::types::Level;
-use annulus_protocol::config::mirror::MEMBERS_MAX;
+use annulus_protocol::config::MEMBERS_MAX;
 use annulus_protocol::message::endpoint::Endpoint;
 use annulus_protocol::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
 use annulus_protocol::message::topology::{ClusterLayout, ModeSetting, Name};

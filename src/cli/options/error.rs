@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use annulus_client::arguments::credentials::UnusableFile;
 use annulus_machine::latency::choice::Refusal;
-use annulus_protocol::config::mirror::MEMBERS_MAX;
+use annulus_protocol::config::MEMBERS_MAX;
 use annulus_protocol::message::topology::Name;
 use annulus_protocol::tls::authority::SECRET_BYTES_MIN;
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a request of another epoch, or with a floor that is too recent by this replica's clock, changes nothing.
 
-use crate::config::anti_entropy::{CELLS_PER_STEP, COPIED_VALUE_BYTES_MAX, COPY_BYTES, INVENTORY_BYTES};
+use crate::config::{COPY_BYTES, REPAIRS_MAX};
 use crate::replica::{Cells, Replica};
 pub use annulus_core::cells::ComparedCells;
 use annulus_core::types::Stamp;
@@ -13,6 +13,15 @@ use annulus_protocol::message::peer::{
     Cell, CollectionFloor, RangeRequest, RangeStep, ReplicaRefusal, ReplicaResponse, ReplicaResult,
     SliceDigest,
 };
+
+/// Cells that a replica examines in one step, approximately: about a millisecond.
+const CELLS_PER_STEP: usize = 8 << 10;
+
+/// Size of a list of cells, approximately.
+const INVENTORY_BYTES: usize = 64 << 10;
+
+/// Longer values are repaired key by key, because more of them are then in transit than one message holds.
+const COPIED_VALUE_BYTES_MAX: usize = COPY_BYTES / REPAIRS_MAX;
 
 /// Carries out a step, and appends the answer to `out`. `old` is the latest floor that this replica allows: all
 /// operations with versions up to it have ended, by its clock.

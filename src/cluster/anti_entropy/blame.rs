@@ -7,8 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::anti_entropy::parts::RingPart;
-use crate::config::anti_entropy::{FAILURES_MIN, LACKING_MIN, PATIENCE};
+use crate::config::PATIENCE;
 use annulus_core::types::{NodeNumber, Timestamp, Token};
+
+/// A replica hinders the rounds if it has failed so many times in a row, for at least `PATIENCE`.
+const FAILURES_MIN: u32 = 3;
+
+/// A replica also hinders the rounds if it has lacked so many keys in a comparison that has taken `PATIENCE`.
+const LACKING_MIN: u64 = 256;
 
 /// Failures without a success in between.
 #[derive(Debug)]

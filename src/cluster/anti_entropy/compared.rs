@@ -10,16 +10,26 @@ use crate::anti_entropy::answer::ComparedCells;
 use crate::anti_entropy::copying::{self, Copying, Returned, Route};
 use crate::anti_entropy::pass::PartWork;
 use crate::anti_entropy::status::{ReplicaSet, share_of};
-use crate::config::anti_entropy::{JOINED_CELLS_MIN, LISTED_IF_ONE_IN};
 use crate::view::RoutingView;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Stamp, Token, TokenSpan};
 use annulus_protocol::codec::page::{EncodedCells, RangeDigests, RangeInventory};
 use annulus_protocol::codec::range_copy::CopyStep;
-use annulus_protocol::config::anti_entropy::{
-    DIGEST_BITS, DIGEST_BITS_MAX, DIGEST_BITS_MORE, LISTED_CELLS_MAX,
-};
+use annulus_protocol::config::{DIGEST_BITS, DIGEST_BITS_MAX};
 use annulus_protocol::message::peer::{Cell, Kind, RangeStep, SliceDigest, Summary};
+
+/// The cells of a slice are listed if a replica lacks at least one in so many, because smaller slices would nearly all
+/// differ.
+const LISTED_IF_ONE_IN: u32 = 32;
+
+/// Neighbouring slices with at least so many cells are listed in one step.
+const JOINED_CELLS_MIN: u32 = 8;
+
+/// The digests of a slice that differs cover tokens with this many more top bits in common.
+const DIGEST_BITS_MORE: u8 = 6;
+
+/// A slice that differs and has no more cells than this is listed, and not divided.
+const LISTED_CELLS_MAX: u32 = 64;
 
 /// The answer of a replica.
 #[derive(Debug, Default)]

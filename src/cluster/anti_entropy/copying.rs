@@ -5,7 +5,7 @@
 //! Its receiver therefore stores it whatever it has promised. That matters after a restart: the node has forgotten its
 //! promises, refuses every old version in their place, and would need a round of consensus for each key that it missed.
 
-use crate::config::anti_entropy::COPY_BYTES;
+use crate::config::COPY_BYTES;
 use crate::view::RoutingView;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Stamp};

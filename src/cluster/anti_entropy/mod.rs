@@ -25,7 +25,7 @@ mod status;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::config::anti_entropy::{SOON, STEP_TIMEOUT};
+use crate::config::{SOON, STEP_TIMEOUT};
 use crate::view::RoutingView;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;

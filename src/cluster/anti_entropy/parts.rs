@@ -67,7 +67,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::config::anti_entropy::PART_BITS;
+    use crate::config::PART_BITS;
     use annulus_core::types::{Epoch, Zone};
     use annulus_protocol::ring::{Member, Ring};
 

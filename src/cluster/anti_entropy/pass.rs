@@ -10,13 +10,19 @@ use super::compared::{self, Heard, conclude};
 use super::copying::Copying;
 use super::parts::RingPart;
 use super::{ReplicaSets, RoundCounts, RoundOrder};
-use crate::config::anti_entropy::{KEYS_MAX, REPAIRS_MAX, STEP_TIMEOUT, TRIES_MAX};
+use crate::config::{REPAIRS_MAX, STEP_TIMEOUT};
 use crate::view::RoutingView;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Stamp, Timestamp};
 use annulus_protocol::codec::range_copy::{CopyHead, CopyStep};
-use annulus_protocol::config::anti_entropy::DIGEST_BITS;
+use annulus_protocol::config::DIGEST_BITS;
 use annulus_protocol::message::peer::{CollectionFloor, OperationId, RangeRequest, RangeStep};
+
+/// Keys that wait for their repair before further ones are looked for, approximately.
+const KEYS_MAX: usize = 1024;
+
+/// How often the differing slices of a part are compared before it is left for the next time.
+const TRIES_MAX: u32 = 4;
 
 /// A comparison of all parts.
 #[derive(Debug)]

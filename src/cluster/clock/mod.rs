@@ -14,15 +14,22 @@ mod slewed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::config::control::{
-    CLOCK_BOUND_AHEAD, CLOCK_KNOWN_MAX, CLOCK_STEP_REST, PERSISTED_AHEAD_MAX, SLEW_LEAD_MAX,
-};
-use annulus_core::config::control::SLEW_SHARE;
+use crate::config::{CLOCK_BOUND_AHEAD, PERSISTED_AHEAD_MAX};
+use annulus_core::config::SLEW_SHARE;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Stamp, Timestamp, WallTime};
 use annulus_protocol::message::control::ClockReadings;
 
 use slewed::{NANOS_PER_MS, SlewedClock};
+
+/// How long a node's report of its clock is valid.
+const CLOCK_KNOWN_MAX: Duration = Duration::from_secs(600);
+
+/// Minimum interval between two steps, as a multiple of that.
+const CLOCK_STEP_REST: u32 = 6;
+
+/// A node slews its time back at half the usual rate while another node uses a time that is ahead by more than this.
+const SLEW_LEAD_MAX: Duration = Duration::from_millis(250);
 
 /// The clock of a node.
 ///

@@ -55,7 +55,7 @@ impl SlewedClock {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_core::config::control::SLEW_SHARE;
+    use annulus_core::config::SLEW_SHARE;
 
     const START_MS: u64 = 1_700_000_000_000;
 

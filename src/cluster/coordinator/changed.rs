@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use annulus_core::config::coordinator::PROMISE_HOLDS_OFF_MS;
+use annulus_core::config::PROMISE_HOLDS_OFF_MS;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Timestamp};
 

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::config::coordinator::KEEPS_MAX;
 use crate::coordinator::counts::Counts;
 use crate::coordinator::handover::Handover;
 use crate::coordinator::patience::Patience;
@@ -11,7 +10,11 @@ use annulus_core::config::CRAMPED_FOR;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Timestamp, WallTime};
-use annulus_protocol::config::coordinator::CoordinatorConfig;
+use annulus_protocol::config::CoordinatorConfig;
+
+/// Bound of the count of rounds that have kept their cell, less those that have stored one. Above half of it a proposer
+/// expects to keep the next cell too.
+const KEEPS_MAX: u8 = 3;
 
 /// State shared by all operations of a worker.
 pub(super) struct Common {

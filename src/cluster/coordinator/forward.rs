@@ -5,7 +5,6 @@
 //! nothing may be sent to another node. The answer of the local replica that travels with a change is of the present
 //! epoch, and its ballot is sent only once.
 
-use crate::config::coordinator::EXTENSIONS_MAX;
 use crate::coordinator::context::{NoAnswer, OperationContext, Owed, State, Step};
 use crate::coordinator::effects::{Effect, Effects};
 use crate::coordinator::env::Env;
@@ -19,6 +18,9 @@ use annulus_protocol::message::peer::{
     Cell, Kind, LastAcceptance, OperationId, Promise, Proposal, ProposalOutcome, Proposed, ReplicaRequest,
     ReplicaResponse, ReplicaResult, ReplicaTask, Report, Summary,
 };
+
+/// How often the deadline of an operation that another node carries out can be extended.
+const EXTENSIONS_MAX: u8 = 4;
 
 #[derive(Default)]
 pub(super) struct Forward {

@@ -5,12 +5,19 @@
 //! progress, and passes on the requests that have had no effect. The new one waits a moment before its first round.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use crate::config::coordinator::{HANDOVER_LASTS, HANDOVER_PAUSE, RIVALS_EXPECTED_FOR};
+use crate::config::HANDOVER_PAUSE;
 use crate::coordinator::replicas::Replicas;
 use crate::view::RoutingView;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Timestamp};
+
+/// For so long after a node has stood still or was cut off, other nodes may go on proposing in its place.
+const RIVALS_EXPECTED_FOR: Duration = Duration::from_secs(3);
+
+/// For so long after such an epoch of a key, its former proposer passes requests on to the new one.
+const HANDOVER_LASTS: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct Handover {

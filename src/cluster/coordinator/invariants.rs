@@ -45,7 +45,7 @@ mod tests {
     use annulus_core::types::{
         Epoch, KeyHash, Level, NodeNumber, RequestContext, Timestamp, WallTime, WriterId, Zone,
     };
-    use annulus_protocol::config::coordinator::CoordinatorConfig;
+    use annulus_protocol::config::CoordinatorConfig;
     use annulus_protocol::ring::{Member, Ring};
 
     fn view(epoch: u64, own: u16, copies: usize) -> RoutingView {

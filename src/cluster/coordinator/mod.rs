@@ -51,13 +51,12 @@ use std::time::Duration;
 
 use slab::Slab;
 
-use crate::config::coordinator::CONTENDED_FOR_HEDGES;
-use crate::config::link::UNANSWERED_TENTHS;
+use crate::config::UNANSWERED_TENTHS;
 use crate::view::RoutingView;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Level, NodeNumber, Timestamp, Version, WallTime, WriterId};
-use annulus_protocol::config::coordinator::CoordinatorConfig;
+use annulus_protocol::config::CoordinatorConfig;
 use annulus_protocol::message::failure::{Cause, Failure};
 use annulus_protocol::message::peer::{
     LastAcceptance, OperationId, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
@@ -79,6 +78,9 @@ use replicas::Replicas;
 use reported_versions::is_credible;
 use timers::Timers;
 use unsent_reads::UnsentReads;
+
+/// For so many of those waits, the plain requests about a contended key go to its proposer at once.
+const CONTENDED_FOR_HEDGES: u32 = 4;
 
 /// The operations of one worker.
 pub struct Coordinator {

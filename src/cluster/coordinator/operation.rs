@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use crate::config::coordinator::OUTCOME_WAIT;
-use crate::config::link::EXTENSION_MAX;
+use crate::config::{EXTENSION_MAX, OUTCOME_WAIT};
 use crate::coordinator::ask::{Action, Ask, ClientTag};
 use crate::coordinator::context::{NoAnswer, OperationContext, State, Step};
 use crate::coordinator::effects::Effects;
@@ -18,10 +17,10 @@ use crate::coordinator::replicas::{Replicas, Set};
 use crate::coordinator::value::long;
 use crate::coordinator::write::Write;
 use crate::view::RoutingView;
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
-use annulus_protocol::config::coordinator::CoordinatorConfig;
+use annulus_protocol::config::CoordinatorConfig;
 use annulus_protocol::message::peer::{Kind, LastAcceptance, OperationId, Proposed, ReplicaResult};
 
 /// Why an operation has ended here.

@@ -5,9 +5,12 @@
 
 use std::time::Duration;
 
-use crate::config::coordinator::{ANSWER_TIME_KEPT_FOR, HEDGES_IN_TIMEOUT};
+use crate::config::HEDGES_IN_TIMEOUT;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
+
+/// How long a measured time of answers counts.
+const ANSWER_TIME_KEPT_FOR: Duration = Duration::from_secs(5);
 
 pub(super) struct Patience {
     /// The shortest wait.

@@ -4,8 +4,7 @@
 //! expired value is reported as absent only after as many replicas hold its expiry mark. A read changes no client's
 //! data, so a failed read is always *refused*.
 
-use crate::config::coordinator::PROMISE_IS_FRESH_FOR;
-use crate::config::link::BULKY_VALUE_BYTES_MIN;
+use crate::config::{BULKY_VALUE_BYTES_MIN, PROMISE_IS_FRESH_FOR};
 use crate::coordinator::context::{NoAnswer, OperationContext, State, Step};
 use crate::coordinator::effects::{Effects, KeyReply};
 use crate::coordinator::env::Env;

@@ -3,7 +3,11 @@
 //! Invariant: these are a share of all reads. The share falls while replicas agree and answer in time, and is restored
 //! when some do not, or when the set of reachable nodes changes.
 
-use crate::config::coordinator::{COMPARED_LEAST, COMPARED_LESS};
+/// Factor applied to the fraction of comparing reads after each one that finds no difference.
+const COMPARED_LESS: f64 = 0.99;
+
+/// Lower limit of that fraction, relative to its setting.
+const COMPARED_LEAST: f64 = 0.05;
 
 /// The present share.
 pub(super) struct ReadRepairSampler {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a set has one bit for each place in the preference list, so it is copied like a number.
 
-use crate::config::coordinator::PLACES_MAX;
+use crate::config::PLACES_MAX;
 use crate::view::RoutingView;
 use annulus_core::config::REPLICAS_MAX;
 use annulus_core::seeded_bug::seeded_bug;

@@ -5,9 +5,12 @@
 
 use std::time::Duration;
 
-use crate::config::coordinator::DRIFTS_MAX;
 use annulus_core::types::{Stamp, WallTime};
 use annulus_protocol::message::peer::ReplicaResult;
+
+/// Maximum lead of a version over this node's clock, as a multiple of the allowed drift: the replica that accepted it
+/// may be ahead by one, its writer by another, and this node may be behind.
+const DRIFTS_MAX: u32 = 4;
 
 /// Returns whether a clock can show the time of `stamp` while this node's clock shows `wall`.
 #[inline]
@@ -39,7 +42,7 @@ mod tests {
         Epoch, KeyHash, Level, NodeNumber, RequestContext, Stamp, Timestamp, Version, WallTime, WriterId,
         Zone,
     };
-    use annulus_protocol::config::coordinator::CoordinatorConfig;
+    use annulus_protocol::config::CoordinatorConfig;
     use annulus_protocol::message::peer::{
         OperationId, ReplicaResponse, ReplicaResult, ReplicaTask, Supersession,
     };

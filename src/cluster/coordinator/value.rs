@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use crate::coordinator::effects::{Effects, Evaluated};
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 
 #[derive(Default)]
 pub(super) struct Value {

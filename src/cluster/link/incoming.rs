@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::config::link::{
-    KEPT_BYTES_MAX, MESSAGE_BYTES_A_SECOND_MIN, MESSAGE_TIME_MIN, TOGETHER_MAX, TURN_BYTES,
-};
+use crate::config::{KEPT_BYTES_MAX, TOGETHER_MAX, TURN_BYTES};
 use crate::link::stall::Stall;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::types::Timestamp;
@@ -18,8 +16,14 @@ use annulus_protocol::codec::chunk::{Assembly, is_chunk};
 use annulus_protocol::codec::frame::{Frame, Split, split_frame};
 use annulus_protocol::codec::handshake::{HANDSHAKE_BYTES, extension_bytes};
 use annulus_protocol::codec::{FrameLimits, ProtocolError};
-use annulus_protocol::config::link::READ_BYTES;
+use annulus_protocol::config::READ_BYTES;
 use annulus_protocol::message::peer::OperationId;
+
+/// How long a message may take to arrive after its first byte, before the time for its length is added …
+const MESSAGE_TIME_MIN: Duration = Duration::from_secs(5);
+
+/// … at this minimum rate.
+const MESSAGE_BYTES_A_SECOND_MIN: usize = 1 << 20;
 
 /// A complete message.
 #[derive(Clone, Copy, Debug)]

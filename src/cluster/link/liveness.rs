@@ -6,9 +6,12 @@
 
 use std::time::Duration;
 
-use crate::config::link::{HEARTBEAT_AFTER_SILENCE, HEARTBEAT_INTERVAL, SILENCE_MAX};
+use crate::config::{HEARTBEAT_INTERVAL, SILENCE_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
+
+/// A heartbeat is also sent when nothing has arrived for so long although an answer is expected.
+const HEARTBEAT_AFTER_SILENCE: Duration = Duration::from_millis(50);
 
 /// State of an established link.
 #[derive(Debug)]

@@ -8,13 +8,16 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IoSlice};
 use std::mem;
 
-use crate::config::proxy::{MUX_LINK_QUEUED_BYTES_HIGH, OVERTAKING_BYTES_MAX, SHORT_WRITE_BYTES_MAX};
+use crate::config::{MUX_LINK_QUEUED_BYTES_HIGH, SHORT_WRITE_BYTES_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_protocol::codec::mux_link::{
     HEAD_BYTES, MuxFrame, MuxStreamFrame, MuxStreamId, PAYLOAD_BYTES_MAX, WINDOW_BYTES, data_head,
     encode_mux_frame,
 };
-use annulus_protocol::config::turn::ALL_WRITTEN_BYTES;
+use annulus_protocol::config::ALL_WRITTEN_BYTES;
+
+/// Short writes need a turn too, once so many bytes of them have passed the others.
+const OVERTAKING_BYTES_MAX: usize = 128 << 10;
 
 /// The other end has ignored a window, sent bytes after their end, or used an id again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

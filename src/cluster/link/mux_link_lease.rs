@@ -3,9 +3,22 @@
 //! Invariant: the primary counts from the sending of a probe, and the follower from its arrival and for longer. So when
 //! a follower gives up its clients for silence, the primary has ceased to serve them, and a later job is not lost.
 
-use crate::config::proxy::{MUX_LINK_LEASE, MUX_LINK_LEASE_WAIT, PROBE_INTERVAL, UNUSED_PROBE_INTERVAL};
+use std::time::Duration;
+
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
+
+/// How often a primary asks for a new lease on each mux link.
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The same while the link has no session. That still keeps the lease for the next one.
+const UNUSED_PROBE_INTERVAL: Duration = Duration::from_millis(450);
+
+/// For so long after it has sent a probe that the follower answers, a primary serves the blocked clients of a mux link.
+const MUX_LINK_LEASE: Duration = Duration::from_secs(1);
+
+/// How long the follower waits for that lease to end. The margin allows for clocks whose rates differ by a tenth.
+const MUX_LINK_LEASE_WAIT: Duration = Duration::from_millis(1120);
 
 /// The primary's side.
 #[derive(Default)]

@@ -6,20 +6,28 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Write};
+use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::config::link::{
-    ANSWERS_BYTES_HIGH, CHUNK_BYTES, KEPT_BYTES_MAX, LONG_ANSWERS_BYTES_HIGH, OUTPUT_STALLED_MAX, TURN_BYTES,
-};
+use crate::config::{ANSWERS_BYTES_HIGH, KEPT_BYTES_MAX, TURN_BYTES};
 use crate::link::staged::Staged;
 use crate::link::stall::Stall;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::types::Timestamp;
 use annulus_protocol::codec::chunk::{CHUNK_HEAD_BYTES, chunk_head};
 use annulus_protocol::codec::frame::LENGTH_BYTES;
-use annulus_protocol::config::buffers::COMPACTED_BYTES_MIN;
+use annulus_protocol::config::COMPACTED_BYTES_MIN;
 use annulus_protocol::message::peer::OperationId;
+
+/// Length of a chunk, in bytes.
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// How long the other node may accept no bytes while output is pending.
+const OUTPUT_STALLED_MAX: Duration = Duration::from_secs(10);
+
+/// Pending responses with long values on a link, in bytes, above which the node stops serving its requests.
+const LONG_ANSWERS_BYTES_HIGH: usize = 8 << 20;
 
 /// A message that is sent in parts.
 #[derive(Debug)]

@@ -7,9 +7,11 @@
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
-use crate::config::link::POSTPONED_BYTES_MAX;
 use annulus_core::types::Timestamp;
 use annulus_protocol::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
+
+/// Memory of the postponed reads of a link, in bytes; further ones are refused.
+const POSTPONED_BYTES_MAX: usize = 4 << 20;
 
 /// A read that waits.
 pub struct PostponedRead {

@@ -8,14 +8,27 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::config::blocking::NOTICE_BYTES_MAX;
-use crate::config::channels::{
-    BACKLOG_BYTES_HIGH, BACKLOG_BYTES_MAX, MESSAGE_BYTES, PART_BYTES, WINDOW_BYTES,
-};
+use crate::config::MESSAGE_BYTES;
 use annulus_core::types::{KeyHash, Version};
 use annulus_protocol::codec::peer::encode_relayed;
-use annulus_protocol::config::channels::{NODE_BYTES_MAX, SUBSCRIPTION_BYTES};
+use annulus_protocol::config::{NODE_BYTES_MAX, SUBSCRIPTION_BYTES};
 use annulus_protocol::message::peer::{Publication, Receipt, Relayed, StreamId, Subscription};
+
+/// Bytes of notices that may wait for a link. Further ones are dropped.
+const NOTICE_BYTES_MAX: usize = 64 << 20;
+
+/// Bytes of messages that wait for one worker or one link, above which their publishers wait …
+const BACKLOG_BYTES_HIGH: usize = 1 << 20;
+
+/// … and above which PUBLISH is refused, and other messages are dropped.
+const BACKLOG_BYTES_MAX: usize = 256 << 20;
+
+/// Maximum number of a message's bytes in one frame between nodes.
+const PART_BYTES: usize = 32 << 10;
+
+/// Bytes that a link carries for subscribers before the other node must confirm some. Requests for replicas wait behind
+/// at most so many.
+const WINDOW_BYTES: u64 = 512 << 10;
 
 /// Messages that wait for a worker or a link, in their order.
 #[derive(Default, Debug)]

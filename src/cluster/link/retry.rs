@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::config::link::{RETRY_PAUSE_MAX, RETRY_PAUSE_MIN};
+use crate::config::{RETRY_PAUSE_MAX, RETRY_PAUSE_MIN};
 use annulus_core::invariant::{assert_invariants, first_violation};
 
 /// State of the retries of a link.

@@ -4,9 +4,16 @@
 //! patient one waits for an urgent one, or for a bounded time. So a write at `quorum` wakes only one other node, and
 //! the third copy travels with the next message.
 
-use crate::config::link::{COMPANY_BYTES_MAX, COMPANY_TIME_MAX};
+use std::time::Duration;
+
 use crate::link::outgoing::Long;
 use annulus_core::types::Timestamp;
+
+/// Maximum delay of a message that no client waits for, so that it can be sent with others.
+const COMPANY_TIME_MAX: Duration = Duration::from_micros(500);
+
+/// Total length of such messages that ends the delay.
+const COMPANY_BYTES_MAX: usize = 16 << 10;
 
 /// Messages to one node.
 #[derive(Default, Debug)]

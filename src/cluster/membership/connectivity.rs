@@ -5,9 +5,14 @@
 //! that is gone, leaves nothing behind. Without such nodes, nothing is sent.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use crate::config::gossip::{MISSED_MIN, REPORT_INTERVAL, REPORT_VALID};
+use crate::config::{REPORT_VALID, UNREACHED_REPORT_INTERVAL};
 use annulus_core::types::{NodeNumber, Timestamp};
+
+/// How long a live node must be unreachable before that is reported to the others. Longer than a link takes to be
+/// established, and than a broken link precedes the suspicion.
+const MISSED_MIN: Duration = Duration::from_millis(300);
 
 /// Pairs of nodes that do not reach each other, the lower number first.
 pub type Apart = BTreeSet<(NodeNumber, NodeNumber)>;
@@ -48,7 +53,7 @@ impl Connectivity {
         let lasting = self.missed.iter().filter(|(_, since)| now >= since.after(MISSED_MIN));
         let lasting: Vec<NodeNumber> = lasting.map(|(&node, _)| node).collect();
         let (reported, at) = &self.reported;
-        let repeats = !lasting.is_empty() && now >= at.after(REPORT_INTERVAL);
+        let repeats = !lasting.is_empty() && now >= at.after(UNREACHED_REPORT_INTERVAL);
         if lasting == *reported && !repeats {
             return None;
         }
@@ -93,10 +98,10 @@ mod tests {
         assert_eq!(told(Duration::ZERO, &[missed]), None);
         assert_eq!(told(MISSED_MIN / 2, &[missed]), None);
         assert_eq!(told(MISSED_MIN, &[missed]), Some(vec![missed]));
-        assert_eq!(told(MISSED_MIN + REPORT_INTERVAL / 2, &[missed]), None);
-        assert_eq!(told(MISSED_MIN + REPORT_INTERVAL, &[missed]), Some(vec![missed]));
-        assert_eq!(told(MISSED_MIN + REPORT_INTERVAL * 2, &[]), Some(vec![]));
-        assert_eq!(told(MISSED_MIN + REPORT_INTERVAL * 9, &[]), None);
+        assert_eq!(told(MISSED_MIN + UNREACHED_REPORT_INTERVAL / 2, &[missed]), None);
+        assert_eq!(told(MISSED_MIN + UNREACHED_REPORT_INTERVAL, &[missed]), Some(vec![missed]));
+        assert_eq!(told(MISSED_MIN + UNREACHED_REPORT_INTERVAL * 2, &[]), Some(vec![]));
+        assert_eq!(told(MISSED_MIN + UNREACHED_REPORT_INTERVAL * 9, &[]), None);
     }
 
     #[test]

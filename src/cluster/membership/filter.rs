@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 use foca::{Codec, Identity, Member, Message, State};
 
-use crate::config::gossip::{MESSAGE_BYTES_MAX, RENEWAL_JUMP_MAX};
+use crate::config::{GOSSIP_BYTES_MAX, RENEWAL_JUMP_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::NodeNumber;
 use annulus_protocol::message::gossip::Peer;
@@ -54,7 +54,7 @@ impl Filter {
         bytes: &'a [u8],
         mut may_be: impl FnMut(Mention<'_>) -> bool,
     ) -> Result<Option<Cow<'a, [u8]>>, NoGossip> {
-        if bytes.len() > MESSAGE_BYTES_MAX.get() {
+        if bytes.len() > GOSSIP_BYTES_MAX.get() {
             return Err(NoGossip);
         }
         let mut rest = bytes;

@@ -47,7 +47,7 @@ mod tests {
 
     use super::super::{Input, Suspicion};
     use super::*;
-    use crate::config::gossip::MembershipConfig;
+    use crate::config::MembershipConfig;
     use annulus_core::types::{Incarnation, NodeNumber, Timestamp};
 
     /// A codec that is never used.

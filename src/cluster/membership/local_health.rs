@@ -5,15 +5,20 @@
 //! read first; its suspicions start again; and its doubt rises by one. Each second without a stall lowers it by one. A
 //! node that suspects at least two and more than half of the live members is probably isolated itself, which adds one.
 //!
-//! Invariant: a suspicion lasts 1 to [`LOCAL_HEALTH_MAX`] times its usual duration. So doubt delays the detection of a
+//! Invariant: a suspicion lasts 1 to `LOCAL_HEALTH_MAX` times its usual duration. So doubt delays the detection of a
 //! dead node, and never prevents it.
 //!
 //! Source: Dadgar et al., "Lifeguard" (2017), section IV: the local health multiplier. Here it applies only to
 //! suspicions, and depends on delays of the local thread instead of missing answers, because the library times its
 //! probes itself.
 
-use crate::config::gossip::{LOCAL_HEALTH_MAX, RECOVERY_NS};
 use annulus_core::types::Timestamp;
+
+/// Maximum factor by which a node with poor local health extends its timeouts.
+const LOCAL_HEALTH_MAX: u32 = 4;
+
+/// Time without pauses after which the local health improves by one step, in nanoseconds.
+const RECOVERY_NS: u64 = 1_000_000_000;
 
 /// The doubt of a node in its own observations.
 #[derive(Clone, Copy, Debug)]

@@ -26,12 +26,13 @@ mod runtime;
 mod schedule;
 
 use std::collections::BTreeMap;
+use std::num::{NonZeroU8, NonZeroUsize};
 
 use foca::{Codec, Foca, Header, Member, Message, NoCustomBroadcast, State, Timer};
 
-use crate::config::gossip::{
-    HELPERS, MESSAGE_BYTES_MAX, MembershipConfig, RENEWAL_INTERVAL, RENEWAL_JUMP_BY_OTHERS_MAX,
-    RENEWAL_JUMP_MAX, RENEWALS_MAX, SOUGHT_MAX, TRANSMISSIONS_MAX,
+use crate::config::{
+    GOSSIP_BYTES_MAX, MembershipConfig, REFUTATION_INTERVAL, RENEWAL_JUMP_BY_OTHERS_MAX, RENEWAL_JUMP_MAX,
+    RENEWALS_MAX,
 };
 use crate::rate_limit::RateLimit;
 use annulus_core::seeded_bug::seeded_bug;
@@ -42,6 +43,15 @@ use filter::{Filter, Mention};
 use local_health::LocalHealth;
 use runtime::{FocaRuntime, Random};
 use schedule::{Due, Schedule};
+
+/// Number of members that are asked for an indirect probe, and that receive updates in one gossip round.
+const HELPERS: NonZeroUsize = NonZeroUsize::new(3).expect("it is not 0");
+
+/// How often each node passes on an update; more than log2 of the cluster size.
+const TRANSMISSIONS_MAX: NonZeroU8 = NonZeroU8::new(10).expect("it is not 0");
+
+/// Number of dead members that are probed at once.
+const SOUGHT_MAX: usize = 3;
 
 /// The events that it handles.
 #[derive(Clone, Copy, Debug)]
@@ -70,7 +80,7 @@ pub enum GossipEffect {
     Send {
         /// The receiver.
         to: NodeNumber,
-        /// The message: up to [`MESSAGE_BYTES_MAX`] bytes.
+        /// The message: up to [`GOSSIP_BYTES_MAX`] bytes.
         bytes: Vec<u8>,
     },
     /// The liveness of a node has changed.
@@ -155,7 +165,7 @@ where
             // Suspicions are timed here, so that a slow node waits longer.
             suspect_to_down_after: settings.suspicion,
             remove_down_after: None,
-            max_packet_size: MESSAGE_BYTES_MAX,
+            max_packet_size: GOSSIP_BYTES_MAX,
             notify_down_members: true,
             // Replaced by what is done at every tick: the library's announcements stop when no member is alive.
             periodic_announce: None,
@@ -174,7 +184,7 @@ where
             suspicions: BTreeMap::new(),
             local_health: LocalHealth::new(now),
             probed: own.node,
-            own_renewals: RateLimit::new(RENEWALS_MAX, RENEWAL_INTERVAL, now),
+            own_renewals: RateLimit::new(RENEWALS_MAX, REFUTATION_INTERVAL, now),
             left: false,
         }
     }
@@ -307,7 +317,7 @@ where
                 continue;
             }
             let reported = known.and_then(|known| known.reported);
-            let renewals = RateLimit::new(RENEWALS_MAX, RENEWAL_INTERVAL, now);
+            let renewals = RateLimit::new(RENEWALS_MAX, REFUTATION_INTERVAL, now);
             self.present.insert(peer.node, Present { incarnation: peer.incarnation, reported, renewals });
             let alive = std::iter::once(Member::alive(peer));
             self.run(now, out, |foca, runtime| foca.apply_many(alive, false, runtime));

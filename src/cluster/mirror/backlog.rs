@@ -4,12 +4,12 @@
 
 use std::collections::VecDeque;
 
-use crate::config::mirror::PIECE_BYTES;
+use crate::config::PIECE_BYTES;
 use crate::mirror::run::GroupRun;
 use annulus_core::encoding::logged_groups::LoggedGroups;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_protocol::codec::mirror::{KeptGroups, StreamedParts, encode_logged};
-use annulus_protocol::config::mirror::UNCOMMITTED_BYTES_MAX;
+use annulus_protocol::config::UNCOMMITTED_BYTES_MAX;
 use annulus_protocol::message::topology::GroupPosition;
 
 /// The memory of a group beyond its message.

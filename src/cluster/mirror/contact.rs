@@ -5,10 +5,16 @@
 
 use std::time::Duration;
 
-use crate::config::mirror::{BEAT_INTERVAL, BUSY_MAX, IDLE_BEAT_INTERVAL, ISOLATION_MAX, TURN_GAP_MAX};
+use crate::config::{BEAT_INTERVAL, ISOLATION_MAX, TURN_GAP_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_protocol::codec::heartbeat::MirrorHeartbeat;
+
+/// An idle primary puts a heartbeat into its streams at this interval, or five times in the timeout of its followers.
+const IDLE_BEAT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A stream may stand still for so long while its other end says that it is busy. Then that end counts as stuck.
+const BUSY_MAX: Duration = Duration::from_secs(20);
 
 /// After how much silence a member acts.
 #[derive(Clone, Copy, Debug)]

@@ -6,9 +6,17 @@
 use std::time::Duration;
 
 use super::{Contact, Signs};
-use crate::config::mirror::{DISK_BYTES_PER_SECOND_MIN, DISK_SILENCE_MAX, HOLDING_DISK_SILENCE_MAX};
+use crate::config::{DISK_SILENCE_MAX, DRAIN_MAX, GATHER_SILENCE};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
+
+/// The rate from which the time that a write needs is estimated.
+const DISK_BYTES_PER_SECOND_MIN: u64 = 8 << 20;
+
+/// A disk whose write holds a worker hangs after this time. That worker takes no part in the hand-over, which therefore
+/// lasts as long as it may.
+const HOLDING_DISK_SILENCE_MAX: Duration =
+    DISK_SILENCE_MAX.saturating_sub(DRAIN_MAX).saturating_sub(GATHER_SILENCE);
 
 /// The progress of one disk.
 pub struct DiskWatch {

@@ -4,10 +4,14 @@
 //! primary runs nothing before, so no subscriber misses a message, and no waiter loses its rank.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use crate::config::mirror::{GATHER_MAX, GATHER_SILENCE};
+use crate::config::GATHER_SILENCE;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
+
+/// The next primary waits at most so long for all sessions. New requests wait longer than that for a primary.
+const GATHER_MAX: Duration = Duration::from_millis(2_500);
 
 /// One such wait.
 #[derive(Debug)]

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Contact, Signs, Timeouts};
-use crate::config::mirror::DRAIN_MAX;
+use crate::config::DRAIN_MAX;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Grants, Idle, Lease, Signs};
-use crate::config::mirror::{BEAT_INTERVAL, TURN_GAP_MAX};
+use crate::config::{BEAT_INTERVAL, TURN_GAP_MAX};
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};

@@ -6,8 +6,11 @@
 use std::time::Duration;
 
 use super::contact::Timeouts;
-use crate::config::mirror::{BEAT_INTERVAL, IDLE_AFTER};
+use crate::config::BEAT_INTERVAL;
 use annulus_core::types::Timestamp;
+
+/// A member is idle when it has had no group for so long.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 /// The number of a member's last group, and since when it has been the last.
 #[derive(Default)]
@@ -55,6 +58,6 @@ fn a_steady_member_is_idle_a_second_after_its_last_group_and_its_links_keep_the_
     for (timeout_ms, interval_ms) in [(250, 50), (500, 150), (60_000, 150)] {
         let idle = idleness.judge(8, true, Timeouts::new(timeout_ms), at(9_000)).unwrap();
         assert_eq!(idle.link_interval, Duration::from_millis(interval_ms));
-        assert!(idle.link_interval + 2 * BEAT_INTERVAL <= annulus_protocol::config::mirror::LEASE);
+        assert!(idle.link_interval + 2 * BEAT_INTERVAL <= annulus_protocol::config::LEASE);
     }
 }

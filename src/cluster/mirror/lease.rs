@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::tally::highest_first;
-use crate::config::mirror::ISOLATION_MAX;
+use crate::config::ISOLATION_MAX;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp, WallTime};
 use annulus_protocol::codec::mirror::Beat;
-use annulus_protocol::config::mirror::LEASE;
+use annulus_protocol::config::LEASE;
 
 /// How long a primary may answer reads by itself. The default has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

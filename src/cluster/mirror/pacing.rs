@@ -7,10 +7,19 @@
 //! Invariant: with a slower network or disk nothing is delayed, so a write there takes one round trip. No group is kept
 //! from a follower unless the thread `mirror` is about to wake by itself. A worker wakes it sooner if a commit is late.
 
-use crate::config::mirror::{
-    BEAT_INTERVAL, NEAR_ROUND_TRIP, PACED_DELAY_MAX, PACED_FLUSH_INTERVAL, PACED_ROUND_TRIP,
-};
+use std::time::Duration;
+
+use crate::config::{BEAT_INTERVAL, PACED_DELAY_MAX};
 use annulus_core::types::Timestamp;
+
+/// If a group is committed within this time, the followers are near, and the next group waits for the last commit.
+const NEAR_ROUND_TRIP: Duration = Duration::from_micros(150);
+
+/// The primary sends fewer messages if a round trip is within this time, which includes the wake-ups of two idle cores.
+const PACED_ROUND_TRIP: Duration = Duration::from_micros(500);
+
+/// While commits come in time, the followers that they do not need get their groups at this interval.
+const PACED_FLUSH_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The state of one term.
 #[derive(Default)]

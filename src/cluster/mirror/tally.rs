@@ -9,7 +9,7 @@ use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::NodeNumber;
 use annulus_protocol::codec::mirror::{Beat, FollowerState};
-use annulus_protocol::config::mirror::MEMBERS_MAX;
+use annulus_protocol::config::MEMBERS_MAX;
 use annulus_protocol::message::topology::Standing;
 
 /// The tally of one term.

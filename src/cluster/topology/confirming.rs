@@ -7,7 +7,7 @@
 //! arrived, and only while the request is still being repeated.
 
 use super::{ChangeStatus, RaftEffect, TopologyLog, convert};
-use crate::config::control::{REQUEST_STANDS_FOR, WANTED_MAX};
+use crate::config::{REQUEST_STANDS_FOR, WANTED_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_protocol::message::consensus::{Change, Index, Term};

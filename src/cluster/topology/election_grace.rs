@@ -6,10 +6,18 @@
 //! Invariant: the extension is at most [`ELECTION_GRACE_TICKS_MAX`], and applies only while a leader is known;
 //! elections in progress are not delayed. Meanwhile the node grants votes as usual.
 
+use std::time::Duration;
+
 use raft::{INVALID_ID, Raft, StateRole, Storage};
 
-use crate::config::topology::{ELECTION_GRACE_HALVED_AFTER, ELECTION_GRACE_TICKS_MAX, TICK};
+use crate::config::RAFT_TICK;
 use annulus_core::types::Timestamp;
+
+/// Maximum extension of the election timeout on a machine that runs late.
+const ELECTION_GRACE_TICKS_MAX: u64 = 450;
+
+/// Half-life of a recorded delay.
+const ELECTION_GRACE_HALVED_AFTER: Duration = Duration::from_secs(30);
 
 /// The longest recent delay of this node.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,7 +33,7 @@ impl ElectionGrace {
     /// Records that the node runs at `now`, and should have run at `due`. Earlier delays are halved after each
     /// interval.
     pub(super) fn record(&mut self, now: Timestamp, due: Timestamp) {
-        let late_ticks = now.nanos_since(due) / TICK.as_nanos() as u64;
+        let late_ticks = now.nanos_since(due) / RAFT_TICK.as_nanos() as u64;
         let intervals = now.nanos_since(self.at) / ELECTION_GRACE_HALVED_AFTER.as_nanos() as u64;
         let left = self.late_ticks.checked_shr(intervals as u32).unwrap_or(0);
         if late_ticks >= left || intervals > 0 {
@@ -83,7 +91,7 @@ mod tests {
         let at = |intervals: u32| Timestamp(0).after(hour + ELECTION_GRACE_HALVED_AFTER * intervals);
         let mut note = |intervals: u32, late_ticks: u64| {
             let now = at(intervals);
-            election_grace.record(now, Timestamp(now.0 - late_ticks * TICK.as_nanos() as u64));
+            election_grace.record(now, Timestamp(now.0 - late_ticks * RAFT_TICK.as_nanos() as u64));
             passing(election_grace)
         };
         assert_eq!(note(0, 100), 200);

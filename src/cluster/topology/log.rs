@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use raft::{GetEntriesContext, RaftState, Storage, StorageError, eraftpb};
 
 use super::convert;
-use crate::config::topology::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
+use crate::config::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::NodeNumber;
 use annulus_protocol::message::consensus::{

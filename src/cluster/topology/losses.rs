@@ -11,7 +11,7 @@
 
 use super::{TopologyLog, convert};
 use annulus_core::types::NodeNumber;
-use annulus_protocol::config::topology::SURVIVOR_SKIPS;
+use annulus_protocol::config::SURVIVOR_SKIPS;
 use annulus_protocol::message::consensus::{Message, MessageKind, PersistentState, Snapshot, VoterSet};
 use annulus_protocol::message::topology::Name;
 

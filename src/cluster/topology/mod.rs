@@ -24,19 +24,19 @@ mod upgrade;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use raft::eraftpb;
 use raft::{INVALID_ID, ProgressState, RawNode, SnapshotStatus, StateRole};
 
-use crate::config::topology::{
-    ELECTION_TICKS_MAX, ELECTION_TICKS_MIN, HEARTBEAT_TICKS, INFLIGHT_MAX, LATE_TICKS_MAX, MESSAGE_BYTES_MAX,
-    MIRROR_HEARTBEAT_TICKS, PROPOSAL_INTERVAL, PROPOSALS_MAX, SNAPSHOT_INTERVAL, SNAPSHOTS_MAX,
-    TERM_JUMP_MAX, TICK, UNCOMMITTED_BYTES_MAX,
+use crate::config::{
+    ELECTION_TICKS_MAX, ELECTION_TICKS_MIN, HEARTBEAT_TICKS, MIRROR_HEARTBEAT_TICKS, PROPOSALS_MAX,
+    RAFT_MESSAGE_BYTES_MAX, RAFT_TICK, TERM_JUMP_MAX,
 };
 use crate::rate_limit::RateLimit;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Timestamp, WallTime};
-use annulus_protocol::config::topology::UNCOMMITTED_ENTRIES_MAX;
+use annulus_protocol::config::UNCOMMITTED_ENTRIES_MAX;
 use annulus_protocol::message::consensus::{Change, Message, MessageKind, PersistentState, Term, VoterSet};
 use annulus_protocol::message::topology::{Denial, MirrorChange, Topology, TopologyChange};
 
@@ -49,6 +49,26 @@ use election_grace::ElectionGrace;
 use invariants::Before;
 use log::Log;
 use term_limit::TermLimit;
+
+/// Maximum delay of an event loop that still counts toward the election timeout. After a longer one, the process was
+/// paused itself, and heartbeats may be waiting in its socket.
+const LATE_TICKS_MAX: u64 = 75;
+
+/// Maximum size of a leader's uncommitted commands.
+const UNCOMMITTED_BYTES_MAX: u64 = 1 << 20;
+
+/// Interval of the rate limit for commands that a leader proposes on request. Each command is written to disk, and the
+/// leader must send heartbeats meanwhile.
+const PROPOSAL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Burst of the rate limit for snapshots that advance a node …
+const SNAPSHOTS_MAX: u32 = 8;
+
+/// … and its interval.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Maximum number of unacknowledged messages to one node.
+const INFLIGHT_MAX: usize = 64;
 
 /// One node's state.
 pub struct TopologyLog {
@@ -102,7 +122,7 @@ impl TopologyLog {
             max_election_tick: ELECTION_TICKS_MAX,
             heartbeat_tick: if is_mirror { MIRROR_HEARTBEAT_TICKS } else { HEARTBEAT_TICKS },
             applied: persistent_state.snapshot.index,
-            max_size_per_msg: MESSAGE_BYTES_MAX,
+            max_size_per_msg: RAFT_MESSAGE_BYTES_MAX,
             max_inflight_msgs: INFLIGHT_MAX,
             max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
             check_quorum: true,
@@ -312,7 +332,7 @@ impl TopologyLog {
     /// If the call comes much later than requested, this process was suspended, and messages of the leader may be
     /// waiting. The delay therefore does not count toward an election.
     pub fn handle_timeout(&mut self, now: Timestamp, out: &mut Vec<RaftEffect>) {
-        let tick_ns = TICK.as_nanos() as u64;
+        let tick_ns = RAFT_TICK.as_nanos() as u64;
         self.election_grace.record(now, self.due);
         let counts_until = self.due.0.saturating_add(LATE_TICKS_MAX * tick_ns).min(now.0);
         let ticks = counts_until.saturating_sub(self.counted.0) / tick_ns;
@@ -324,7 +344,7 @@ impl TopologyLog {
         }
         if self.leads() && now >= self.snapshots_again {
             self.send_snapshots_again();
-            self.snapshots_again = now.after(TICK * ELECTION_TICKS_MIN as u32);
+            self.snapshots_again = now.after(RAFT_TICK * ELECTION_TICKS_MIN as u32);
         }
         self.resume(now, out);
     }
@@ -332,12 +352,12 @@ impl TopologyLog {
     /// Counts the ticks before a message that arrived at `now`, except the last one before a timeout: the message may
     /// make the timeout unnecessary.
     fn count_time_before(&mut self, now: Timestamp) {
-        let elapsed = now.nanos_since(self.counted) / TICK.as_nanos() as u64;
+        let elapsed = now.nanos_since(self.counted) / RAFT_TICK.as_nanos() as u64;
         let ticks = elapsed.min(u64::from(self.ticks_to_wait() - 1));
         for _ in 0..ticks {
             self.tick();
         }
-        self.counted = if elapsed > ticks { now } else { self.counted.after(TICK * ticks as u32) };
+        self.counted = if elapsed > ticks { now } else { self.counted.after(RAFT_TICK * ticks as u32) };
     }
 
     /// Counts one tick.
@@ -390,7 +410,7 @@ impl TopologyLog {
         if (self.applied(), self.topology().epoch) != (applied, epoch) {
             out.push(RaftEffect::Changed);
         }
-        self.due = self.counted.after(TICK * self.ticks_to_wait());
+        self.due = self.counted.after(RAFT_TICK * self.ticks_to_wait());
     }
 
     fn ticks_to_wait(&self) -> u32 {

@@ -4,8 +4,7 @@
 //! majority of the voters, and a leader. The rules of the topology are in `rules`.
 
 use super::{TopologyLog, convert};
-use crate::config::control::REQUEST_STANDS_FOR;
-use crate::config::topology::{LEAVE_LASTS_MIN, TRANSFER_INTERVAL};
+use crate::config::{LEAVE_LASTS_MIN, REQUEST_STANDS_FOR, TRANSFER_INTERVAL};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_protocol::message::consensus::{Change, VoterSet};

@@ -10,9 +10,9 @@ use raft::{CAMPAIGN_TRANSFER, INVALID_ID, RawNode, StateRole};
 use super::convert;
 use super::log::Log;
 use super::term_limit::TICKET_BYTES;
-use crate::config::topology::{INDEX_JUMP_MAX, MESSAGE_ENTRIES_MAX};
+use crate::config::{INDEX_JUMP_MAX, MESSAGE_ENTRIES_MAX};
 use annulus_core::types::NodeNumber;
-use annulus_protocol::config::topology::{COUNTER_MAX, UNCOMMITTED_ENTRIES_MAX};
+use annulus_protocol::config::{COUNTER_MAX, UNCOMMITTED_ENTRIES_MAX};
 use annulus_protocol::message::consensus::{Message, MessageKind, Snapshot, Term};
 use annulus_protocol::topology::validate::is_valid_entry;
 

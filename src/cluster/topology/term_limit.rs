@@ -14,7 +14,7 @@ use raft::{CAMPAIGN_TRANSFER, INVALID_ID, Raft, StateRole};
 use super::convert;
 use super::log::Log;
 use super::plausible::RejectReason;
-use crate::config::topology::{TERM_RAISE_INTERVAL, TERM_RAISES_MAX, TRANSFER_INTERVAL};
+use crate::config::{TERM_RAISE_INTERVAL, TERM_RAISES_MAX, TRANSFER_INTERVAL};
 use crate::rate_limit::RateLimit;
 use annulus_core::invariant::first_violation;
 use annulus_core::types::{NodeNumber, Timestamp};

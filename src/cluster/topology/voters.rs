@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use super::{TopologyLog, convert};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Zone};
-use annulus_protocol::config::topology::VOTERS_MAX;
+use annulus_protocol::config::VOTERS_MAX;
 use annulus_protocol::message::consensus::{Role, VoterSet};
 use annulus_protocol::message::topology::Node;
 

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::config::work::STEPS_PER_PATTERN;
-use annulus_protocol::config::channels::ANNOUNCING_NAME_BYTES_MAX;
+use crate::config::STEPS_PER_PATTERN;
+use annulus_protocol::config::ANNOUNCING_NAME_BYTES_MAX;
 use annulus_protocol::message::peer::Subscription;
 use annulus_value::budget::Budget;
 use annulus_value::glob::{Pattern, Search};

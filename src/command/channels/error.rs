@@ -1,9 +1,8 @@
 //! Why a command about channels, or MONITOR, can fail, in the words that its client reads.
 
-use crate::config::channels::PATTERNS_MAX;
-use crate::config::monitor::MONITORS_MAX;
-use annulus_protocol::config::channels::{
-    CONNECTION_BYTES_MAX, NAME_BYTES_MAX, PATTERN_BYTES_MAX, SUBSCRIPTION_BYTES,
+use crate::config::{MONITORS_MAX, PATTERNS_MAX};
+use annulus_protocol::config::{
+    CHANNEL_PATTERN_BYTES_MAX, CONNECTION_BYTES_MAX, NAME_BYTES_MAX, SUBSCRIPTION_BYTES,
 };
 
 /// Why a command about channels failed.
@@ -18,7 +17,7 @@ pub enum ChannelError {
     Arguments(String),
     #[error("ERR the name of a channel is longer than {NAME_BYTES_MAX} bytes")]
     NameTooLong,
-    #[error("ERR a pattern for channels is longer than {PATTERN_BYTES_MAX} bytes")]
+    #[error("ERR a pattern for channels is longer than {CHANNEL_PATTERN_BYTES_MAX} bytes")]
     PatternTooLong,
     #[error(
         "ERR the subscriptions of a connection may take {CONNECTION_BYTES_MAX} bytes, each {SUBSCRIPTION_BYTES} and \

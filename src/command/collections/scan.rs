@@ -6,7 +6,7 @@
 
 use super::{Replies, refusal};
 use crate::argument::{integer, word};
-use crate::config::work::{PATTERN_BYTES_MAX, SCAN_KEYS};
+use crate::config::{PATTERN_BYTES_MAX, SCAN_KEYS};
 use crate::error::CommandError;
 use annulus_core::types::ValueType;
 use annulus_protocol::codec::resp::reply;

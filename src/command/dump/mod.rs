@@ -8,7 +8,7 @@ pub mod payload;
 mod restore;
 
 use crate::cells::Cells;
-use crate::config::work::STEPS_PER_PAYLOAD_BYTE;
+use crate::config::STEPS_PER_PAYLOAD_BYTE;
 use crate::multi_key::Dump;
 use crate::parse::{Bounds, Parsed, multi_key, word};
 use crate::{CommandError, MultiKey, Reply};

@@ -6,7 +6,7 @@
 use super::payload::{self, TRAILER_BYTES};
 use crate::cells::Cells;
 use crate::collections::refusal;
-use crate::config::work::STEPS_PER_PAYLOAD_BYTE;
+use crate::config::STEPS_PER_PAYLOAD_BYTE;
 use crate::multi_key::KEY_OF_PARTS;
 use crate::parse::{Bounds, integer, moment, word};
 use crate::{CommandError, Reply};

@@ -2,10 +2,10 @@
 
 use crate::CommandError;
 use crate::collections::refusal;
-use crate::config::script::{
-    CATALOG_BYTES_MAX, FUNCTION_NAME_BYTES_MAX, FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, SOURCE_BYTES_MAX,
+use crate::config::{
+    CATALOG_BYTES_MAX, FUNCTION_NAME_BYTES_MAX, FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, QUOTED_OPTION_BYTES_MAX,
+    SOURCE_BYTES_MAX,
 };
-use crate::config::work::QUOTED_OPTION_BYTES_MAX;
 
 /// Why a command about functions failed. The texts that Valkey has too are the same as there.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

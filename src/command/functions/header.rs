@@ -4,7 +4,7 @@
 
 use super::catalog::checked_name;
 use super::error::{FunctionError, quote};
-use crate::config::script::SOURCE_BYTES_MAX;
+use crate::config::SOURCE_BYTES_MAX;
 use annulus_protocol::codec::resp::request::{Arguments, Parsed, parse};
 
 /// What the first line says, and what follows it.

@@ -15,7 +15,7 @@ mod error;
 mod header;
 mod subcommands;
 
-use crate::config::script::FUNCTION_NAME_BYTES_MAX;
+use crate::config::FUNCTION_NAME_BYTES_MAX;
 use annulus_core::space::Space;
 
 pub use catalog::{Catalog, Function, FunctionFlags, Library, checked_name};

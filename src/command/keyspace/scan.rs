@@ -5,7 +5,7 @@
 //! of its store, a coordinator those of all nodes.
 
 use crate::Command;
-use crate::config::{turn, work};
+use crate::config::{BYTES_PER_STEP, PAGE_KEYS_MAX, PATTERN_BYTES_MAX, SCAN_KEYS, STEPS_PER_FOUND};
 use crate::error::{CommandError, capitals};
 use crate::parse::{Bounds, Parsed, integer};
 use crate::render::Dialect;
@@ -17,6 +17,15 @@ use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_value::budget::{Budget, Progress};
 use annulus_value::glob::{Pattern, Search};
+
+/// Maximum size of the keys in a page of a scan, approximately.
+const PAGE_KEY_BYTES: usize = 1 << 20;
+
+/// Size of the keys that are copied from the store at once for matching, approximately.
+const PAGE_BYTES: usize = 256 << 10;
+
+/// Cost of compiling a byte of a pattern, in steps, approximately.
+const STEPS_PER_PATTERN_BYTE: usize = 16;
 
 /// The commands about all keys.
 #[derive(Debug)]
@@ -70,7 +79,7 @@ pub fn scan<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
     let cursor = std::str::from_utf8(&arguments[1]).ok().and_then(|text| text.parse().ok());
     let cursor = cursor.ok_or(CommandError::Cursor)?;
     let mut filter = KeyFilter::default();
-    let mut count = work::SCAN_KEYS;
+    let mut count = SCAN_KEYS;
     let mut index = 2;
     while let Some(option) = arguments.get(index) {
         if option.eq_ignore_ascii_case(b"HELD") {
@@ -83,7 +92,7 @@ pub fn scan<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
             b"MATCH" => filter.set_pattern(value)?,
             b"COUNT" => {
                 let wanted = usize::try_from(integer(value)?).ok().filter(|&wanted| wanted > 0);
-                count = wanted.ok_or(CommandError::Syntax)?.min(turn::PAGE_KEYS_MAX);
+                count = wanted.ok_or(CommandError::Syntax)?.min(PAGE_KEYS_MAX);
             }
             b"TYPE" => {
                 let is_named = |it: &ValueType| value.eq_ignore_ascii_case(it.name().as_bytes());
@@ -147,7 +156,7 @@ impl KeyPage {
 
     /// Whether these keys should be matched before more are added.
     fn is_full(&self) -> bool {
-        self.bytes.len() + self.ends.len() * size_of::<usize>() >= work::PAGE_BYTES
+        self.bytes.len() + self.ends.len() * size_of::<usize>() >= PAGE_BYTES
     }
 
     fn get(&self, index: usize) -> Option<&[u8]> {
@@ -223,8 +232,8 @@ impl KeyFilter {
     }
 
     pub(crate) fn set_pattern(&mut self, pattern: &[u8]) -> Result<(), CommandError> {
-        if pattern.len() > work::PATTERN_BYTES_MAX {
-            return Err(CommandError::PatternTooLong(work::PATTERN_BYTES_MAX));
+        if pattern.len() > PATTERN_BYTES_MAX {
+            return Err(CommandError::PatternTooLong(PATTERN_BYTES_MAX));
         }
         self.pattern = Some(pattern.into());
         Ok(())
@@ -258,7 +267,7 @@ impl KeyFilter {
                 None => Some(true),
                 Some(pattern) => {
                     let compiled = self.compiled.get_or_insert_with(|| {
-                        budget.charge(pattern.len() * work::STEPS_PER_PATTERN_BYTE);
+                        budget.charge(pattern.len() * STEPS_PER_PATTERN_BYTE);
                         Pattern::new(pattern, KEY_BYTES_MAX)
                     });
                     compiled.search(key, &mut self.search, budget)
@@ -266,7 +275,7 @@ impl KeyFilter {
             };
             let Some(wanted) = wanted else { return Progress::Unfinished };
             if wanted {
-                budget.charge(work::STEPS_PER_FOUND + key.len() / work::BYTES_PER_STEP);
+                budget.charge(STEPS_PER_FOUND + key.len() / BYTES_PER_STEP);
                 found.push(key);
             }
             self.search.restart();
@@ -310,7 +319,7 @@ pub enum Needs {
 impl Listing {
     /// Begins a page: about `count` keys from `cursor` on are matched.
     pub fn of_page(dialect: Option<Dialect>, filter: KeyFilter, cursor: u64, count: usize) -> Self {
-        Self::new(dialect, filter, cursor, Some(count), turn::PAGE_KEY_BYTES)
+        Self::new(dialect, filter, cursor, Some(count), PAGE_KEY_BYTES)
     }
 
     /// Begins a list of all keys, with at most `bytes_max` bytes.
@@ -412,19 +421,19 @@ impl Listing {
 mod tests {
     use super::*;
     use annulus_protocol::codec::resp::RespVersion;
-    use annulus_protocol::config::work::STEPS;
+    use annulus_protocol::config::TURN_STEPS;
 
     const RESP: Option<Dialect> = Some(Dialect::Resp(RespVersion::Two));
 
     fn reported(mut listing: Listing) -> String {
-        assert_eq!(listing.resume(&mut Budget::new(STEPS)), Ok(Needs::Nothing));
+        assert_eq!(listing.resume(&mut Budget::new(TURN_STEPS)), Ok(Needs::Nothing));
         let (head, keys) = listing.into_answer();
         String::from_utf8([head, keys].concat()).unwrap()
     }
 
     #[test]
     fn a_page_ends_when_it_was_given_one_and_a_list_at_the_end_of_the_ring() {
-        let budget = &mut Budget::new(STEPS);
+        let budget = &mut Budget::new(TURN_STEPS);
         let mut page = Listing::of_page(RESP, KeyFilter::matching(b"a*").unwrap(), 7, 10);
         assert_eq!(page.resume(budget), Ok(Needs::Keys(7)));
         for key in [&b"ab"[..], b"b"] {
@@ -465,8 +474,8 @@ mod tests {
         };
         let mut all = Listing::of_all(RESP, KeyFilter::default(), 1 << 20);
         assert_eq!(fill(&mut all, budget), Err(CommandError::AnswerTooLarge(1 << 20)));
-        let mut page = Listing::of_page(RESP, KeyFilter::default(), 0, turn::PAGE_KEYS_MAX);
+        let mut page = Listing::of_page(RESP, KeyFilter::default(), 0, PAGE_KEYS_MAX);
         assert_eq!(fill(&mut page, budget), Ok(Needs::Nothing));
-        assert!(page.into_answer().1.len() < turn::PAGE_KEY_BYTES + 2 * work::PAGE_BYTES);
+        assert!(page.into_answer().1.len() < PAGE_KEY_BYTES + 2 * PAGE_BYTES);
     }
 }

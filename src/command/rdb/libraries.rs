@@ -10,7 +10,7 @@ use std::borrow::Cow;
 
 use super::input::Input;
 use super::{ValueError, crc64};
-use crate::config::script::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX};
+use crate::config::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX};
 use crate::functions::FunctionError;
 
 const LIBRARY: u8 = 245;

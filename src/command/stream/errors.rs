@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 
 use crate::collections::{name_of, refusal};
-use crate::config::work::{QUOTED_BYTES_MAX, QUOTED_OPTION_BYTES_MAX};
+use crate::config::{QUOTED_BYTES_MAX, QUOTED_OPTION_BYTES_MAX};
 use crate::error::{CommandError, quoted};
 
 fn quotation(word: &[u8]) -> Cow<'_, str> {

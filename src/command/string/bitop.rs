@@ -1,7 +1,7 @@
 //! BITOP: combines several values bit by bit and stores the result.
 
 use crate::cells::Cells;
-use crate::config::work::BYTES_PER_STEP;
+use crate::config::BYTES_PER_STEP;
 use crate::error::CommandError;
 use crate::reply::Reply;
 use crate::string::bits::{self, Combination, Operator};

@@ -1,6 +1,6 @@
 //! Errors that only commands about strings have, and their texts.
 
-use crate::config::work::{BIT_FIELDS_MAX, LCS_PRODUCT_MAX};
+use crate::config::{BIT_FIELDS_MAX, LCS_PRODUCT_MAX};
 
 /// Why a command about strings failed. Nothing was changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use crate::cells::Cells;
-use crate::config::work::{BIT_FIELDS_MAX, STEPS_PER_ADDED_BYTE, UNMETERED_BYTES_MAX};
+use crate::config::{BIT_FIELDS_MAX, STEPS_PER_ADDED_BYTE, UNMETERED_BYTES_MAX};
 use crate::error::{CommandError, capitals};
 use crate::parse::{Bounds, Parsed, integer, multi_key, word};
 use crate::string::error::StringError;

@@ -1,6 +1,6 @@
 //! Parses the commands about strings.
 
-use crate::config::work::OPTIONS_MAX;
+use crate::config::OPTIONS_MAX;
 use crate::error::{CommandError, capitals};
 use crate::multi_key::PutAll;
 use crate::parse::{Bounds, Parsed, bit_offset, each, integer, moment, multi_key, read, update, word};

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 
 use crate::cells::Cells;
-use crate::config::work::LCS_PRODUCT_MAX;
+use crate::config::LCS_PRODUCT_MAX;
 use crate::error::CommandError;
 use crate::reply::Reply;
 use crate::string::error::StringError;

@@ -1,6 +1,6 @@
 //! Errors about users: texts of Redis where Redis has the same error.
 
-use crate::config::work::QUOTED_BYTES_MAX;
+use crate::config::QUOTED_BYTES_MAX;
 
 /// Why a rule of ACL SETUSER is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

@@ -14,8 +14,7 @@ pub mod password;
 mod pattern;
 pub mod selector;
 
-use crate::config::users::{CLEAR_PASSWORDS_MAX, PASSWORDS_MAX, SELECTORS_MAX};
-use crate::config::work::STEPS_OF_ONE_KEY;
+use crate::config::PASSWORDS_MAX;
 use crate::error::{CommandError, WrongWord};
 use crate::level::Leveled;
 use crate::role::ChannelUse;
@@ -35,6 +34,15 @@ use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::peer::Subscription;
 use annulus_protocol::message::{Condition, Envelope, Request};
 use annulus_value::budget::Budget;
+
+/// Maximum number of passwords in clear of a command. Each may be hashed once for every password of the user.
+const CLEAR_PASSWORDS_MAX: usize = 4;
+
+/// Maximum number of selectors of a user.
+const SELECTORS_MAX: usize = 16;
+
+/// Steps up to which the permission for a single key is checked without charging the turn.
+const STEPS_OF_ONE_KEY: u64 = 1000;
 
 /// The user of clients that name none.
 pub const DEFAULT_USER: &str = "default";
@@ -536,7 +544,7 @@ pub fn join_selectors(rules: &[String]) -> Result<Vec<String>, CommandError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::work::STEPS_OF_PERMISSION;
+    use crate::config::STEPS_OF_PERMISSION;
     use annulus_protocol::codec::client::RequestBatchWriter;
     use annulus_protocol::codec::resp::request;
     use annulus_protocol::message::{ExpiryChange, RequestId};

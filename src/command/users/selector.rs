@@ -4,8 +4,7 @@
 
 use std::fmt::Write;
 
-use crate::config::users::{PATTERNS_MAX, RULE_BYTES_MAX};
-use crate::config::work::STEPS_PER_PATTERN;
+use crate::config::{RULE_BYTES_MAX, STEPS_PER_PATTERN};
 use crate::spec::{CommandId, GET, KeyAccess, entry, find, named};
 use crate::unsupported;
 use crate::users::actions::{Action, Actions};
@@ -18,6 +17,9 @@ use annulus_core::space::Space;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::peer::Subscription;
 use annulus_value::budget::Budget;
+
+/// Maximum number of patterns for keys, and for channels, of a selector.
+const PATTERNS_MAX: usize = 64;
 
 /// What a request needs besides its command and its keys.
 #[derive(Clone, Copy)]

@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::config::control::{JOINING_SILENCE_MAX, PROBE_TIMEOUT};
+use crate::config::JOINING_SILENCE_MAX;
 use crate::waiting::callers;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp};
 use annulus_machine::sockets::{BlockingStream, TcpListener, block_for};
@@ -18,9 +19,12 @@ use annulus_protocol::codec::addresses::{NodeAddress, decode_addresses, encode_a
 use annulus_protocol::codec::handshake::{
     HANDSHAKE_BYTES, Handshake, Purpose, decode_handshake, encode_extended, extension_bytes,
 };
-use annulus_protocol::config::topology::NODES_MAX;
+use annulus_protocol::config::NODES_MAX;
 use annulus_protocol::tls::Identity;
 use annulus_reactor::net::stream::accept_blocking;
+
+/// How long a process that calls a joining node may take for its handshake.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A member of a cluster that has opened a control link.
 #[derive(Clone, Copy, Debug)]

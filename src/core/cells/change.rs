@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::cells::cell::{Cell, Kind};
-use crate::config::link::LONG_VALUE_BYTES_MIN;
+use crate::config::LONG_VALUE_BYTES_MIN;
 use crate::notification::KeyEvent;
 use crate::patch::{Draft, Edits, View};
 use crate::types::{Version, WallTime};

@@ -9,8 +9,13 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use annulus_command::config::tracking::{KEY_BYTES, READER_BYTES};
 use annulus_core::types::{Stamp, Version};
+
+/// Memory that is charged for a tracked key in addition to its name, and for each client that has read it.
+const KEY_BYTES: usize = 128;
+
+/// See [`KEY_BYTES`].
+const READER_BYTES: usize = 48;
 
 /// What a client knows of a key while its first read is under way: no report is above it.
 pub(super) const AWAITED: Version = Version::last_of(Stamp(u64::MAX));

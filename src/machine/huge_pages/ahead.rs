@@ -4,9 +4,19 @@
 //! Invariant: at most one span is ahead of the one that is being filled, and only while the cells grow quickly. What
 //! they have not reached is returned as soon as they stop.
 
-use crate::config::huge_pages::{AHEAD_BYTES_MIN, FILLING_TIME_MAX, STANDSTILL};
+use std::time::Duration;
+
 use annulus_core::types::Timestamp;
 use annulus_store::Frontier;
+
+/// Empty spans get huge pages once the slabs of cells have so many bytes, …
+const AHEAD_BYTES_MIN: usize = 16 << 20;
+
+/// … if the last span was filled within this time.
+const FILLING_TIME_MAX: Duration = Duration::from_millis(250);
+
+/// Their unused part is returned when no slab was begun for so long.
+const STANDSTILL: Duration = Duration::from_millis(30);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Step {

@@ -5,9 +5,21 @@
 
 use std::time::Duration;
 
-use crate::config::huge_pages::{IDLE_FACTOR, SERVING_FACTOR, SPARING_FACTOR, SPARING_REST_MAX};
-use annulus_core::config::huge_pages::PAUSE;
+use annulus_core::config::HUGE_PAGE_PAUSE;
 use annulus_core::types::Timestamp;
+
+/// A step is followed by a rest that is at least so many times as long.
+const IDLE_FACTOR: u32 = 10;
+
+/// While clients are served, the rest lasts until the process has used so many times the step's CPU time, …
+const SERVING_FACTOR: u32 = 64;
+
+/// … or is so many times as long as the step. While clients are spared, only this ends it. Requests wait for a
+/// collapse, which then delays fewer of them than their 99.9th percentile shows.
+const SPARING_FACTOR: u32 = 2000;
+
+/// The longest rest. A collapse that takes much longer than usual has met a pause of the machine.
+const SPARING_REST_MAX: Duration = Duration::from_secs(10);
 
 /// What a node does for clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,7 +43,7 @@ pub(super) struct Rest {
 impl Rest {
     /// The shortest rest, and the interval at which to ask whether a longer one is over.
     pub(super) fn pause(&self) -> Duration {
-        (self.spent * IDLE_FACTOR).clamp(PAUSE, SPARING_REST_MAX)
+        (self.spent * IDLE_FACTOR).clamp(HUGE_PAGE_PAUSE, SPARING_REST_MAX)
     }
 
     pub(super) fn is_over(&self, now: Timestamp, process_time: Duration, clients: Clients) -> bool {

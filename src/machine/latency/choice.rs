@@ -11,10 +11,18 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::config::latency::{FAST_PERCENT_MIN, SPARE_SHARE, SPIN};
 use crate::latency::resources::Resources;
 use annulus_core::config::WorkerCount;
 use annulus_protocol::node::{CoreList, LatencyConfig, Pinning};
+
+/// How long a thread polls after an event. A worker with a hundred requests a second then hardly ever sleeps.
+const SPIN: Duration = Duration::from_millis(10);
+
+/// One of so many physical cores is left to the threads that are no workers.
+const SPARE_SHARE: usize = 8;
+
+/// A core is slow if it has less than so many percent of the highest speed. Cores of one kind differ a little too.
+const FAST_PERCENT_MIN: u64 = 88;
 
 /// One of several equal parts of a machine's cores.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,15 +9,32 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::clock::Clock;
-use crate::config::latency::{
-    CALM_WINDOWS, CONTENDED_WINDOWS_MIN, CONTENTION_WINDOW, POLLING_PAUSE_FACTOR, POLLING_PAUSE_MAX,
-    POLLING_PAUSE_MIN, SHARED_PAUSE_MIN,
-};
 use crate::latency::pinning;
 use crate::process::CpuQueue;
 use crate::sockets::{Events, Poll};
 use annulus_core::types::Timestamp;
 use annulus_protocol::node::{Config, CoreList, Pinning};
+
+/// A polling thread checks at this interval whether it has waited for its core for most of the time.
+const CONTENTION_WINDOW: Duration = Duration::from_millis(5);
+
+/// It pauses only after so many such windows. A pause would come too late for a single burst of another thread.
+const CONTENDED_WINDOWS_MIN: u32 = 3;
+
+/// The first pause of polling on such a core.
+const POLLING_PAUSE_MIN: Duration = Duration::from_millis(50);
+
+/// Each further pause is so many times as long, …
+const POLLING_PAUSE_FACTOR: u32 = 4;
+
+/// … up to this. Each new try delays the requests of one window, which must stay below a thousandth of all.
+const POLLING_PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// From a pause of this length on, the core counts as shared.
+const SHARED_PAUSE_MIN: Duration = Duration::from_millis(800);
+
+/// After so many windows without contention, the earlier ones are forgotten.
+const CALM_WINDOWS: u32 = 20;
 
 static PAUSES: AtomicU64 = AtomicU64::new(0);
 

@@ -6,16 +6,22 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use rustix::process::Pid;
 
 use crate::clock::pause;
-use crate::config::latency::{BUSY_SAMPLE_TIME, BUSY_SAMPLES};
 use crate::control_groups;
 use crate::core_times::{self, Ticks};
 use crate::latency::locking::{self, CannotLock};
 use crate::latency::pinning;
 use annulus_protocol::node::CoreList;
+
+/// A core is busy if other programs use half of it in each of so many samples …
+const BUSY_SAMPLES: usize = 5;
+
+/// … of this length. The kernel counts in hundredths of a second.
+const BUSY_SAMPLE_TIME: Duration = Duration::from_millis(100);
 
 /// A core as the kernel numbers it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -3,10 +3,16 @@
 //! Invariant: it keeps only a few MiB of empty slabs ready, because nobody knows which sizes the next values have.
 //! Memory that was touched for the wrong size would lower the capacity of the node.
 
+use std::time::Duration;
 use std::{io, thread};
 
-use crate::config::latency::{TOUCHING_PAUSE_MAX, TOUCHING_PAUSE_MIN};
 use crate::threads;
+
+/// The pause after memory was touched ahead, …
+const TOUCHING_PAUSE_MIN: Duration = Duration::from_millis(2);
+
+/// … which doubles up to this while writes take none.
+const TOUCHING_PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// Starts the thread. `has_room` says whether the node may take more memory; `None` ends the thread.
 pub fn begin(has_room: impl Fn() -> Option<bool> + Send + 'static) -> io::Result<()> {

@@ -4,13 +4,13 @@
 
 use std::ffi::CString;
 
-use crate::config::script::WORK_PER_CHECK;
+use crate::config::WORK_PER_CHECK;
 use crate::script::convert::before_zero;
 use crate::script::native::{Buffer, Kept, Kind, Outcome, Raise, Slot};
 use crate::script::sandbox::guard;
 use crate::script::state::Stack;
 use crate::script::{Stopped, source};
-use annulus_command::config::script::SOURCE_BYTES_MAX;
+use annulus_command::config::SOURCE_BYTES_MAX;
 
 /// The most values that Lua lets a C function return.
 const RESULTS_MAX: i64 = 8000;

@@ -7,14 +7,17 @@
 
 use std::collections::HashMap;
 
-use crate::config::script::{COMPILER_BYTES_MAX, GARBAGE_BYTES_MAX, LOADED_BYTES_MAX, LOADING_BYTES_MAX};
+use crate::config::{COMPILER_BYTES_MAX, GARBAGE_BYTES_MAX, LOADED_BYTES_MAX};
 use crate::script::native::{Kept, Kind, Raise, Slot};
 use crate::script::registering::{self, CALLBACK};
 use crate::script::state::{Stack, State};
 use crate::script::{Call, Host, Sha, Stopped, convert, sandbox};
-use annulus_command::config::script::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX};
+use annulus_command::config::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX};
 use annulus_command::functions::{Function, FunctionError, quote};
 use annulus_protocol::codec::resp::reply;
+
+/// Maximum memory of the top level of a library. Each worker that calls the library keeps what that has built.
+const LOADING_BYTES_MAX: usize = 32 << 20;
 
 /// The elements of the table that is kept for each library: its compiled top level, and the array of its functions.
 const CHUNK: usize = 1;

@@ -27,9 +27,7 @@ mod tests;
 
 use hashbrown::HashTable;
 
-use crate::config::script::{
-    COMPILED_MAX, COMPILED_SOURCE_BYTES_MAX, COMPILER_BYTES_MAX, DEPTH_MAX, GARBAGE_BYTES_MAX,
-};
+use crate::config::{COMPILER_BYTES_MAX, DEPTH_MAX, GARBAGE_BYTES_MAX};
 use crate::library::Edition;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::codec::resp::{RespVersion, reply};
@@ -39,6 +37,12 @@ use state::{Stack, State};
 
 pub(crate) use functions::{Compiled, Libraries};
 pub use source::{Script, Sha};
+
+/// An interpreter forgets its compiled scripts when it has this many …
+const COMPILED_MAX: usize = 1024;
+
+/// … or when their sources are this long together.
+const COMPILED_SOURCE_BYTES_MAX: usize = 4 << 20;
 
 /// The inputs of one run.
 pub struct Call<'a> {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: arguments are coerced, and wrong ones are reported, in the same way as by Lua's own libraries.
 
-use crate::config::script::DEPTH_MAX;
+use crate::config::DEPTH_MAX;
 use crate::script::Stopped;
 use crate::script::state::Stack;
 

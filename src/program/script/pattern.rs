@@ -3,7 +3,7 @@
 //! Invariant: every step counts as work, and every open choice as depth. Lua's own matcher can be neither interrupted
 //! nor kept from overflowing the stack.
 
-use crate::config::script::DEPTH_MAX;
+use crate::config::DEPTH_MAX;
 use crate::script::Stopped;
 use crate::script::native::{Raise, Slot};
 use crate::script::state::Stack;

@@ -8,7 +8,7 @@ use crate::script::native::{Kept, Kind, Outcome, Raise, Slot};
 use crate::script::sandbox::{protect, refuse_unknown_names};
 use crate::script::server::{self, throw};
 use crate::script::state::Stack;
-use annulus_command::config::script::{CATALOG_BYTES_MAX, FUNCTIONS_MAX};
+use annulus_command::config::{CATALOG_BYTES_MAX, FUNCTIONS_MAX};
 use annulus_command::functions::{Function, FunctionError, FunctionFlags, checked_name, quote};
 
 /// The elements of the table that is kept for each registered function.

@@ -4,10 +4,12 @@
 //! the contents and refuses writes. The functions that bypass metatables are guarded here: those that read are given
 //! the contents, and those that write are refused.
 
-use crate::config::script::SHIFTED_HOLES_MAX;
 use crate::script::native::{Kept, Kind, Native, Outcome, Raise, Slot};
 use crate::script::state::{Stack, State};
 use crate::script::{Stopped, base, bit, coroutine, json, message_pack, packing, server, strings};
+
+/// Maximum number of empty places that one call of `table.insert` or `table.remove` moves.
+const SHIFTED_HOLES_MAX: usize = 8 << 20;
 
 const READ_ONLY: &str = "Attempt to modify a readonly table";
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: its errors are tables with the field `err`, and they have Valkey's texts.
 
-use crate::config::script::WORK_PER_CHECK;
+use crate::config::WORK_PER_CHECK;
 use crate::script::native::{Buffer, Kind, Outcome, Raise, Slot, Word};
 use crate::script::run::Run;
 use crate::script::state::Stack;

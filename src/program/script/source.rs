@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use annulus_command::config::script::SOURCE_BYTES_MAX;
+use annulus_command::config::SOURCE_BYTES_MAX;
 
 /// The value of each byte as a hexadecimal digit, or 255.
 const DIGITS: [u8; 256] = {

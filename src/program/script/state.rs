@@ -17,13 +17,24 @@ use std::ptr::{self, NonNull};
 
 use mlua_sys::{self as ffi, lua_State};
 
-use crate::config::script::{
-    GARBAGE_BYTES_MAX, INSTRUCTIONS_PER_CHECK_MAX, MEMORY_BYTES_CEILING, SCANNED_BYTES_PER_CHECK,
-    STACK_BYTES_MAX, WORK_PER_CHECK,
-};
+use crate::config::{GARBAGE_BYTES_MAX, WORK_PER_CHECK};
 use crate::script::native::{Kept, Kind, Native, Outcome, Raise, Slot, Word};
 use crate::script::run::Run;
 use crate::script::{Host, Stopped};
+
+/// No caller can allow a run more memory than this. With 3.75 GiB a table can overflow, and Lua would raise that error
+/// across Rust frames.
+const MEMORY_BYTES_CEILING: usize = 2 << 30;
+
+/// Maximum use of the thread's stack by one run. A build that is not optimized reaches this before `DEPTH_MAX`.
+const STACK_BYTES_MAX: usize = 1 << 20;
+
+/// Maximum number of Lua instructions between two looks at the clock.
+const INSTRUCTIONS_PER_CHECK_MAX: usize = 1000;
+
+/// One instruction can read a whole string or table. The clock is read so often that the instructions between two
+/// looks can read about this many bytes.
+const SCANNED_BYTES_PER_CHECK: usize = 32 << 20;
 
 // These are in `additions.c`.
 unsafe extern "C" {

@@ -6,8 +6,8 @@ mod generated;
 use super::source::ScriptFlags;
 use super::state::Strain;
 use super::*;
-use crate::config::script::WORK_PER_CHECK;
-use annulus_command::config::script::SOURCE_BYTES_MAX;
+use crate::config::WORK_PER_CHECK;
+use annulus_command::config::SOURCE_BYTES_MAX;
 use annulus_command::words::Words;
 
 const BYTES_MAX: usize = 128 << 20;

@@ -6,9 +6,12 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use crate::config::program::{ATTEMPTS_MAX, BATCH_KEYS_MAX, DECLARED_KEYS_MAX};
+use crate::config::{ATTEMPTS_MAX, BATCH_KEYS_MAX};
 use crate::transaction::job::Job;
 use annulus_core::types::{KeyHash, Timestamp};
+
+/// No further attempt of a worker begins while those in progress have declared so many keys.
+const DECLARED_KEYS_MAX: usize = 4096;
 
 /// The keys that an attempt has declared.
 pub(super) struct DeclaredKeys(Vec<KeyHash>);

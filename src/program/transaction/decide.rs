@@ -4,7 +4,7 @@
 //! counts. A step whose answer contains the version that the round gives the key ends that round, so equal versions
 //! mean equal contents.
 
-use crate::config::program::SENT_VALUE_BYTES_MAX;
+use crate::config::SENT_VALUE_BYTES_MAX;
 use crate::evaluate::{Environment, Evaluator, Unfinished};
 use crate::source::{Found, Source};
 use crate::time::ProgramTime;

@@ -9,13 +9,14 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::config::program::{
-    CANDIDATES_MAX, CONTENDED_FOR, NOTED_KEYS_MAX, RENEWABLE_FOR, TRAVEL_BYTES_MIN,
-};
+use crate::config::{CANDIDATES_MAX, CONTENDED_FOR, NOTED_KEYS_MAX, TRAVEL_BYTES_MIN};
 use crate::transaction::interface::Surroundings;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, hash_tag};
 use annulus_core::types::{KeyHash, NodeNumber, Timestamp};
+
+/// For so long after keys have ceased to count as contended, the answer of a home can still renew that.
+const RENEWABLE_FOR: Duration = Duration::from_secs(5);
 
 /// Names a home: the worker that would propose for a [key](Self::key) that never has a cell.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -5,10 +5,7 @@
 use std::time::Duration;
 
 use crate::Program;
-use crate::config::program::{
-    ALLOWANCE_MAX, BATCH_PROGRAMS_MAX, CONTENDED_TIMEOUTS_MAX, DEADLINE_TENTHS, FAILURE_PAUSE, FAILURES_MAX,
-    TIME_PER_KEY, TIMEOUTS_MAX, VISITS_MAX,
-};
+use crate::config::{ALLOWANCE_MAX, BATCH_PROGRAMS_MAX, DEADLINE_TENTHS, TIME_PER_KEY, TIMEOUTS_MAX};
 use crate::transaction::homes::Route;
 use crate::transaction::interface::{ProgramTag, Surroundings};
 use crate::transaction::sink::Sink;
@@ -21,6 +18,19 @@ use annulus_core::types::{KeyHash, Timestamp};
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::failure::{Cause, Failure};
 use annulus_value::demand::Purpose;
+
+/// A transaction that has only met others is given up after so many operation timeouts. It gets further with time, and
+/// one server would never refuse it.
+const CONTENDED_TIMEOUTS_MAX: u32 = 5;
+
+/// How often a transaction is tried again after replicas have failed it.
+const FAILURES_MAX: u32 = 3;
+
+/// Pause before it is.
+const FAILURE_PAUSE: Duration = Duration::from_millis(10);
+
+/// How often a program may be sent to a home.
+const VISITS_MAX: u8 = 3;
 
 /// Where a program may still go.
 #[derive(Clone, Copy, PartialEq, Eq)]

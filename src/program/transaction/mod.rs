@@ -41,11 +41,11 @@ use bytes::Bytes;
 use slab::Slab;
 
 use crate::Program;
-use crate::config::program::{ATTEMPTS_MAX, RESOLVE_PAUSE};
+use crate::config::ATTEMPTS_MAX;
 use crate::evaluate::{Environment, Evaluator};
 use crate::listings::Listed;
 use annulus_command::CommandError;
-use annulus_command::config::program::PASSES_MAX;
+use annulus_command::config::PASSES_MAX;
 use annulus_command::program_error::ProgramError;
 use annulus_core::cells::lock::AttemptId;
 use annulus_core::seeded_bug::seeded_bug;
@@ -60,6 +60,9 @@ use resolution::Resolution;
 use shipped::Shipped;
 use sink::{Progress, Sink};
 use step::{Answer, AnswerTail, Step};
+
+/// Pause before a lock or record that is still there is resolved again.
+const RESOLVE_PAUSE: Duration = Duration::from_millis(200);
 
 enum Task {
     Shipped(Shipped),

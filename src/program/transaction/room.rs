@@ -4,8 +4,7 @@
 //! need no memory. Others need free memory, or their share of the reserve.
 
 use annulus_core::cell_size::HEADER_BYTES;
-use annulus_core::config::AMPLE_BYTES;
-use annulus_core::config::RESERVE_ON_FULL_DISK_BYTES_MAX;
+use annulus_core::config::{AMPLE_BYTES, RESERVE_ON_FULL_DISK_BYTES_MAX};
 use annulus_value::demand::Portion;
 
 /// The reserve is reported in so many parts.

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::config::program::LARGE_FOR;
+use crate::config::LARGE_FOR;
 use crate::evaluate::Environment;
 use crate::rights::Caller;
 use crate::script::{Script, Sha};

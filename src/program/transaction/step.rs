@@ -17,7 +17,7 @@ use crate::{Effect, Outcome, Setting};
 use annulus_command::collections::Blocked;
 use annulus_command::program_error::ProgramError;
 use annulus_core::cells::lock::{ATTEMPT_BYTES, AttemptId};
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::notification::KeyEvent;
 use annulus_core::patch::{Draft, Patch};
 use annulus_core::space::{PREFIX_BYTES, Space};

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use crate::config::program::STEPS_MAX;
+use crate::config::STEPS_MAX;
 use crate::transaction::interface::{Output, Ticket};
 use crate::transaction::sink::Sink;
 use crate::transaction::step::{Step, StepTail};

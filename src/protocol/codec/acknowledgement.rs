@@ -7,9 +7,11 @@ use super::frame::{LENGTH_BYTES, begin_frame, finish_frame};
 use super::peer::encode_answer;
 use super::peer_head::{kind, put_head};
 use super::{Fault, Field};
-use crate::config::wire::ACKNOWLEDGED_MAX;
 use crate::message::peer::{OperationId, ReplicaResponse, ReplicaResult};
 use annulus_core::encoding::codec::{Malformed, Reader};
+
+/// Maximum number of operations in one acknowledgement.
+const ACKNOWLEDGED_MAX: usize = 4096;
 
 /// Length of an operation id, in bytes.
 const OPERATION_BYTES: usize = 8;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::frame::{FRAME_BYTES_MIN, Frame, LENGTH_BYTES};
 use super::{Fault, Field, FrameLimits, ProtocolError};
-use crate::config::buffers::ROOM_FACTOR;
+use crate::config::ROOM_FACTOR;
 use crate::message::peer::OperationId;
 use annulus_core::encoding::codec::{Reader, wire_length};
 

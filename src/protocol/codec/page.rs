@@ -8,15 +8,18 @@ use super::frame::{begin_frame, finish_frame};
 use super::peer::PeerMessage;
 use super::peer_head::put_head;
 use super::{Fault, Field, FrameLimits};
-use crate::config::anti_entropy::{DIGEST_BITS, DIGEST_BITS_MAX, SLICES_MAX};
+use crate::config::{DIGEST_BITS, DIGEST_BITS_MAX};
 use crate::message::peer::{
     Cell, CollectionFloor, Fetch, List, OperationId, RangeRequest, RangeStep, SliceDigest, SpanDigest,
 };
-use annulus_core::config::streaming::SPAN_DIGESTS_MAX;
+use annulus_core::config::SPAN_DIGESTS_MAX;
 use annulus_core::encoding::cell::{keyed_cell, put_keyed_cell};
 use annulus_core::encoding::codec::{Malformed, Reader};
 use annulus_core::space::Space;
 use annulus_core::types::{Epoch, Stamp, Token, TokenSpan, VERSION_BYTES, Version, WallTime, WriterId};
+
+/// Slices that a replica digests for one request. A part has fewer; more would occupy any amount of memory.
+const SLICES_MAX: u64 = 1 << DIGEST_BITS;
 
 /// Message kinds.
 const FETCH: u8 = 9;

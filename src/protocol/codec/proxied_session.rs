@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::preamble::{level_from_number, level_number};
 use super::resp::RespVersion;
 use super::{Fault, Field, ProtocolError};
-use crate::config::work::CLIENT_NAME_BYTES_MAX;
+use crate::config::CLIENT_NAME_BYTES_MAX;
 use annulus_core::encoding::codec::{Malformed, Reader, put_counted, wire_length};
 use annulus_core::space::Space;
 use annulus_core::types::Level;

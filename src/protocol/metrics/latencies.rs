@@ -5,7 +5,11 @@
 
 use hdrhistogram::Histogram;
 
-use crate::config::metrics::{LATENCY_NS_MAX, SIGNIFICANT_DIGITS};
+/// Number of significant digits of recorded latencies.
+const SIGNIFICANT_DIGITS: u8 = 2;
+
+/// Longer latencies are recorded as this value in nanoseconds, one hour.
+const LATENCY_NS_MAX: u64 = 3_600_000_000_000;
 
 /// Latencies, in nanoseconds.
 #[derive(Clone, Debug, Default)]

@@ -3,8 +3,12 @@
 //! Invariant: the rate is measured since a sample that is one to two intervals old, or older if there was none
 //! meanwhile.
 
-use crate::config::metrics::RATE_INTERVAL;
+use std::time::Duration;
+
 use annulus_core::types::Timestamp;
+
+/// Minimum interval over which the rate of requests is computed.
+const RATE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A time, and the number of requests until then.
 type Sample = (Timestamp, u64);

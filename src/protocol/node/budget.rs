@@ -1,15 +1,19 @@
 //! Divides the memory that a node may use among its limits.
 //!
 //! Invariant: from 256 MiB on, the default limits add up to no more than that memory. Every limit but that of keys is a
-//! share of it, and keys get what is left, up to [`MEMORY_PERCENT_DEFAULT`]. The caller finds out how much there is.
+//! share of it, and keys get what is left, up to `MEMORY_PERCENT_DEFAULT`. The caller finds out how much there is.
 
-use crate::config::mirror::UNCOMMITTED_BYTES_MAX;
+use crate::config::UNCOMMITTED_BYTES_MAX;
 pub use crate::message::settings::auxiliary::AuxiliaryLimits;
 use crate::message::settings::of_node::Limits;
 use annulus_core::config::{
-    DEAD_SHARE_DEFAULT, MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT, RESERVE_BYTES_MAX, RESERVE_SHARE,
-    RESIDENT_BYTES_FREE, VALUE_BYTES_MAX_DEFAULT,
+    DEAD_SHARE_DEFAULT, MEMORY_BYTES_MAX_LEAST, RESERVE_BYTES_MAX, RESERVE_SHARE, RESIDENT_BYTES_FREE,
+    VALUE_BYTES_MAX_DEFAULT,
 };
+
+/// The default of `--memory-max` is at most this percentage of the memory that the process may use. The rest is for the
+/// other limits and for fragmentation.
+const MEMORY_PERCENT_DEFAULT: u64 = 60;
 
 /// The buffers of connections get the memory divided by this, …
 const BUFFERED_SHARE: usize = 16;

@@ -4,15 +4,15 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::config::coordinator::CoordinatorConfig;
-use crate::config::mirror::MEMBERS_MAX;
+use crate::config::{CoordinatorConfig, MEMBERS_MAX};
 use crate::message::address::SocketPath;
 use crate::message::endpoint::Endpoint;
 use crate::message::topology::{ClusterLayout, Name, Setting, Settings, UserTable};
 use crate::node::{LatencyConfig, Limits, sentinel};
 use crate::tls::Identity;
-use annulus_core::config::coordinator::PROMISES_MAX;
-use annulus_core::config::{Durability, HugePages, LISTEN_DEFAULT, Password, StoreConfig, WorkerCount};
+use annulus_core::config::{
+    Durability, HugePages, LISTEN_DEFAULT, PROMISES_MAX, Password, StoreConfig, WorkerCount,
+};
 use annulus_core::notification::EventClasses;
 
 /// The HTTP endpoint for the console, metrics and health checks.

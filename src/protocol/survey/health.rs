@@ -5,15 +5,28 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::Serialize;
 
 use super::{STALLED, STUCK, UNREACHABLE, percent};
-use crate::config::metrics::{
-    AT_LIMIT_SHARE, CLOCK_OFFSET_MS_MAX, LOSS_SHOWN_FOR, NEAR_LIMIT_SHARE, SNAPSHOT_ROOM_FACTOR,
-};
 use crate::message::description::survey::{NodeReport, Survey, Usage};
 use crate::message::description::{ClusterNode, MemberDescription};
+
+/// The share of a limit from which the verdict on health warns …
+const NEAR_LIMIT_SHARE: f64 = 0.9;
+
+/// … and from which requests are about to be refused.
+const AT_LIMIT_SHARE: f64 = 0.97;
+
+/// The free disk space that the next snapshot needs, as a multiple of the memory of the values.
+const SNAPSHOT_ROOM_FACTOR: f64 = 1.5;
+
+/// The offset of a machine's clock from which the verdict on health warns, in milliseconds.
+const CLOCK_OFFSET_MS_MAX: u64 = 200;
+
+/// How long the verdict on health warns of a loss of writes.
+const LOSS_SHOWN_FOR: Duration = Duration::from_secs(3600);
 
 /// How bad a problem is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]

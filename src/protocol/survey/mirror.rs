@@ -3,10 +3,12 @@
 //! Invariant: a member counts only if it has just said that it is ready, and the primary has just said that this member
 //! follows it. The functions are for a survey whose cluster is a mirror.
 
-use crate::config::metrics::{FOLLOWER_LAG_BYTES_MAX, FOLLOWER_LAG_MS_MAX};
-use crate::config::mirror::MEMBERS_MAX;
+use crate::config::{FOLLOWER_LAG_MS_MAX, MEMBERS_MAX};
 use crate::message::description::survey::Survey;
 use crate::message::description::{ClusterNode, FollowerDescription, MirrorDescription};
+
+/// It also lags if it lacks more bytes of changes than these.
+const FOLLOWER_LAG_BYTES_MAX: u64 = 32 << 20;
 
 impl Survey {
     /// The primary that the topology log names, unless it fails to confirm that.

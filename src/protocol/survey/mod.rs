@@ -10,12 +10,15 @@ pub mod room;
 #[cfg(test)]
 mod tests;
 
-use crate::config::metrics::{BEHIND_CELLS_MAX, CULPRITS_SHOWN};
+use crate::config::CULPRITS_SHOWN;
 use crate::message::description::ClusterNode;
 use crate::message::description::survey::{Culprits, KeyName, Survey};
 use crate::placement::Placement;
 use annulus_core::types::NodeNumber;
 use serde_json::{Value, json};
+
+/// The cells that a node may lack without counting as behind; writes under way make replicas differ by a few.
+const BEHIND_CELLS_MAX: u64 = 1000;
 
 /// The state of a node that did not answer.
 pub const UNREACHABLE: &str = "unreachable";

@@ -7,11 +7,16 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use crate::config::metrics::{FILLED_SHARE_MAX, RECEIVED_DISK_FACTOR};
 use crate::message::description::RingPlan;
 use crate::message::description::survey::{NodeReport, Survey, Usage};
 use crate::message::topology::{RingMembers, Setting, Topology, TopologyChange};
 use crate::placement::Placement;
+
+/// The share of a node's memory that a change of the ring may fill. The rest allows for the error of the estimate.
+const FILLED_SHARE_MAX: f64 = 0.95;
+
+/// The disk space that received keys need, as a multiple of their memory: they are logged, and then in a snapshot.
+const RECEIVED_DISK_FACTOR: u64 = 2;
 
 /// What a change would bring one node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]

@@ -1,6 +1,6 @@
 //! The first state of a node's topology log, and what follows from a stored one.
 
-use crate::config::topology::SURVIVOR_SKIPS;
+use crate::config::SURVIVOR_SKIPS;
 use crate::message::consensus::{Change, Index, Metadata, PersistentState, Snapshot, VoterSet};
 use crate::message::topology::{Denial, JoinRequest, NodeState, Topology, TopologyChange};
 use annulus_core::types::ClusterId;

@@ -13,7 +13,7 @@ mod terms;
 mod users;
 mod zones;
 
-use crate::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
+use crate::config::{NODES_MAX, VIRTUAL_NODES_MAX};
 use crate::message::settings::ClusterRow;
 use crate::message::topology::{
     Denial, JoinRequest, Loss, MirrorChange, Name, Node, NodeState, ProtocolVersions, RingMembers, Setting,

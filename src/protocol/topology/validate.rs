@@ -6,9 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::topology::{
-    COUNTER_MAX, EPOCHS_AN_ENTRY_MAX, INCARNATIONS_JUMP_MAX, NODES_MAX, NUMBERS_JUMP_MAX,
-    UNCOMMITTED_ENTRIES_MAX, USERS_BYTES_MAX, USERS_MAX, VIRTUAL_NODES_MAX, VOTERS_MAX, ZONES_MAX,
+use crate::config::{
+    COUNTER_MAX, NODES_MAX, UNCOMMITTED_ENTRIES_MAX, USERS_BYTES_MAX, USERS_MAX, VIRTUAL_NODES_MAX,
+    VOTERS_MAX, ZONES_MAX,
 };
 use crate::message::consensus::{Change, LogEntry, Metadata, PersistentState, Role, Snapshot, VoterSet};
 use crate::message::settings::CLUSTER_ROWS;
@@ -17,6 +17,15 @@ use crate::message::topology::{
 };
 use annulus_core::config::REPLICAS_MAX;
 use annulus_core::types::{INCARNATIONS_MAX, NodeNumber, Stamp, WallTime};
+
+/// Maximum number of incarnations that a snapshot may add …
+const INCARNATIONS_JUMP_MAX: u64 = 1 << 14;
+
+/// … and of node numbers.
+const NUMBERS_JUMP_MAX: u64 = 1 << 10;
+
+/// Maximum increase of the epoch by one log entry: one for each node, and those that follow from its removal.
+const EPOCHS_AN_ENTRY_MAX: u64 = 4 * NODES_MAX as u64;
 
 /// Why a state is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

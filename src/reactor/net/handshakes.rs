@@ -6,10 +6,15 @@
 use std::io;
 use std::time::Duration;
 
-use crate::config::turn::{HANDSHAKES_TIME_MAX, HANDSHAKES_TIME_MIN};
 use crate::net::stream::Stream;
 use crate::net::tls::Tls;
 use annulus_machine::clock::Clock;
+
+/// Time of a turn for TLS handshakes, if the turn has little other work …
+const HANDSHAKES_TIME_MIN: Duration = Duration::from_millis(1);
+
+/// … and if it has much.
+const HANDSHAKES_TIME_MAX: Duration = Duration::from_millis(10);
 
 /// The time that one turn has for handshakes.
 pub struct HandshakeBudget {

@@ -5,11 +5,20 @@
 
 use bytes::{Buf, Bytes};
 
-use crate::config::buffers::{
-    INPUT_KEPT_BYTES_MAX, LONG_ARGUMENT_BYTES_MIN, ROOM_BYTES_LEAST, TRAILING_BYTES,
-};
 use annulus_protocol::codec::resp::request::ParseProgress;
-use annulus_protocol::config::buffers::ROOM_FACTOR;
+use annulus_protocol::config::ROOM_FACTOR;
+
+/// An input buffer that has grown larger is not reused.
+const INPUT_KEPT_BYTES_MAX: usize = 64 << 10;
+
+/// So much more may always be reserved.
+const ROOM_BYTES_LEAST: usize = 256 << 10;
+
+/// If so many bytes of an argument are still to come, they are read into the connection's own buffer, …
+const LONG_ARGUMENT_BYTES_MIN: usize = 16 << 10;
+
+/// … with at most so many behind it: enough for the options of its command, and for the head of the next one.
+const TRAILING_BYTES: usize = 1 << 10;
 
 /// The unprocessed bytes of a connection.
 #[derive(Default)]

@@ -6,8 +6,10 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 
-use crate::config::link::LOG_LINES_A_SECOND_MAX;
 use annulus_core::types::Timestamp;
+
+/// Maximum number of log lines about refused links per second and thread.
+const LOG_LINES_A_SECOND_MAX: u32 = 20;
 
 /// What log lines call a client. Those of the Unix socket have no address.
 pub fn client_name(address: Option<SocketAddr>) -> String {

@@ -8,9 +8,12 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
-use crate::config::process::{CLIENT_KEEPALIVE_AFTER, CLIENT_KEEPALIVE_PROBES, LISTEN_BACKLOG};
+use crate::config::{CLIENT_KEEPALIVE_AFTER, LISTEN_BACKLOG};
 use annulus_machine::simulate;
 use annulus_machine::sockets::TcpListener;
+
+/// Unanswered probes, within the time of the silence before them, after which the connection is closed.
+const CLIENT_KEEPALIVE_PROBES: u32 = 3;
 
 /// Binds `count` listeners to `address`; returns them with their actual address.
 ///

@@ -8,9 +8,20 @@ use std::io::{self, ErrorKind, IoSlice, Write};
 
 use bytes::Bytes;
 
-use crate::config::buffers::{KEPT_SHARED_MAX, OUTPUT_KEPT_BYTES_MAX, SET_ASIDE_BYTES_MIN, SLICES_MAX};
-use annulus_protocol::config::buffers::COMPACTED_BYTES_MIN;
+use annulus_protocol::config::COMPACTED_BYTES_MIN;
 use annulus_store::{LiveCell, SharedCell, UnreadValue};
+
+/// Maximum number of slices in one vectored write.
+const SLICES_MAX: usize = 32;
+
+/// An output buffer that has grown larger is not kept for the next turn.
+const OUTPUT_KEPT_BYTES_MAX: usize = 256 << 10;
+
+/// Minimum length of a value that a growing reply refers to instead of copying.
+const SET_ASIDE_BYTES_MIN: usize = 256 << 10;
+
+/// Capacity kept for references to long values.
+const KEPT_SHARED_MAX: usize = 64;
 
 /// Number of segments of an unread value that one write to the socket gets.
 const SEGMENTS_PER_WRITE: usize = 4;

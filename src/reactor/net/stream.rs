@@ -271,7 +271,7 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use annulus_protocol::config::link::READ_BYTES;
+    use annulus_protocol::config::READ_BYTES;
     use annulus_protocol::tls::authority::Secret;
 
     /// Two ends of a connection.

@@ -13,11 +13,13 @@ use rustls::unbuffered::{
     ConnectionState, EncodeError, EncodeTlsData, EncryptError, UnbufferedStatus, WriteTraffic,
 };
 
-use crate::config::link::TLS_UNSENT_BYTES_HIGH;
 use crate::net::stream::{Read, read};
 use annulus_machine::sockets::TcpStream;
-use annulus_protocol::config::link::READ_BYTES;
+use annulus_protocol::config::READ_BYTES;
 use annulus_protocol::tls::{Identity, Principal, reason};
+
+/// Encrypted bytes that wait for a socket, beyond which no more are made.
+const TLS_UNSENT_BYTES_HIGH: usize = 64 << 10;
 
 /// The maximum payload of a record (RFC 8446, section 5.1).
 const RECORD_BYTES_MAX: usize = 16 << 10;

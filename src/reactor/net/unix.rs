@@ -8,16 +8,22 @@ use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::Path;
+use std::time::Duration;
 
 use rustix::fs::{Access, access};
 use socket2::{Domain, SockAddr, Socket, Type};
 
-use crate::config::process::LISTEN_BACKLOG;
-use crate::config::process::{SOCKET_LOCK_ATTEMPTS, SOCKET_LOCK_PAUSE};
+use crate::config::LISTEN_BACKLOG;
 use annulus_machine::clock::pause;
 use annulus_machine::sockets::{TcpListener, TcpStream};
 use annulus_protocol::message::address::SocketPath;
 use annulus_protocol::node::UnixConfig;
+
+/// How often a starting node tries to lock the directory of its Unix socket, and the pause after each attempt.
+const SOCKET_LOCK_ATTEMPTS: u32 = 100;
+
+/// See [`SOCKET_LOCK_ATTEMPTS`].
+const SOCKET_LOCK_PAUSE: Duration = Duration::from_millis(2);
 
 /// A listening socket. Its file is removed when it is dropped.
 pub struct UnixListener {

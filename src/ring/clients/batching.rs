@@ -6,9 +6,7 @@
 //! less.
 
 use crate::clients::requests::{Dispatch, Dispatcher};
-use crate::config::program::{
-    BATCHED_REQUESTS_MAX, COMMAND_BATCH_BYTES_MAX, JOINING_REQUEST_BYTES_MAX, STALL_EVERY_MAX, STALLS_MIN,
-};
+use crate::config::{BATCHED_REQUESTS_MAX, COMMAND_BATCH_BYTES_MAX};
 use crate::operation::given::Given;
 use annulus_command::blocking::Shape;
 use annulus_command::spec::{Spec, entry, find};
@@ -19,6 +17,15 @@ use annulus_core::types::{KeyHash, Level};
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::Condition;
 use annulus_shared::session::readiness::Until;
+
+/// A longer command of a string, or a longer message, runs by itself.
+const JOINING_REQUEST_BYTES_MAX: usize = 16 << 10;
+
+/// Requests join a command batch only if at least so many of those that follow would have to wait for an earlier one.
+const STALLS_MIN: u32 = 8;
+
+/// Requests join a command batch only if at least one in so many would have to wait.
+const STALL_EVERY_MAX: u32 = 3;
 
 /// The requests of a connection that were read and have not begun, from the present one on.
 #[derive(Clone, Copy, Default)]

@@ -13,14 +13,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::clients::local_reads::LocalReads;
-use crate::config::program::{COMMAND_BATCH_ACROSS_KEYS_LEAST, COMMAND_BATCH_ACROSS_KEYS_MIN};
+use crate::config::{COMMAND_BATCH_ACROSS_KEYS_LEAST, COMMAND_BATCH_ACROSS_KEYS_MIN};
 use crate::coordinating::operations::Operations;
 use crate::operation::reply_to::ReplyTo;
 use annulus_command::CommandError;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
-use annulus_program::config::program::{BATCHED_SCRIPTS_MAX, SLOW_GROUP_PARTS};
+use annulus_program::config::SLOW_GROUP_PARTS;
 use annulus_program::evaluate::SLOW_GROUP;
 use annulus_program::{Effect, Microseconds, Outcome, Program, Setting};
 use annulus_protocol::codec::resp::reply::array_head;
@@ -28,6 +28,9 @@ use annulus_protocol::message::failure::{Doubt, Failure};
 use annulus_protocol::message::peer::Rank;
 use annulus_protocol::metrics::ErrorKind;
 use annulus_store::Store;
+
+/// Maximum number of a connection's scripts that share a program.
+const BATCHED_SCRIPTS_MAX: usize = 64;
 
 /// So many commands in a row with the same key, or the same replicas, are worth a round of their own.
 pub(super) const FEW_ALIKE: usize = COMMAND_BATCH_ACROSS_KEYS_MIN / 4;

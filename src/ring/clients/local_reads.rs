@@ -7,7 +7,7 @@
 //! were sent. If the cell of a read is not confirmed, this read and the later ones go to their proposers.
 
 use crate::clients::command_batch::{BatchedCommand, CommandBatch, FEW_ALIKE};
-use crate::config::program::{COMMAND_BATCH_ACROSS_KEYS_MIN, COMMAND_BATCH_REPLY_BYTES_MAX};
+use crate::config::COMMAND_BATCH_ACROSS_KEYS_MIN;
 use crate::coordinating::operations::Operations;
 use crate::operation::key_operation::KeyOperation;
 use crate::operation::reply_to::KeptReply;
@@ -20,6 +20,9 @@ use annulus_program::Outcome;
 use annulus_program::transaction::decide::OneKey;
 use annulus_protocol::message::peer::{Cell, Rank};
 use annulus_store::Store;
+
+/// Bytes of replies after which the further reads of a command batch wait for the next round trip.
+const COMMAND_BATCH_REPLY_BYTES_MAX: usize = 1 << 20;
 
 /// The comparisons of one command batches that are in progress.
 #[derive(Default)]

@@ -12,9 +12,7 @@ use crate::clients::command_batch::{BatchedCommand, CommandBatches};
 use crate::clients::requests::{Dispatch, Dispatcher};
 use crate::clients::scans::ClusterScans;
 use crate::clients::visitors::Visitors;
-use crate::config::program::{
-    BATCHED_COMMANDS_MAX, EVALUATED_SCRIPT_BYTES_MAX, EVALUATED_SCRIPT_LIFETIME, EVALUATED_SCRIPT_SHARE,
-};
+use crate::config::BATCHED_COMMANDS_MAX;
 use crate::coordinating::evaluation::OwnCells;
 use crate::coordinating::operations::Operations;
 use crate::operation::given::Given;
@@ -23,7 +21,7 @@ use crate::operation::reply_to::{Finished, KeptReply, Recipient, ReplyTo};
 use crate::operation::waiting::Waiting;
 use annulus_cluster::coordinator::{Action, Ask};
 use annulus_command::codec::encode;
-use annulus_command::config::program::LOADED_SCRIPTS_MAX;
+use annulus_command::config::LOADED_SCRIPTS_MAX;
 use annulus_command::functions::concerns_libraries;
 use annulus_command::spec::{Code, CommandId, Flags, ProgramCommand, Subject, entry, find};
 use annulus_command::update::SetReply;
@@ -50,6 +48,15 @@ use annulus_shared::session::readiness::Until;
 use annulus_shared::session::transaction::Stage;
 use annulus_shared::statistics::slow_log::cut;
 use annulus_store::Store;
+
+/// How long the other nodes of a cluster can find a script that was sent with EVAL.
+const EVALUATED_SCRIPT_LIFETIME: Duration = Duration::from_secs(3600);
+
+/// A worker offers so many bytes of such scripts in that time, and at most this share of the memory limit.
+const EVALUATED_SCRIPT_BYTES_MAX: u64 = 16 << 20;
+
+/// See [`EVALUATED_SCRIPT_BYTES_MAX`].
+const EVALUATED_SCRIPT_SHARE: u64 = 256;
 
 /// How long the transactions of a worker are advanced in one turn.
 const TURN_MAX: Duration = Duration::from_millis(2);

@@ -6,7 +6,6 @@
 use crate::clients::batching::Outlook;
 use crate::clients::programs::Programs;
 use crate::clients::scans::ClusterScans;
-use crate::config::coordinator::KEYS_BESIDE_OTHERS_MAX;
 use crate::coordinating::operations::Operations;
 use crate::operation::given::Given;
 use crate::operation::key_operation::{KeyOperation, Part};
@@ -31,6 +30,10 @@ use annulus_reactor::connection::ConnectionId;
 use annulus_reactor::net::output::Output;
 use annulus_shared::session::Session;
 use annulus_shared::session::readiness::Until;
+
+/// Maximum number of keys of a command such as MGET that runs beside other requests of its connection. A longer one
+/// waits for them, and they for it.
+const KEYS_BESIDE_OTHERS_MAX: usize = 32;
 
 /// The state of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

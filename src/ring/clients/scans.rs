@@ -18,15 +18,15 @@ use annulus_command::keyspace::scan::{Listing, Needs};
 use annulus_command::{CommandError, Dialect, Reply, Scan, ScanEnd};
 use annulus_core::space::Space;
 use annulus_core::types::{CURSOR_SHIFT, NodeNumber, Timestamp, Version, WallTime};
-use annulus_link::config::link::TICK_INTERVAL;
-use annulus_program::config::work;
+use annulus_link::config::TICK_INTERVAL;
+use annulus_program::config::{DRAWN_FROM, PAGE_KEYS};
 use annulus_protocol::codec::page::{self, encode_list};
 use annulus_protocol::codec::peer::PeerMessage;
 use annulus_protocol::message::peer::{List, OperationId};
 use annulus_reactor::connection::{ConnectionId, Presence};
 use annulus_shared::Shared;
 use annulus_shared::cluster::slots::ListedSlots;
-use annulus_shared::config::work::AFTER_CLOSE;
+use annulus_shared::config::AFTER_CLOSE;
 use annulus_store::Store;
 use annulus_value::budget::Budget;
 
@@ -44,9 +44,9 @@ impl Purpose {
     /// Approximate number of keys per page.
     fn page_keys(&self) -> usize {
         match self {
-            Self::List(listing) => listing.missing().unwrap_or(work::PAGE_KEYS),
+            Self::List(listing) => listing.missing().unwrap_or(PAGE_KEYS),
             Self::Count => 0,
-            Self::Draw { .. } => work::DRAWN_FROM,
+            Self::Draw { .. } => DRAWN_FROM,
         }
     }
 }
@@ -402,7 +402,7 @@ impl ClusterScans {
     ) {
         let Some(task) = self.tasks.get_mut(slot) else { return };
         if page.keys.is_empty() {
-            task.cells_min = (2 * task.cells_min).clamp(1, work::PAGE_KEYS);
+            task.cells_min = (2 * task.cells_min).clamp(1, PAGE_KEYS);
         }
         let next = match &mut task.purpose {
             Purpose::List(listing) => {

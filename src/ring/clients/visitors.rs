@@ -7,16 +7,21 @@ use std::time::Duration;
 
 use slab::Slab;
 
-use crate::config::program::{VISITOR_BYTES_MAX, VISITORS_MAX};
 use crate::coordinating::outbox::Outbox;
 use crate::operation::waiting::Waiting;
-use annulus_cluster::config::link::EXTENSION_MAX;
+use annulus_cluster::config::EXTENSION_MAX;
 use annulus_cluster::coordinator::Coordinator;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, NodeNumber, Timestamp};
-use annulus_link::config::link::TICK_INTERVAL;
+use annulus_link::config::TICK_INTERVAL;
 use annulus_program::transaction::{Placement, ProgramTag};
 use annulus_protocol::message::peer::{ProposalOutcome, ReplicaResult};
+
+/// A home takes no further program while it has so many of other workers, or so many bytes of them.
+const VISITORS_MAX: usize = 16 << 10;
+
+/// See [`VISITORS_MAX`].
+const VISITOR_BYTES_MAX: usize = 16 << 20;
 
 struct Visitor {
     sender: Waiting,

@@ -9,9 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::config::cache::{
-    EVICTIONS_MAX, EVICTIONS_PER_TURN_MAX, PAUSE, ROOM_FACTOR, SHARDS_PER_TURN_MAX, WAIT_MAX, WANTED_FOR,
-};
 use crate::coordinating::outbox::Outbox;
 use crate::operation::key_operation::KeyOperation;
 use crate::operation::waiting::{OwnOperation, Waiting};
@@ -26,6 +23,28 @@ use annulus_core::types::{KeyHash, Level, RequestContext, Timestamp, WallTime};
 use annulus_program::transaction::step::Step;
 use annulus_protocol::message::Condition;
 use annulus_store::{Pressure, Store, Victim};
+
+/// A write needs so many times its size, because other replicas may not have evicted as much yet.
+const ROOM_FACTOR: usize = 2;
+
+/// How long a write waits for the collection of tombstones at most, and then again for room.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Number of keys that one worker evicts at the same time.
+const EVICTIONS_MAX: usize = 1024;
+
+/// Number of evictions that it begins in one turn.
+const EVICTIONS_PER_TURN_MAX: usize = 256;
+
+/// Number of shards after which it looks for no further key in that turn.
+const SHARDS_PER_TURN_MAX: usize = 2048;
+
+/// Pause after an eviction has failed, or no key was found for one.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// How long room is kept for a write or a transaction that was refused for memory. The next attempt of a
+/// transaction may have to be evaluated first.
+const WANTED_FOR: Duration = Duration::from_millis(500);
 
 /// An operation that has not begun, with its own copy of its bytes.
 pub(crate) struct Postponed {

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::config::program::TIME_MAX_TENTHS;
+use crate::config::TIME_MAX_TENTHS;
 use annulus_cluster::view::RoutingView;
-use annulus_command::config::program::TIME_MAX_IN_CLUSTER;
+use annulus_command::config::TIME_MAX_IN_CLUSTER;
 use annulus_core::cells::change::{ChangeInput, OffloadedEvaluation};
 use annulus_core::cells::lock::Lock;
 use annulus_core::types::{Epoch, KeyHash, WallTime};
-use annulus_execute::config::program::STEPS_ON_WORKER_MAX;
+use annulus_execute::config::STEPS_ON_WORKER_MAX;
 use annulus_execute::environment::Node;
 use annulus_machine::clock::Clock;
 use annulus_program::evaluate::Evaluator;

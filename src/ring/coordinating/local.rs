@@ -11,7 +11,7 @@ use crate::serving::lookahead::Lookahead;
 use crate::serving::requests::{LocalReplica, next_message, serve_request};
 use annulus_cluster::coordinator::Effects;
 use annulus_cluster::forwarding::OwnedProposal;
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::types::NodeNumber;
 use annulus_machine::clock::Clock;
 use annulus_protocol::codec::peer::PeerMessage;

@@ -7,11 +7,17 @@
 use crate::coordinating::replica_requests::ReplicaRequests;
 use crate::coordinating::turn::Turn;
 use annulus_cluster::link::{Long, Staged};
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::types::{NodeNumber, Timestamp};
-use annulus_link::config::link::{OUTPUT_BYTES_MAX, OUTPUT_VALUES_MAX};
 use annulus_protocol::codec::peer::{encode_proposal, encode_replica_request};
 use annulus_protocol::message::peer::{OperationId, Proposal, ReplicaRequest, ReplicaTask};
+
+/// Pending output of a link above which further requests for it are refused, in addition to [`OUTPUT_VALUES_MAX`]
+/// values of the maximum length.
+const OUTPUT_BYTES_MAX: usize = 64 << 20;
+
+/// See [`OUTPUT_BYTES_MAX`].
+const OUTPUT_VALUES_MAX: usize = 16;
 
 /// Messages that were not sent yet.
 #[derive(Default)]

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::config::coordinator::READERS_MAX;
 use crate::coordinating::cache::{Cache, ClientWrite, ClusterSize};
 use crate::coordinating::outbox::Outbox;
 use crate::operation::combining::CombinedWrites;
@@ -44,6 +43,9 @@ use annulus_shared::messages::{ToLayout, ToWorker};
 use annulus_shared::saving::until_saved::UntilSaved;
 use annulus_store::{Store, is_long};
 use annulus_value::budget::Budget;
+
+/// Maximum number of requests that share one read.
+const READERS_MAX: usize = 256;
 
 /// The operations of one worker.
 pub(crate) struct Operations {

@@ -18,13 +18,13 @@ use annulus_cluster::coordinator::{
 use annulus_cluster::forwarding::{OwnedProposal, with_worker};
 use annulus_cluster::link::Long;
 use annulus_command::codec::{ChangeReply, Unknown, replies, updates};
-use annulus_command::config::work::BYTES_PER_STEP;
+use annulus_command::config::BYTES_PER_STEP;
 use annulus_command::decide::decide;
 use annulus_command::{CommandError, Reply, Update};
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::notification::{EventList, KeyEvent};
 use annulus_core::types::{KeyHash, NodeNumber, Version};
-use annulus_execute::config::program::STEPS_ON_WORKER_MAX;
+use annulus_execute::config::STEPS_ON_WORKER_MAX;
 use annulus_program::transaction::step::Step;
 use annulus_program::transaction::{self, Ticket};
 use annulus_protocol::codec::peer::{encode_answer, encode_last_acceptance};

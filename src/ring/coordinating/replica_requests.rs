@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use annulus_cluster::config::link::KEPT_BYTES_MAX;
+use annulus_cluster::config::KEPT_BYTES_MAX;
 use annulus_protocol::message::peer::ReplicaRequest;
 
 /// The queue.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use annulus_command::config::work;
+use annulus_command::config::BYTES_PER_STEP;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_store::Shareable;
 use annulus_value::budget::Budget;
@@ -33,7 +33,7 @@ impl Turn {
         if self.worked_bytes == 0 {
             return false;
         }
-        budget.charge(std::mem::take(&mut self.worked_bytes) / work::BYTES_PER_STEP);
+        budget.charge(std::mem::take(&mut self.worked_bytes) / BYTES_PER_STEP);
         budget.is_spent()
     }
 

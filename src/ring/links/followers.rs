@@ -11,12 +11,12 @@ use bytes::Bytes;
 
 use crate::RingWorker;
 use crate::serving::inbound_links::Carrier;
-use annulus_command::config::tracking::WORKER_PREFIXES_MAX;
+use annulus_command::config::WORKER_PREFIXES_MAX;
 use annulus_core::types::Epoch;
 use annulus_execute::tracker::prefixes::Prefixes;
 use annulus_protocol::codec::peer::encode_relayed;
 use annulus_protocol::message::peer::Relayed;
-use annulus_store::config::tracking::CHANGES_BYTES_MAX;
+use annulus_store::config::CHANGES_BYTES_MAX;
 use annulus_store::{Changes, KeyChange};
 
 /// A worker of another node that has asked for reports.

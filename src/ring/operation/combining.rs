@@ -8,17 +8,19 @@
 
 use std::ops::Range;
 
-use crate::config::coordinator::COMBINED_VALUE_BYTES_MAX;
 use crate::operation::key_operation::{KeyOperation, Part};
 use crate::operation::reply_to::ReplyTo;
-use annulus_cluster::config::link::KEPT_BYTES_MAX;
+use annulus_cluster::config::KEPT_BYTES_MAX;
 use annulus_cluster::coordinator::Action;
 use annulus_command::codec::encode;
 use annulus_command::spec::named;
 use annulus_command::{Dialect, Update};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Level, RequestContext, WallTime};
-use annulus_protocol::config::work::CHANGES_PER_ROUND_MAX;
+use annulus_protocol::config::CHANGES_PER_ROUND_MAX;
+
+/// Maximum length of the value of a plain write that is held for that.
+const COMBINED_VALUE_BYTES_MAX: usize = 4 << 10;
 
 /// Number of a connection's latest writes that are searched for one of the same key.
 const LOOKED_AT_MAX: usize = 64;

@@ -13,14 +13,17 @@ use annulus_command::counted::operation_of;
 use annulus_command::owned::OwnedCommand;
 use annulus_command::{Command, Dialect, PerKey};
 use annulus_core::types::{KeyHash, RequestContext, Timestamp, WallTime};
-use annulus_program::config::work::STEPS_PER_KEY;
+use annulus_program::config::STEPS_PER_KEY;
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::RequestBatch;
 use annulus_reactor::connection::Presence;
-use annulus_shared::config::work;
+use annulus_shared::config::AFTER_CLOSE;
 use annulus_store::Store;
 use annulus_value::budget::Budget;
+
+/// Minimum number of keys of a command that are skipped in a turn if they are changed again later in it.
+const PASSED_OVER_MIN: u32 = 64;
 
 /// The set of keys that a command changes.
 #[derive(Default)]
@@ -89,7 +92,7 @@ impl KeyParts {
             passed_over += 1;
             budget.charge(STEPS_PER_KEY);
             // Some progress is made even without a budget.
-            if budget.is_spent() && passed_over >= work::PASSED_OVER_MIN {
+            if budget.is_spent() && passed_over >= PASSED_OVER_MIN {
                 break;
             }
         }
@@ -205,7 +208,7 @@ impl KeptRequest {
     pub(crate) fn is_given_up(&mut self, client: Presence, now: Timestamp) -> bool {
         match client {
             Presence::Waits => false,
-            Presence::Finished => now >= self.closed_since.get_or_insert(now).after(work::AFTER_CLOSE),
+            Presence::Finished => now >= self.closed_since.get_or_insert(now).after(AFTER_CLOSE),
             Presence::Gone => true,
         }
     }

@@ -6,7 +6,6 @@
 
 use std::collections::VecDeque;
 
-use crate::config::coordinator::COMBINING_REQUESTS;
 use crate::operation::multi_key::KeptRequest;
 use crate::operation::reply_to::{KeptReply, OperationResult};
 use crate::operation::window::Window;
@@ -16,12 +15,18 @@ use annulus_protocol::codec::client::BatchWriter;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::message::RequestId;
 use annulus_protocol::metrics::ErrorKind;
-use annulus_reactor::config::buffers::OUTCOME_BYTES_MAX;
 use annulus_reactor::connection::Presence;
 use annulus_reactor::net::output::Output;
-use annulus_shared::config::work::SLOW_ARGUMENT_BYTES_MAX;
+use annulus_shared::config::SLOW_ARGUMENT_BYTES_MAX;
 use annulus_shared::session::readiness::Until;
 use annulus_shared::statistics::slow_log::shown;
+
+/// Maximum length of any outcome without a value. The reply to a batch always has room for one.
+const OUTCOME_BYTES_MAX: usize = 128;
+
+/// For how many requests after a repeated key the writes of a connection are held until the end of the turn, so that
+/// those of one key can be combined.
+const COMBINING_REQUESTS: u32 = 256;
 
 /// The requests in progress, the oldest first.
 #[derive(Default)]

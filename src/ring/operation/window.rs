@@ -3,7 +3,11 @@
 //! Invariant: the size of a value is not known before it is read, so the last replies stand for the next ones. A client
 //! that pipelines reads of large values then waits in its socket, and not in the links that all clients share.
 
-use crate::config::coordinator::{WINDOW_BYTES, WINDOW_FIRST};
+/// Bytes of the replies that one connection may wait for, approximately.
+const WINDOW_BYTES: usize = 1 << 20;
+
+/// Operations that a connection may start before the size of any reply is known.
+const WINDOW_FIRST: usize = 64;
 
 /// The window of a connection.
 pub(crate) struct Window {

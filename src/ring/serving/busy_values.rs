@@ -7,11 +7,11 @@
 
 use std::time::Duration;
 
-use annulus_cluster::config::streaming::{BUSY_FOR, BUSY_VALUE_BYTES_MIN};
+use annulus_cluster::config::{BUSY_FOR, BUSY_VALUE_BYTES_MIN};
 use annulus_cluster::view::RoutingView;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, Timestamp, Token, Version, WallTime};
-use annulus_protocol::config::coordinator::CoordinatorConfig;
+use annulus_protocol::config::CoordinatorConfig;
 use annulus_protocol::message::peer::{Cell, Fetch};
 
 /// The busy value before which the last page for a requester has ended.

@@ -18,7 +18,7 @@ use annulus_cluster::forwarding::OwnedProposal;
 use annulus_cluster::link::Long;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
-use annulus_link::config::link::INBOUND_MAX;
+use annulus_link::config::INBOUND_MAX;
 use annulus_link::{INBOUND, LinkError, PEER_LISTENER};
 use annulus_machine::process::spares_files;
 use annulus_machine::sockets::{Event, Registry, TcpListener};

@@ -2,7 +2,7 @@
 //!
 //! Invariant: all messages are returned in the order in which they were added. Prefetching has no effect on them.
 
-use annulus_cluster::config::link::TOGETHER_MAX;
+use annulus_cluster::config::TOGETHER_MAX;
 use annulus_core::types::KeyHash;
 use annulus_protocol::codec::peer::PeerMessage;
 use annulus_protocol::message::peer::ReplicaTask;

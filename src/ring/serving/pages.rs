@@ -11,11 +11,10 @@ use crate::serving::busy_values::Noted;
 use crate::serving::inbound_links::InboundLinks;
 use crate::serving::requests::LocalReplica;
 use annulus_cluster::background::{Background, Job};
-use annulus_cluster::config::background::QUIET_PAGE_BYTES;
-use annulus_cluster::config::streaming::BUSY_VALUE_BYTES_MIN;
+use annulus_cluster::config::{BUSY_VALUE_BYTES_MIN, QUIET_PAGE_BYTES};
 use annulus_cluster::replica::{Replica, ReplicaRole};
 use annulus_cluster::view::RoutingView;
-use annulus_command::config::turn;
+use annulus_command::config::PAGE_KEYS_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{Epoch, NodeNumber, Timestamp, Token, Version};
@@ -27,7 +26,7 @@ use annulus_protocol::message::peer::{
 };
 use annulus_shared::cluster::ClusterHandle;
 use annulus_store::Store;
-use annulus_store::config::recovery::PAGE_BYTES;
+use annulus_store::config::RECOVERY_PAGE_BYTES;
 
 /// A request for a page, and the link that it came from.
 pub(crate) struct WantedPage {
@@ -119,7 +118,7 @@ fn page_for(
     let mut page = PageWriter::begin(fetch.operation, &mut frame);
     let wants = |token| view.sends(view.own, requester, token);
     let quiet = cluster.background.read(Background::is_quiet);
-    let bytes_max = if quiet { QUIET_PAGE_BYTES } else { PAGE_BYTES };
+    let bytes_max = if quiet { QUIET_PAGE_BYTES } else { RECOVERY_PAGE_BYTES };
     let first = *noted;
     let mut last = None;
     let next = store.bulk().stream_missing(fetch.from, held, wants, |key, cell| {
@@ -144,7 +143,7 @@ fn locks_of(space: Space, holds: impl Fn(Token) -> bool, store: &Store) -> Vec<(
     let mut bytes = 0;
     seeded_bug!(CountPassesLocks => return locks);
     store.replica().for_each_unresolved(|key, cell| {
-        if Space::of(key).0 == space && bytes < PAGE_BYTES && holds(store.hash(key).token()) {
+        if Space::of(key).0 == space && bytes < RECOVERY_PAGE_BYTES && holds(store.hash(key).token()) {
             bytes += key.len() + size_of::<Summary>();
             locks.push((key.to_vec(), cell.summary()));
         }
@@ -162,10 +161,10 @@ pub(crate) fn list(list: &List, holds: impl Fn(Token) -> bool, store: &Store, ou
         locks.iter().for_each(|(key, cell)| listing.push_key(key, &cell.with(&[])));
         return listing.finish_listing(0);
     }
-    let count = (list.count as usize).min(turn::PAGE_KEYS_MAX);
+    let count = (list.count as usize).min(PAGE_KEYS_MAX);
     let page = store.list(list.space.into(), list.cursor, count, holds, |key, cell| {
         listing.push_key(key, &cell);
-        listing.bytes() < PAGE_BYTES
+        listing.bytes() < RECOVERY_PAGE_BYTES
     });
     listing.finish_listing(page.next);
 }

@@ -3,9 +3,9 @@
 //! Invariant: an answer waits only for what its request has changed or seen, so reads of other keys are answered at
 //! once. Without a commit log no answer waits. Answers of a link that breaks are dropped with it.
 
-use annulus_cluster::config::link::ANSWERS_BYTES_HIGH;
+use annulus_cluster::config::ANSWERS_BYTES_HIGH;
 use annulus_cluster::link::{Long, Outgoing};
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_protocol::codec::acknowledgement::AnswerWriter;
 use annulus_protocol::codec::peer::encode_answer;

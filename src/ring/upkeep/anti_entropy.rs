@@ -4,6 +4,7 @@
 //! the budget for background work allows them, unless a replica is crowded.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use crate::coordinating::operations::Operations;
 use crate::operation::key_operation::KeyOperation;
@@ -11,7 +12,7 @@ use crate::operation::waiting::{OwnOperation, Waiting};
 use crate::serving::requests::next_message;
 use annulus_cluster::anti_entropy::{AntiEntropy, RoundOrder, answer, answer_copy};
 use annulus_cluster::background::Job;
-use annulus_cluster::config::anti_entropy::{CROWDED_INTERVAL, DESCRIPTION_INTERVAL, PART_BITS, SOON};
+use annulus_cluster::config::{PART_BITS, SOON};
 use annulus_cluster::coordinator::Action;
 use annulus_cluster::expiry::ExpiryGrace;
 use annulus_cluster::replica::Replica;
@@ -26,6 +27,12 @@ use annulus_shared::cluster::ClusterHandle;
 use annulus_shared::description::describe_rounds;
 use annulus_shared::saving::until_saved::UntilSaved;
 use annulus_store::Store;
+
+/// Pause between two comparisons while a replica is crowded.
+const CROWDED_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Interval at which the description of the sets of replicas is renewed; ten times as often during a comparison.
+const DESCRIPTION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The latest floor that the local clock allows: every operation with a version up to it has ended, and every value
 /// that expired up to it is expired by all clocks.

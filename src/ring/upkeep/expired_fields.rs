@@ -10,11 +10,11 @@ use crate::RingWorker;
 use crate::operation::key_operation::KeyOperation;
 use crate::operation::waiting::Waiting;
 use annulus_cluster::replica::ReplicaRole;
-use annulus_core::config::turn::SWEEP_SLOTS;
+use annulus_core::config::SWEEP_SLOTS;
 use annulus_core::types::{KeyHash, Level, RequestContext, Timestamp, Version, WallTime};
 use annulus_program::Program;
 use annulus_program::transaction::step::Step;
-use annulus_reactor::config::turn::HOUSEKEEPING_INTERVAL;
+use annulus_reactor::config::HOUSEKEEPING_INTERVAL;
 use annulus_store::expiry::expired_fields::{DueHash, DueHashes, Expiring};
 use annulus_store::{Store, Sweeper};
 

@@ -5,12 +5,12 @@
 mod doubted;
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use crate::RingWorker;
-use crate::config::recovery::{LEFTOVER_SHARDS, PAGE_TIMEOUT};
 use crate::coordinating::operations::Operations;
 use annulus_cluster::background::Job;
-use annulus_cluster::config::control::WAIT_LOG_INTERVAL;
+use annulus_cluster::config::WAIT_LOG_INTERVAL;
 use annulus_cluster::coordinator::Effects;
 use annulus_cluster::recovery::{MergedPage, Recovery};
 use annulus_cluster::replica::ReplicaRole;
@@ -28,6 +28,12 @@ use annulus_shared::saving::Doubt;
 use annulus_store::{Shareable, Store};
 
 use doubted::{Doubted, Verdict};
+
+/// How long a page may take before it is requested again.
+const PAGE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Shards of the store in which a worker looks for old cells of the keys that it receives, in one turn.
+const LEFTOVER_SHARDS: usize = 8;
 
 /// A recovery or rebalance in progress.
 pub(crate) struct Recovering {

@@ -5,14 +5,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use crate::config::program::LOOK_PAUSE_PER_LOCK;
 use annulus_core::cells::lock::{AttemptId, Lock};
 use annulus_core::types::{Timestamp, WallTime};
 use annulus_program::transaction::Transactions;
 use annulus_program::transaction::step::attempt_of_record;
 use annulus_protocol::message::peer::Content;
 use annulus_shared::Shared;
+
+/// The pause between two looks for overdue locks is at least this for each lock of the node.
+const LOOK_PAUSE_PER_LOCK: Duration = Duration::from_micros(20);
 
 /// Counts the locks and records, and begins to resolve those that are overdue at `wall`. It does nothing
 /// before `next_look`, so that looking at the locks of a large transaction leaves time to finish it.

@@ -8,6 +8,7 @@ mod traffic;
 mod waits;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use http_body_util::channel::Channel;
 use hyper::body::Bytes;
@@ -20,7 +21,7 @@ use self::traffic::Traffic;
 use super::access::Access;
 use super::debug::slow;
 use super::{Endpoint, health};
-use crate::config::metrics::{WATCH_INTERVAL, WATCHER_TIMEOUT, WATCHERS_MAX};
+use crate::config::WATCHERS_MAX;
 use annulus_core::types::{NodeNumber, Timestamp, ValueType, WallTime};
 use annulus_protocol::message::control::{ControlMessage, CopyState, KeyCopy, SlowEntry};
 use annulus_protocol::message::description::survey::{Culprits, Survey};
@@ -31,12 +32,18 @@ use annulus_protocol::placement::{Placement, replicas};
 use annulus_shared::Shared;
 use annulus_shared::clients::scatter_gather::{Collected, Sought, Wanted, collect, copy_of, search};
 use annulus_shared::cluster::ClusterHandle;
-use annulus_shared::config::metrics::KEYS_SHOWN;
+use annulus_shared::config::KEYS_SHOWN;
 use annulus_shared::description::culprits::own_culprits;
 use annulus_shared::description::survey::{health_of, own_report, survey};
 use annulus_shared::statistics::stall_reasons::StallReason;
 use annulus_shared::statistics::stalls::{Cause, Stall};
 use annulus_worker::queries::info::stats_counters;
+
+/// How often the pages of the console are updated.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a page may take to receive an update before it is closed.
+const WATCHER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One state of the node, as an event for each kind of access.
 #[derive(Default)]

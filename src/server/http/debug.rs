@@ -7,17 +7,21 @@ use std::collections::HashMap;
 
 use serde_json::{Value, json};
 
-use crate::config::metrics::{CELLS_PER_PLACE, PLACES_SAMPLED};
 use annulus_core::space::Space;
 use annulus_core::types::{CURSOR_SHIFT, KeyHash, WallTime};
 use annulus_protocol::message::control::{ControlMessage, SlowEntry};
 use annulus_protocol::metrics::Latencies;
 use annulus_shared::clients::scatter_gather::{Collected, Sought, search};
 use annulus_shared::cluster::ClusterHandle;
-use annulus_shared::config::metrics::KEYS_SHOWN;
-use annulus_shared::config::work::REQUESTS_PER_SAMPLE;
+use annulus_shared::config::{KEYS_SHOWN, REQUESTS_PER_SAMPLE};
 use annulus_shared::statistics::slow_log::cut;
 use annulus_store::{Around, Store};
+
+/// Number of random places of the store at which `/debug` looks for large keys …
+const PLACES_SAMPLED: usize = 64;
+
+/// … and number of keys at each, approximately.
+const CELLS_PER_PLACE: usize = 32;
 
 /// The description of the node, from the merged data of all workers.
 pub(super) fn describe(store: &Store, wall: WallTime, mut collected: Collected) -> Value {

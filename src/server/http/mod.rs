@@ -17,6 +17,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use http_body_util::channel::Channel;
 use http_body_util::{Either, Full};
@@ -38,7 +39,7 @@ use access::{Access, Denied};
 use console::Updates;
 use parking_lot::{Mutex, RwLock};
 
-use crate::config::metrics::{HTTP_CONNECTIONS_MAX, HTTP_HEADER_TIMEOUT};
+use crate::config::HTTP_CONNECTIONS_MAX;
 use annulus_core::space::Space;
 use annulus_machine::clock::Clock;
 use annulus_machine::process::spares_files;
@@ -47,7 +48,10 @@ use annulus_protocol::metrics::Histograms;
 use annulus_protocol::node::{HttpConfig, HttpTokens};
 use annulus_shared::Shared;
 use annulus_shared::clients::scatter_gather::{Wanted, collect};
-use annulus_shared::config::metrics::{COLLECTION_PAUSE, KEYS_SHOWN};
+use annulus_shared::config::{COLLECTION_PAUSE, KEYS_SHOWN};
+
+/// How long a request to the HTTP endpoint may take to arrive.
+const HTTP_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What requests are answered from.
 struct Endpoint {

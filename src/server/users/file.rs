@@ -13,7 +13,7 @@ use std::time::SystemTime;
 use annulus_command::users::{DEFAULT_USER, User};
 use annulus_control::{MetadataFileError, read_metadata};
 use annulus_machine::files::{VALUES, check_format, create_directory};
-use annulus_protocol::config::topology::USERS_BYTES_MAX;
+use annulus_protocol::config::USERS_BYTES_MAX;
 use annulus_protocol::message::consensus::Metadata;
 use annulus_protocol::message::topology::{StoredUser, UserRules, UserTable};
 use annulus_protocol::node::ClusterConfig;

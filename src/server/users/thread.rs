@@ -19,15 +19,18 @@ use annulus_command::users::password::{PasswordHash, Salt};
 use annulus_command::users::{DEFAULT_USER, User};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_machine::clock::Clock;
-use annulus_protocol::config::topology::USERS_MAX;
+use annulus_protocol::config::USERS_MAX;
 use annulus_protocol::message::topology::{Denial, TopologyChange, UserChange, UserRules};
 use annulus_protocol::topology::rules::change_users;
 use annulus_protocol::topology::validate::are_few_users;
+use annulus_reactor::config::MAILBOX_MESSAGES;
 use annulus_shared::Shared;
 use annulus_shared::cluster::events::audit::AuditedChange;
-use annulus_shared::config::users::LOGIN_ANSWERS_MAX;
 use annulus_shared::messages::{Requester, ToControl, ToWorker};
 use annulus_shared::users::registry::{Actor, Audit, Login, UserCommand, UserTask, Users};
+
+/// Maximum number of answers to logins in the mailboxes of the workers, so that other messages still fit.
+const LOGIN_ANSWERS_MAX: usize = MAILBOX_MESSAGES / 2;
 
 /// Interval at which answers are sent again to workers whose mailboxes were full.
 const AGAIN: Duration = Duration::from_millis(5);

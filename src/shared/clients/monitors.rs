@@ -10,7 +10,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
-use annulus_command::config::monitor::{ALL_BACKLOGS_BYTES_MAX, BACKLOG_BYTES_MAX, MONITORS_MAX};
+use annulus_command::config::{BACKLOG_BYTES_MAX, MONITORS_MAX};
+
+/// Bytes of the lines that wait for all monitors of a node, of which each has an equal share.
+const ALL_BACKLOGS_BYTES_MAX: usize = 16 << 20;
 
 /// The lines that wait for a monitor, and the number of those that were dropped behind them.
 #[derive(Default)]

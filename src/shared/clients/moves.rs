@@ -6,17 +6,21 @@
 use std::mem;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crossbeam::atomic::AtomicCell;
 use crossbeam::utils::CachePadded;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::config::balancing::LOAD_AGE_MAX;
+use crate::config::LOAD_INTERVAL;
 use crate::session::Session;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_reactor::net::input::Input;
 use annulus_reactor::net::stream::Stream;
+
+/// A worker that has not told its load for so long stands still, and gets no connection.
+const LOAD_AGE_MAX: Duration = LOAD_INTERVAL.saturating_mul(3);
 
 /// A connection between two requests, which no poll watches.
 pub struct Arrival {

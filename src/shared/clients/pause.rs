@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use annulus_core::types::Timestamp;
 use annulus_machine::log_queue::{AuditRoom, audit_room};
-use annulus_protocol::config::capture::HOLD_INTERVAL;
+use annulus_protocol::config::HOLD_INTERVAL;
 use annulus_protocol::message::trace::Culprit;
 
 /// The requests that wait. The later variant includes the earlier one.

@@ -10,7 +10,7 @@ use crossbeam::queue::ArrayQueue;
 use parking_lot::Mutex;
 
 use crate::cluster::ClusterHandle;
-use crate::config::metrics::{COLLECTION_PAUSE, COLLECTION_TIMEOUT};
+use crate::config::{COLLECTION_PAUSE, COLLECTION_TIMEOUT};
 use crate::messages::{ToControl, ToWorker};
 use crate::session::client_filter::ClientFilter;
 use annulus_core::types::{KeyHash, NodeNumber, ValueType};

@@ -13,9 +13,11 @@ use crossbeam::utils::CachePadded;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::clients::moves::Survey;
-use annulus_command::config::tracking::ALLOCATED_BYTES_MAX;
-use annulus_store::config::tracking::NAME_BYTES;
+use annulus_store::config::CHANGED_NAME_BYTES;
 use annulus_store::{Changes, Store};
+
+/// Memory of the invalidations that wait for one client.
+const ALLOCATED_BYTES_MAX: usize = 1 << 20;
 
 /// The keys that a client must drop from its cache.
 #[derive(Default, Debug)]
@@ -32,7 +34,7 @@ impl Invalidations {
         if self.bytes > ALLOCATED_BYTES_MAX {
             self.add_everything();
         } else if !self.is_everything && self.names.insert(name.clone()) {
-            self.bytes += NAME_BYTES + name.len();
+            self.bytes += CHANGED_NAME_BYTES + name.len();
         }
     }
 

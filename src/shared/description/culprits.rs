@@ -3,12 +3,14 @@
 //! Invariant: it takes a bounded time, because every survey asks for it. Names of keys are cut, and are only text.
 
 use crate::Shared;
-use crate::config::metrics::LOCK_STAYS_MS;
 use crate::statistics::slow_log::cut;
 use annulus_core::space::Space;
 use annulus_core::types::ValueType;
-use annulus_protocol::config::metrics::CULPRITS_SHOWN;
+use annulus_protocol::config::CULPRITS_SHOWN;
 use annulus_protocol::message::description::survey::{AwaitedKey, Culprits, KeyName, LargeKey, StayingLock};
+
+/// A lock is named when it has outlived the deadline of its transaction by so many milliseconds.
+const LOCK_STAYS_MS: u64 = 1000;
 
 fn name_of(key: &[u8]) -> KeyName {
     let (space, name) = Space::of(key);

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use crate::Shared;
 use crate::clients::scatter_gather::{ClusterSearch, Sought};
 use crate::cluster::ClusterHandle;
-use crate::config::metrics::COLLECTION_TIMEOUT;
+use crate::config::COLLECTION_TIMEOUT;
 use crate::description::culprits::own_culprits;
 use crate::description::{describe, own_state};
 use annulus_core::config::Durability;

@@ -5,8 +5,10 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use crate::config::trace::COMMITS_REMEMBERED;
 use annulus_core::types::NodeNumber;
+
+/// Number of the last commits of which a primary remembers whose answer has completed them.
+const COMMITS_REMEMBERED: usize = 64;
 
 const MEMBER_BITS: u32 = u16::BITS;
 

@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use annulus_cluster::mirror::GroupBacklog;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_store::config::store::DOMAINS;
+use annulus_store::config::DOMAINS;
 use annulus_store::{Journal, Records};
 
 /// What the log writer does with the files that it has left.

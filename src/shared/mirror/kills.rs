@@ -10,8 +10,13 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::session::client_filter::ClientFilter;
-use annulus_cluster::config::proxy::{KILL_KEPT_FOR, KILLS_KEPT_MAX};
 use annulus_core::types::Timestamp;
+
+/// How long a member keeps a CLIENT KILL for those who have missed it. One that names a user has no such limit.
+const KILL_KEPT_FOR: Duration = Duration::from_secs(30);
+
+/// Maximum number of kept kills that name a user, and of others.
+const KILLS_KEPT_MAX: usize = 1024;
 
 /// One command.
 pub struct Kill {

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::session::Session;
 use crate::users::password::Account;
 use annulus_command::CommandError;
-use annulus_command::config::work::STEPS_OF_PERMISSION;
+use annulus_command::config::STEPS_OF_PERMISSION;
 use annulus_command::spec::CommandId;
 use annulus_command::users::error::Forbidden;
 use annulus_command::users::{DEFAULT_USER, User, forbidden_of_command};

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use annulus_command::config::program::KEPT_BYTES_MAX;
+use annulus_command::config::KEPT_BYTES_MAX;
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::{CommandId, SELECT};
 use annulus_command::words::Commands;

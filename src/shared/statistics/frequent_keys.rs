@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::config::work::REQUESTS_PER_SAMPLE;
+use crate::config::REQUESTS_PER_SAMPLE;
 use annulus_core::types::{KeyHash, WallTime};
 
 const PLACES: usize = 4096;

@@ -3,8 +3,11 @@
 //! Invariant: every [`REQUESTS_PER_SAMPLE`]th request is sampled, whatever the size of a turn, and only the hash of its
 //! key is kept. So sampling takes a few instructions per turn.
 
-use crate::config::work::{KEY_SAMPLES_MAX, REQUESTS_PER_SAMPLE};
+use crate::config::REQUESTS_PER_SAMPLE;
 use annulus_core::types::KeyHash;
+
+/// Number of sampled requests that each worker keeps.
+const KEY_SAMPLES_MAX: usize = 1024;
 
 /// The latest samples.
 pub struct KeySamples {

@@ -9,9 +9,12 @@ use std::ops::Range;
 
 use parking_lot::Mutex;
 
-use crate::config::trace::{LARGE_WRITE_NS_PER_BYTE, LARGE_WRITES_KEPT};
+use crate::config::LARGE_WRITES_KEPT;
 use annulus_core::types::Timestamp;
 use annulus_protocol::message::trace::Culprit;
+
+/// The longest time that a byte of such a write explains, which is that of a link of a gigabit.
+const LARGE_WRITE_NS_PER_BYTE: u64 = 8;
 
 struct LargeWrite {
     group: u64,

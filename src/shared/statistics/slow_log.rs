@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::ops::Range;
 
-use crate::config::work::{
+use crate::config::{
     SLOW_ARGUMENT_BYTES_MAX, SLOW_ENTRY_ARGUMENTS_MAX, SLOW_ENTRY_BYTES_MAX, SLOW_LOG_BYTES_MAX,
 };
 use annulus_command::Reply;

@@ -10,9 +10,12 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 
-use crate::config::trace::{COUNTER_READING_TIME, COUNTER_READINGS_KEPT};
+use crate::config::COUNTER_READINGS_KEPT;
 use annulus_core::types::Timestamp;
 use annulus_machine::kernel_counters::{CounterFiles, KernelCounters, current_core};
+
+/// The time within which such a reading normally ends.
+const COUNTER_READING_TIME: Duration = Duration::from_millis(10);
 
 /// Why a worker had a stall.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

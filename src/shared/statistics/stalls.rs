@@ -14,12 +14,24 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::cluster::ClusterHandle;
-use crate::config::trace::{
-    DEFERRED_STALL_LISTS, DEFERRED_STALLS_MAX, STALLS_DESCRIBED, STALLS_KEPT, STALLS_OPEN,
-};
 use crate::statistics::stall_reasons::StallReason;
 use annulus_core::types::{NodeNumber, Timestamp, WallTime};
 use annulus_protocol::message::trace::{Culprit, WaitReason, Work};
+
+/// Number of the last stalls of each event to which further waits can be added.
+const STALLS_OPEN: usize = 8;
+
+/// Number of the lists in which reports of stalls wait while the stalls are locked, and the most reports in each.
+const DEFERRED_STALL_LISTS: usize = 4;
+
+/// See [`DEFERRED_STALL_LISTS`].
+const DEFERRED_STALLS_MAX: usize = 1024;
+
+/// Number of the stalls of each kind that a node keeps, as in Redis, and of the worst ones that it describes.
+const STALLS_KEPT: usize = 160;
+
+/// See [`STALLS_KEPT`].
+const STALLS_DESCRIBED: usize = 10;
 
 /// What has taken long.
 #[derive(Clone, PartialEq, Debug)]

@@ -9,9 +9,12 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::config::trace::{READERS_MAX, UNREAD_BYTES_MAX};
+use crate::config::READERS_MAX;
 use annulus_core::types::Timestamp;
 use annulus_protocol::message::trace::{EventKind, TraceRecord};
+
+/// Maximum size of the records that one of them has not taken. A request that is not pipelined adds about 70 bytes.
+const UNREAD_BYTES_MAX: usize = 16 << 20;
 
 /// The encoded records of one reader, which its session owns.
 type Unread = Mutex<Vec<u8>>;

@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::Shared;
-use crate::config::trace::COUNTER_READING_INTERVAL;
+use crate::config::COUNTER_READING_INTERVAL;
 use crate::statistics::turns::Turns;
-use annulus_cluster::config::turn::WATCH_INTERVAL;
+use annulus_cluster::config::WATCH_INTERVAL;
 use annulus_cluster::worker_watch::WorkerWatch;
 use annulus_core::types::Timestamp;
 use annulus_machine::clock::Clock;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
-use crate::config::users::LOGINS_SWEPT_MIN;
+use crate::config::LOGINS_SWEPT_MIN;
 use crate::messages::Requester;
 use crate::users::password::source;
 use crate::users::registry::Login;

@@ -8,19 +8,25 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use ring::hmac;
 use ring::rand::SystemRandom;
 use subtle::ConstantTimeEq;
 
-use annulus_command::config::users::PASSWORDS_MAX;
+use annulus_command::config::PASSWORDS_MAX;
 use annulus_command::users::{DEFAULT_USER, User};
-use annulus_core::config::{
-    PASSWORD_BYTES_MAX, Password, WRONG_PASSWORD_ADDRESSES_MAX, WRONG_PASSWORD_DELAY, WRONG_PASSWORDS_BACKLOG,
-};
+use annulus_core::config::{PASSWORD_BYTES_MAX, Password, WRONG_PASSWORD_DELAY};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
+
+/// Maximum total delay of the replies to wrong passwords from one address. Above it, passwords from that address are
+/// refused unchecked, unless it is a loopback address.
+const WRONG_PASSWORDS_BACKLOG: Duration = Duration::from_secs(10);
+
+/// Maximum number of addresses whose wrong passwords are counted.
+const WRONG_PASSWORD_ADDRESSES_MAX: usize = 4096;
 
 /// The password that clients must send, if there is one. It can be replaced while the node runs.
 pub struct NodePassword(Option<RwLock<Password>>);

@@ -14,11 +14,10 @@ use std::time::Duration;
 use crossbeam::utils::CachePadded;
 use parking_lot::{Mutex, RwLock};
 
-use crate::config::users::{LOG_GROUPED_FOR, WAITING_MAX};
 use crate::messages::Requester;
 use crate::users::login_queue::LoginQueue;
 use crate::users::password::{Account, NodePassword, PasswordKey, WrongPasswords};
-use annulus_command::config::users::LOG_ENTRIES_MAX;
+use annulus_command::config::LOG_ENTRIES_MAX;
 use annulus_command::users::error::Forbidden;
 use annulus_command::users::{DEFAULT_RULES, DEFAULT_USER, User};
 use annulus_command::{CommandError, Dialect};
@@ -33,6 +32,12 @@ use annulus_protocol::message::RequestId;
 use annulus_protocol::message::member::LoggedRefusal;
 use annulus_protocol::message::topology::{StoredUser, UserTable};
 use annulus_reactor::net::limited_log::{LimitedLog, client_name};
+
+/// Maximum number of changes of users that wait for the thread that hashes passwords.
+const WAITING_MAX: usize = 1024;
+
+/// Refusals within this time of an equal one are counted with it.
+const LOG_GROUPED_FOR: Duration = Duration::from_secs(60);
 
 /// All users at one moment.
 pub struct Users {
@@ -411,7 +416,7 @@ impl UserRegistry {
         peer: Option<SocketAddr>,
         client: &str,
     ) {
-        let object = &object[..object.len().min(annulus_command::config::work::QUOTED_BYTES_MAX)];
+        let object = &object[..object.len().min(annulus_command::config::QUOTED_BYTES_MAX)];
         let mut records = self.records.lock();
         let (category, what) = match reason {
             "auth" => ("login", "wrong password".into()),
@@ -556,7 +561,7 @@ impl AuditLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::users::LOGINS_SWEPT_MIN;
+    use crate::config::LOGINS_SWEPT_MIN;
     use annulus_protocol::message::topology::UserRules;
     use annulus_reactor::scheduler::TaskId;
 

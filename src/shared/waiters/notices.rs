@@ -8,10 +8,12 @@ use std::mem;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::blocking::BATCH_BYTES;
 use annulus_core::types::{NodeNumber, Version};
 use annulus_program::transaction::step::Blob;
 use annulus_program::waiter::Waiter;
+
+/// The length at which a batch of notices takes no further one.
+const BATCH_BYTES: usize = 16 << 10;
 
 /// A notice about the waiters of a stored key.
 #[derive(Debug, Serialize, Deserialize)]

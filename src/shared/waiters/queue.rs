@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use super::notices::{Notice, Notices};
-use crate::config::blocking::LEASE;
+use crate::config::LEASE;
 use annulus_command::blocking::WaitQueue;
 use annulus_core::types::{Timestamp, ValueType, Version};
 use annulus_program::transaction::step::Blob;

@@ -10,7 +10,7 @@
 use crate::access::read_shards::ReadShards;
 use crate::access::unlocked::ReadStamps;
 use crate::cell::Cell;
-use crate::config::turn::KEYS_AHEAD;
+use crate::config::KEYS_AHEAD;
 use crate::key_locks::WouldBlock;
 use crate::observe::flags::Observers;
 use crate::table::entry::Entry;

@@ -3,10 +3,19 @@
 //! Invariant: a try gives each cell the same chance, except that random slots find the cells of a shard that is far
 //! larger than chance makes it less often. A try never sleeps on a shard.
 
-use crate::config::store::{COUNTED_STRIPES, DRAW_TRIES_MAX, DRAW_TRIES_PER_RANK, DRAWN_RANKS_MAX};
+use crate::config::COUNTED_STRIPES;
 use crate::{LiveCell, Store, live};
 use annulus_core::space::Space;
 use annulus_core::types::WallTime;
+
+/// If a random key may have to be looked for in more shards, or in more than this and the cells of a shard, …
+const DRAW_TRIES_MAX: usize = 512;
+
+/// … it is drawn by its rank. That takes about as long as so many tries, …
+const DRAW_TRIES_PER_RANK: usize = 32;
+
+/// … and is repeated so often for cells that have expired or have just gone.
+const DRAWN_RANKS_MAX: usize = 4;
 
 impl Store {
     /// Offers random live cells of a space to `take`, until that returns `true`. Returns about how many cells and

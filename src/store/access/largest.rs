@@ -7,8 +7,11 @@
 use std::cmp::Reverse;
 
 use crate::Store;
-use crate::config::store::{LARGE_BYTES_MIN, LARGEST_WALKED_MAX};
+use crate::config::LARGE_BYTES_MIN;
 use annulus_core::types::ValueType;
+
+/// A search for the largest keys ends after so many cells.
+const LARGEST_WALKED_MAX: usize = 200_000;
 
 /// A stored key, with its type and the length of its name and value.
 type LargeCell = (Vec<u8>, ValueType, usize);

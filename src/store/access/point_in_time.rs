@@ -9,14 +9,14 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use crate::cell::Cell;
-use crate::config::capture::{ALLOCATED_BYTES_LEAST, HELD_SHARE};
+use crate::config::{ALLOCATED_BYTES_LEAST, HELD_SHARE};
 use crate::observe::capture::{Capture, CaptureKind, Captures, Names, Overrun, Owed, ShardState, lock, put};
 use crate::observe::flags::Observers;
 use crate::observe::read_sets::{read, write};
 use crate::table::shard::Shard;
 use crate::table::{LockMode, ShardWouldBlock, Table, slept};
 use crate::{CellPage, Store};
-use annulus_core::config::capture::CAPTURES_MAX;
+use annulus_core::config::CAPTURES_MAX;
 use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Stamp};

@@ -3,7 +3,7 @@
 //! A key costs two dependent misses: its slot, and then its cell. So slots are fetched one window before cells. More
 //! than a few windows would leave the cache again before they are used.
 
-use crate::config::turn::KEYS_AHEAD;
+use crate::config::KEYS_AHEAD;
 use crate::{Access, Store};
 use annulus_core::types::KeyHash;
 

@@ -6,14 +6,16 @@
 
 use crate::cell::Cell;
 use crate::cell::peer_cell::describe;
-use crate::config::store::{COUNTED_STRIPES, SHARDS_PER_PAGE};
-use crate::config::work::PASSED_OVER_MAX;
+use crate::config::{COUNTED_STRIPES, SHARDS_PER_PAGE};
 use crate::table::{Access, LockMode, ShardGuards};
 use crate::{LiveCell, Store, is_live};
 use annulus_core::cells::cell::Cell as PeerCell;
 use annulus_core::space::{IMPORT_KEY, Spaces};
 use annulus_core::types::{CURSOR_SHIFT, Token, WallTime};
 use annulus_value::hash::times;
+
+/// Maximum number of cells that a page skips, approximately.
+const PASSED_OVER_MAX: usize = 16 << 10;
 
 const CURSOR_END: u64 = 1 << (u64::BITS - CURSOR_SHIFT);
 

@@ -16,9 +16,14 @@ use bytes::{Bytes, BytesMut};
 
 use crate::allocation::pages::discard;
 use crate::allocation::slabs;
-use crate::config::purge::{KEPT_BUFFER_BYTES_MAX, KEPT_BUFFER_SHARE};
 use annulus_core::cell_size::size_class_bytes;
 use annulus_core::unpoisoned::Unpoisoned;
+
+/// In another program's process, buffers of long values are kept for reuse up to the memory limit divided by this, …
+const KEPT_BUFFER_SHARE: u64 = 32;
+
+/// … but at most so many bytes for each store.
+const KEPT_BUFFER_BYTES_MAX: u64 = 8 << 20;
 
 /// The bytes that the buffers may have: the sum of what each guest allows. It is 0 only if there is no guest.
 static KEPT_BYTES_MAX: AtomicUsize = AtomicUsize::new(0);

@@ -7,12 +7,22 @@
 
 use std::ptr::{NonNull, null_mut};
 use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
 
 use crate::allocation::pages::discard;
-use crate::config::purge::{RETIRED_BYTES_KEPT, RETIRED_FOR, RETIRED_MAX};
-use crate::config::store::SPARE_SHARE;
+use crate::config::SPARE_SHARE;
 use annulus_core::types::Timestamp;
 use annulus_core::unpoisoned::Unpoisoned;
+
+/// Number of freed mappings that wait to be reused or released. If there are more, the thread that frees one
+/// releases the shortest.
+const RETIRED_MAX: usize = 64;
+
+/// So many bytes of them are kept for reuse, …
+const RETIRED_BYTES_KEPT: usize = 48 << 20;
+
+/// … each for this long.
+const RETIRED_FOR: Duration = Duration::from_millis(500);
 
 /// The length of every mapping is a multiple of this, so that the kernel can move whole page tables. It is also the
 /// size of the smallest allocation that gets a mapping.

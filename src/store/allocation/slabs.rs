@@ -28,12 +28,24 @@ use crossbeam::utils::CachePadded;
 use crate::allocation::domain::own_domain;
 use crate::allocation::guest::has_guest;
 use crate::allocation::pages::discard;
-use crate::config::defragmentation::SPARSE_SHARE;
-use crate::config::store::{DOMAINS, IDLE_SLAB_BYTES_MAX, LONG_BLOCK_DOMAINS, SHORT_BLOCK_BYTES_MAX};
+use crate::config::DOMAINS;
 use annulus_core::cell_size::{
     SIZE_CLASSES, SLAB_BLOCK_BYTES_MAX, SMALL_BLOCK_BYTES_MAX, size_class, size_class_bytes,
 };
 use annulus_core::unpoisoned::Unpoisoned;
+
+/// A slab is sparse if its holes are at least its touched bytes divided by this.
+const SPARSE_SHARE: u32 = 10;
+
+/// Longer blocks than this come from only [`LONG_BLOCK_DOMAINS`]. Each domain has a partly used slab for each of their
+/// many size classes, and to fill such a block takes much longer than to allocate it.
+const SHORT_BLOCK_BYTES_MAX: usize = 512;
+
+/// See [`SHORT_BLOCK_BYTES_MAX`].
+const LONG_BLOCK_DOMAINS: usize = 4;
+
+/// Bytes of the empty slabs of each size that are kept for reuse.
+const IDLE_SLAB_BYTES_MAX: usize = 4 << 20;
 
 const SMALL_SLAB_BYTES: usize = 64 << 10;
 const LARGE_SLAB_BYTES: usize = 512 << 10;
@@ -768,7 +780,7 @@ fn collapse_next_of(pool: &Pool, from: usize) -> Option<usize> {
     #[cfg(all(target_os = "linux", not(miri)))]
     // SAFETY: the call changes physical pages, and neither addresses nor contents. A failure leaves them as they are.
     unsafe {
-        libc::madvise(start.cast(), SPAN_BYTES, annulus_core::config::huge_pages::MADV_COLLAPSE);
+        libc::madvise(start.cast(), SPAN_BYTES, annulus_core::config::MADV_COLLAPSE);
     }
     let _ = start;
     Some(span + 1)

@@ -3,12 +3,14 @@
 use crate::bulk::pages::BulkReader;
 use crate::cell::Cell;
 use crate::cell::peer_cell::describe;
-use crate::config::mirror::DIGESTED_BYTES;
 use crate::replica::compare::hash_of;
 use crate::{CellPage, Records};
 use annulus_core::encoding::record::Record;
 use annulus_core::types::{KeyHash, Token, TokenSpan};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// A digest covers the length of a value, and so many bytes at each of its ends.
+const DIGESTED_BYTES: usize = 2 << 10;
 
 fn and_cell(digest: u64, token: Token, cell: &Cell) -> u64 {
     let value = cell.value();

@@ -6,17 +6,25 @@
 
 use crate::cell::peer_cell::describe;
 use crate::cell::{Cell, CellRef};
-use crate::config::recovery::PAGE_BYTES;
-use crate::config::store::SHARDS_PER_PAGE;
-use crate::config::streaming::{DIGESTED_CELLS_MAX, DIGESTED_SPAN_BYTES, PAGE_CELLS_MAX};
+use crate::config::{RECOVERY_PAGE_BYTES, SHARDS_PER_PAGE};
 use crate::replica::compare::hash_of;
 use crate::{CellPage, Store};
 use annulus_core::cells::cell::Cell as PeerCell;
 use annulus_core::cells::ranges::SpanDigest;
-use annulus_core::config::streaming::SPAN_DIGESTS_MAX;
+use annulus_core::config::SPAN_DIGESTS_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, ValueType, Version};
+
+/// Bytes of keys and values that one digest covers, approximately. It takes 16 bytes itself, and if one of its cells
+/// differs, all are sent.
+const DIGESTED_SPAN_BYTES: usize = 2 << 10;
+
+/// Cells that the sender of a request looks at, approximately …
+const DIGESTED_CELLS_MAX: usize = 4 << 10;
+
+/// … and those that a source looks at for a page.
+const PAGE_CELLS_MAX: usize = 4 * DIGESTED_CELLS_MAX;
 
 /// The end of the ring.
 const LAST: Token = Token(u64::MAX);
@@ -134,7 +142,7 @@ impl BulkReader<'_> {
                     place = place_of(token);
                     span_bytes = 0;
                 }
-                let has_room = differing_bytes + span_bytes < PAGE_BYTES;
+                let has_room = differing_bytes + span_bytes < RECOVERY_PAGE_BYTES;
                 digests[place] = and_cell(digests[place], token, cell);
                 span_bytes += cell.key().len() + describe(cell).value().len();
                 has_room

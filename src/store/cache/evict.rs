@@ -14,14 +14,22 @@ use crossbeam::utils::CachePadded;
 
 use crate::allocation::domain::own_domain;
 use crate::cache::eviction_credits::EvictionCredits;
-use crate::config::cache::{EVICTED_AHEAD_BYTES_MAX, EVICTED_AHEAD_SHARE};
-use crate::config::store::{BLOCKED_SAMPLES_MAX, DOMAINS, LUMP_BYTES};
+use crate::config::{DOMAINS, LUMP_BYTES};
 use crate::memory::{Exchange, Memory, OutOfMemory};
 use crate::table::{Evictable, LockMode, Search, ShardWouldBlock, Table, sample_number};
 use annulus_core::cells::Source;
 use annulus_core::config::Eviction;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Version};
+
+/// A write at the limit makes room for the next ones of its thread too: the limit divided by this, …
+const EVICTED_AHEAD_SHARE: u64 = 4096;
+
+/// … and at most so many bytes. Until that is used up, the thread writes no cache line that others use for evictions.
+const EVICTED_AHEAD_BYTES_MAX: u64 = 4 << 10;
+
+/// An eviction is blocked after so many searches in a row that have met locked shards and found nothing.
+const BLOCKED_SAMPLES_MAX: u32 = 8;
 
 /// One write makes room for at most the limit divided by this, so that it does not remove most other keys.
 pub(crate) const WRITE_SHARE_MAX: i64 = 4;

@@ -9,13 +9,7 @@ use crate::Store;
 use crate::cache::evict::Evictor;
 use crate::cache::evict::{Pressure, Unstored, Victim, WRITE_SHARE_MAX};
 use crate::cell::Cell;
-use crate::config::anti_entropy::CROWDED_SHARE;
-use crate::config::cache::{
-    CLOSE_HEADROOM_BYTES, CLOSE_HEADROOM_SHARE, DEAD_PERCENT_MAX, HEADROOM_SHARE, PACED_ABOVE_PERCENT,
-    PACED_UP_TO_PERCENT, RESERVED_PERCENT_MAX, SHOWN_FOREIGN_READ_INTERVAL, SHOWN_READ_INTERVAL, SHOWN_USES,
-    WAITS_BELOW_PERCENT,
-};
-use crate::config::store::EVICTED_ON_WORKER_BYTES_MAX;
+use crate::config::{DEAD_PERCENT_MAX, PACED_UP_TO_PERCENT, RESERVED_PERCENT_MAX};
 use crate::expiry::reclaim::Otherwise;
 use crate::memory::{Exchange, OutOfMemory};
 use crate::observe::flags::Observers;
@@ -26,6 +20,36 @@ use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::Source;
 use annulus_core::config::Eviction;
 use annulus_core::types::KeyHash;
+
+/// A node is crowded if its dead cells take more than their limit divided by this.
+const CROWDED_SHARE: u64 = 4;
+
+/// In a cluster, one of so many reads of a much used key at level `one` is shown to the other replicas, …
+const SHOWN_READ_INTERVAL: u32 = 32;
+
+/// … and one of so many of a key that this node does not hold.
+const SHOWN_FOREIGN_READ_INTERVAL: u32 = 4;
+
+/// A read at quorum is shown to all replicas while its key has fewer uses than this.
+const SHOWN_USES: u8 = 3;
+
+/// In a cluster, keys are evicted while less than this share of the limit of values is free, as its divisor.
+const HEADROOM_SHARE: i64 = 10;
+
+/// If each node has all keys, writes wait wherever they arrive, so less is enough: this share, and so many bytes.
+const CLOSE_HEADROOM_SHARE: i64 = 256;
+
+/// See [`CLOSE_HEADROOM_SHARE`].
+const CLOSE_HEADROOM_BYTES: i64 = 512 << 10;
+
+/// Writes wait that would leave less than this percentage of that room.
+const WAITS_BELOW_PERCENT: i64 = 40;
+
+/// Above this percentage of the limit of dead cells, tombstones are made at a pace.
+const PACED_ABOVE_PERCENT: i64 = 30;
+
+/// To evict more bytes than this can take longer than a millisecond.
+const EVICTED_ON_WORKER_BYTES_MAX: usize = 256 << 10;
 
 /// A store as a cache, which evicts keys at its memory limit.
 #[derive(Clone, Copy)]

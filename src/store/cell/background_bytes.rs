@@ -6,7 +6,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::config::capture::FREED_DECAY_SHARE;
+/// Memory that captures, snapshots and copies have freed is not taken for a waste of the allocator at once: each
+/// measurement of the resident memory forgets this fraction of it.
+const FREED_DECAY_SHARE: usize = 128;
 
 #[derive(Default, Debug)]
 struct Total {

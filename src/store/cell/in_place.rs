@@ -12,7 +12,7 @@ use super::{Cell, EDITED, EXPIRES, HEADER_BYTES, Shape, TYPE_SHIFT, Wide};
 use crate::cell::segments::ExternalValue;
 use crate::lock_free::processor::{WORD_BYTES, store_bytes};
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::patch::Difference;
 use annulus_core::types::{ValueType, Version, WallTime};
 use annulus_value::hash::times;

@@ -23,8 +23,7 @@ use bytes::Bytes;
 
 use crate::allocation::guest::recycle_long;
 use crate::cell::background_bytes::{Account, Charge};
-use crate::config::capture::VALUE_SEGMENT_BYTES;
-use crate::config::store::SPARE_SHARE;
+use crate::config::{SPARE_SHARE, VALUE_SEGMENT_BYTES};
 use annulus_core::patch::Difference;
 use annulus_core::unpoisoned::Unpoisoned;
 

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 
 /// The reference-counted bytes, if any, that a borrowed value may be a part of.
 #[derive(Clone, Copy, Default)]

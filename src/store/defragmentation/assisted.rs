@@ -14,13 +14,35 @@ use std::sync::atomic::Ordering;
 
 use super::PassPlanner;
 use crate::allocation::slabs;
-use crate::config::defragmentation::{
-    BLOCKED_PAUSE, HOLE_BYTES_MIN, LIMITED_GROWTH_SHARE, LIMITED_HOLE_SHARE, MEASURING_BYTES_MIN,
-    MEASURING_SHARE, MEASURING_SHARE_IN_PASS, PASS_GROWTH_SHARE, PATIENT_TRIES_MAX, TRIMMING_SHARE,
-};
+use crate::config::{BLOCKED_PAUSE, HOLE_BYTES_MIN};
 use crate::{Chore, Defragmented, Defragmenter, SlabUsage, Store};
 use annulus_core::types::Timestamp;
 use annulus_core::unpoisoned::Unpoisoned;
+
+/// A thread that may sleep skips the rest of a shard only after so many tries, because one cell that stays can keep a
+/// whole slab.
+const PATIENT_TRIES_MAX: u32 = 256;
+
+/// Where writers help with the passes, the memory limit divided by this takes the place of `HOLE_SHARE`, …
+const LIMITED_HOLE_SHARE: u64 = 12;
+
+/// … and the limit divided by this that of `GROWTH_SHARE`.
+const LIMITED_GROWTH_SHARE: u64 = 32;
+
+/// The holes beyond the limit then grow during a pass by at most the limit divided by this, …
+const PASS_GROWTH_SHARE: u64 = 32;
+
+/// … and writers measure the slabs whenever the limit divided by this was freed, …
+const MEASURING_SHARE: u64 = 64;
+
+/// … or by this during a pass, so that each of them helps only for a moment, …
+const MEASURING_SHARE_IN_PASS: u64 = 512;
+
+/// … but at least so many bytes.
+const MEASURING_BYTES_MIN: u64 = 256 << 10;
+
+/// Whenever the limit divided by this was freed, a writer returns the pages that open slabs have from an earlier use.
+const TRIMMING_SHARE: u64 = 16;
 
 /// The passes over a store, which a background thread advances with the help of the writers.
 pub struct AssistedPasses(Mutex<Passes>);

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
-use crate::config::store::{SKIPS_MAX, SLOTS_PER_SKIP};
+use crate::config::{SKIPS_MAX, SLOTS_PER_SKIP};
 use crate::shard_lock::mode::{LockMode, ShardWouldBlock};
 
 /// One thread's sweep over its share of the shards.

@@ -10,7 +10,7 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::config::store::SKIPPED_SHARDS_MAX;
+use crate::config::SKIPPED_SHARDS_MAX;
 use crate::expiry::sweep::Expiry;
 use crate::table::sweeping::Swept;
 use crate::table::{LockMode, ShardWouldBlock};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::cell::{Cell, DeadCellKind};
-use crate::config::store::FREED_AT_ONCE_MAX;
+use crate::config::FREED_AT_ONCE_MAX;
 use crate::expiry::cursor::{Step, Sweeper};
 use crate::memory::Memory;
 use crate::table::spaces::{FlushedBytes, FlushedCells};

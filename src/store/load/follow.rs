@@ -2,7 +2,7 @@
 //!
 //! Invariant: a follower refuses nothing for memory, and its journal gets every change.
 
-use crate::config::turn::SLOTS_AHEAD;
+use crate::config::SLOTS_AHEAD;
 use crate::load::Loading;
 use crate::load::{Followed, Loader, Purpose, RECORD_BYTES_USUAL};
 use crate::lock_free::processor::prefetch;

@@ -18,7 +18,10 @@ use std::time::Instant;
 use crossbeam::utils::CachePadded;
 
 use super::seat::{Lag, PERIOD_STEP, Seat, VACANT};
-use crate::config::retired::{BARRIER_PAUSE, FENCED_PINS, PERIODS_BEFORE_BARRIER};
+use crate::config::{BARRIER_PAUSE, FENCED_PINS};
+
+/// Writers make a barrier for a batch that has waited for so many later ones. Together they stay below `BYTES_MIN`.
+const PERIODS_BEFORE_BARRIER: u64 = 16;
 
 /// The numbers of the last period that has begun, and of the last one that has passed.
 static BEGUN: CachePadded<AtomicU64> = CachePadded::new(AtomicU64::new(0));

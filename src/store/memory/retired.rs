@@ -13,15 +13,21 @@ use crossbeam::utils::CachePadded;
 use crate::allocation::domain::own_domain;
 use crate::allocation::slabs;
 use crate::cell::Cell;
-use crate::config::retired::{
-    BATCH_BYTES, BATCH_ITEMS, BYTES_MAX, BYTES_MIN, FREED_TOGETHER_ITEMS, KEPT_ITEMS_MAX, PURGES_PER_BATCH,
-    SHARE,
+use crate::config::{
+    DOMAINS, KEPT_ITEMS_MAX, RETIRED_BATCH_BYTES, RETIRED_BATCH_ITEMS, RETIRED_BYTES_MAX, RETIRED_BYTES_MIN,
+    RETIRED_SHARE,
 };
-use crate::config::store::DOMAINS;
 use crate::lock_free::grace::{Grace, is_simulated};
 use crate::lock_free::slots::{OwnedView, bytes_of};
 use crate::shard_lock::congestion::{Chore, Congestion};
 use annulus_core::unpoisoned::Unpoisoned;
+
+/// A thread stops freeing when it has returned so many slabs for each batch to the system. The bytes of a batch fill
+/// two slabs, so that keeps up.
+const PURGES_PER_BATCH: u64 = 4;
+
+/// It looks at that number after so many items.
+const FREED_TOGETHER_ITEMS: usize = 16;
 
 /// Memory that a reader may still look at.
 pub(crate) enum Retiree {
@@ -80,7 +86,7 @@ impl Default for Retired {
         Self {
             queues: Default::default(),
             bytes: CachePadded::default(),
-            bytes_max: AtomicUsize::new(BYTES_MAX),
+            bytes_max: AtomicUsize::new(RETIRED_BYTES_MAX),
             measuring_interval_bytes: AtomicUsize::new(0),
             unmeasured_bytes: CachePadded::default(),
             congestion: Congestion::default(),
@@ -97,8 +103,9 @@ fn purges_after(batches: usize) -> u64 {
 impl Retired {
     /// Adapts the bound to a memory limit.
     pub(crate) fn follow_limit(&self, limit_bytes: Option<u64>) {
-        let bytes_max =
-            limit_bytes.map_or(BYTES_MAX, |bytes| (bytes as usize / SHARE).clamp(BYTES_MIN, BYTES_MAX));
+        let bytes_max = limit_bytes.map_or(RETIRED_BYTES_MAX, |bytes| {
+            (bytes as usize / RETIRED_SHARE).clamp(RETIRED_BYTES_MIN, RETIRED_BYTES_MAX)
+        });
         self.bytes_max.store(bytes_max, Ordering::Relaxed);
     }
 
@@ -117,7 +124,7 @@ impl Retired {
         for mut retiree in retirees.drain(..) {
             queue.open = Amount { items: queue.open.items + 1, bytes: queue.open.bytes + retiree.shrink() };
             queue.items.push_back(retiree);
-            if queue.open.items >= BATCH_ITEMS || queue.open.bytes >= BATCH_BYTES {
+            if queue.open.items >= RETIRED_BATCH_ITEMS || queue.open.bytes >= RETIRED_BATCH_BYTES {
                 self.end_batch(&mut queue, *grace.get_or_insert_with(Grace::begin));
                 batches += 1;
             }
@@ -195,8 +202,8 @@ impl Retired {
             }
             let freed = self.free_batches(&mut queue, 1, Grace::try_to_pass, purges_end);
             if queue.items.is_empty() {
-                queue.items.shrink_to(8 * BATCH_ITEMS);
-                queue.batches.shrink_to(BATCH_ITEMS);
+                queue.items.shrink_to(8 * RETIRED_BATCH_ITEMS);
+                queue.batches.shrink_to(RETIRED_BATCH_ITEMS);
             }
             freed
         };
@@ -234,7 +241,7 @@ mod tests {
         std::thread::scope(|scope| {
             let _freeing = retired.queues[0].lock().unwrap();
             scope.spawn(|| {
-                in_domain(0, || retired.add(&mut vec![Retiree::other(BATCH_BYTES, ())]));
+                in_domain(0, || retired.add(&mut vec![Retiree::other(RETIRED_BATCH_BYTES, ())]));
                 done.send(()).unwrap();
             });
             is_done.recv_timeout(Duration::from_secs(20)).expect("the writer waits");

@@ -14,8 +14,11 @@ use crossbeam::utils::CachePadded;
 
 use crate::allocation::domain::own_domain;
 use crate::cell::Cell;
-use crate::config::store::{COUNT_TRIES, COUNTED_STRIPES, DOMAINS};
+use crate::config::{COUNTED_STRIPES, DOMAINS};
 use annulus_core::space::{Space, Spaces};
+
+/// How often DBSIZE tries to count the keys without a lock.
+const COUNT_TRIES: u32 = 16;
 
 /// Numbers of cells.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

@@ -1,8 +1,10 @@
 //! The interface of this folder: the limits of a store, and the memory that it uses.
 
 use crate::Store;
-use crate::config::retired::FREED_BATCHES_MAX;
 use annulus_core::config::Eviction;
+
+/// A step of the periodic work frees about so many batches, which takes less than a millisecond.
+const FREED_BATCHES_MAX: usize = 64;
 
 /// The memory of a store: its limits, what is in use, and the reserve.
 #[derive(Clone, Copy)]

@@ -12,12 +12,15 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
 use crate::cell::Cell;
 use crate::cell::background_bytes::Account;
-use crate::config::capture::{NAME_BYTES, SAVED_PAGE_BYTES};
+use crate::config::SAVED_PAGE_BYTES;
 use crate::observe::cell_page::{CellPage, RECORD_HEAD_BYTES_MAX};
 use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::Stamp;
 use annulus_core::unpoisoned::Unpoisoned;
+
+/// Memory that is charged for a name, in addition to its bytes.
+const NAME_BYTES: usize = 40;
 
 /// What a capture gives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

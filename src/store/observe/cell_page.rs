@@ -15,7 +15,7 @@ use crate::cell::background_bytes::{Account, Charge};
 use crate::cell::peer_cell::describe;
 use crate::cell::segments::ValueReader;
 use crate::cell::sharing::is_long;
-use crate::config::capture::VALUE_SEGMENT_BYTES;
+use crate::config::VALUE_SEGMENT_BYTES;
 use annulus_core::cells::cell::Cell as PeerCell;
 use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};

@@ -11,8 +11,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use crossbeam::utils::CachePadded;
 
 use crate::allocation::domain::own_domain;
-use crate::config::store::DOMAINS;
-use crate::config::tracking::{CHANGES_BYTES_MAX, NAME_BYTES};
+use crate::config::{CHANGED_NAME_BYTES, CHANGES_BYTES_MAX, DOMAINS};
 use annulus_core::space::Space;
 use annulus_core::types::Version;
 use annulus_core::unpoisoned::Unpoisoned;
@@ -40,7 +39,9 @@ pub struct Changes {
 impl Changes {
     /// Adds a change.
     pub fn push(&mut self, KeyChange { name, version, author }: KeyChange<'_>) {
-        if self.is_everything || self.names.len() + self.entries.len() * NAME_BYTES > CHANGES_BYTES_MAX {
+        if self.is_everything
+            || self.names.len() + self.entries.len() * CHANGED_NAME_BYTES > CHANGES_BYTES_MAX
+        {
             return self.push_everything();
         }
         self.names.extend_from_slice(name);
@@ -55,7 +56,7 @@ impl Changes {
     /// Removes all changes, and keeps the memory of so many short ones.
     pub(crate) fn clear(&mut self, kept_max: usize) {
         self.names.clear();
-        self.names.shrink_to(kept_max * NAME_BYTES);
+        self.names.shrink_to(kept_max * CHANGED_NAME_BYTES);
         self.entries.clear();
         self.entries.shrink_to(kept_max);
         self.is_everything = false;

@@ -26,8 +26,7 @@ use crossbeam::utils::CachePadded;
 
 use crate::allocation::domain::own_domain;
 use crate::cell::sharing::{Shareable, is_long};
-use crate::config::durability::{CROWDED_BYTES, UNSAVED_BYTES_MAX};
-use crate::config::store::DOMAINS;
+use crate::config::{CROWDED_BYTES, DOMAINS, UNSAVED_BYTES_MAX};
 use crate::memory::OutOfMemory;
 use crate::observe::flags::{ActiveObservers, Observers};
 use crate::observe::unsaved_keys::UnsavedKeys;

@@ -10,13 +10,21 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuar
 
 use hashbrown::HashTable;
 
-use crate::config::program::{READ_SET_PARTS, READ_SET_PATTERN_STEPS_MAX, READ_SET_PATTERNS_MAX};
 use annulus_core::config::KEY_BYTES_MAX;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::KeyHash;
 use annulus_core::unpoisoned::Unpoisoned;
 use annulus_value::budget::Budget;
 use annulus_value::glob::{Pattern, Search};
+
+/// Number of parts of a read set's set of keys.
+const READ_SET_PARTS: usize = 64;
+
+/// Maximum number of patterns in a read set. A further scan covers its whole database.
+const READ_SET_PATTERNS_MAX: usize = 16;
+
+/// Maximum work to compare a key with such a pattern, in steps.
+const READ_SET_PATTERN_STEPS_MAX: u64 = 10_000;
 
 /// Names a read set, also after it has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -5,8 +5,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::config::durability::KEY_BUCKETS;
 use annulus_core::types::KeyHash;
+
+/// Number of buckets of keys for which the last unsaved change is known. A read waits for another key's change only if
+/// its bucket has two keys with such changes.
+const KEY_BUCKETS: usize = 1 << 15;
 
 const FINGERPRINT_BITS: u32 = u16::BITS;
 const NAMED_GROUP_MAX: u64 = u64::MAX >> FINGERPRINT_BITS;

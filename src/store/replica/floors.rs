@@ -9,10 +9,12 @@ use std::collections::BTreeMap;
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::config::anti_entropy::FLOORS_MAX;
 use annulus_core::cells::ranges::CollectionFloor;
 use annulus_core::types::{Stamp, Token, TokenSpan};
 use annulus_core::unpoisoned::Unpoisoned;
+
+/// Neighbouring parts of the ring with different floors. A ring has fewer; beyond this, no floor is raised.
+const FLOORS_MAX: usize = 1 << 20;
 
 /// Marks that tokens have different floors.
 const MIXED: u64 = u64::MAX;

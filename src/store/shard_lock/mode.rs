@@ -5,7 +5,15 @@
 
 use std::cell::Cell;
 
-use crate::config::store::{LOCK_TRIES, LOCK_TRIES_PER_TURN, PAUSES_PER_LOCK_TRY};
+/// An event loop tries the lock of a shard so often, with so many pauses of the processor in between: for about 20
+/// microseconds, which is longer than most commands hold it.
+const LOCK_TRIES: u32 = 64;
+
+/// See [`LOCK_TRIES`].
+const PAUSES_PER_LOCK_TRY: u32 = 8;
+
+/// It repeats so many tries in one turn at most, which take about a millisecond.
+const LOCK_TRIES_PER_TURN: u64 = 3072;
 
 /// What a thread does if another one holds a shard that it needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

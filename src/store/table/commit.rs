@@ -9,13 +9,16 @@ use std::mem::ManuallyDrop;
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::sync::{Arc, Mutex};
 
-use crate::config::retired::{KEPT_ITEMS_MAX, UNDO_PAGE_WORDS};
+use crate::config::KEPT_ITEMS_MAX;
 use crate::lock_free::undo::{Before, SeqLock, Undo};
 use crate::memory::retired::{Retired, Retiree};
 use crate::memory::space_counts::SpaceCounts;
 use crate::observe::changes::{Changes, PendingChanges};
 use annulus_core::types::KeyHash;
 use annulus_core::unpoisoned::Unpoisoned;
+
+/// The size of a page of undo records, in words of 8 bytes. A commit of about 100 short values fits into one.
+const UNDO_PAGE_WORDS: usize = 2 << 10;
 
 /// The parts of a store through which its commits reach other threads.
 pub(crate) struct Outlets {

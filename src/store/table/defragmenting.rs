@@ -9,10 +9,17 @@ use crate::allocation::domain::in_domain;
 use crate::allocation::slabs::{self, IDLE_SLABS_MAX, InUse};
 use crate::allocation::table_blocks::table_destination;
 use crate::cell::relocating::Relocation;
-use crate::config::defragmentation::{STEP_BYTES, STEP_SLOTS, TRIES_MAX};
+use crate::config::DEFRAGMENTING_TRIES_MAX;
 use crate::lock_free::processor::prefetch;
 use crate::lock_free::slots::OwnedView;
 use crate::table::writer::{Exclusive, Writer};
+
+/// Slots that are visited under one lock of a shard, at most.
+const STEP_SLOTS: usize = 64;
+
+/// The lock is also released after this many bytes were moved. Each cell counts as at least a sixteenth of them,
+/// because it may be the last of a slab, whose memory is then returned to the system.
+const STEP_BYTES: usize = 128 << 10;
 
 /// The state of one pass.
 #[derive(Default, Debug)]
@@ -21,7 +28,7 @@ pub struct Defragmenter {
     slot: usize,
     /// Steps in a row that have found a lock taken.
     tries: u32,
-    /// After so many it skips the rest of the shard, but not before [`TRIES_MAX`].
+    /// After so many it skips the rest of the shard, but not before [`DEFRAGMENTING_TRIES_MAX`].
     tries_max: u32,
     /// Number of idle slabs that were purged after the last shard.
     purged: usize,
@@ -78,7 +85,7 @@ impl Table {
             return Defragmented::Partly;
         }
         pass.tries += 1;
-        if pass.tries >= pass.tries_max.max(TRIES_MAX) {
+        if pass.tries >= pass.tries_max.max(DEFRAGMENTING_TRIES_MAX) {
             pass.has_skipped = true;
             pass.leave_shard();
         }

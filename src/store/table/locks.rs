@@ -8,16 +8,19 @@
 
 use std::mem::ManuallyDrop;
 use std::ops::Deref;
+use std::time::Duration;
 
 use dashmap::{RwLock, RwLockReadGuard, RwLockWriteGuard, SharedValue};
 use hashbrown::raw::RawTable;
 
 use super::Table;
-use crate::config::retired::WRITER_PAUSE;
 use crate::shard_lock::mode::{LockMode, ShardWouldBlock};
 use crate::table::commit::Commit;
 use crate::table::shard::Shard;
 use crate::table::writer::{Exclusive, Parts, Writer};
+
+/// How long a writer that may sleep does so at the bound of retired memory, before it looks again.
+const WRITER_PAUSE: Duration = Duration::from_millis(1);
 
 /// What DashMap keeps behind the lock of a shard: a table that stays empty. The cells are reached through the shard's
 /// head, also by readers without the lock.

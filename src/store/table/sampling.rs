@@ -7,7 +7,7 @@
 use super::{LockMode, ShardWouldBlock, Table};
 use crate::cell::Cell;
 use crate::cell::unresolved::is_locked;
-use crate::config::store::SKIPPED_SHARDS_MAX;
+use crate::config::SKIPPED_SHARDS_MAX;
 use crate::lock_free::processor::prefetch;
 use crate::lock_free::slots::WINDOW_PLACES;
 use crate::observe::flags::Fate;

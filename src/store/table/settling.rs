@@ -7,13 +7,23 @@ use std::task::Poll;
 
 use super::{LockMode, Table};
 use crate::allocation::slabs;
-use crate::config::store::{
-    PURGED_SLABS_MAX, SETTLED_BUCKETS_MAX, SETTLED_WAVE_BYTES_MIN, SETTLING_LOOKS, SETTLING_LOOKS_AT_ONCE,
-};
+use crate::config::SETTLING_LOOKS;
 use crate::lock_free::grace::pin;
 use crate::lock_free::slots::View;
 use crate::table::writer::Exclusive;
 use annulus_core::cell_size::SLOT_BYTES;
+
+/// A step looks at so many shards without a break.
+const SETTLING_LOOKS_AT_ONCE: usize = 32;
+
+/// A step ends after tables with so many buckets, which takes less than a millisecond.
+const SETTLED_BUCKETS_MAX: usize = 16 << 10;
+
+/// After tables of so many bytes were settled without a pause, idle slabs are returned to the system, …
+const SETTLED_WAVE_BYTES_MIN: usize = 1 << 20;
+
+/// … so many in each step.
+const PURGED_SLABS_MAX: usize = 32;
 
 /// One thread's way through its share of the shards.
 #[derive(Debug)]

@@ -8,12 +8,14 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::cell::{AGE_UNIT, Cell, CellRef, just_used, with_uses};
-use crate::config::store::SHRINK_BUCKETS_MIN;
 use crate::lock_free::processor::{CACHE_LINE_BYTES, prefetch};
 use crate::lock_free::slots::{
     OwnedView, Published, View, WINDOW_PLACES, WINDOW_SLOTS, buckets_for, bytes_of, table_of,
 };
 use annulus_core::types::KeyHash;
+
+/// A shard with more slots than this shrinks if fewer than 1/16 of them are used.
+const SHRINK_BUCKETS_MIN: usize = 64;
 
 /// Number of cells that a walk over a shard prefetches.
 const WALKED_AHEAD: usize = 8;

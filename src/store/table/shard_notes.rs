@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use crossbeam::utils::CachePadded;
 
-use crate::config::store::LARGE_BYTES_MIN;
+use crate::config::LARGE_BYTES_MIN;
 use crate::memory::space_counts::SpaceCounts;
 use crate::memory::timed_hashes::TimedHashes;
 use annulus_core::types::{Stamp, WallTime};

@@ -10,7 +10,7 @@ use std::sync::atomic::{Ordering, fence};
 
 use super::{LockMode, Locked, ShardGuards, Table};
 use crate::cell::{Cell, CellRef};
-use crate::config::store::FREED_AT_ONCE_MAX;
+use crate::config::FREED_AT_ONCE_MAX;
 use crate::lock_free::grace::Grace;
 use crate::lock_free::processor::prefetch;
 use crate::memory::hollow_bytes;

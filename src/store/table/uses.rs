@@ -13,13 +13,33 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use crossbeam::queue::SegQueue;
 
 use crate::cell::{Cell, USES_MAX};
-use crate::config::cache::{
-    AGED_SAMPLE_INTERVAL, CHOSEN_MAX, OBSERVED_EVENTS, OBSERVED_KEY_INTERVAL, SAMPLE_STEPS_MAX,
-    SAMPLED_CELLS, SAMPLED_UNUSED_MIN, UNUSED_PER_CHOSEN,
-};
 use crate::lock_free::processor::prefetch;
 use crate::table::shard::Found;
 use annulus_core::types::{KeyHash, Version};
+
+/// Number of cells that are compared to choose one that makes room. At least one of so many is kept on probation.
+const SAMPLED_CELLS: u32 = 64;
+
+/// A sample ends early when it has this many cells on probation, …
+const SAMPLED_UNUSED_MIN: u32 = 16;
+
+/// … or when it has any cell and has passed this many shards and other cells.
+const SAMPLE_STEPS_MAX: u32 = 2048;
+
+/// A sample yields one cell to evict for so many on probation, …
+const UNUSED_PER_CHOSEN: u32 = 4;
+
+/// … and at most so many.
+const CHOSEN_MAX: usize = 6;
+
+/// One of so many samples is aged in any case: each key once while the cache replaces its keys 4 to 24 times.
+const AGED_SAMPLE_INTERVAL: u64 = 4 * SAMPLED_CELLS as u64;
+
+/// How often new keys are used is observed for one of so many keys, …
+const OBSERVED_KEY_INTERVAL: u64 = 8;
+
+/// … as an average over about so many of their creations and first uses.
+const OBSERVED_EVENTS: u32 = 64;
 
 /// A share of 1.
 const WHOLE: u32 = 1 << 16;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::config::capture::ALLOCATED_BYTES_LEAST;
+use crate::config::ALLOCATED_BYTES_LEAST;
 use crate::observe::flags::Observers;
 use crate::{Capture, CaptureKind, Overrun};
-use annulus_core::config::capture::CAPTURES_MAX;
+use annulus_core::config::CAPTURES_MAX;
 use annulus_core::encoding::record::Record;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::ValueType;

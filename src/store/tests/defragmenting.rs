@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::{Writer, free_retired, get, store};
-use crate::config::defragmentation::TRIES_MAX;
+use crate::config::DEFRAGMENTING_TRIES_MAX;
 use crate::{Defragmented, Defragmenter, Store};
 use annulus_core::condition::ExpiryChange;
 use annulus_core::types::WallTime;
@@ -104,5 +104,5 @@ fn a_locked_shard_is_skipped() {
     let store = store(2, None);
     Writer::new(&store, 1).put(b"key", b"value").unwrap();
     let (pass, blocked) = store.table.read(store.hash(b"key"), b"key", |_| pass(&store));
-    assert_eq!((pass.has_skipped, blocked), (true, TRIES_MAX));
+    assert_eq!((pass.has_skipped, blocked), (true, DEFRAGMENTING_TRIES_MAX));
 }

@@ -1,7 +1,7 @@
 //! Long values beside their readers: a write copies only what it touches, and what the readers hold is bounded.
 
 use super::*;
-use crate::config::capture::{ALLOCATED_BYTES_LEAST, SAVED_PAGE_BYTES, VALUE_SEGMENT_BYTES};
+use crate::config::{ALLOCATED_BYTES_LEAST, SAVED_PAGE_BYTES, VALUE_SEGMENT_BYTES};
 use crate::{CaptureKind, CellPage, Overrun, Records};
 use annulus_core::encoding::record::Record;
 use annulus_core::space::Spaces;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use super::{Writer, get, store};
-use crate::config::retired::{BATCH_BYTES, BYTES_MIN};
+use crate::config::{RETIRED_BATCH_BYTES, RETIRED_BYTES_MIN};
 use crate::{LiveCell, LockMode, Need, ShardWouldBlock, Store};
 use annulus_core::condition::ExpiryChange;
 use annulus_core::types::WallTime;
@@ -108,7 +108,8 @@ fn writers_wait_at_the_bound_while_a_reader_stands_still() {
     let pinned = store.pin();
     let writes = values.iter().cycle().take(10_000).take_while(|value| put(&value[..])).count();
     assert!(
-        writes < 10_000 && store.memory().retired_bytes() <= (BYTES_MIN + 2 * BATCH_BYTES) as u64,
+        writes < 10_000
+            && store.memory().retired_bytes() <= (RETIRED_BYTES_MIN + 2 * RETIRED_BATCH_BYTES) as u64,
         "{writes}"
     );
     assert!(get(&store, b"key", NOW).is_some(), "reads go on");
@@ -142,7 +143,7 @@ fn recent_keys_settle_once_their_shard_is_quiet() {
 #[cfg(all(target_os = "linux", not(miri)))]
 #[expect(clippy::disallowed_methods, reason = "the rate of barriers is one of real time")]
 fn memory_is_freed_beside_idle_readers_with_at_most_a_hundred_barriers_a_second() {
-    use crate::config::retired::{BARRIER_PAUSE, FENCED_PINS};
+    use crate::config::{BARRIER_PAUSE, FENCED_PINS};
     crate::allow_light_pins(std::time::Instant::now);
     let store = store(2, None);
     let started = std::time::Instant::now();

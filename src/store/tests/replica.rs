@@ -4,7 +4,7 @@ use super::{Writer, get, store};
 use crate::{OutOfMemory, Store, Sweeper};
 use annulus_core::cells::cell::{Cell, Content, Supersession};
 use annulus_core::cells::{Accepted, Cells, Merged, Source, Superseded};
-use annulus_core::config::coordinator::PROMISE_HOLDS_OFF_MS;
+use annulus_core::config::PROMISE_HOLDS_OFF_MS;
 use annulus_core::types::{Stamp, Version, WallTime, WriterId};
 
 const NOW: WallTime = WallTime(50);

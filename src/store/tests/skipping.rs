@@ -3,7 +3,7 @@
 use std::thread::scope;
 
 use super::{Writer, spawn_sleeper, store};
-use crate::config::store::{SKIPS_MAX, SLOTS_PER_SKIP};
+use crate::config::{SKIPS_MAX, SLOTS_PER_SKIP};
 use crate::expiry::expired_fields::Expiring;
 use crate::{Access, LockMode, ShardWouldBlock, Store, Sweeper};
 use annulus_core::condition::ExpiryChange;

@@ -7,8 +7,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::admin::cluster_request::{ClusterRequest, living_members};
 use crate::local::context::Context;
-use annulus_command::config::users::LOG_ENTRIES_MAX;
-use annulus_command::config::work::STEPS_OF_PERMISSION;
+use annulus_command::config::{LOG_ENTRIES_MAX, STEPS_OF_PERMISSION};
 use annulus_command::error::{CommandError, WrongWord, quoted};
 use annulus_command::level::Leveled;
 use annulus_command::spec::{Spec, Subject, entry, find};
@@ -23,7 +22,7 @@ use annulus_core::config::PASSWORD_BYTES_MAX;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
-use annulus_protocol::config::topology::USERS_BYTES_MAX;
+use annulus_protocol::config::USERS_BYTES_MAX;
 use annulus_protocol::message::member::{LoggedRefusal, MemberQuestion};
 use annulus_shared::users::password::Account;
 use annulus_shared::users::registry::UserCommand;

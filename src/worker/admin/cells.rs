@@ -10,7 +10,7 @@ use annulus_core::encoding::record::Record;
 use annulus_core::types::Token;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
-use annulus_protocol::config::durability::PAGE_BYTES;
+use annulus_protocol::config::PAGE_BYTES;
 use annulus_protocol::message::topology::{Topology, UserTable};
 use annulus_store::Records;
 

@@ -18,7 +18,7 @@ use annulus_execute::publishing::ChannelQuery;
 use annulus_program::wait::Unblocking;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::codec::resp::{RespVersion, reply};
-use annulus_protocol::config::work::CLIENT_NAME_BYTES_MAX;
+use annulus_protocol::config::CLIENT_NAME_BYTES_MAX;
 use annulus_shared::clients::pause::Paused;
 use annulus_shared::session::channels::SubscriptionCounts;
 use annulus_shared::session::client_filter::{ClientFilter, FilterUse};

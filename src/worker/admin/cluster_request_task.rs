@@ -27,7 +27,7 @@ use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::task::{Cancellation, Poll, Task};
 use annulus_shared::clients::scatter_gather::{ClusterSearch, Sought};
 use annulus_shared::cluster::events::audit::AuditedChange;
-use annulus_shared::config::metrics::COLLECTION_TIMEOUT;
+use annulus_shared::config::COLLECTION_TIMEOUT;
 use annulus_shared::messages::ToControl;
 use annulus_shared::users::registry::Actor;
 

@@ -13,7 +13,7 @@ use crate::admin::cluster_request::{ClusterRequest, RequestStep, living_members}
 use crate::admin::redis_settings::{self, NO_OR_YES};
 use crate::local::context::Context;
 use crate::queries::query::Query;
-use annulus_cluster::config::mirror::BEAT_INTERVAL;
+use annulus_cluster::config::BEAT_INTERVAL;
 use annulus_command::admin_error::AdminError;
 use annulus_command::error::{
     CommandError, SettingError, WrongWord, check_names, name_pattern, small_letters,
@@ -38,7 +38,7 @@ use annulus_protocol::message::topology::{
     MEMORY_POLICIES, Setting, SharedSetting, SharedSettings, TopologyChange,
 };
 use annulus_protocol::node::{LogLevel, parse_duration, parse_size};
-use annulus_reactor::config::process::other_descriptors;
+use annulus_reactor::config::other_descriptors;
 use annulus_shared::Shared;
 use annulus_shared::addressed::proxying_member;
 use annulus_shared::cluster::ClusterHandle;

@@ -11,7 +11,7 @@ use crate::admin::cluster_request::ClusterRequest;
 use crate::local::context::Context;
 use crate::queries::query::Query;
 use annulus_command::Reply;
-use annulus_command::config::work::STEPS_OF_PERMISSION;
+use annulus_command::config::STEPS_OF_PERMISSION;
 use annulus_command::error::{CommandError, check_names};
 use annulus_command::spec::find;
 use annulus_command::subcommand::{ANY, Arities, Subcommands};
@@ -25,8 +25,7 @@ use annulus_protocol::message::trace::{
 };
 use annulus_shared::Shared;
 use annulus_shared::addressed::proxying_member;
-use annulus_shared::config::trace::READERS_MAX;
-use annulus_shared::config::work::SLOW_ARGUMENT_BYTES_MAX;
+use annulus_shared::config::{READERS_MAX, SLOW_ARGUMENT_BYTES_MAX};
 use annulus_shared::mirror::WorkerRole;
 use annulus_shared::session::Session;
 use annulus_shared::statistics::stalls::{Cause, Series, Stall, Waiting};

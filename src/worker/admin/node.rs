@@ -8,7 +8,7 @@ use annulus_command::error::CommandError;
 use annulus_command::parse::integer;
 use annulus_command::{Reply, string};
 use annulus_core::types::Level;
-use annulus_program::config::work;
+use annulus_program::config::STEPS_PER_ANSWER;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::mirror::MirrorHandle;
@@ -79,7 +79,7 @@ pub(super) fn info(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
         if context.worker.has_all_keys && sections == ["keyspace"] {
             context.worker.shared.store.journal().record_all_seen();
         }
-        context.worker.budget.charge(work::STEPS_PER_ANSWER);
+        context.worker.budget.charge(STEPS_PER_ANSWER);
         context.worker.yields_connection |= context.worker.budget.is_spent();
     } else {
         context.ask(Query::Info { sections, session: context.session.id });

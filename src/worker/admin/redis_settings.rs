@@ -6,9 +6,9 @@
 
 use std::ops::RangeInclusive;
 
-use annulus_command::config::users::LOG_ENTRIES_MAX;
+use annulus_command::config::LOG_ENTRIES_MAX;
 use annulus_protocol::message::settings::row::Unit;
-use annulus_reactor::config::process::CLIENT_KEEPALIVE_AFTER;
+use annulus_reactor::config::CLIENT_KEEPALIVE_AFTER;
 use annulus_shared::Shared;
 
 /// A setting that has no effect.

@@ -7,7 +7,6 @@
 use std::sync::atomic::Ordering;
 
 use crate::admin::cluster_request::ClusterRequest;
-use crate::config::work::SLOW_ENTRIES_REPORTED;
 use crate::local::context::Context;
 use crate::queries::query::Query;
 use annulus_command::admin_error::AdminError;
@@ -17,6 +16,9 @@ use annulus_command::{Reply, string};
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::message::member::MemberQuestion;
 use annulus_shared::addressed::proxying_member;
+
+/// Default number of entries that SLOWLOG GET returns.
+const SLOW_ENTRIES_REPORTED: usize = 10;
 
 const SLOWLOG_HELP: &[&str] = &[
     "SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::local::context::Context;
 use crate::push::channels::task::ChannelTask;
-use annulus_command::config::tracking::CONNECTION_PREFIXES_MAX;
+use annulus_command::config::CONNECTION_PREFIXES_MAX;
 use annulus_command::error::capitals;
 use annulus_command::string::parse_integer;
 use annulus_command::tracking_error::TrackingError;
@@ -15,7 +15,7 @@ use annulus_command::{CommandError, Reply};
 use annulus_execute::publishing::ChannelQuery;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
-use annulus_protocol::config::tracking::PREFIX_BYTES_MAX;
+use annulus_protocol::config::PREFIX_BYTES_MAX;
 use annulus_shared::session::tracking::{Exception, Mode, Tracking, redirection};
 use annulus_shared::session::transaction::Stage;
 

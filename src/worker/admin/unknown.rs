@@ -3,7 +3,7 @@
 //! Invariant: clients pipeline the rest of a transaction without waiting for the reply to MULTI. If that is refused, no
 //! command is carried out until EXEC or DISCARD, so a client that reports a failure has changed nothing.
 
-use annulus_command::config::work::QUOTED_BYTES_MAX;
+use annulus_command::config::QUOTED_BYTES_MAX;
 use annulus_command::error::{WrongWord, quoted};
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::{CommandId, entry};

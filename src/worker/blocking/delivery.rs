@@ -4,7 +4,7 @@
 //! link. If either has no room, the notice is dropped, and the next renewal makes up for it.
 
 use crate::blocking::task::{BlockedCommand, blocked_command};
-use crate::config::blocking::{EXPIRY_INTERVAL, RENEWAL_INTERVAL, RENEWED_MAX};
+use crate::config::{EXPIRY_INTERVAL, RENEWAL_INTERVAL};
 use crate::state::features::Connections;
 use crate::state::layout::{Layout, Tried};
 use annulus_core::seeded_bug::seeded_bug;
@@ -16,6 +16,9 @@ use annulus_program::waiter::Waiter;
 use annulus_reactor::scheduler::TaskId;
 use annulus_shared::messages::ToWorker;
 use annulus_shared::waiters::notices::Notice;
+
+/// Maximum number of waiters in one renewal.
+const RENEWED_MAX: usize = 256;
 
 /// Whether the command of this connection is a blocking one that only waits.
 pub(crate) fn is_blocked_at_rest(connections: &Connections, slot: usize) -> bool {

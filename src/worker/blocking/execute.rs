@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::blocking::task::BlockedCommand;
-use crate::config::blocking::WAITED_KEYS_MAX;
+use crate::config::WAITED_KEYS_MAX;
 use crate::local::context::Context;
 use crate::local::tries::FurtherTries;
 use crate::state::layout::Layout;

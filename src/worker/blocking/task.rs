@@ -12,15 +12,15 @@
 
 use std::mem;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use crate::blocking::delivery::leave;
 use crate::blocking::execute::make_try;
 use crate::clients::connection::record_refusal;
-use crate::config::proxy::LEASE_CHECK_INTERVAL;
 use crate::local::command_task::poll_attempt;
 use crate::local::tries::FurtherTries;
 use crate::state::features::{Connections, Features, TaskContext};
-use annulus_command::config::work;
+use annulus_command::config::STEPS_OF_PERMISSION;
 use annulus_command::spec::entry;
 use annulus_command::users::error::{Forbidden, UserError};
 use annulus_command::users::forbidden_of_command;
@@ -40,6 +40,9 @@ use annulus_shared::session::Session;
 use annulus_shared::statistics::slow_log::excerpt;
 use annulus_shared::users::registry::refused;
 use annulus_value::budget::Budget;
+
+/// How often a blocked client that was passed over looks whether its mux link has a lease again.
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How a command ends: with its reply, with the nil of a timeout, or with an error.
 type Reply = Result<Option<Vec<u8>>, CommandError>;
@@ -276,7 +279,7 @@ fn lacks_lease(worker: &WorkerContext, transport: &Transport) -> bool {
 /// What the user of a session may no longer do of its blocking command.
 fn forbidden(session: &Session, wait: &Wait) -> Option<Forbidden> {
     let level = level_of(session, wait);
-    let budget = &mut Budget::new(work::STEPS_OF_PERMISSION);
+    let budget = &mut Budget::new(STEPS_OF_PERMISSION);
     forbidden_of_command(
         session.restricted_user()?,
         wait.id,

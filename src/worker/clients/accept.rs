@@ -12,7 +12,6 @@ use std::sync::atomic::Ordering;
 use crate::clients::connection::{begin_session, new_connection};
 use crate::clients::trace::begin_trace;
 use crate::state::features::{Connection, Connections};
-use annulus_core::config::LOOPBACK_CONNECTIONS;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_link::mux_link::Transport;
 use annulus_machine::process::spares_files_and_links;
@@ -23,6 +22,9 @@ use annulus_shared::messages::ToWorker;
 use annulus_shared::session::Protocol;
 use annulus_shared::session::binding::Binding;
 use annulus_shared::session::readiness::Readiness;
+
+/// Connections reserved for clients on the node's own machine; at most an eighth of all connections.
+const LOOPBACK_CONNECTIONS: usize = 16;
 
 const REFUSAL: &[u8] = b"-ERR max number of clients reached\r\n";
 

@@ -15,7 +15,7 @@ use annulus_protocol::codec::resp::RespVersion;
 use annulus_protocol::message::RequestId;
 use annulus_protocol::node::Limits;
 use annulus_shared::Shared;
-use annulus_shared::config::work;
+use annulus_shared::config::AFTER_CLOSE;
 use annulus_shared::session::proxied::Credentials;
 use annulus_shared::session::transaction::Stage;
 use annulus_shared::session::{Protocol, Session};
@@ -114,7 +114,7 @@ pub(crate) fn is_late(
     // A client that has closed its sending side may be gone, and its guess would delay the logins of others.
     let abandoned = connection.session.readiness.awaits_login()
         && connection.read_closed
-        && longer(connection.active_at, work::AFTER_CLOSE);
+        && longer(connection.active_at, AFTER_CLOSE);
     // Nothing is read from a client that waits, and it is not idle.
     first_byte_late
         || deaf

@@ -14,12 +14,15 @@ use annulus_execute::replies::log_if_slow;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::metrics::{PendingRequests, Timing};
 use annulus_reactor::connection::{BySession, ConnectionId};
-use annulus_shared::config::work::SLOW_ARGUMENT_BYTES_MAX;
+use annulus_shared::config::SLOW_ARGUMENT_BYTES_MAX;
 use annulus_shared::saving::until_saved::UntilSaved;
 use annulus_shared::session::binding::Binding;
 use annulus_shared::session::readiness::{Readiness, Until};
 use annulus_shared::statistics::slow_log::{disk_note, majority_note, shown};
-use annulus_store::config::durability::PENDING_TURNS_MAX;
+
+/// While the replies of so many turns of connections wait for the disk on one worker, such a connection runs no further
+/// request.
+const PENDING_TURNS_MAX: usize = 4096;
 
 /// Has the replies of a connection wait for what this thread has changed or seen; returns the new entry, if any.
 pub(crate) fn enqueue<'q>(

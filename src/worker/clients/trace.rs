@@ -7,11 +7,16 @@ use std::time::Duration;
 
 use crate::state::features::{Connection, Connections};
 use crate::state::tracer::Tracer;
-use annulus_execute::config::trace::{LONG_TURN_NS_MIN, PUBLISH_INTERVAL};
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::message::trace::{ConnectionStep, TraceRecord};
 use annulus_reactor::connection::{BySession, ConnectionId};
 use annulus_reactor::net::tap::Tap;
+
+/// How often a worker passes its records to the readers.
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The time from which a turn is traced.
+const LONG_TURN_NS_MIN: u64 = 250_000;
 
 /// Whether a connection waits for a command on this node: one that takes several turns, a query, or a blocking one.
 pub(crate) fn has_unfinished(connection: &Connection) -> bool {

@@ -22,7 +22,7 @@ use annulus_execute::worker_context::WorkerContext;
 use annulus_program::Outcome;
 use annulus_reactor::connection::{BySession, Presence};
 use annulus_reactor::task::{Cancellation, Poll, Task};
-use annulus_shared::config::work;
+use annulus_shared::config::AFTER_CLOSE;
 use annulus_shared::session::transaction::Stage;
 use annulus_shared::users::registry::Actor;
 use annulus_store::Store;
@@ -98,7 +98,7 @@ impl CommandTask {
         let now = context.worker.now;
         match context.presence() {
             Presence::Waits => false,
-            Presence::Finished => now >= self.closed_since.get_or_insert(now).after(work::AFTER_CLOSE),
+            Presence::Finished => now >= self.closed_since.get_or_insert(now).after(AFTER_CLOSE),
             Presence::Gone => true,
         }
     }

@@ -9,23 +9,26 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::config::work::{KEYS_ON_WORKER_MAX, STORED_ON_WORKER_BYTES_MAX};
+use crate::config::KEYS_ON_WORKER_MAX;
 use crate::local::context::LocalContext;
-use annulus_command::config::work::BYTES_PER_STEP;
+use annulus_command::config::BYTES_PER_STEP;
 use annulus_command::{CommandError, Dialect, PerKey};
-use annulus_core::config::retired::UNLOCKED_TRIES;
+use annulus_core::config::UNLOCKED_TRIES;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
 use annulus_execute::reads;
 use annulus_execute::rules::Keys;
 use annulus_execute::stop::Stop;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_program::config::work;
+use annulus_program::config::{KEYS_PER_STEP, STEPS_PER_KEY};
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_reactor::net::output::{Output, OutputOffset};
 use annulus_store::access::accessor::Reader;
 use annulus_store::{LiveCell, Need, Store};
+
+/// A helper also runs an MSET of more bytes than this.
+const STORED_ON_WORKER_BYTES_MAX: usize = 2 << 20;
 
 /// Writes the values of MGET, or counts keys.
 struct Found<'a> {
@@ -95,12 +98,12 @@ impl Act {
             }
         };
         bytes += out.waiting_bytes() - before;
-        worker.budget.charge(numbers.len() * work::STEPS_PER_KEY + bytes / BYTES_PER_STEP);
+        worker.budget.charge(numbers.len() * STEPS_PER_KEY + bytes / BYTES_PER_STEP);
         // A command that would block queues for all its keys.
         if !matches!(result, Err(Stop::Retry(_))) {
             hashes.clear();
         }
-        hashes.shrink_to(work::KEYS_PER_STEP);
+        hashes.shrink_to(KEYS_PER_STEP);
         worker.workbench.hashes = hashes;
         result
     }

@@ -10,23 +10,21 @@
 use std::mem;
 use std::sync::Arc;
 use std::task::Waker;
+use std::time::Duration;
 
-use crate::config::program::{
-    OFFLOADED_EVALUATIONS_MAX, SETBACKS_MAX, TRIES_ON_WORKER_MAX, TRYING_ON_WORKER_MAX,
-};
-use crate::config::work::STEPS_PER_LOCKED_SHARD;
+use crate::config::STEPS_PER_LOCKED_SHARD;
 use crate::local::continuation::Continuation;
 use annulus_command::CommandError;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_execute::carry_out::{ExecutionMode, carry_out};
-use annulus_execute::config::program::HELD_KEYS_MAX;
+use annulus_execute::config::HELD_KEYS_MAX;
 use annulus_execute::delegation::Delegated;
 use annulus_execute::snapshot::{Evaluated, ReadSetGuard};
 use annulus_execute::stop::{Obstacle, Stop};
 use annulus_execute::worker_context::WorkerContext;
 use annulus_program::{Outcome, Program};
-use annulus_protocol::config::work::STEPS;
+use annulus_protocol::config::TURN_STEPS;
 use annulus_protocol::message::trace::{Culprit, WaitReason};
 use annulus_reactor::scheduler::commit::CommitState;
 use annulus_reactor::task::Cancellation;
@@ -36,6 +34,19 @@ use annulus_shared::session::transaction::Watches;
 use annulus_store::access::accessor::Precedence;
 use annulus_store::key_locks::{Label, Ticket, WouldBlock};
 use annulus_value::budget::Budget;
+
+/// In so many turns a request tries a shard that is locked. Then a helper waits for the shard, and runs the request.
+const TRIES_ON_WORKER_MAX: u32 = 32;
+
+/// It stops trying after this time too. A try has no place in the shard's queue, and a busy worker has long turns.
+const TRYING_ON_WORKER_MAX: Duration = Duration::from_millis(1);
+
+/// How often a program lets others pass before it goes ahead of them.
+const SETBACKS_MAX: u32 = 2;
+
+/// How often a standalone node evaluates a large program on a helper. If other commands have replaced its keys each
+/// time, it is evaluated under the locks of their shards, so that it ends.
+const OFFLOADED_EVALUATIONS_MAX: u32 = 3;
 
 /// What a command does.
 #[expect(clippy::large_enum_variant, reason = "it is kept in a box")]
@@ -479,7 +490,7 @@ impl FurtherTries {
                 worker.precedence = precedence;
                 if matches!(*work, Work::Continuation(_)) {
                     // The command returns to its worker after a while, where it can be cancelled.
-                    worker.budget = Budget::new(STEPS);
+                    worker.budget = Budget::new(TURN_STEPS);
                 }
                 let tried = match evaluates {
                     true => work.evaluate(worker, &job, is_last),

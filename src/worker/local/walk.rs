@@ -4,10 +4,10 @@
 //! budget is spent. A page of SCAN visits about as many keys as requested. DBSIZE and KEYS see one moment, and so does
 //! RANDOMKEY unless the database is large. No walk shows a key that a woken client has yet to take.
 
-use crate::config::work;
+use crate::config::KEYS_ON_WORKER_MAX;
 use crate::local::context::LocalContext;
 use crate::local::continuation::Continuation;
-use annulus_command::config::work::BYTES_PER_STEP;
+use annulus_command::config::BYTES_PER_STEP;
 use annulus_command::keyspace::scan::{Listing, Needs};
 use annulus_command::{CommandError, Dialect, Reply, Scan};
 use annulus_core::seeded_bug::seeded_bug;
@@ -16,7 +16,7 @@ use annulus_core::types::{Version, WallTime};
 use annulus_execute::replies::write_keys;
 use annulus_execute::stop::Stop;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_program::config::work::{DRAWN_FROM, STEPS_PER_KEY, STEPS_PER_PASSED_OVER};
+use annulus_program::config::{DRAWN_FROM, STEPS_PER_KEY, STEPS_PER_PASSED_OVER};
 use annulus_protocol::codec::resp::reply;
 use annulus_reactor::net::output::Output;
 use annulus_shared::Shared;
@@ -25,6 +25,15 @@ use annulus_store::access::read_shards::ReadShards;
 use annulus_store::key_locks::WouldBlock;
 use annulus_store::{Around, LiveCell, ScannedPage, Scanner};
 use annulus_value::budget::Budget;
+
+/// KEYS copies up to so many bytes of keys before it matches them, and at most half of the limit of all buffers.
+const LISTED_AT_ONCE_BYTES_MAX: usize = 128 << 20;
+
+/// A helper runs KEYS if the names may have more bytes than this.
+const LISTED_ON_WORKER_BYTES_MAX: u64 = 16 << 20;
+
+/// Maximum work of matching a byte of these keys while all shards are locked, in steps.
+const MATCHING_STEPS_PER_BYTE_MAX: u64 = 128;
 
 /// The cost of a page in steps, with the bytes of the keys that were copied.
 fn steps_of(page: &ScannedPage, key_bytes: usize) -> usize {
@@ -53,7 +62,7 @@ impl Continuation for FromStore {
                 Needs::Keys(cursor) if !worker.budget.is_spent() => cursor,
                 Needs::Keys(_) | Needs::Turn => return Err(Stop::NEEDS_TURN),
             };
-            let count = listing.missing().unwrap_or(work::KEYS_ON_WORKER_MAX);
+            let count = listing.missing().unwrap_or(KEYS_ON_WORKER_MAX);
             let mut bytes = 0;
             let now = worker.catch_up();
             let keys = worker.keys_without_rules();
@@ -89,7 +98,7 @@ fn is_long_to_list(Shared { store, limits, .. }: &Shared, space: Space) -> bool 
     let cells = store.counts(space).cells;
     let met = store.len().min(cells * store.len().div_ceil(store.shard_count()));
     let copied_bytes_max = store.memory().used_bytes().min((cells * limits.key_bytes_max) as u64);
-    met > work::KEYS_ON_WORKER_MAX || copied_bytes_max > work::LISTED_ON_WORKER_BYTES_MAX
+    met > KEYS_ON_WORKER_MAX || copied_bytes_max > LISTED_ON_WORKER_BYTES_MAX
 }
 
 /// Adds the keys that a database has at one moment to a listing. It locks one shard at a time, and begins again with
@@ -137,7 +146,7 @@ impl KeyCopy<'_> {
     ) -> Result<Option<usize>, Stop> {
         let Self { shared, budget, space, listing } = self;
         let buffered_bytes_max = shared.limits.buffered_bytes_max * shared.mailboxes.len();
-        let bytes_max = work::LISTED_AT_ONCE_BYTES_MAX.min(buffered_bytes_max / 2);
+        let bytes_max = LISTED_AT_ONCE_BYTES_MAX.min(buffered_bytes_max / 2);
         let mut cursor = 0;
         let mut bytes = 0;
         let mut count = 0;
@@ -159,7 +168,7 @@ impl KeyCopy<'_> {
                 return Ok(Some(count));
             }
             if bytes >= bytes_max {
-                let budget = &mut Budget::new(bytes as u64 * work::MATCHING_STEPS_PER_BYTE_MAX);
+                let budget = &mut Budget::new(bytes as u64 * MATCHING_STEPS_PER_BYTE_MAX);
                 if matches!(listing.resume(budget)?, Needs::Turn) {
                     return Err(CommandError::PatternTooSlow.into());
                 }
@@ -292,7 +301,7 @@ fn count(local: &mut LocalContext<'_>, space: Space) -> Result<(), Stop> {
 }
 
 fn flush(local: &mut LocalContext<'_>, spaces: Spaces) -> Result<(), Stop> {
-    local.worker.leave_if(local.worker.shared.store.len() > work::KEYS_ON_WORKER_MAX)?;
+    local.worker.leave_if(local.worker.shared.store.len() > KEYS_ON_WORKER_MAX)?;
     let now = local.worker.shared.advance_time(local.worker.time);
     let mut garbage = local.worker.keys().accessor.flush(spaces, now)?;
     garbage.free_excess();

@@ -6,7 +6,7 @@ use crate::local::context::Context;
 use crate::local::continuation::Continuation;
 use annulus_execute::stop::{Obstacle, Stop};
 use annulus_execute::worker_context::WorkerContext;
-use annulus_program::config::work::STEPS_PER_KEY;
+use annulus_program::config::STEPS_PER_KEY;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_reactor::net::output::Output;

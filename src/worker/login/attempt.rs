@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use crate::login::task::{LoginTask, count_denial};
 use crate::state::features::Spawn;
 use annulus_command::CommandError;
-use annulus_command::config::users::RULE_BYTES_MAX;
+use annulus_command::config::RULE_BYTES_MAX;
 use annulus_command::users::DEFAULT_USER;
 use annulus_core::config::PASSWORD_BYTES_MAX;
 use annulus_execute::worker_context::WorkerContext;

@@ -12,7 +12,7 @@ use crate::clients::task_context::{reply_plainly, requester_of};
 use crate::login::greeting::answer_login;
 use crate::state::features::{Connections, Features, TaskContext};
 use annulus_command::CommandError;
-use annulus_command::config::work;
+use annulus_command::config::QUOTED_BYTES_MAX;
 use annulus_command::error::quoted;
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
@@ -90,7 +90,7 @@ impl Task<Features> for LoginTask {
             },
             Self::Denied { at, user, reply, error } => {
                 if let (Some(user), Some(connection)) = (user.take(), context.connection()) {
-                    let user = String::from_utf8_lossy(quoted(&user, work::QUOTED_BYTES_MAX));
+                    let user = String::from_utf8_lossy(quoted(&user, QUOTED_BYTES_MAX));
                     record_refusal(connection, context.worker, &user, ("auth", b"AUTH"));
                 }
                 match context.worker.now < *at {

@@ -18,13 +18,15 @@ use annulus_core::types::{Level, WallTime};
 use annulus_execute::replies::fail;
 use annulus_execute::stop::{Obstacle, Stop};
 use annulus_execute::worker_context::WorkerContext;
-use annulus_program::config::work;
+use annulus_program::config::STEPS_PER_KEY;
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::client::BatchWriter;
 use annulus_protocol::message::{Envelope, Request, RequestBatch, RequestId};
 use annulus_reactor::net::output::{Output, OutputOffset};
 use annulus_store::access::accessor::Precedence;
-use annulus_store::config::turn::BATCH_KEYS_AHEAD;
+
+/// Number of keys of a native batch whose cells are prefetched.
+const BATCH_KEYS_AHEAD: usize = 32;
 
 /// The incomplete response to a batch.
 struct Answer {
@@ -74,7 +76,7 @@ impl Answer {
                 if requests.rest().count() == 0 || worker.budget.is_spent() || self.unfinished.is_some() {
                     return requests.rest();
                 }
-                worker.budget.charge(work::STEPS_PER_KEY);
+                worker.budget.charge(STEPS_PER_KEY);
                 let frames = requests.rest().frames;
                 match requests.next() {
                     Some(Ok(envelope)) => self.add(worker, out, &envelope, frames),

@@ -13,7 +13,7 @@ use crate::clients::accept::{connections_max_for, host_of};
 use crate::clients::connection::{new_connection, refuse_connection};
 use crate::clients::killing::has_escaped_kill;
 use crate::clients::trace::begin_trace;
-use crate::config::proxy::ENDING_MAX;
+use crate::config::ENDING_MAX;
 use crate::proxy::kills::{catch_up_on_kills, last_answered_kill};
 use crate::proxy::resuming::resume_session;
 use crate::proxy::sessions::{continue_proxied, knows_user};

@@ -8,7 +8,7 @@ use crate::clients::commit_waits::record_wait_for_member;
 use crate::clients::saving::{release_output, release_until};
 use crate::state::confirming::{Confirming, ForAll};
 use crate::state::features::Connections;
-use annulus_cluster::config::mirror::PACED_DELAY_MAX;
+use annulus_cluster::config::PACED_DELAY_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Timestamp};
 use annulus_execute::worker_context::WorkerContext;

@@ -8,24 +8,35 @@
 use std::io::{ErrorKind, IoSlice, Write};
 use std::mem;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use crate::config::proxy::{ENDING_INTERVAL, ENDING_MAX, ENDING_SILENCE, MUX_LINK_SILENCE};
+use crate::config::ENDING_MAX;
 use crate::proxy::handing_back::hold_returned;
 use crate::state::features::{Connection, Connections};
 use crate::state::proxy_meter::ProxyMeter;
 use crate::state::proxying::{HandBack, MuxLink, Proxy, Proxying, Sending, Side, Upstream};
-use annulus_cluster::config::proxy::SHORT_WRITE_BYTES_MAX;
+use annulus_cluster::config::SHORT_WRITE_BYTES_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_link::mux_link::Transport;
 use annulus_machine::sockets::Event;
 use annulus_protocol::message::trace::ConnectionStep;
-use annulus_reactor::config::turn::WRITTEN_BYTES;
+use annulus_reactor::config::WRITTEN_BYTES;
 use annulus_reactor::connection::{BySession, Received};
 use annulus_reactor::net::input::Input;
 use annulus_shared::mirror::{PrimaryAddress, WorkerRole};
 use annulus_shared::session::readiness::Readiness;
+
+/// A former primary's replies are forwarded until it closes the connection, or has been silent for this long.
+const ENDING_SILENCE: Duration = Duration::from_millis(50);
+
+/// A former primary's replies are forwarded until its mux link has been silent for this long, which outlasts the gap
+/// between two probes and a lost packet.
+const MUX_LINK_SILENCE: Duration = Duration::from_millis(700);
+
+/// How often a worker checks whether a former primary has fallen silent.
+const ENDING_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Upstream {
     pub(super) fn new(

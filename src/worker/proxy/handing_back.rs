@@ -14,7 +14,7 @@ use std::time::Duration;
 use crate::blocking::delivery::is_blocked_at_rest;
 use crate::blocking::moving::take_wait;
 use crate::clients::connection::leave_features;
-use crate::config::proxy::{BULKY_SESSION_BYTES, BULKY_SESSIONS_BYTES_MAX};
+use crate::config::BULKY_SESSION_BYTES;
 use crate::proxy::forwarding::forward_replies;
 use crate::proxy::sessions::encode_proxied;
 use crate::push::monitor::send_last_monitor_lines;
@@ -33,6 +33,9 @@ use annulus_shared::session::binding::Binding;
 use annulus_shared::session::moved::MovedSession;
 use annulus_shared::session::readiness::Readiness;
 use annulus_shared::session::transaction::Stage;
+
+/// A worker hands back bulky sessions of at most so many bytes in all, because it copies them in one turn.
+const BULKY_SESSIONS_BYTES_MAX: usize = 32 << 20;
 
 /// Hands back the sessions of this term that can leave, and closes those that cannot move. The worker `is_quiet` if
 /// it will change and publish nothing more. Returns whether any session is left.

@@ -3,13 +3,17 @@
 //! Invariant: such a command gets no reply, and its connection is closed behind the replies to its earlier commands.
 //! Scripts and large commands are cancelled first, so that the commands which have waited for their keys still end.
 
+use std::time::Duration;
+
 use crate::clients::killing::cut_off;
-use crate::config::proxy::LARGE_COMMAND_WAIT_MAX;
 use crate::state::features::{Connections, Running};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_shared::session::readiness::Readiness;
 use annulus_shared::session::transaction::Stage;
+
+/// A primary that hands over cancels the scripts and large commands that still run after this time.
+const LARGE_COMMAND_WAIT_MAX: Duration = Duration::from_millis(400);
 
 /// Cancels the commands that have had their time, on a primary that hands over.
 pub(super) fn end_late_commands(connections: &mut Connections, worker: &mut WorkerContext) {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::clients::killing::list_clients;
-use crate::config::proxy::KILL_WAIT_MAX;
+use crate::config::KILL_WAIT_MAX;
 use crate::state::features::Connections;
 use crate::state::proxying::Side;
 use annulus_execute::worker_context::WorkerContext;

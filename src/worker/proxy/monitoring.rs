@@ -9,7 +9,7 @@ use std::mem;
 use crate::push::monitor::show_line;
 use crate::state::features::Connections;
 use crate::state::proxying::Side;
-use annulus_cluster::config::proxy::MUX_LINK_QUEUED_BYTES_HIGH;
+use annulus_cluster::config::MUX_LINK_QUEUED_BYTES_HIGH;
 use annulus_command::monitor::{Origin, write_gap};
 use annulus_core::space::Space;
 use annulus_execute::worker_context::WorkerContext;

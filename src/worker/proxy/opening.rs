@@ -18,7 +18,7 @@ use annulus_cluster::link::GrantedLease;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_link::config::link::HANDSHAKE_TIMEOUT;
+use annulus_link::config::HANDSHAKE_TIMEOUT;
 use annulus_link::mux_link::Transport;
 use annulus_link::{LinkError, Wire};
 use annulus_machine::process::spares_files_and_links;

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use super::waiting::wait_max;
 use crate::blocking::moving::resume_wait;
-use crate::config::proxy::{ADOPTION_INTERVAL, BULKY_SESSION_BYTES};
+use crate::config::{ADOPTION_INTERVAL, BULKY_SESSION_BYTES};
 use crate::proxy::opening::is_admitted;
 use crate::proxy::sessions::{continue_proxied, knows_user};
 use crate::push::tracking::moving::resume_recipient;
 use crate::state::features::Connections;
 use crate::state::proxying::{Proxying, Side, Upstream};
-use annulus_cluster::config::mirror::DRAIN_MAX;
+use annulus_cluster::config::DRAIN_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_execute::worker_context::WorkerContext;

@@ -6,7 +6,7 @@
 use crate::blocking::delivery::wake_all_blocked;
 use crate::clients::moving::take_arrivals;
 use crate::clients::users::release_held_back;
-use crate::config::proxy::ADOPTION_INTERVAL;
+use crate::config::ADOPTION_INTERVAL;
 use crate::proxy::forwarding::{end_proxying, poll_ending};
 use crate::proxy::handing_back::hand_back;
 use crate::proxy::kills::catch_up_on_kills;

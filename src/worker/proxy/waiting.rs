@@ -8,7 +8,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::config::proxy::{REFUSAL_PERIOD, WAIT_MIN};
+use crate::config::PRIMARY_WAIT_MIN;
 use crate::proxy::handing_back::{can_move, detach};
 use crate::proxy::opening::pass_on_mux_link;
 use crate::state::features::{Connections, Features, TaskContext};
@@ -21,11 +21,15 @@ use annulus_shared::Shared;
 use annulus_shared::mirror::WorkerRole;
 use annulus_shared::session::binding::Binding;
 
+/// After a vain wait for a primary, the connection's further requests are refused at once for this time, unless a
+/// primary appears.
+const REFUSAL_PERIOD: Duration = Duration::from_secs(1);
+
 /// How long a request waits for a primary.
 pub(super) fn wait_max(shared: &Shared) -> Duration {
     let timeout_ms =
         shared.cluster.as_ref().map_or(0, |it| it.snapshot().topology.settings.operation_timeout_ms);
-    Duration::from_millis(timeout_ms.into()).max(WAIT_MIN)
+    Duration::from_millis(timeout_ms.into()).max(PRIMARY_WAIT_MIN)
 }
 
 /// The task of a connection whose next request waits for a primary. It is polled whenever the worker polls its

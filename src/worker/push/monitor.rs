@@ -6,7 +6,7 @@
 use crate::clients::connection::delays_messages;
 use crate::clients::users::adopt_users;
 use crate::state::features::Connections;
-use annulus_command::config::work::STEPS_OF_PERMISSION;
+use annulus_command::config::STEPS_OF_PERMISSION;
 use annulus_command::monitor::{Origin, write_gap};
 use annulus_command::spec::{CommandId, named};
 use annulus_command::users::forbidden_of_command;

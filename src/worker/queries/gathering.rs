@@ -11,7 +11,6 @@ use crate::blocking::delivery::unblock;
 use crate::clients::killing::{kill_clients, list_clients, list_line};
 use crate::clients::moving::take_arrivals;
 use crate::clients::users::adopt_users;
-use crate::config::work;
 use crate::queries::info;
 use crate::state::features::{Connection, Connections, Features, Running};
 use crate::state::gather_rounds::Merged;
@@ -20,6 +19,9 @@ use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::message::trace::WaitReason;
 use annulus_shared::clients::scatter_gather::{Collected, ScatterGather, Wanted};
 use annulus_shared::messages::wake;
+
+/// Maximum number of connections of a worker that are compared to find those with the largest buffers.
+const CONNECTIONS_COMPARED_MAX: usize = 4 << 10;
 
 /// The state of a worker from which data is collected.
 pub(crate) struct Collector<'w> {
@@ -115,7 +117,7 @@ impl Collector<'_> {
         let slab = &self.connections.slab;
         let slots = slab.capacity();
         let first = fastrand::usize(..slots.max(1));
-        let slots = (first..slots).chain(0..first).take(work::CONNECTIONS_COMPARED_MAX);
+        let slots = (first..slots).chain(0..first).take(CONNECTIONS_COMPARED_MAX);
         let mut found: Vec<(usize, &Connection)> = slots
             .filter_map(|slot| slab.get(slot))
             .map(|connection| (connection.allocated_bytes(), connection))

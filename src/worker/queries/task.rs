@@ -7,8 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use crate::clients::killing::answer_kill;
-use crate::config::proxy::{KILL_CHECK_INTERVAL, KILL_WAIT_MAX};
-use crate::config::work;
+use crate::config::{KILL_CHECK_INTERVAL, KILL_WAIT_MAX};
 use crate::local::context::Context;
 use crate::proxy::listing::list_others;
 use crate::queries::info;
@@ -16,11 +15,11 @@ use crate::queries::query::Query;
 use crate::state::features::{Features, TaskContext};
 use crate::state::gather_rounds::Merged;
 use annulus_command::{Reply, write_resp};
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_program::config::work::STEPS_PER_ANSWER;
+use annulus_program::config::STEPS_PER_ANSWER;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::message::trace::WaitReason;
 use annulus_protocol::metrics::Histograms;
@@ -30,6 +29,9 @@ use annulus_shared::clients::scatter_gather::Wanted;
 use annulus_shared::mirror::kills::Kill;
 use annulus_shared::mirror::listing::AwaitedListing;
 use annulus_shared::statistics::slow_log;
+
+/// Maximum number of concurrent CLIENT LIST or CLIENT KILL requests with different filters.
+const FILTERS_AT_ONCE_MAX: usize = 4;
 
 impl Context<'_> {
     /// Has the command wait for all workers.
@@ -101,8 +103,7 @@ impl QueryTask {
 
     /// Adds the data that the query needs to `wanted`; returns `false` if one scatter-gather cannot have more.
     fn add_to(&mut self, wanted: &mut Wanted) -> bool {
-        let has_room =
-            wanted.lists.len() + wanted.kills.len() + wanted.unblocks.len() < work::FILTERS_AT_ONCE_MAX;
+        let has_room = wanted.lists.len() + wanted.kills.len() + wanted.unblocks.len() < FILTERS_AT_ONCE_MAX;
         match &self.query {
             Query::Info { sections, .. } => {
                 info::want_histograms(sections, wanted.counters.get_or_insert_default());

@@ -14,7 +14,7 @@ use crate::requests::transactions;
 use crate::state::features::{Connection, Connections};
 use crate::state::layout::Layout;
 use annulus_command::channels::{ChannelError, refusal_of_subscriber};
-use annulus_command::config::work::STEPS_OF_PERMISSION;
+use annulus_command::config::STEPS_OF_PERMISSION;
 use annulus_command::monitor::is_refused_of_monitor;
 use annulus_command::spec::{self, CommandId, GET, KeyAccess};
 use annulus_command::users::error::{Forbidden, UserError};
@@ -29,7 +29,7 @@ use annulus_shared::session::readiness::{Readiness, Until};
 use annulus_shared::session::transaction::Stage;
 use annulus_shared::users::registry::refused;
 use annulus_value::budget::Budget;
-use annulus_value::config::work::CHARGED_AT_ONCE;
+use annulus_value::config::CHARGED_AT_ONCE;
 
 /// What becomes of a request.
 pub(crate) enum Admission {

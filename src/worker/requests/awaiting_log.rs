@@ -11,13 +11,12 @@ use crate::state::unsaved_replies::{UnsavedReplies, Waiting};
 use annulus_command::counted::is_write;
 use annulus_command::level::Leveled;
 use annulus_command::spec::{self, Subject};
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_shared::clients::pause::Paused;
-use annulus_shared::config::trace::LARGE_WRITE_BYTES_MIN;
-use annulus_shared::config::work::SLOW_ARGUMENT_BYTES_MAX;
+use annulus_shared::config::{LARGE_WRITE_BYTES_MIN, SLOW_ARGUMENT_BYTES_MAX};
 use annulus_shared::session::transaction::Stage;
 
 /// The operation and the first key of a request.

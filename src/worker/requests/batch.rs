@@ -6,11 +6,10 @@
 use std::cell::Cell;
 use std::ops::Range;
 
-use crate::config::turn;
+use crate::config::{CONNECTION_COMMANDS_MAX, INPUT_BYTES, READ_BYTES};
 use annulus_command::parse::database;
 use annulus_command::spec::{self, CommandId, GET, SELECT, SET};
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
-use annulus_core::config::{BATCH_COUNT_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX};
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::space::Space;
 use annulus_core::types::KeyHash;
 use annulus_protocol::codec::client::key_of;
@@ -19,8 +18,17 @@ use annulus_protocol::codec::preamble::PREAMBLE_BYTES;
 use annulus_protocol::codec::resp::request::{self, Argument, ParseProgress, Parsed, RequestError, Short};
 use annulus_protocol::codec::{FrameLimits, ProtocolError};
 use annulus_protocol::node::Limits;
-use annulus_reactor::config::buffers::KEPT_ARGUMENTS_MAX;
+use annulus_reactor::config::KEPT_ARGUMENTS_MAX;
 use annulus_shared::session::{Protocol, Session};
+
+/// Maximum number of requests in one native batch.
+const BATCH_COUNT_MAX: u32 = 4096;
+
+/// Maximum length of a request of an unauthenticated client, in bytes.
+const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 16 << 10;
+
+/// Number of the declared keys of a script that are prefetched while earlier requests run.
+const DECLARED_KEYS_AHEAD: usize = 4;
 
 /// The location of a span's bytes.
 #[derive(Clone, Copy)]
@@ -198,7 +206,7 @@ impl Batch {
         // Requests with a million arguments are rare, so the memory for their lists is not kept.
         self.arguments.shrink_to(KEPT_ARGUMENTS_MAX);
         self.scratch.shrink_to(KEPT_ARGUMENTS_MAX);
-        self.keys.shrink_to(turn::INPUT_BYTES);
+        self.keys.shrink_to(INPUT_BYTES);
     }
 
     /// Parses the requests at the beginning of `input`, and adds them as the span of `connection`. `progress` says how
@@ -247,8 +255,8 @@ impl Batch {
         bytes_max: usize,
         seed: u64,
     ) -> (usize, Behind) {
-        let end = input.len().min(turn::READ_BYTES);
-        let requests_max = self.requests.len() + (turn::CONNECTION_COMMANDS_MAX >> session.parse_backoff);
+        let end = input.len().min(READ_BYTES);
+        let requests_max = self.requests.len() + (CONNECTION_COMMANDS_MAX >> session.parse_backoff);
         session.parse_backoff = session.parse_backoff.saturating_sub(1);
         while at < end && self.requests.len() < requests_max {
             let rest = &input[at..];
@@ -352,7 +360,7 @@ impl Batch {
             }
             let list = &self.arguments[request.first_argument..request.end_argument];
             let arguments = request::Arguments::new(&input[request.start..], &self.scratch, list);
-            let places = spec::entry(id).key_places(&arguments).take(turn::DECLARED_KEYS_AHEAD);
+            let places = spec::entry(id).key_places(&arguments).take(DECLARED_KEYS_AHEAD);
             for name in places.filter_map(|place| arguments.get(place)) {
                 self.declared.push((index, hash_in(request.space, name, &mut self.keys, seed)));
             }

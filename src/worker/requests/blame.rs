@@ -4,7 +4,6 @@
 //! command or a key that all requests of the lap have, or those of one large request that has most of their bytes.
 //! Otherwise it names only the client.
 
-use crate::config::turn::BLAMED_REQUEST_BYTES_MIN;
 use crate::native;
 use crate::requests::batch::{Kind, Pipeline, Request};
 use crate::state::features::Connection;
@@ -12,6 +11,9 @@ use annulus_command::spec::entry;
 use annulus_protocol::message::trace::{Culprit, Work};
 use annulus_shared::Shared;
 use annulus_shared::statistics::slow_log::{cut, excerpt};
+
+/// The length from which one request of a pipeline is blamed for a lap, if it has most of the bytes.
+const BLAMED_REQUEST_BYTES_MIN: usize = 16 << 10;
 
 impl Pipeline<'_> {
     /// The name of the first key of a request.

@@ -9,8 +9,7 @@ use std::mem;
 use std::ops::Range;
 
 use crate::clients::saving::record_late;
-use crate::config::turn::{BATCHED_COMMANDS_MAX, COMMAND_BATCH_BYTES_MAX};
-use crate::config::work::STEPS_PER_LOCKED_SHARD;
+use crate::config::STEPS_PER_LOCKED_SHARD;
 use crate::local::command_task::poll_attempt;
 use crate::local::programs::run_command_batch;
 use crate::local::tries::FurtherTries;
@@ -32,6 +31,12 @@ use annulus_reactor::task::{Cancellation, Poll, Task};
 use annulus_shared::session::Session;
 use annulus_shared::statistics::slow_log::excerpt;
 use annulus_store::Access;
+
+/// Maximum number of pipelined commands on one collection that run as one program.
+const BATCHED_COMMANDS_MAX: usize = 32;
+
+/// Maximum length of their requests. The buffers of such a program are kept for the next one.
+const COMMAND_BATCH_BYTES_MAX: usize = 4000;
 
 /// What has become of the requests that could form a command batch.
 pub(super) enum BatchOutcome {

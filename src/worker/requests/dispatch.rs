@@ -21,7 +21,7 @@ use annulus_command::{Command, CommandError, Dialect, PerKey, Scan, Update};
 use annulus_core::notification::{EventClasses, KeyEvent};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Level, Timestamp};
-use annulus_execute::config::program::{STEPS_ON_WORKER_MAX, STEPS_UNTIMED_MAX};
+use annulus_execute::config::STEPS_ON_WORKER_MAX;
 use annulus_execute::direct::{self, Request};
 use annulus_execute::reads;
 use annulus_execute::replies::{fail, log_if_slow};
@@ -30,10 +30,13 @@ use annulus_execute::worker_context::WorkerContext;
 use annulus_program::direct::{Code, Parsed};
 use annulus_protocol::codec::FrameLimits;
 use annulus_protocol::codec::resp::request::Arguments;
-use annulus_reactor::config::buffers::KEPT_ARGUMENTS_MAX;
+use annulus_reactor::config::KEPT_ARGUMENTS_MAX;
 use annulus_reactor::net::output::Output;
 use annulus_shared::session::Session;
 use annulus_shared::statistics::slow_log::{cut, excerpt};
+
+/// The work that a brief command may do without a reading of the clock. It is far below what the slow log records then.
+const STEPS_UNTIMED_MAX: u32 = 100_000;
 
 const AT: CommandId = named("at");
 const WATCH: CommandId = named("watch");

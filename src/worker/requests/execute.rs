@@ -6,8 +6,7 @@ use std::mem;
 use std::ops::Range;
 
 use crate::admin::unknown;
-use crate::config::program::PENDING_REPLIES_MAX;
-use crate::config::turn::PREFETCHED_REQUESTS;
+use crate::config::PREFETCHED_REQUESTS;
 use crate::local::context::Context;
 use crate::native;
 use crate::push::channels::inbox::subscribe_at_once;
@@ -19,7 +18,7 @@ use crate::requests::{dispatch, transactions};
 use crate::state::features::{Connection, Connections, Spawn};
 use crate::state::layout::{Dispatch, Layout};
 use annulus_command::spec;
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{PREFIX_BYTES, Space};
 use annulus_core::types::{KeyHash, Level};
@@ -28,9 +27,13 @@ use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
 use annulus_protocol::metrics::ErrorKind;
 use annulus_reactor::net::output::{Output, OutputOffset};
+use annulus_ring::config::BATCHED_REQUESTS_MAX;
 use annulus_shared::session::Session;
 use annulus_shared::session::transaction::Stage;
 use annulus_store::{LiveCell, Need, Store, is_long};
+
+/// The commands of a block are queued while so many replies wait behind a command batch.
+const PENDING_REPLIES_MAX: usize = 8 * BATCHED_REQUESTS_MAX;
 
 /// With this backoff, which falls in each turn, a pipeline that stops at each request, as one of refused SELECTs does,
 /// is parsed only a few times in all.

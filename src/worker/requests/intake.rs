@@ -12,7 +12,7 @@ use crate::blocking::task::BlockedCommand;
 use crate::clients::connection::{begin_session, follow_unsaved};
 use crate::clients::saving::{bound_held, spare_unbound};
 use crate::clients::users::adopt_users;
-use crate::config::turn;
+use crate::config::{INPUT_BYTES, READ_BYTES, REQUESTS_MAX};
 use crate::local::command_task::CommandTask;
 use crate::proxy::poll_proxying;
 use crate::requests::awaiting_log::{defer_replies_of_requests, hold_back_writes};
@@ -25,11 +25,14 @@ use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::request::ParseProgress;
 use annulus_protocol::message::trace::{Culprit, Work};
 use annulus_protocol::node::Limits;
-use annulus_reactor::config::turn::SPARES_MAX;
+use annulus_reactor::config::SPARES_MAX;
 use annulus_reactor::connection::{Received, output_bytes_max};
 use annulus_reactor::net::input::Input;
 use annulus_reactor::net::limited_log::LimitedLog;
 use annulus_shared::session::Protocol;
+
+/// The first connection of a turn that sends a long argument may have so many read.
+const LONG_READ_BYTES: usize = 512 << 10;
 
 /// A connection's buffer while its requests run.
 enum Own {
@@ -60,7 +63,7 @@ pub(crate) struct Intake {
 impl Intake {
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {
-            input: vec![0; turn::INPUT_BYTES].into_boxed_slice(),
+            input: vec![0; INPUT_BYTES].into_boxed_slice(),
             used: 0,
             read_long_at: Timestamp::default(),
             batch: Batch::new(limits),
@@ -71,13 +74,13 @@ impl Intake {
     /// Whether the requests must run before more are read.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
-        self.input.len() - self.used < turn::READ_BYTES || self.batch.requests.len() >= turn::REQUESTS_MAX
+        self.input.len() - self.used < READ_BYTES || self.batch.requests.len() >= REQUESTS_MAX
     }
 
     /// Reads the requests of a connection.
     #[inline(always)]
     pub(crate) fn read(&mut self, worker: &mut WorkerContext, connections: &mut Connections, slot: usize) {
-        let space = &mut self.input[self.used..][..turn::READ_BYTES];
+        let space = &mut self.input[self.used..][..READ_BYTES];
         let Some(connection) = connections.slab.get_mut(slot) else { return };
         // If the connection was closed meanwhile, another one may have its slot and an entry of its own.
         if !mem::take(&mut connection.queued) {
@@ -112,8 +115,7 @@ impl Intake {
             let awaits_long = !connection.input.is_empty() && connection.input.awaits_long();
             let received = if awaits_long {
                 let is_first = mem::replace(&mut self.read_long_at, worker.now) != worker.now;
-                connection
-                    .receive_long(if is_first { turn::LONG_READ_BYTES } else { turn::READ_BYTES }, space)
+                connection.receive_long(if is_first { LONG_READ_BYTES } else { READ_BYTES }, space)
             } else {
                 connection.receive(space)
             };

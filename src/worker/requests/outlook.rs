@@ -7,7 +7,9 @@ use crate::requests::batch::{Kind, Request};
 use annulus_command::spec::{CommandId, ProgramCommand, Subject, entry};
 use annulus_core::types::KeyHash;
 use annulus_ring::Outlook;
-use annulus_ring::config::program::OUTLOOK_REQUESTS_MAX;
+
+/// So many of the following requests decide whether the commands of strings and messages join a command batch.
+const OUTLOOK_REQUESTS_MAX: usize = 256;
 
 /// How a request runs by itself.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -7,12 +7,14 @@ use crate::requests::intake::Intake;
 use crate::state::features::{Connection, Connections, Features};
 use crate::state::layout::Layout;
 use crate::state::tracer::Tracer;
-use annulus_execute::config::trace::REQUESTS_PER_TRACED_KEY;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::sockets::Events;
 use annulus_protocol::message::trace::{ConnectionStep, TraceRecord, UsedKey, Work};
-use annulus_reactor::config::turn;
+use annulus_reactor::config::EVENTS;
 use annulus_shared::statistics::slow_log::cut;
+
+/// A trace has the key of one request in so many.
+const REQUESTS_PER_TRACED_KEY: usize = 13;
 
 impl Tracer {
     /// Records the keys of some of the requests that were read from one connection.
@@ -47,7 +49,7 @@ pub(crate) fn serve_traced(
     events: &Events,
 ) {
     let Some(tracer) = &mut connections.service.tracer else { return };
-    tracer.lookout.end_poll(worker.now, events.into_iter().count() >= turn::EVENTS);
+    tracer.lookout.end_poll(worker.now, events.into_iter().count() >= EVENTS);
     let unseen_since = tracer.lookout.unseen_since();
     let mut active = mem::take(&mut connections.active);
     for slot in active.drain(..) {

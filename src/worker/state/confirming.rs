@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::proxy::WAIT_MIN;
+use crate::config::PRIMARY_WAIT_MIN;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Timestamp};
 use annulus_execute::worker_context::WorkerContext;
@@ -55,7 +55,7 @@ impl Confirming {
         if named == Some(Level::All) {
             store.journal().begin_group();
             let client = ConnectionId { slot, session: session.id };
-            let until = worker.now.after(WAIT_MIN);
+            let until = worker.now.after(PRIMARY_WAIT_MIN);
             self.for_all.push(ForAll { client, group: store.journal().last(), until, committed_at: None });
         } else if levels.contains(&Some(Level::Linearizable)) {
             store.journal().begin_group();

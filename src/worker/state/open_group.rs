@@ -5,12 +5,15 @@
 //! has a reason of its own. All such turns in a row end after [`GROUP_OPEN_MAX`].
 
 use std::mem;
+use std::time::Duration;
 
-use crate::config::turn::GROUP_OPEN_MAX;
 use annulus_core::config::Durability;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
+
+/// How long a worker leaves a group open for the work that follows from its writes.
+const GROUP_OPEN_MAX: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
 pub(crate) struct OpenGroup {

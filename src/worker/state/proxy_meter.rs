@@ -6,13 +6,15 @@
 
 use std::collections::VecDeque;
 
-use crate::config::proxy::TIMED_READS_MAX;
 use annulus_command::spec::{entry, find};
 use annulus_command::users::categories::Categories;
 use annulus_core::types::Timestamp;
 use annulus_protocol::codec::boundaries::{Boundaries, Framing};
 use annulus_protocol::metrics::ProxiedRequests;
 use annulus_shared::session::{Protocol, Replies};
+
+/// A follower keeps the times of so many unanswered reads of one client. Further requests share the last of them.
+const TIMED_READS_MAX: usize = 256;
 
 /// Where a native response has its outcome, which is 0 unless the request has failed.
 const OUTCOME_AT: usize = 8;

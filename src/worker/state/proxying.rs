@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use slab::Slab;
 
-use crate::config::proxy::{CONNECTION_WAIT_MAX, IDLE_RETRY_INTERVAL, RETRY_INTERVAL};
 use crate::state::proxy_meter::ProxyMeter;
 use annulus_cluster::link::{GrantedLease, PrimaryLease};
 use annulus_core::types::Timestamp;
@@ -23,6 +23,15 @@ use annulus_shared::mirror::mux_link_places::MuxLinkPlace;
 use annulus_shared::mirror::{PrimaryAddress, WorkerRole};
 use annulus_shared::session::moved::MovedSession;
 use annulus_shared::session::proxied::Credentials;
+
+/// The pause after a worker has failed to open a connection to the primary.
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The pause after a worker has failed to open its mux link while no client waits for it.
+const IDLE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// No step of a hand-over waits longer for one connection. The margin is for commands that have waited for large ones.
+const CONNECTION_WAIT_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) const NEVER: Timestamp = Timestamp(u64::MAX);
 

@@ -12,11 +12,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::mem;
+use std::time::Duration;
 
 use crate::clients::moving::{depart, may_move};
-use crate::config::balancing::{
-    BUSY_LOAD_MIN, DEPARTURE_WAIT_MAX, FUTILE_PAUSE, LOAD_GAP_MIN, MOVED_MAX, TIMING,
-};
 use crate::requests::intake::Intake;
 use crate::state::features::{Connections, Host};
 use annulus_core::types::Timestamp;
@@ -24,7 +22,25 @@ use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::simulate;
 use annulus_reactor::connection::{BySession, ConnectionId};
 use annulus_shared::clients::moves::Moves;
-use annulus_shared::config::balancing::LOAD_INTERVAL;
+use annulus_shared::config::LOAD_INTERVAL;
+
+/// A worker with a lower load keeps its connections, …
+const BUSY_LOAD_MIN: u64 = 500;
+
+/// … and so does one whose load exceeds that of no other by this much.
+const LOAD_GAP_MIN: u64 = 300;
+
+/// For so long, such a worker times each connection by itself.
+const TIMING: Duration = Duration::from_millis(20);
+
+/// A chosen connection stays if it is not between two requests within this time.
+const DEPARTURE_WAIT_MAX: Duration = Duration::from_millis(50);
+
+/// The pause after a timing that has moved nothing, because one connection makes the whole load.
+const FUTILE_PAUSE: Duration = Duration::from_secs(1);
+
+/// So many connections move at once at most.
+const MOVED_MAX: usize = 128;
 
 /// A connection, and the worker to which it should move.
 type Departure = (ConnectionId, usize);

@@ -15,7 +15,7 @@ use annulus_cluster::background::Job;
 use annulus_core::notification::KeyEvent;
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_reactor::config::turn;
+use annulus_reactor::config::HOUSEKEEPING_INTERVAL;
 use annulus_ring::upkeep::expired_fields::ProposedRemovals;
 use annulus_store::expiry::expired_fields::{DueHash, Expiring};
 use annulus_store::{LockMode, Sweeper};
@@ -105,7 +105,7 @@ impl FieldSweep {
         if continues {
             worker.shared.background.spent(job, worked.until, worked.ns);
         } else {
-            self.next_at = worker.now.after(turn::HOUSEKEEPING_INTERVAL / 2);
+            self.next_at = worker.now.after(HOUSEKEEPING_INTERVAL / 2);
         }
         Poll::Ready(continues)
     }

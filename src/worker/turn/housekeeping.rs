@@ -11,28 +11,44 @@ mod overdue;
 use std::mem;
 use std::sync::atomic::Ordering;
 use std::task::{Poll, ready};
+use std::time::Duration;
 
 use self::backlog::ExpiryBacklog;
 use self::overdue::{OverdueJob, OverdueWork};
 use crate::clients::connection::is_late;
-use crate::config::turn::{
-    DEADLINE_ROUNDS, RESTING_AFTER, RESTING_INTERVAL, SHARD_CELLS_MIN, SHARD_EXCESS, SHARDS_INTERVAL,
-};
 use crate::state::features::Connections;
 use crate::state::layout::{Frees, Layout};
 use crate::turn::field_sweep::FieldSweep;
 use crate::turn::slices::Slices;
 use annulus_cluster::background::Job;
-use annulus_core::config::turn::{SWEEP_SLOTS, SWEEP_YIELD_MIN};
+use annulus_core::config::{SWEEP_SLOTS, SWEEP_YIELD_MIN};
 use annulus_core::notification::KeyEvent;
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_machine::purge::Purge;
 use annulus_protocol::message::trace::Work;
-use annulus_reactor::config::turn;
-use annulus_store::config::store::SKIPS_MAX;
+use annulus_reactor::config::{HOUSEKEEPING_INTERVAL, SWEEP_PAUSE};
+use annulus_store::config::SKIPS_MAX;
 use annulus_store::expiry::expired_fields::Expiring;
 use annulus_store::{LockMode, Settler, Store, Sweeper};
+
+/// Interval of housekeeping on a worker without connections, while its node has no clients and its store …
+const RESTING_INTERVAL: Duration = Duration::from_millis(250);
+
+/// … has stood still for so long. The settler has then looked at its shards again.
+const RESTING_AFTER: Duration = Duration::from_secs(2);
+
+/// Interval at which the store is checked for a shard with far more cells than the others.
+const SHARDS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A shard is logged if it holds this many times the mean and at least [`SHARD_CELLS_MIN`] cells.
+const SHARD_EXCESS: usize = 16;
+
+/// See [`SHARD_EXCESS`].
+const SHARD_CELLS_MIN: usize = 1024;
+
+/// Number of housekeeping rounds in which the deadlines of all connections are checked once.
+const DEADLINE_ROUNDS: usize = 8;
 
 #[derive(Clone, Copy)]
 enum Stage {
@@ -211,7 +227,7 @@ impl Housekeeping {
     }
 
     fn end_round(&mut self, worker: &mut WorkerContext, connections: &mut Connections, layout: &Layout) {
-        let idle_until = worker.now.after(turn::HOUSEKEEPING_INTERVAL);
+        let idle_until = worker.now.after(HOUSEKEEPING_INTERVAL);
         let round = mem::take(&mut self.round);
         let store = &worker.shared.store;
         let is_outrun = self.backlog.is_outrun(round.has_backlog.then(|| store.live_len()), worker.now);
@@ -219,7 +235,7 @@ impl Housekeeping {
             // Writes wait for a crowded store, and for a sweep that they outrun, whatever the budget says.
             let budget = || worker.shared.background.next(self.job, worker.now);
             let next_at = if is_outrun || store.cache().is_crowded() { worker.now } else { budget() };
-            next_at.max(worker.now.after(turn::SWEEP_PAUSE)).min(idle_until)
+            next_at.max(worker.now.after(SWEEP_PAUSE)).min(idle_until)
         } else if layout.ring().is_none() && self.may_rest(worker, connections) {
             worker.now.after(RESTING_INTERVAL)
         } else {
@@ -306,7 +322,7 @@ impl Housekeeping {
                     return Poll::Pending;
                 }
             }
-            self.settles_at = worker.now.after(turn::HOUSEKEEPING_INTERVAL / 2);
+            self.settles_at = worker.now.after(HOUSEKEEPING_INTERVAL / 2);
         }
         Poll::Ready(())
     }
@@ -380,7 +396,7 @@ impl Housekeeping {
         if continues {
             worker.shared.background.spent(self.job, worked.until, worked.ns);
         } else {
-            self.sweeps_at = worker.now.after(turn::HOUSEKEEPING_INTERVAL / 2);
+            self.sweeps_at = worker.now.after(HOUSEKEEPING_INTERVAL / 2);
         }
         Poll::Ready(continues)
     }

@@ -52,7 +52,7 @@ use annulus_machine::latency::polling::Polling;
 use annulus_machine::sockets::{Event, Events, Poll, Registry};
 use annulus_protocol::message::trace::Work;
 use annulus_reactor::acceptor::{Accepted, Listener};
-use annulus_reactor::config::turn;
+use annulus_reactor::config::MAILBOX_MESSAGES;
 use annulus_reactor::event_loop::{EventLoop, Handler};
 use annulus_shared::messages::ToWorker;
 
@@ -149,7 +149,7 @@ impl Worker {
     /// Handles a bounded number of messages.
     #[inline]
     fn receive_messages(&mut self, connections: &mut Connections, registry: &Registry) {
-        for _ in 0..turn::MAILBOX_MESSAGES {
+        for _ in 0..MAILBOX_MESSAGES {
             let Some(message) = self.context.shared.mailboxes[self.index].receive() else { return };
             // Taking the results of helpers has a budget of its own, and may remind the worker again.
             let is_last = matches!(message, ToWorker::Offloaded);

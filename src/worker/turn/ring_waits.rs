@@ -6,7 +6,7 @@ use crate::clients::trace::trace_step;
 use crate::state::features::Connections;
 use annulus_command::spec::{COMMANDS, Subject};
 use annulus_core::types::Timestamp;
-use annulus_execute::config::trace::LONG_WAIT_NS_MIN;
+use annulus_execute::config::LONG_WAIT_NS_MIN;
 use annulus_execute::waits::{Origin, Wait};
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::message::trace::{ConnectionStep, WaitReason};

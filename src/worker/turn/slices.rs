@@ -7,12 +7,19 @@
 use std::task::Poll;
 use std::time::Duration;
 
-use crate::config::turn::{SLICE_MIN, SLICED_SWEEP_SLOTS};
 use annulus_cluster::background::OtherWork;
-use annulus_core::config::turn::SWEEP_SLOTS;
+use annulus_core::config::SWEEP_SLOTS;
 use annulus_core::types::Timestamp;
 use annulus_execute::worker_context::WorkerContext;
-use annulus_reactor::config::turn::SWEEP_TIME_MAX;
+
+/// Maximum duration of a sweep before it pauses.
+const SWEEP_TIME_MAX: Duration = Duration::from_millis(1);
+
+/// A polling worker looks for requests after so much housekeeping, unless its clients have just had more time.
+const SLICE_MIN: Duration = Duration::from_micros(5);
+
+/// Slots that a step of its sweeps examines. A step still takes a whole shard.
+const SLICED_SWEEP_SLOTS: usize = 256;
 
 #[derive(Default)]
 pub(crate) struct Slices {

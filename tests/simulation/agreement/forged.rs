@@ -2,7 +2,7 @@
 //! node can continue.
 
 use annulus::cluster::topology::{PersistentStateError, RaftEffect, RejectReason, TopologyLog};
-use annulus::config::topology::{
+use annulus::config::{
     COUNTER_MAX, INDEX_JUMP_MAX, MESSAGE_ENTRIES_MAX, TERM_JUMP_MAX, TERM_RAISE_INTERVAL, TERM_RAISES_MAX,
     TRANSFER_INTERVAL,
 };

@@ -1,7 +1,7 @@
 //! Scripted scenarios without random faults.
 
 use annulus::cluster::topology::{ChangeStatus, RaftEffect, TopologyLog};
-use annulus::config::topology::PROPOSALS_MAX;
+use annulus::config::PROPOSALS_MAX;
 use annulus::message::topology::{Setting, TopologyChange};
 use annulus::types::{Epoch, WallTime};
 

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use annulus::cluster::membership::{GossipEffect, Input, Liveness, Membership};
-use annulus::config::MembershipConfig;
-use annulus::config::gossip::{RENEWAL_JUMP_BY_OTHERS_MAX, RENEWAL_JUMP_MAX, RENEWALS_MAX};
+use annulus::config::{MembershipConfig, RENEWAL_JUMP_BY_OTHERS_MAX, RENEWAL_JUMP_MAX, RENEWALS_MAX};
 use annulus::message::gossip::Peer;
 use annulus::protocol::gossip::{GossipCodec, MEMBER_BYTES};
 use annulus::types::{Incarnation, NodeNumber, Timestamp};

@@ -7,7 +7,7 @@ use std::io::{self, BufRead, ErrorKind, Read, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use annulus_command::config::monitor::ARGUMENT_BYTES_MAX;
+use annulus_command::config::ARGUMENT_BYTES_MAX;
 use indicatif::{HumanBytes, ProgressBar};
 
 use super::files::Files;

@@ -2,7 +2,7 @@
 
 use super::Proposers;
 use annulus_core::invariant::{assert_invariants, first_violation};
-use annulus_protocol::config::coordinator::CoordinatorConfig;
+use annulus_protocol::config::CoordinatorConfig;
 
 impl Proposers {
     #[inline]

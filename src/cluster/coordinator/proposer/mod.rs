@@ -14,8 +14,7 @@ mod round;
 
 use std::collections::VecDeque;
 
-use crate::config::coordinator::HISTORY_BYTES_MAX;
-use crate::config::link::EXTENSION_MAX;
+use crate::config::EXTENSION_MAX;
 use crate::coordinator::ask::ClientTag;
 use crate::coordinator::effects::{Effect, Effects, OffloadedEvaluation};
 use crate::coordinator::env::Env;
@@ -29,6 +28,9 @@ use annulus_protocol::message::peer::{Proposed, ReplicaResponse, Report};
 
 use promised_ballots::{ByHash, PromisedBallots};
 use round::Proposer;
+
+/// Maximum bytes of the patches that one worker keeps for replicas that have missed them.
+const HISTORY_BYTES_MAX: usize = 32 << 20;
 
 /// A change to be agreed on.
 pub(super) struct Wanted<'a> {

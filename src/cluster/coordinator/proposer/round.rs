@@ -43,14 +43,14 @@ use bytes::Bytes;
 
 use super::Change;
 use super::promised_ballots::PromisedBallot;
-use crate::config::coordinator::{PROMISE_IS_FRESH_FOR, ROUNDS_AT_ONCE};
+use crate::config::{PROMISE_IS_FRESH_FOR, ROUNDS_AT_ONCE};
 use crate::coordinator::ask::ClientTag;
 use crate::coordinator::effects::{Effect, Effects, Evaluated};
 use crate::coordinator::env::Env;
 use crate::coordinator::replicas::{Quorum, Replicas, Set};
 use crate::coordinator::value::Value;
 use acceptances::{Acceptances, FormerAcceptance};
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::notification::KeyEvent;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, KeyHash, Level, NodeNumber, Stamp, Timestamp, Version};

@@ -6,7 +6,7 @@
 use super::keys::{Key, Locking};
 use super::{Attempt, Member, Phase};
 use crate::Outcome;
-use crate::config::program::{CONTENDED_FOR, LARGE_FOR, NOTES_OF_CONFLICT_MAX, STEPS_MAX, TRAVEL_BYTES_MIN};
+use crate::config::{CONTENDED_FOR, LARGE_FOR, NOTES_OF_CONFLICT_MAX, STEPS_MAX, TRAVEL_BYTES_MIN};
 use crate::evaluate::Unfinished;
 use crate::transaction::homes::Route;
 use crate::transaction::interface::Surroundings;

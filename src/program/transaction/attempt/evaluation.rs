@@ -8,9 +8,7 @@ use std::time::Duration;
 use super::keys::{Key, View};
 use super::{Attempt, Member};
 use crate::Outcome;
-use crate::config::program::{
-    ALLOWANCE_MAX, BATCH_TIME_MAX, BATCH_TIME_ON_WORKER_MAX, COMMAND_BATCH_TIME_MAX, SLOW_GROUP_PARTS,
-};
+use crate::config::{ALLOWANCE_MAX, COMMAND_BATCH_TIME_MAX, SLOW_GROUP_PARTS};
 use crate::evaluate::{Environment, Evaluator, Unfinished};
 use crate::overlay::WriteLimit;
 use crate::transaction::interface::LocalCells;
@@ -18,6 +16,12 @@ use crate::transaction::job::Setback;
 use annulus_command::program_error::ProgramError;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_value::demand::Portion;
+
+/// After this time a helper evaluates the programs of an attempt, …
+const BATCH_TIME_ON_WORKER_MAX: Duration = Duration::from_millis(2);
+
+/// … and after this one they are divided among several attempts.
+const BATCH_TIME_MAX: Duration = Duration::from_millis(100);
 
 impl Attempt {
     /// Ends an evaluation, and returns the values that were borrowed for it.

@@ -9,16 +9,13 @@ use std::time::Duration;
 
 use super::keys::{Key, Locking, Miss};
 use super::{Attempt, Member};
-use crate::config::program::{
-    CANDIDATES_MAX, DEADLINE_TENTHS, DOUBLINGS_MAX, FETCHED_FOR_COMMAND_BATCH_BYTES_MAX, RANK_HUNDREDTHS,
-    RANKS_MAX, TIME_PER_KEY, TIME_PER_KIB, TIMEOUTS_MAX,
-};
+use crate::config::{CANDIDATES_MAX, DEADLINE_TENTHS, TIME_PER_KEY, TIME_PER_KIB, TIMEOUTS_MAX};
 use crate::transaction::homes::Route;
 use crate::transaction::interface::Surroundings;
 use crate::transaction::job::Setback;
 use crate::transaction::sink::Sink;
 use crate::transaction::step::{Step, StepTail, record_key};
-use annulus_command::config::program::PASSES_MAX;
+use annulus_command::config::PASSES_MAX;
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::{KeyAccess, Spec};
 use annulus_core::cells::lock::AttemptId;
@@ -26,6 +23,19 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Stamp};
 use annulus_protocol::codec::resp::request::Arguments;
+
+/// How often the time in which an attempt must commit is doubled for a transaction whose attempts were too slow.
+const DOUBLINGS_MAX: u32 = 3;
+
+/// Each of the first conflicts of a program adds so many hundredths of the operation timeout to its attempts, which
+/// raises their rank.
+const RANK_HUNDREDTHS: u32 = 3;
+
+/// See [`RANK_HUNDREDTHS`].
+const RANKS_MAX: u32 = 8;
+
+/// Commands of a command batch run one by one if their transaction would fetch more bytes than this.
+const FETCHED_FOR_COMMAND_BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// How far an attempt has come.
 pub(super) enum Gathered {

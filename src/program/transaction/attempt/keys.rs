@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use hashbrown::HashTable;
 
-use crate::config::program::SENT_VALUE_BYTES_MAX;
+use crate::config::SENT_VALUE_BYTES_MAX;
 use crate::source::{Found, Source};
 use crate::transaction::interface::{LocalCells, LocalValue};
 use crate::transaction::room::Room;
@@ -15,7 +15,7 @@ use crate::transaction::step::{Blob, Value};
 use crate::watch::Seen;
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::lock::AttemptId;
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::patch;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, ValueType, Version, WallTime};

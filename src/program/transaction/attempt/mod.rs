@@ -12,7 +12,6 @@ mod keys;
 use std::collections::BTreeMap;
 
 use crate::Outcome;
-use crate::config::program::TIMED_PASSES_MAX;
 use crate::evaluate::Unfinished;
 use crate::time::ProgramTime;
 use crate::transaction::batches::DeclaredKeys;
@@ -33,6 +32,9 @@ use annulus_protocol::message::failure::{Cause, Doubt, Failure};
 use annulus_value::demand::Portion;
 use gather::Gathered;
 use keys::{Key, Keys, Locking, Present};
+
+/// For so many evaluations the time of an attempt follows the changes that it finds.
+const TIMED_PASSES_MAX: usize = 6;
 
 /// The step that validates a key at its proposer.
 const READ_AGAIN: Step<'static> = Step::Read { waits: false, wants_value: false };
@@ -191,7 +193,7 @@ impl Attempt {
             }
             Ok(_) => {
                 key.locking = Locking::No;
-                self.fail(ProgramError::WritesTooMuch(crate::config::program::WRITTEN_BYTES_BOUND));
+                self.fail(ProgramError::WritesTooMuch(crate::config::WRITTEN_BYTES_BOUND));
             }
             Err(failure) => {
                 if let Failure::Refused(_) = failure {

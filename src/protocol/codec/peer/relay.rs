@@ -5,8 +5,7 @@
 use crate::codec::frame::{begin_frame, finish_frame};
 use crate::codec::peer_head::{NO_OPERATION, kind, put_head};
 use crate::codec::{Fault, Field, FrameLimits};
-use crate::config::channels::{ANNOUNCING_NAME_BYTES_MAX, NAME_BYTES_MAX, PATTERN_BYTES_MAX};
-use crate::config::tracking::PREFIX_BYTES_MAX;
+use crate::config::{ANNOUNCING_NAME_BYTES_MAX, CHANNEL_PATTERN_BYTES_MAX, NAME_BYTES_MAX, PREFIX_BYTES_MAX};
 use crate::message::peer::{Receipt, Relayed, StreamId, Subscription};
 use annulus_core::encoding::codec::{Malformed, Reader, version_bytes};
 use annulus_core::types::KeyHash;
@@ -93,7 +92,9 @@ pub(super) fn decode<'a>(
             let kind = Subscription::ALL[usize::from(detail - COUNT)];
             let subscribers = reader.u32(field)?;
             let name = reader.rest();
-            if name.len() > if kind == Subscription::Pattern { PATTERN_BYTES_MAX } else { NAME_BYTES_MAX } {
+            if name.len()
+                > if kind == Subscription::Pattern { CHANNEL_PATTERN_BYTES_MAX } else { NAME_BYTES_MAX }
+            {
                 return Err(Malformed::new(Field::Key, Fault::TooLarge));
             }
             Ok(Relayed::Count { kind, name, subscribers })
@@ -203,7 +204,7 @@ mod tests {
             total_bytes,
             part: b"cm",
         };
-        let name = &[b'*'; PATTERN_BYTES_MAX + 1];
+        let name = &[b'*'; CHANNEL_PATTERN_BYTES_MAX + 1];
         let pattern = Relayed::Count { kind: Subscription::Pattern, name, subscribers: 1 };
         let prefix = Relayed::Follow { prefix: &[0; PREFIX_BYTES_MAX + 1], follows: true };
         let long = ANNOUNCING_NAME_BYTES_MAX as u32 + 1;

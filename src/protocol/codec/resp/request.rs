@@ -6,7 +6,15 @@
 //! far it got; [`resume`] continues there. Each byte is therefore parsed at most twice, however the request is split.
 
 use crate::codec::resp::inline::next_word;
-use crate::config::wire::{ARGUMENTS_LOOKED_AT, ARGUMENTS_MAX, INLINE_BYTES_MAX};
+use crate::config::INLINE_BYTES_MAX;
+
+/// Maximum number of arguments of a request.
+const ARGUMENTS_MAX: usize = 1 << 20;
+
+/// If no more than this many arguments are missing, a request is parsed further whenever bytes arrive, so that
+/// errors are reported at once. If more are missing, parsing waits until they can have arrived, which limits
+/// repeated work.
+const ARGUMENTS_LOOKED_AT: usize = 32;
 
 /// The shortest encoding of an argument: `$0\r\n\r\n`.
 const ARGUMENT_BYTES_MIN: usize = 6;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: each is a share of the memory that the node may use, and a part of their sum.
 
-use crate::config::channels::NODE_BYTES_MAX;
+use crate::config::NODE_BYTES_MAX;
 
 /// The unit of the [`AuxiliaryLimits`] is the memory divided by this.
 const AUXILIARY_SHARE: usize = 128;

@@ -218,7 +218,7 @@ node_settings! {
     /// Size up to which that backlog grows on a primary for a follower that is connected and behind; at most
     /// a quarter of the memory limit, and at least 16 MiB.
     backlog_bytes_max: usize {
-        name: "backlog-max", unit: Unit::Bytes, bounds: crate::config::mirror::UNCOMMITTED_BYTES_MAX as i64..=i64::MAX,
+        name: "backlog-max", unit: Unit::Bytes, bounds: crate::config::UNCOMMITTED_BYTES_MAX as i64..=i64::MAX,
         default: 256 << 20, flag_before: Some("shards"), redis: Some(("backlog-max", Nodes::InMirror)),
     }
     /// Size of the log before its last snapshot that a durable member of a mirror keeps for followers; with 0, no

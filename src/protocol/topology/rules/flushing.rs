@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::topology::NODES_MAX;
+use crate::config::NODES_MAX;
 use crate::message::topology::{Flush, FlushedSpaces, NodeState, Topology};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};

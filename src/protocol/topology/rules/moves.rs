@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::topology::VIRTUAL_NODES_MAX;
+use crate::config::VIRTUAL_NODES_MAX;
 use crate::message::topology::{Denial, Node, NodeState, Rebalance, RingMembers, Topology, TopologyChange};
 use crate::ring::{gains, lacks, pairs, share};
 use annulus_core::config::REPLICAS_MAX;

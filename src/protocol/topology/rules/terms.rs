@@ -11,7 +11,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use crate::config::mirror::{LEASE, MEMBERS_MAX};
+use crate::config::{LEASE, MEMBERS_MAX};
 use crate::message::topology::{
     ClusterLayout, Denial, GroupPosition, Loss, MemberProcess, MemberReport, Mirror, MirrorChange,
     ModeSetting, NodeState, Reign, Setting, Standing, Succession, Topology, TopologyChange,
@@ -407,7 +407,7 @@ impl Topology {
             let mut named = mirror.members.iter().chain(&mirror.leaving).chain(&mirror.doubts);
             mirror.members.len() > MEMBERS_MAX
                 || mirror.members.is_empty() == self.open
-                || mirror.term > crate::config::topology::COUNTER_MAX
+                || mirror.term > crate::config::COUNTER_MAX
                 || mirror.primary_node().is_some_and(|node| !mirror.members.contains(&node))
                 || !mirror.settings.iter().all(|(setting, number)| setting.allows(*number))
                 || !named.all(|node| self.nodes.contains_key(node))

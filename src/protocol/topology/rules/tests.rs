@@ -4,7 +4,7 @@ mod mirror_changes;
 mod ring_changes;
 
 use super::*;
-use crate::config::topology::USERS_BYTES_MAX;
+use crate::config::USERS_BYTES_MAX;
 use crate::message::topology::UserRules;
 use crate::topology::examples::{join, join_request, topology};
 use annulus_core::config::VALUE_BYTES_MAX_BOUND;

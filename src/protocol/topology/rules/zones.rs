@@ -3,7 +3,7 @@
 //! Invariant: a zone keeps its number, and their count is bounded. The zone of an owner determines the replicas of
 //! keys, so it changes only at the end of a rebalance.
 
-use crate::config::topology::ZONES_MAX;
+use crate::config::ZONES_MAX;
 use crate::message::topology::{Denial, Name, RingMembers, Topology};
 use annulus_core::types::{Epoch, NodeNumber, Zone};
 

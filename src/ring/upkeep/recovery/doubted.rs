@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use annulus_cluster::view::RoutingView;
 use annulus_core::types::{NodeNumber, Stamp, Token, WallTime};
 use annulus_protocol::message::peer::Cell;
-use annulus_shared::config::durability::VERSION_AHEAD_MIN;
+use annulus_shared::config::VERSION_AHEAD_MIN;
 use annulus_shared::saving::Doubt;
 use annulus_store::{OutOfMemory, Store};
 

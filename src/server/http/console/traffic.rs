@@ -4,16 +4,22 @@
 //! the first reading shows nothing. Percentiles have the precision of those in `INFO`.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::waits::{Explained, PROXIED, explained};
-use crate::config::metrics::{WATCH_TIMELINE, WATCH_WINDOW};
 use annulus_command::counted::operation_name;
 use annulus_core::types::{Level, NodeNumber, Timestamp, WallTime};
 use annulus_protocol::message::trace::WaitReason;
 use annulus_protocol::metrics::{ErrorKind, Latencies, Recorder, WaitHistogram};
 use annulus_shared::cluster::ClusterHandle;
+
+/// The time over which the pages of the console sum up requests and waits.
+const WATCH_WINDOW: Duration = Duration::from_secs(10);
+
+/// The time that their plots show.
+const WATCH_TIMELINE: Duration = Duration::from_secs(120);
 
 /// Requests whose latencies are shown together.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

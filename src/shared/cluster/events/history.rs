@@ -7,10 +7,12 @@ use std::collections::VecDeque;
 
 use serde::Serialize;
 
-use crate::config::metrics::EVENTS_KEPT;
 use annulus_core::types::{Timestamp, WallTime};
 use annulus_protocol::message::description::{Cluster, ClusterNode};
 use annulus_protocol::message::trace::EventKind;
+
+/// Number of events that a node remembers for its console.
+const EVENTS_KEPT: usize = 100;
 
 /// How the console colours an event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]

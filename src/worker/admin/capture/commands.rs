@@ -8,7 +8,7 @@
 use crate::admin::capture::beginning::{Pass, reply_with_page};
 use crate::admin::capture::rdb_copy::RdbCopy;
 use crate::admin::capture::transfer::RdbTransfer;
-use crate::config::capture::{PAGE_BYTES, REPLY_BYTES_MAX};
+use crate::config::{PAGE_BYTES, REPLY_BYTES_MAX};
 use crate::local::context::Context;
 use crate::proxy::relaying::Relay;
 use crate::queries::query::Query;
@@ -24,7 +24,7 @@ use annulus_core::types::WallTime;
 use annulus_execute::stop::Stop;
 use annulus_protocol::codec::resp::reply;
 use annulus_protocol::codec::resp::request::Arguments;
-use annulus_protocol::config::capture::HOLD;
+use annulus_protocol::config::HOLD;
 use annulus_shared::clients::pause::Paused;
 use annulus_shared::mirror::PrimaryAddress;
 use annulus_shared::session::Session;

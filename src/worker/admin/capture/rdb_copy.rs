@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::config::capture::REPLY_BYTES_MAX;
+use crate::config::REPLY_BYTES_MAX;
 use annulus_command::rdb::{RdbFile, RdbFormat, is_disputed};
 use annulus_core::encoding::record::Record;
 use annulus_core::types::ValueType;

@@ -4,7 +4,7 @@
 //! little memory, and a large collection delays no other client.
 
 use crate::admin::capture::rdb_copy::RdbCopy;
-use crate::config::capture::REPLY_BYTES_MAX;
+use crate::config::REPLY_BYTES_MAX;
 use crate::state::features::{Features, TaskContext};
 use annulus_protocol::message::trace::WaitReason;
 use annulus_reactor::task::{Poll, Task, WhenSilent};

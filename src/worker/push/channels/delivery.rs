@@ -12,9 +12,8 @@ use bytes::Bytes;
 use crate::clients::connection::delays_messages;
 use crate::clients::saving::defer_replies;
 use crate::clients::users::adopt_users;
-use crate::config::channels::{DELIVERED_BYTES_PER_STEP, STEPS_PER_DELIVERY};
 use crate::state::features::Connections;
-use annulus_cluster::config::channels::MESSAGE_BYTES;
+use annulus_cluster::config::MESSAGE_BYTES;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::{RespVersion, reply};
 use annulus_protocol::message::peer::Publication;
@@ -23,6 +22,12 @@ use annulus_reactor::net::output::Output;
 use annulus_shared::statistics::slow_log::cut;
 use annulus_store::is_long;
 use annulus_value::budget::Budget;
+
+/// Cost of handing a message to a subscriber, in addition to its bytes, in steps.
+const STEPS_PER_DELIVERY: usize = 20;
+
+/// Bytes of messages that are handed to subscribers per step, including their way into the socket.
+const DELIVERED_BYTES_PER_STEP: usize = 2;
 
 /// Hands a message to all its subscribers on this worker.
 pub(super) fn deliver_message(

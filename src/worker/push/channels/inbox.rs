@@ -1,7 +1,6 @@
 //! The end of a worker's turn for channels: its inbox, changes of subscriptions, and the replies that have waited.
 
 use crate::clients::connection::{is_within_reply, record_refusal};
-use crate::config::channels::STEPS_PER_SUBSCRIPTION;
 use crate::push::channels::delivery::deliver_message;
 use crate::push::channels::task::ChannelTask;
 use crate::push::tracking::changes::begin_tracking;
@@ -13,12 +12,15 @@ use annulus_command::{CommandError, Dialect, refuse};
 use annulus_execute::publishing::ChannelQuery;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::reply;
-use annulus_protocol::config::work;
+use annulus_protocol::config::TURN_STEPS;
 use annulus_protocol::metrics::ErrorKind;
 use annulus_reactor::connection::{ConnectionId, Presence};
 use annulus_reactor::net::output::Output;
 use annulus_shared::users::registry::refused;
 use annulus_value::budget::Budget;
+
+/// Cost of adding or removing a subscription, in steps.
+const STEPS_PER_SUBSCRIPTION: usize = 1000;
 
 /// Delivers the messages of this node and of others, and changes subscriptions; returns `true` if some may be left.
 pub(crate) fn poll_channels(connections: &mut Connections, host: &mut Host<'_>) -> bool {
@@ -42,7 +44,7 @@ pub(crate) fn answer_delayed(connections: &mut Connections, host: &mut Host<'_>)
 
 /// Handles messages and queries in their order, within a budget; returns `true` if some may be left.
 fn empty_inbox(connections: &mut Connections, host: &mut Host<'_>) -> bool {
-    let mut budget = Budget::new(work::STEPS);
+    let mut budget = Budget::new(TURN_STEPS);
     let mut has_made_room = false;
     while !budget.is_spent() {
         let taken = connections.service.channels.taken;

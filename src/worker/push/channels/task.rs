@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::clients::connection::is_within_reply;
-use crate::config::channels::WAIT_MAX;
+use crate::config::WAIT_MAX;
 use crate::push::channels::delivery::release_messages;
 use crate::push::channels::inbox::confirm_query;
 use crate::state::channels::Awaited;

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use crate::clients::connection::is_within_reply;
 use crate::push::channels::delivery::release_messages;
 use crate::state::features::Connections;
-use annulus_command::config::tracking::UNREAD_BYTES_HIGH;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::{RespVersion, reply};
@@ -19,6 +18,9 @@ use annulus_reactor::connection::ConnectionId;
 use annulus_reactor::net::output::Output;
 use annulus_shared::clients::tracking::Invalidations;
 use annulus_shared::session::Session;
+
+/// Unsent bytes of a connection above which its invalidations wait.
+const UNREAD_BYTES_HIGH: usize = 1 << 20;
 
 /// The channel that a message names for a subscriber of RESP2.
 const CHANNEL: &[u8] = b"__redis__:invalidate";

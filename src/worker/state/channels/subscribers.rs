@@ -15,7 +15,7 @@ use annulus_command::users::User;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_execute::worker_context::WorkerContext;
 use annulus_protocol::codec::resp::{RespVersion, reply};
-use annulus_protocol::config::channels::CONNECTION_BYTES_MAX;
+use annulus_protocol::config::CONNECTION_BYTES_MAX;
 use annulus_protocol::message::peer::Subscription;
 use annulus_shared::channels::Load;
 use annulus_shared::session::channels::SubscriptionCounts;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::state::features::{Connections, Features, TaskContext};
-use annulus_core::config::turn::SWEEP_SLOTS;
+use annulus_core::config::SWEEP_SLOTS;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::WallTime;
 use annulus_execute::worker_context::WorkerContext;
@@ -18,7 +18,7 @@ use annulus_reactor::scheduler::commit::CommitState;
 use annulus_reactor::task::{Cancellation, Poll, Task};
 use annulus_shared::Shared;
 use annulus_shared::offload::{HelperPool, Offloaded};
-use annulus_store::config::store::FREED_AT_ONCE_MAX;
+use annulus_store::config::FREED_AT_ONCE_MAX;
 use annulus_store::expiry::expired_fields::{DueHash, Expiring};
 use annulus_store::{LockMode, Sweeper};
 

@@ -18,8 +18,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use annulus::config::mirror::MEMBERS_MAX;
-use annulus::config::{Durability, Eviction};
+use annulus::config::{Durability, Eviction, MEMBERS_MAX};
 use annulus::message::description::Cluster as Description;
 use support::harness::Reply;
 use support::workload::{Mix, Tally};

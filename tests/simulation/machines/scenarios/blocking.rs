@@ -4,9 +4,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use annulus::config::Durability;
-use annulus::config::blocking::RENEWAL_INTERVAL;
-use annulus::config::turn::STOP_TIMEOUT;
+use annulus::config::RENEWAL_INTERVAL;
+use annulus::config::{Durability, STOP_TIMEOUT};
 use support::harness::Reply;
 use support::seeded_bug::SeededBug;
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use annulus::config::Durability;
-use annulus::config::topology::LEAVE_LASTS_MIN;
+use annulus::config::LEAVE_LASTS_MIN;
 use support::harness::Reply;
 use support::seeded_bug::SeededBug;
 

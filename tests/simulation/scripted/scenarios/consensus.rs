@@ -5,7 +5,7 @@
 
 use annulus::cluster::replica::Cells;
 use annulus::cluster::view::RoutingView;
-use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
+use annulus::config::ACCEPT_REPEATED_AFTER;
 use annulus::message::peer::{Cell, Content};
 use annulus::types::{Epoch, NodeNumber, Timestamp, WallTime};
 use support::seeded_bug::{SeededBug, with_bug};

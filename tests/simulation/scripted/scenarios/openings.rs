@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use annulus::cluster::coordinator::{Action, Coordinator};
 use annulus::cluster::replica::{Cells, Source};
-use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
+use annulus::config::ACCEPT_REPEATED_AFTER;
 use annulus::message::peer::{Cell, ReplicaTask};
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version};
 use support::seeded_bug::SeededBug;

@@ -3,7 +3,7 @@
 
 use annulus::cluster::kept_values::{KeptValues, Owners};
 use annulus::cluster::topology::{RaftEffect, TopologyLog};
-use annulus::config::topology::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
+use annulus::config::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
 use annulus::message::consensus::{Change, LogEntry};
 use annulus::message::topology::{ProtocolVersions, TopologyChange};
 use annulus::types::{NodeNumber, Timestamp, WallTime};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use annulus::cluster::coordinator::{Action, ClientTag, Coordinator};
 use annulus::cluster::replica::ReplicaRole;
 use annulus::cluster::view::RoutingView;
-use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
+use annulus::config::ACCEPT_REPEATED_AFTER;
 use annulus::message::peer::{Cell, Content, Proposal, Proposed};
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
 use support::seeded_bug::SeededBug;

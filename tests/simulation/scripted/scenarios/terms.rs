@@ -2,7 +2,7 @@
 //! slowly for that, and steer their clocks, so these scenarios write the topology log themselves.
 
 use annulus::cluster::mirror::{Grants, Lease, Tally};
-use annulus::config::mirror::LEASE_WAIT;
+use annulus::config::LEASE_WAIT;
 use annulus::message::topology::{
     GroupPosition, MemberReport, Mirror, MirrorChange, Standing, Succession, Topology, TopologyChange,
 };

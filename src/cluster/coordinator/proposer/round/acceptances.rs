@@ -13,7 +13,7 @@ use crate::coordinator::effects::{Effect, Effects};
 use crate::coordinator::env::Env;
 use crate::coordinator::replicas::{Quorum, Replicas, Set};
 use crate::view::RoutingView;
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Timestamp, Version};
 use annulus_protocol::message::peer::{

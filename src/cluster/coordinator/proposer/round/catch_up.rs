@@ -9,7 +9,6 @@ use bytes::Bytes;
 
 use super::Proposer;
 use super::lag::{Lag, Transfer};
-use crate::config::coordinator::HISTORY_SLACK_BYTES;
 use crate::coordinator::effects::{Effect, Effects};
 use crate::coordinator::env::Env;
 use crate::coordinator::replicas::Set;
@@ -18,6 +17,9 @@ use annulus_core::types::{Timestamp, Version};
 use annulus_protocol::message::peer::{
     Kind, OperationId, ReplicaRequest, ReplicaResult, ReplicaTask, Summary,
 };
+
+/// By how many bytes the patches that are kept of a key may exceed its value.
+const HISTORY_SLACK_BYTES: usize = 64 << 10;
 
 impl Proposer {
     /// Bytes of the patches that it keeps.

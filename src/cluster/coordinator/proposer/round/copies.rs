@@ -3,7 +3,7 @@
 //! Invariant: a replica answers each copy at most once. So one that has declined as many copies as it was sent has
 //! stored none, and will not. A single refusal proves less, because the answer to another copy may have been lost.
 
-use crate::config::coordinator::PLACES_MAX;
+use crate::config::PLACES_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_protocol::message::peer::{ReplicaResult, Supersession};
 

@@ -5,9 +5,14 @@
 
 use std::time::Duration;
 
-use crate::config::coordinator::{CATCH_UP_PAUSE, CATCH_UP_PAUSE_DOUBLINGS_MAX};
 use annulus_core::types::{NodeNumber, Timestamp, Version};
 use annulus_protocol::message::peer::{Kind, ReplicaRefusal, ReplicaResult, Summary};
+
+/// Pause after a replica could not be brought up to date, and how often it doubles with further failures.
+const CATCH_UP_PAUSE: Duration = Duration::from_secs(1);
+
+/// See [`CATCH_UP_PAUSE`].
+const CATCH_UP_PAUSE_DOUBLINGS_MAX: u32 = 6;
 
 /// A message that brings a replica up to date.
 #[derive(Clone, Copy)]

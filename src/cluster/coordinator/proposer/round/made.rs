@@ -3,7 +3,7 @@
 //! Invariant: edits always belong to the value that the round is decided on. Any other new value is whole.
 
 use crate::coordinator::effects::{CellAction, Evaluated};
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::patch::Edits;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Version, WallTime};

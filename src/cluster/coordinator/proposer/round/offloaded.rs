@@ -5,7 +5,7 @@
 //! evaluation takes. The other requests of the key stay in the queue, and cannot outdate the result.
 
 use super::{Phase, Proposer};
-use crate::config::link::EXTENSION_MAX;
+use crate::config::EXTENSION_MAX;
 use crate::coordinator::effects::{Effects, OffloadedEvaluation};
 use crate::coordinator::env::Env;
 

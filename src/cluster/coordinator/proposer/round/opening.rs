@@ -13,15 +13,19 @@ use std::time::Duration;
 use super::super::Change;
 use super::Proposer;
 use super::promises::ample_bytes;
-use crate::config::coordinator::{PROMISE_IS_FRESH_FOR, PROMISED_BALLOT_AGE_MAX};
+use crate::config::PROMISE_IS_FRESH_FOR;
 use crate::coordinator::effects::Effects;
 use crate::coordinator::env::Env;
 use crate::coordinator::replicas::Set;
 use crate::view::RoutingView;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Stamp, Version};
-use annulus_protocol::config::work::CHANGES_PER_ROUND_MAX;
+use annulus_protocol::config::CHANGES_PER_ROUND_MAX;
 use annulus_protocol::message::peer::{Proposed, Rank, Room, Summary};
+
+/// Maximum age of a promised ballot that is still used. A value accepted under it has the ballot's age: a plain write
+/// of unknown outcome that was made since then would rank above it.
+const PROMISED_BALLOT_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// Where the promises of a round come from. `own` is the place of the local replica, if no other is asked.
 #[derive(Clone, Copy, Default)]

@@ -5,7 +5,7 @@
 //! after the others. Another proposer or a plain write may remove the lock too, so they are also tried at each timer.
 
 use super::{Change, Opening, Phase, Proposer};
-use crate::config::coordinator::GATHERED_MAX;
+use crate::config::GATHERED_MAX;
 use crate::coordinator::effects::{Effect, Effects, KeyReply};
 use crate::coordinator::env::Env;
 use annulus_core::types::Timestamp;

@@ -6,8 +6,7 @@
 use super::super::Change;
 use super::acceptances::Acceptances;
 use super::{Phase, Proposer};
-use crate::config::coordinator::PLACES_MAX;
-use crate::config::link::UNANSWERED_TENTHS;
+use crate::config::{PLACES_MAX, UNANSWERED_TENTHS};
 use crate::coordinator::effects::Effects;
 use crate::coordinator::env::Env;
 use crate::coordinator::newest::Newest;
@@ -15,7 +14,7 @@ use crate::coordinator::replicas::Set;
 use annulus_core::config::AMPLE_BYTES;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Version;
-use annulus_protocol::config::work::CHANGES_PER_ROUND_MAX;
+use annulus_protocol::config::CHANGES_PER_ROUND_MAX;
 use annulus_protocol::message::peer::{Promise, ReplicaResult, ReplicaTask, Room};
 
 /// So much free memory that the next change need not ask for it. A replica's room includes that of the present value.

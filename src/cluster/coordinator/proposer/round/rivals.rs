@@ -5,7 +5,7 @@
 //! while every replica is reachable, and only as long as that proposer may work on it.
 
 use super::Proposer;
-use crate::config::coordinator::{OUTCOME_WAIT, ROUNDS_AT_ONCE};
+use crate::config::{OUTCOME_WAIT, ROUNDS_AT_ONCE};
 use crate::coordinator::effects::Effects;
 use crate::coordinator::env::Env;
 use annulus_core::seeded_bug::seeded_bug;

@@ -8,13 +8,15 @@
 use super::super::{Change, PassedOn};
 use super::lag::OwedPatches;
 use super::{Phase, Proposer};
-use crate::config::coordinator::RESTS_FOR_PATCHES_MAX;
 use crate::coordinator::effects::{Effect, Effects};
 use crate::coordinator::env::Env;
 use crate::coordinator::replicas::Replicas;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Stamp};
 use annulus_protocol::message::peer::{OperationId, ReplicaRequest, ReplicaResult, ReplicaTask};
+
+/// How often a proposer rests for the patches that its replica lacks, before it fetches a long value.
+const RESTS_FOR_PATCHES_MAX: u32 = 2;
 
 impl Proposer {
     /// Passes on all that waits, if another node has become the proposer. No round may be in progress.

@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use super::acceptances::Acceptances;
 use super::{Change, Phase, Proposer};
-use crate::config::coordinator::{ACCEPT_REPEATED_AFTER, HANDOVER_PAUSE, HEDGES_IN_TIMEOUT, OUTCOME_WAIT};
-use crate::config::link::UNANSWERED_TENTHS;
+use crate::config::{
+    ACCEPT_REPEATED_AFTER, HANDOVER_PAUSE, HEDGES_IN_TIMEOUT, OUTCOME_WAIT, UNANSWERED_TENTHS,
+};
 use crate::coordinator::effects::{Effect, Effects};
 use crate::coordinator::env::Env;
 use crate::coordinator::replicas::Set;
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_protocol::config::coordinator::CoordinatorConfig;
+use annulus_protocol::config::CoordinatorConfig;
 use annulus_protocol::message::failure::{Cause, Failure};
 use annulus_protocol::message::peer::OperationId;
 

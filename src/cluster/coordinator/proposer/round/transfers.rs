@@ -6,9 +6,7 @@
 //! patch of unknown outcome, a round also waits for the replicas that may hold it, but for less than the timeout.
 
 use super::{Phase, Proposer};
-use crate::config::coordinator::HEDGES_IN_TIMEOUT;
-use crate::config::link::EXTENSION_MAX;
-use crate::config::streaming::BUSY_VALUE_BYTES_MIN;
+use crate::config::{BUSY_VALUE_BYTES_MIN, EXTENSION_MAX, HEDGES_IN_TIMEOUT};
 use crate::coordinator::effects::Effects;
 use crate::coordinator::env::Env;
 use annulus_core::seeded_bug::seeded_bug;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::Proposer;
 use crate::coordinator::effects::Effects;
 use crate::coordinator::env::Env;
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::patch::{PATCHED_BYTES_ABOVE, View};
 use annulus_core::types::ValueType;
 use annulus_protocol::message::peer::{Kind, PatchChain, Rank, Summary};

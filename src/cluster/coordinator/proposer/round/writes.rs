@@ -6,15 +6,17 @@
 
 use super::super::Change;
 use super::{AcceptAttempt, Phase, Proposer, RoundReplies};
-use crate::config::coordinator::{BUILT_ON_MAX, GATHERED_MAX};
-use crate::config::link::EXTENSION_MAX;
+use crate::config::{EXTENSION_MAX, GATHERED_MAX};
 use crate::coordinator::effects::{CellAction, Effect, Effects, KeyReply};
 use crate::coordinator::env::Env;
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::LONG_VALUE_BYTES_MIN;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Version, WORKERS_MAX, WriterId};
-use annulus_protocol::config::work::CHANGES_PER_ROUND_MAX;
+use annulus_protocol::config::CHANGES_PER_ROUND_MAX;
 use annulus_protocol::message::peer::{Content, Promise, Proposed, ReplicaResult};
+
+/// How many plain writes a key's proposer remembers to have built on, in case they are handed to it.
+const BUILT_ON_MAX: usize = 256;
 
 const _: () = assert!(CHANGES_PER_ROUND_MAX < WORKERS_MAX as usize);
 

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use annulus::config::Durability;
-use annulus::config::mirror::UNCOMMITTED_BYTES_MAX;
+use annulus::config::UNCOMMITTED_BYTES_MAX;
 use support::harness::Reply;
 use support::seeded_bug::SeededBug;
 

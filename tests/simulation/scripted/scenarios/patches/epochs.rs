@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use annulus::cluster::replica::Cells;
 use annulus::cluster::view::RoutingView;
-use annulus::config::streaming::BUSY_VALUE_BYTES_MIN;
+use annulus::config::BUSY_VALUE_BYTES_MIN;
 use annulus::types::{Epoch, NodeNumber, Timestamp};
 use support::seeded_bug::SeededBug;
 

@@ -1,6 +1,0 @@
-//! The limits and times of this crate, by subject. Units are the last part of a name.
-
-pub mod cache;
-pub mod coordinator;
-pub mod program;
-pub mod recovery;
