@@ -163,7 +163,11 @@ impl Worker {
     fn receive(&mut self, connections: &mut Connections, registry: &Registry, message: ToWorker) {
         let Self { context, layout, .. } = self;
         match message {
-            ToWorker::Serve(accepted) => accept::serve(context, connections, registry, accepted),
+            ToWorker::Serve(accepted) => {
+                context.lap(Work::Other);
+                accept::serve(context, connections, registry, accepted);
+                context.lap(Work::Connections);
+            }
             ToWorker::Arrived => take_arrivals(connections, context),
             ToWorker::Layout(message) => {
                 layout.handle_message(context, connections, registry, message);
