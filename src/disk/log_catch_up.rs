@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::inspect::ReadOnly;
 use annulus_cluster::mirror::GroupRun;
@@ -62,29 +62,25 @@ impl LogCatchUp {
         log_catch_up
     }
 
-    fn lock(&self) -> MutexGuard<'_, Found> {
-        self.0.lock()
-    }
-
     /// The last position that the log shares with the follower; `None` if the follower needs a copy.
     pub fn common(&self) -> Poll<Option<GroupPosition>> {
-        let found = self.lock();
+        let found = self.0.lock();
         if found.common.is_some() || found.has_ended { Poll::Ready(found.common) } else { Poll::Pending }
     }
 
     /// Takes the next group after that position; `None` if no further one will come.
     pub fn take_group(&self) -> Poll<Option<(GroupPosition, StreamedParts)>> {
-        let mut found = self.lock();
+        let mut found = self.0.lock();
         let group = found.groups.pop_front().inspect(|(_, message)| found.bytes -= message.bytes());
         if group.is_some() || found.has_ended { Poll::Ready(group) } else { Poll::Pending }
     }
 
     pub fn has_groups(&self) -> bool {
-        !self.lock().groups.is_empty()
+        !self.0.lock().groups.is_empty()
     }
 
     pub fn allocated_bytes(&self) -> usize {
-        self.lock().bytes
+        self.0.lock().bytes
     }
 }
 

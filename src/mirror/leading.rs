@@ -432,7 +432,7 @@ impl Leading {
         }
     }
 
-    /// Puts a heartbeat into the streams. It shows whether they advance, and followers of protocol 23 get no other.
+    /// Puts a heartbeat into the streams. Its answers show whether they advance.
     fn send_beat(&mut self, host: &Host, mirror: &Mirror) {
         assert_invariants(first_violation!([(
             mirror.term == self.term,

@@ -10,7 +10,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::RwLock;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::script::{Script, Sha};
@@ -73,14 +73,6 @@ pub struct Update {
 }
 
 impl Library {
-    fn read(&self) -> RwLockReadGuard<'_, Cached> {
-        self.cached.read()
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, Cached> {
-        self.cached.write()
-    }
-
     /// The present edition, after so many `flushes` of the space of scripts.
     #[inline]
     pub fn edition(&self, flushes: u64) -> Edition {
@@ -89,13 +81,13 @@ impl Library {
 
     /// The script with this SHA-1, unless it was added before the last of so many `flushes`.
     pub fn get(&self, sha: Sha, flushes: u64) -> Option<Arc<Script>> {
-        let cached = self.read();
+        let cached = self.cached.read();
         cached.scripts.get(&sha).filter(|_| cached.flushes == flushes).cloned()
     }
 
     /// Adds a script, and drops the oldest ones beyond the bounds.
     pub fn add(&self, script: &Arc<Script>, flushes: u64) {
-        let cached = &mut *self.write();
+        let cached = &mut *self.cached.write();
         if cached.flushes < flushes {
             self.empty(cached, flushes);
         }
@@ -119,18 +111,18 @@ impl Library {
 
     /// Number and bytes of the scripts.
     pub fn size(&self, flushes: u64) -> (usize, usize) {
-        let cached = self.read();
+        let cached = self.cached.read();
         if cached.flushes == flushes { (cached.order.len(), cached.bytes) } else { (0, 0) }
     }
 
     /// Drops all scripts.
     pub fn clear(&self, flushes: u64) {
-        self.empty(&mut self.write(), flushes);
+        self.empty(&mut self.cached.write(), flushes);
     }
 
     /// Drops the scripts now if they were added before the last of so many `flushes`.
     pub fn drop_flushed(&self, flushes: u64) {
-        let cached = &mut *self.write();
+        let cached = &mut *self.cached.write();
         if cached.flushes < flushes {
             self.empty(cached, flushes);
         }
@@ -138,28 +130,28 @@ impl Library {
 
     /// Keeps the scripts in spite of the `flushes` so far. Those of a follower's store say nothing about its copy.
     pub fn keep_through(&self, flushes: u64) {
-        self.write().flushes = flushes;
+        self.cached.write().flushes = flushes;
     }
 
     /// A digest of the scripts and their order.
     pub fn digest(&self) -> u64 {
-        self.read().digest()
+        self.cached.read().digest()
     }
 
     /// The cursor of a copy with this digest; `None` if the copy differs.
     pub fn cursor_of(&self, digest: u64) -> Option<Cursor> {
-        let cached = self.read();
+        let cached = self.cached.read();
         (cached.digest() == digest).then(|| Cursor(cached.end()))
     }
 
     /// Whether a copy lacks nothing.
     pub fn ends_at(&self, cursor: Option<Cursor>) -> bool {
-        cursor == Some(Cursor(self.read().end()))
+        cursor == Some(Cursor(self.cached.read().end()))
     }
 
     /// Returns the next scripts for a copy, up to the first that reaches `bytes_max`, and advances its cursor.
     pub fn update(&self, cursor: &mut Option<Cursor>, bytes_max: usize) -> Update {
-        let cached = self.read();
+        let cached = self.cached.read();
         let known = cursor.and_then(|Cursor(next)| next.checked_sub(cached.first));
         let skipped = known.unwrap_or(0);
         let mut scripts = Vec::new();

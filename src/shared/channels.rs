@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use crate::Shared;
 use crate::channels::key_order::KeyOrder;
@@ -161,14 +161,6 @@ impl Channels {
         }
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Known> {
-        self.known.read()
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, Known> {
-        self.known.write()
-    }
-
     /// The inbox of a worker.
     pub fn inbox(&self, worker: usize) -> MutexGuard<'_, Inbox> {
         self.inboxes[worker].lock()
@@ -187,14 +179,14 @@ impl Channels {
     /// Where a message to this channel goes. A name that is too long has no subscribers.
     pub fn route(&self, channel: &[u8], sharded: bool, budget: &mut Budget) -> Route {
         match check_name(Subscription::Channel, channel) {
-            Ok(()) => self.read().route(channel, sharded, budget),
+            Ok(()) => self.known.read().route(channel, sharded, budget),
             Err(_) => Route::default(),
         }
     }
 
     /// The same for the event of a key, whose channel may have a longer name.
     pub fn route_event(&self, channel: &[u8]) -> Route {
-        self.read().route(channel, false, &mut Budget::unlimited())
+        self.known.read().route(channel, false, &mut Budget::unlimited())
     }
 
     /// Keeps the other workers from posting their clients' messages meanwhile. On a node with all keys it has the
@@ -232,7 +224,7 @@ impl Channels {
 
     /// The memory of the subscriptions of all nodes.
     pub(crate) fn subscription_bytes(&self) -> usize {
-        let known = self.read();
+        let known = self.known.read();
         known.own_load.bytes + known.streams.values().map(|(_, load)| load.bytes).sum::<usize>()
     }
 
@@ -241,7 +233,7 @@ impl Channels {
     /// # Errors
     /// They would exceed a limit, and nothing was taken.
     pub fn reserve(&self, more: Load) -> Result<(), ChannelError> {
-        let load = &mut self.write().own_load;
+        let load = &mut self.known.write().own_load;
         if load.bytes + more.bytes > self.bytes_max {
             return Err(ChannelError::NodeFull(self.bytes_max));
         }
@@ -254,7 +246,7 @@ impl Channels {
 
     /// Records the present numbers of a worker's subscribers, and gives back the room of ended subscriptions.
     pub fn set_own(&self, worker: usize, counts: &[(Subscription, Bytes, u32)], freed: Load) {
-        let mut known = self.write();
+        let mut known = self.known.write();
         for (kind, name, subscribers) in counts {
             known.audience.set(*kind, name, Place::Here(worker as u16), *subscribers);
         }
@@ -265,7 +257,7 @@ impl Channels {
     /// Records whether some worker has a link to a node. `is_reached` is asked under the lock, so that of two workers
     /// that report at once, the later answer stays.
     pub fn set_reached(&self, node: NodeNumber, is_reached: impl FnOnce() -> bool) {
-        let reached = &mut self.write().reached;
+        let reached = &mut self.known.write().reached;
         if is_reached() {
             reached.insert(node);
         } else {
@@ -275,7 +267,7 @@ impl Channels {
 
     /// Makes a stream the latest one of its worker; returns `false` if a later one was opened before.
     pub fn open(&self, node: NodeNumber, stream: StreamId) -> bool {
-        let mut known = self.write();
+        let mut known = self.known.write();
         let place = Place::There(node, stream.worker);
         let is_later = |other: &StreamId| other.process == stream.process && other.number > stream.number;
         if known.streams.get(&place).is_some_and(|(other, _)| is_later(other)) {
@@ -288,7 +280,7 @@ impl Channels {
 
     /// Forgets the subscribers of a stream whose link has ended. Its id stays, so that no earlier stream is opened.
     pub fn close(&self, node: NodeNumber, stream: StreamId) {
-        let mut known = self.write();
+        let mut known = self.known.write();
         let place = Place::There(node, stream.worker);
         if known.is_latest(node, stream) {
             known.forget(place);
@@ -306,7 +298,7 @@ impl Channels {
         name: &[u8],
         subscribers: u32,
     ) -> bool {
-        let Known { audience, streams, .. } = &mut *self.write();
+        let Known { audience, streams, .. } = &mut *self.known.write();
         let place = Place::There(node, stream.worker);
         let Some((_, load)) = streams.get_mut(&place).filter(|(latest, _)| *latest == stream) else {
             return false;
@@ -333,27 +325,27 @@ impl Channels {
         publication: &Publication,
         budget: &mut Budget,
     ) -> Option<Vec<u16>> {
-        let known = self.read();
+        let known = self.known.read();
         let workers = known.route(publication.channel(), publication.sharded, budget).workers;
         known.is_latest(node, stream).then(|| self.post(&workers, publication, None))
     }
 
     /// The number of subscribers that have named this channel.
     pub fn subscribers(&self, kind: Subscription, name: &[u8], counted: Counted) -> usize {
-        let known = self.read();
+        let known = self.known.read();
         known.audience.listeners(kind, name).map_or(0, |listeners| known.count(listeners, counted))
     }
 
     /// The channels or patterns that have subscribers.
     pub fn names(&self, kind: Subscription, counted: Counted) -> Vec<Bytes> {
-        let known = self.read();
+        let known = self.known.read();
         let heard = known.audience.all(kind).filter(|(_, listeners)| known.count(listeners, counted) > 0);
         heard.map(|(name, _)| name.clone()).collect()
     }
 
     /// The numbers of channels, patterns and shard channels that this node knows, with their names in INFO.
     pub fn sizes(&self) -> [(&'static str, usize); 3] {
-        let known = self.read();
+        let known = self.known.read();
         let names = ["pubsub_channels", "pubsub_patterns", "pubsubshard_channels"];
         Subscription::ALL.map(|kind| (names[kind as usize], known.audience.all(kind).len()))
     }
@@ -363,7 +355,7 @@ impl Channels {
         let ChannelCounts { subscribers, published, delivered, dropped } = &self.counts;
         [
             ("subscribers", subscribers.load(Ordering::Relaxed)),
-            ("subscription_bytes", self.read().own_load.bytes as u64),
+            ("subscription_bytes", self.known.read().own_load.bytes as u64),
             ("messages_published", published.load(Ordering::Relaxed)),
             ("messages_delivered", delivered.load(Ordering::Relaxed)),
             ("messages_dropped", dropped.load(Ordering::Relaxed)),

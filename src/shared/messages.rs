@@ -25,7 +25,7 @@ use annulus_reactor::scheduler::TaskId;
 pub enum ToWorker {
     /// Serve this new client.
     Serve(Accepted),
-    /// Another worker has moved a connection to you.
+    /// Another worker has moved a connection to this one.
     Arrived,
     Layout(ToLayout),
     /// Add your data to a scatter-gather.

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use annulus_protocol::node::budget::PROGRAM_POOL_SHARE;
 
@@ -27,20 +27,16 @@ struct Account {
 }
 
 impl ProgramMemory {
-    fn lock(&self) -> MutexGuard<'_, Account> {
-        self.0.lock()
-    }
-
     /// An empty reservation.
     pub fn reservation(self: &Arc<Self>) -> Arc<Reservation> {
-        let mut account = self.lock();
+        let mut account = self.0.lock();
         account.last_number += 1;
         Arc::new(Reservation { memory: Arc::clone(self), number: account.last_number, waited_ns: 0.into() })
     }
 
     /// The bytes of all reservations.
     pub fn bytes(&self) -> usize {
-        self.lock().reserved.iter().map(|(_, bytes)| bytes).sum()
+        self.0.lock().reserved.iter().map(|(_, bytes)| bytes).sum()
     }
 }
 

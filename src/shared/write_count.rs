@@ -4,7 +4,7 @@
 
 use std::sync::Weak;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 #[derive(Default)]
 pub struct WriteCount(Mutex<State>);
@@ -26,30 +26,26 @@ impl State {
 }
 
 impl WriteCount {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
-
     /// What tells the count that is on from earlier ones.
     pub fn id(&self) -> Option<u64> {
-        self.lock().id()
+        self.0.lock().id()
     }
 
     /// The fields of INFO.
     pub fn named(&self) -> [(&'static str, u64); 2] {
-        let state = self.lock();
+        let state = self.0.lock();
         [("move_count_id", state.id().unwrap_or(0)), ("move_counted_writes", state.writes)]
     }
 
     /// Begins a count, in place of an earlier one.
     pub(crate) fn begin(&self, owner: Weak<()>) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         *state = State { begun: state.begun + 1, is_on: true, writes: 0, owner };
     }
 
     /// Returns whether a count was on.
     pub(crate) fn end(&self) -> bool {
-        std::mem::take(&mut self.lock().is_on)
+        std::mem::take(&mut self.0.lock().is_on)
     }
 
     /// Counts a write, unless its session belongs to the present count. Returns whether the count has ended by that.
@@ -57,7 +53,7 @@ impl WriteCount {
     /// The tool makes writes that are counted only while it keeps the owner's connection. After that, one write is all
     /// that it must know of, so an abandoned move does not slow the node down for good.
     pub(crate) fn add(&self, own_count: Option<u64>) -> bool {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if !state.is_on || own_count == state.id() {
             return false;
         }

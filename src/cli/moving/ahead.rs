@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 
 use annulus_backup::FileDraft;
 
@@ -38,13 +38,9 @@ impl BytesAhead {
         Ok(Arc::new(Self { file, bytes_max, state: Mutex::default(), has_grown: Condvar::new() }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, AheadState> {
-        self.state.lock()
-    }
-
     /// Adds as many of the bytes as have room, in the ring and on the disk, and returns their number.
     pub(super) fn add(&self, bytes: &[u8]) -> io::Result<usize> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.added == state.taken {
             state.added = 0;
             state.taken = 0;
@@ -62,19 +58,19 @@ impl BytesAhead {
 
     /// Has the reader get this error after the last byte.
     pub(super) fn end(&self, error: &io::Error) {
-        self.lock().end = Some((error.kind(), error.to_string()));
+        self.state.lock().end = Some((error.kind(), error.to_string()));
         self.has_grown.notify_one();
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         state.added == state.taken
     }
 
     /// Whether a read returns at once, after at most so long a wait.
     pub(super) fn is_readable(&self, patience: Duration) -> bool {
         let is_empty = |state: &mut AheadState| state.added == state.taken && state.end.is_none();
-        !self.has_grown.wait_while_for(&mut self.lock(), is_empty, patience).timed_out()
+        !self.has_grown.wait_while_for(&mut self.state.lock(), is_empty, patience).timed_out()
     }
 }
 
@@ -84,7 +80,7 @@ pub(super) struct AheadReader(pub(super) Arc<BytesAhead>);
 impl Read for AheadReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while !self.0.is_readable(Duration::from_secs(60)) {}
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         let bytes_max = self.0.bytes_max;
         if let Some((kind, why)) = state.end.clone().filter(|_| state.added == state.taken) {
             return Err(io::Error::new(kind, why));

@@ -3,7 +3,7 @@
 //! Invariant: a shard is known by its slots, so its primary may change. If the slots change, keys may have gone to a
 //! server that nobody follows, and the import cannot go on.
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::position::Standing;
@@ -45,34 +45,30 @@ impl SourceShards {
         Ok(Self { primaries: Mutex::new(named.shards()?), others: named.nodes()?, named })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Server>> {
-        self.primaries.lock()
-    }
-
     pub(super) fn all(&self) -> Vec<Server> {
-        self.lock().clone()
+        self.primaries.lock().clone()
     }
 
     pub(super) fn get(&self, shard: usize) -> Server {
-        self.lock()[shard].clone()
+        self.primaries.lock()[shard].clone()
     }
 
     pub(super) fn count(&self) -> usize {
-        self.lock().len()
+        self.primaries.lock().len()
     }
 
     pub(super) fn is_cluster(&self) -> bool {
-        !self.lock()[0].slots.is_empty()
+        !self.primaries.lock()[0].slots.is_empty()
     }
 
     pub(super) fn digest(&self) -> u64 {
-        digest_of(&self.lock())
+        digest_of(&self.primaries.lock())
     }
 
     /// Whether these are the shards that a target has followed. Format 1 knows only their number.
     pub(super) fn match_standings(&self, found: &[Standing]) -> Result<bool, CliError> {
         let notes = found.iter().find_map(|standing| standing.position()?.notes.as_ref());
-        let differs = notes.map_or(Ok(false), |notes| differ(&self.lock(), notes.slots))?;
+        let differs = notes.map_or(Ok(false), |notes| differ(&self.primaries.lock(), notes.slots))?;
         Ok(!differs && self.count() == found.len())
     }
 
@@ -83,7 +79,7 @@ impl SourceShards {
             Some((differ(&shards, self.digest()).ok()?, shards))
         };
         match [&self.named].into_iter().chain(&self.others).find_map(ask) {
-            Some((false, shards)) => *self.lock() = shards,
+            Some((false, shards)) => *self.primaries.lock() = shards,
             Some((true, _)) => return true,
             None => {}
         }

@@ -62,7 +62,7 @@ pub enum Record<'a> {
     },
     /// The store has dropped all cells of some spaces.
     Cleared {
-        /// The spaces. Unless these are all, the record has a content number that release 0.4 does not know.
+        /// The spaces. Unless these are all, the record has a content number of its own.
         spaces: Spaces,
         /// Cells up to this stamp are gone.
         until: Stamp,

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a step begins with a byte that no update begins with. The numbers of steps and answers are their
 //! positions in the enums, and records are stored in files, so new variants and fields are added at the end. A step or
-//! an answer may be followed by a *tail*, which nodes before protocol 20 neither send nor read.
+//! an answer may be followed by a *tail*.
 
 pub mod settle;
 
@@ -100,10 +100,9 @@ pub enum Step<'a> {
     Try(Try, ShippedProgram<'a>),
     /// Has the worker that would propose for the key make the attempts of a program. The key has no cell.
     Visit(Visit<'a>),
-    /// Replaces an expired cell by a tombstone, so that its round announces the expiry. Since protocol 21.
+    /// Replaces an expired cell by a tombstone, so that its round announces the expiry.
     Expire,
-    /// Removes the key if it has this version, and announces an eviction. Its reply is that of an update. Since
-    /// protocol 21.
+    /// Removes the key if it has this version, and announces an eviction. Its reply is that of an update.
     Evict { version: Version },
 }
 

@@ -1,4 +1,4 @@
-//! The message on a mirror's link for heartbeats, from version 24 of the protocol on.
+//! The message on a mirror's link for heartbeats.
 //!
 //! Invariant: the follower speaks first, and then only answers. Messages have the frames of `mirror`, without records.
 

@@ -74,13 +74,12 @@ pub enum ToFollower {
         digest: u64,
     },
     /// The next bytes of a long page, whose last bytes come as a [`Page`](Self::Page). The page takes its place among
-    /// the groups with its first piece. Since version 24.
+    /// the groups with its first piece.
     Piece {
         /// The first token after the page; `None` for the last page.
         next: Option<u64>,
     },
-    /// How often the keys of a cache were used: in place of records, a word of four bytes for each key that was. Since
-    /// version 25.
+    /// How often the keys of a cache were used: in place of records, a word of four bytes for each key that was.
     Uses {
         /// The first and the last token of the keys.
         span: (u64, u64),

@@ -106,7 +106,7 @@ pub enum ControlMessage {
         /// What it names as the causes of delays.
         culprits: Box<Culprits>,
     },
-    /// The answer to [`FindKey`](Self::FindKey) from version 22 on, if the node has a value.
+    /// The answer to [`FindKey`](Self::FindKey) , if the node has a value.
     ValueFound {
         /// The id of the request.
         id: u32,
@@ -115,7 +115,7 @@ pub enum ControlMessage {
         /// The type of the value.
         value_type: ValueType,
     },
-    /// A question to a member of a mirror, for a client. Since version 25.
+    /// A question to a member of a mirror, for a client.
     AskMember {
         /// Identifies the answer.
         id: u32,

@@ -1,4 +1,4 @@
-//! What one member of a mirror asks another for a client, from version 25 on.
+//! What one member of a mirror asks another for a client.
 //!
 //! Invariant: the member that asks has checked the client's rights, and has bounded what it sends.
 

@@ -206,7 +206,7 @@ pub enum Proposed<'a> {
         /// The new content of the key.
         content: Content<'a>,
         /// The highest version of the write that a replica may have applied, or zero. The ballot must be above it, or
-        /// that copy could win over later changes. Before protocol 19 its writer is zero.
+        /// that copy could win over later changes.
         above: Version,
     },
 }

@@ -8,7 +8,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use annulus_command::config::{BACKLOG_BYTES_MAX, MONITORS_MAX};
 
@@ -58,10 +58,6 @@ pub struct Monitors {
 }
 
 impl Monitors {
-    fn all(&self) -> RwLockReadGuard<'_, Vec<Arc<Monitor>>> {
-        self.all.read()
-    }
-
     /// Whether the node has a monitor, or its primary has.
     pub fn are_present(&self) -> bool {
         self.has_own() || self.are_relayed()
@@ -78,7 +74,7 @@ impl Monitors {
 
     /// Whether the sample of any monitor has the random number `lot`.
     pub fn want(&self, lot: u32) -> bool {
-        self.all().iter().any(|monitor| lot % monitor.sample == 0)
+        self.all.read().iter().any(|monitor| lot % monitor.sample == 0)
     }
 
     /// Adds a connection of a worker; returns `None` if there are too many.
@@ -99,7 +95,7 @@ impl Monitors {
     /// Gives a line to each monitor whose sample has the random number `lot`, and calls `wake` with the workers that
     /// must learn of it. `write` is called only if a monitor may have room. Returns the length of the line.
     pub fn show(&self, lot: u32, write: impl Fn(&mut Vec<u8>), mut wake: impl FnMut(u16)) -> usize {
-        let all = self.all();
+        let all = self.all.read();
         let mut line = Vec::new();
         let bytes_max = BACKLOG_BYTES_MAX.min(ALL_BACKLOGS_BYTES_MAX / all.len().max(1));
         for monitor in all.iter().filter(|monitor| lot % monitor.sample == 0) {
@@ -127,7 +123,7 @@ impl Monitors {
     /// The figures for INFO and the metrics.
     pub fn named(&self) -> [(&'static str, u64); 2] {
         let dropped = self.dropped.load(Ordering::Relaxed);
-        [("monitors", self.all().len() as u64), ("monitor_lines_dropped", dropped)]
+        [("monitors", self.all.read().len() as u64), ("monitor_lines_dropped", dropped)]
     }
 
     pub fn forget_counts(&self) {

@@ -40,12 +40,8 @@ pub struct ClientPause {
 }
 
 impl ClientPause {
-    fn state(&self) -> MutexGuard<'_, Option<(Paused, Timestamp)>> {
-        self.state.lock()
-    }
-
     fn state_if_set(&self) -> Option<MutexGuard<'_, Option<(Paused, Timestamp)>>> {
-        self.is_set.load(Ordering::SeqCst).then(|| self.state())
+        self.is_set.load(Ordering::SeqCst).then(|| self.state.lock())
     }
 
     /// Whether sessions must look at the pause. Its time may be over.
@@ -87,7 +83,7 @@ impl ClientPause {
 
     /// Begins a pause. As in Valkey, one that is on becomes neither shorter nor weaker.
     pub(crate) fn begin(&self, now: Timestamp, paused: Paused, until: Timestamp, culprit: Culprit) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.is_none_or(|(_, until)| until <= now) {
             *self.culprit.lock() = Some(Arc::new(culprit));
         }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::OnceLock;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use annulus_core::types::{NodeNumber, ProcessId};
 use annulus_protocol::message::endpoint::Endpoint;
@@ -39,7 +39,7 @@ impl OtherPorts {
 
     /// Records what another node has told.
     pub fn record(&self, topology: &Topology, node: NodeNumber, address: Endpoint) {
-        let mut others = self.lock();
+        let mut others = self.others.lock();
         others.retain(|other, _| topology.nodes.contains_key(other));
         others.extend(topology.nodes.get(&node).map(|present| (node, (present.process_id, address))));
     }
@@ -47,12 +47,8 @@ impl OtherPorts {
     /// The addresses of the present processes of the other nodes.
     pub(crate) fn others(&self, topology: &Topology) -> Vec<(NodeNumber, Endpoint)> {
         let is_present = |node, process| topology.nodes.get(node).is_some_and(|it| it.process_id == process);
-        let others = self.lock();
+        let others = self.others.lock();
         let present = others.iter().filter(|(node, (process, _))| is_present(*node, *process));
         present.map(|(node, (_, address))| (*node, address.clone())).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeNumber, (ProcessId, Endpoint)>> {
-        self.others.lock()
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use annulus_cluster::mirror::GroupBacklog;
 use annulus_core::seeded_bug::seeded_bug;
@@ -66,12 +66,8 @@ impl State {
 }
 
 impl Handover {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
-
     pub fn set_primary(&self, is_primary: bool, journal: &Journal) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.is_primary = is_primary;
         state.switch_journal(journal);
     }
@@ -84,7 +80,7 @@ impl Handover {
         records: &mut [Records; DOMAINS],
         to_save: impl FnOnce(u64, &mut [Records; DOMAINS], bool) -> Option<Records>,
     ) -> Option<u64> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.last = journal.take(records)?;
         if let Some(group) = to_save(state.last, records, state.is_taking) {
             state.queued_bytes += group.bytes();
@@ -97,43 +93,43 @@ impl Handover {
 
     /// The last group of the journal that this node holds: it is saved, or nothing is.
     pub fn held(&self) -> u64 {
-        let state = self.lock();
+        let state = self.0.lock();
         if state.is_taking { state.saved } else { state.last }
     }
 
     /// The last group that is saved and, if later ones wait, the bytes of those that the log writer has taken.
     pub fn progress(&self) -> (u64, Option<u64>) {
-        let state = self.lock();
+        let state = self.0.lock();
         (state.saved, (state.is_taking && state.saved < state.last).then_some(state.taken_bytes))
     }
 
     /// The last group of the journal that can be read in the log; `None` if there is no log.
     pub fn written(&self) -> Option<u64> {
-        let state = self.lock();
+        let state = self.0.lock();
         state.is_taking.then_some(state.saved)
     }
 
     pub fn directory(&self) -> PathBuf {
-        self.lock().directory.clone()
+        self.0.lock().directory.clone()
     }
 
     pub fn set_directory(&self, directory: &Path) {
-        self.lock().directory = directory.into();
+        self.0.lock().directory = directory.into();
     }
 
     pub fn queued_bytes(&self) -> usize {
-        self.lock().queued_bytes
+        self.0.lock().queued_bytes
     }
 
     pub fn is_taking(&self) -> bool {
-        self.lock().is_taking
+        self.0.lock().is_taking
     }
 
     /// Has the log writer leave its files as they are, because the store is about to be replaced.
     pub fn leave_files(&self, journal: &Journal) {
         // A running snapshot now waits for a group that it never gets, so it cannot end with cells of the new store.
         journal.begin_group();
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.left_files = LeftFiles::Keep;
         state.has_left_files |= state.is_taking;
         seeded_bug!(LeftFilesForgotten => state.has_left_files = false);
@@ -141,26 +137,26 @@ impl Handover {
     }
 
     pub fn has_left_files(&self) -> bool {
-        self.lock().has_left_files
+        self.0.lock().has_left_files
     }
 
     /// Records that those files were replaced, or set aside.
     pub fn record_left_files_gone(&self) {
-        self.lock().has_left_files = false;
+        self.0.lock().has_left_files = false;
     }
 
     pub fn left_files(&self) -> LeftFiles {
-        self.lock().left_files
+        self.0.lock().left_files
     }
 
     pub fn set_left_files(&self, left_files: LeftFiles) {
-        self.lock().left_files = left_files;
+        self.0.lock().left_files = left_files;
     }
 
     /// Has the log writer take the groups after those of files that it has loaded, which end with `group` and
     /// `backlog`.
     pub fn continue_loaded(&self, group: u64, backlog: GroupBacklog, journal: &Journal) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         journal.take(&mut std::array::from_fn(|_| Records::default()));
         journal.begin(group);
         state.is_taking = true;
@@ -173,20 +169,20 @@ impl Handover {
 
     /// Records that the files could not be loaded, so the store continues no group.
     pub fn record_nothing_loaded(&self) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.left_files = LeftFiles::Keep;
         state.loaded = Some(GroupBacklog::default());
     }
 
     /// The last groups of the files that were loaded since the last call.
     pub fn take_loaded(&self) -> Option<GroupBacklog> {
-        self.lock().loaded.take()
+        self.0.lock().loaded.take()
     }
 
     /// Has the log writer take the next groups for new files, unless the store is being replaced; returns the last
     /// group before them.
     pub fn begin_taking(&self, journal: &Journal) -> Option<u64> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if matches!(state.left_files, LeftFiles::Keep | LeftFiles::Load) {
             return None;
         }
@@ -198,12 +194,12 @@ impl Handover {
     }
 
     pub fn stop_taking(&self, journal: &Journal) {
-        self.lock().stop_taking(journal);
+        self.0.lock().stop_taking(journal);
     }
 
     /// The next group for the log writer.
     pub fn take(&self) -> Option<(u64, Records)> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let (number, records) = state.queue.pop_front()?;
         state.queued_bytes -= records.bytes();
         state.taken_bytes += records.bytes() as u64;
@@ -211,7 +207,7 @@ impl Handover {
     }
 
     pub fn set_saved(&self, group: u64) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.saved = group;
         state.taken_bytes = 0;
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::session::client_filter::ClientFilter;
 use annulus_core::types::Timestamp;
@@ -63,10 +63,6 @@ pub struct Kills {
 }
 
 impl Kills {
-    fn lock(&self) -> MutexGuard<'_, Vec<(u64, Arc<Kill>)>> {
-        self.kept.lock()
-    }
-
     /// The number of the last entry.
     #[inline]
     pub fn last(&self) -> u64 {
@@ -75,7 +71,7 @@ impl Kills {
 
     /// Adds a kill unless it is known, and returns its entry.
     pub fn add(&self, kill: Kill, now: Timestamp) -> Arc<Kill> {
-        let mut kept = self.lock();
+        let mut kept = self.kept.lock();
         if let Some((_, known)) = kept.iter().find(|(_, known)| known.id == kill.id) {
             return Arc::clone(known);
         }
@@ -97,6 +93,6 @@ impl Kills {
         if after >= until {
             return Vec::new();
         }
-        self.lock().iter().filter(|(number, _)| after < *number && *number <= until).cloned().collect()
+        self.kept.lock().iter().filter(|(number, _)| after < *number && *number <= until).cloned().collect()
     }
 }

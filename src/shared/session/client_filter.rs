@@ -57,7 +57,7 @@ enum Condition {
     /// It has existed, or been idle, for at least so many seconds.
     Age(u64),
     Idle(u64),
-    /// It has all of these letters in CLIENT LIST. Nodes before protocol 25 lack these two.
+    /// It has all of these letters in CLIENT LIST.
     Flags(Vec<u8>),
     Capabilities(Vec<u8>),
 }

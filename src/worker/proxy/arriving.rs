@@ -38,7 +38,7 @@ use annulus_shared::session::moved::MovedSession;
 use annulus_shared::session::proxied::Credentials;
 use annulus_shared::session::readiness::Readiness;
 
-/// Serves one client of a ring's node, or of a follower before protocol 24. It is counted for this worker.
+/// Serves a client that another node of a ring relays. The client is counted for this worker.
 #[cold]
 pub(crate) fn serve_proxied(
     connections: &mut Connections,

@@ -118,7 +118,7 @@ pub enum Relayed<'a> {
     },
     /// An answer of the receiver: any key may have changed.
     AllChanged,
-    /// The next message is a keyspace notification of the key with this hash, which had this version. Since version 21.
+    /// The next message is a keyspace notification of the key with this hash, which had this version.
     Announced(KeyHash, Version),
 }
 

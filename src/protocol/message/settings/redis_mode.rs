@@ -17,8 +17,7 @@ pub enum RedisMode {
     Sharded,
 }
 
-/// A value of the setting. [`RedisMode`] gets no further variant, because programs match on it, and earlier clients
-/// decode it.
+/// A value of the setting. [`RedisMode`] gets no further variant, because the clients of release 0.8.0 decode it.
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ModeSetting {
