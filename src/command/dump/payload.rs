@@ -24,10 +24,10 @@ use annulus_protocol::node::Limits;
 use annulus_value::collection::Collection;
 
 /// The number of this format, in little-endian order as the checksum is.
-const FORMAT: u16 = 0xA001;
+const FORMAT: u16 = 0xA002;
 
-/// The number that it has instead if the value is a hash with expiring fields, which earlier releases must refuse.
-const FORMAT_WITH_TIMES: u16 = 0xA002;
+/// The number in stored payloads whose value is no hash with expiring fields.
+const FORMAT_WITHOUT_TIMES: u16 = 0xA001;
 
 /// The lowest number of a format of Annulus.
 const FORMAT_OF_ANNULUS_MIN: u16 = 0xA000;
@@ -43,10 +43,9 @@ const WRONG_VALUE: &str = "ERR Bad data format";
 
 /// Turns a value into a payload in the format of Annulus.
 pub fn seal(value_type: ValueType, value: &mut Vec<u8>) {
-    let format = if hash::times::are_in(value_type, value) { FORMAT_WITH_TIMES } else { FORMAT };
     value.reserve_exact(TRAILER_BYTES);
     value.push(value_type as u8);
-    value.extend_from_slice(&format.to_le_bytes());
+    value.extend_from_slice(&FORMAT.to_le_bytes());
     value.extend_from_slice(&xxh3_64(value).to_le_bytes());
 }
 
@@ -93,7 +92,7 @@ pub(super) fn open<'a>(
     let (checked, checksum) = payload.split_last_chunk().ok_or_else(|| refusal(WRONG_TRAILER))?;
     let (body, format) = checked.split_last_chunk().ok_or_else(|| refusal(WRONG_TRAILER))?;
     let (value_type, value) = match (u16::from_le_bytes(*format), u64::from_le_bytes(*checksum)) {
-        (FORMAT | FORMAT_WITH_TIMES, checksum) if checksum == xxh3_64(checked) => {
+        (FORMAT | FORMAT_WITHOUT_TIMES, checksum) if checksum == xxh3_64(checked) => {
             let (value_type, value) = own(body).ok_or_else(|| refusal(WRONG_VALUE))?;
             (value_type, value.into())
         }

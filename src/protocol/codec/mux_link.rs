@@ -62,8 +62,7 @@ pub enum MuxFrame<'a> {
     },
     /// The answer to the oldest unanswered kill: how many connections the sending worker has closed.
     Killed(u64),
-    /// As [`Self::Open`], but the bytes begin with a session that a primary has handed back. Since version 25, as are
-    /// the following frames.
+    /// As [`Self::Open`], but the bytes begin with a session that a primary has handed back.
     Resume(MuxStreamId),
     /// The primary runs no further request of this mux stream, and asks for the end of the follower's bytes.
     HandBack(MuxStreamId),
