@@ -57,7 +57,7 @@ impl LogCatchUp {
             Reader { shared: Arc::clone(shared), search, log_catch_up: Self(Arc::clone(&log_catch_up.0)) };
         if let Err(error) = threads::spawn("recall", move || reader.run()) {
             tracing::warn!("cannot read the log for a follower: {error}");
-            log_catch_up.lock().has_ended = true;
+            log_catch_up.0.lock().has_ended = true;
         }
         log_catch_up
     }
@@ -106,7 +106,7 @@ impl Reader {
         if let Some(error) = read.err().filter(|_| self.is_wanted()) {
             tracing::warn!("cannot read the log for a follower: {error}");
         }
-        self.log_catch_up.lock().has_ended = true;
+        self.log_catch_up.0.lock().has_ended = true;
         self.mirror().wake();
     }
 
@@ -132,7 +132,7 @@ impl Reader {
         match run.common(&self.search.theirs).filter(fits) {
             Some(common) if run.position() == self.search.position => {
                 tracing::info!(missed_bytes, "a follower catches up from the log");
-                self.log_catch_up.lock().common = Some(common);
+                self.log_catch_up.0.lock().common = Some(common);
                 self.mirror().wake();
                 self.give(Log::open(disk, segment)?, first_block, run.base(), common)
             }
@@ -207,7 +207,7 @@ impl Reader {
     }
 
     fn push(&self, position: GroupPosition, message: StreamedParts) {
-        let mut found = self.log_catch_up.lock();
+        let mut found = self.log_catch_up.0.lock();
         let is_first = found.groups.is_empty();
         found.bytes += message.bytes();
         found.groups.push_back((position, message));

@@ -51,7 +51,7 @@ impl Reservation {
     /// Grows to so many `bytes` if the pool has room or the program has the turn, and returns whether it has them.
     /// Otherwise the program joins the queue. `program_bytes_max` is the limit of one program.
     pub fn try_grow(&self, bytes: usize, program_bytes_max: usize) -> bool {
-        let Account { reserved, queue, .. } = &mut *self.memory.lock();
+        let Account { reserved, queue, .. } = &mut *self.memory.0.lock();
         let own = reserved.iter().position(|(number, _)| *number == self.number);
         if own.is_some_and(|own| reserved[own].1 >= bytes) {
             return true;
@@ -85,7 +85,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        let mut account = self.memory.lock();
+        let mut account = self.memory.0.lock();
         account.reserved.retain(|(number, _)| *number != self.number);
         account.queue.retain(|number| *number != self.number);
     }

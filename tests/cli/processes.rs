@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use annulus_testbed::free_addresses;
 use serde_json::Value;
-use support::harness::{Client, Process, Reply, kill, wait_until};
+use support::harness::{Client, Process, Reply, inspect, kill, wait_until};
 use support::http::get;
 use support::mocks::closed;
 use support::programs::{annulus_command, outcome, spawn_piped};
@@ -121,10 +121,8 @@ fn a_cluster_of_which_a_node_was_killed_stops_cleanly() {
     let mut local = Local::start();
     let status = local.json(&["cluster", "status"]);
     assert!(status["nodes"].as_array().is_some_and(|nodes| nodes.len() == 3), "{status}");
-    let children = format!("/proc/{0}/task/{0}/children", local.child.id());
-    let children = std::fs::read_to_string(children).expect("the system tells");
-    let victim = children.split_whitespace().nth(1).and_then(|pid| pid.parse().ok());
-    kill(victim.expect("it has three"), rustix::process::Signal::KILL);
+    let children = inspect(local.child.id()).task_main_thread().and_then(|thread| thread.children());
+    kill(children.expect("the system tells")[1], rustix::process::Signal::KILL);
     assert_eq!(local.interrupt(), Some(0), "at once, before anybody has looked");
 }
 

@@ -8,7 +8,7 @@ use std::thread;
 use annulus::client::Operations;
 use annulus::types::Level;
 use rustix::process::Signal;
-use support::harness::{Client, Reply, call, request, wait_until};
+use support::harness::{Client, Reply, call, request, threads, wait_until};
 
 use crate::cluster::mirror_operations::{has_all_keys, mirror, primary, roles, settle};
 use crate::cluster::nodes::Cluster;
@@ -32,16 +32,12 @@ fn agree(cluster: &Cluster, read: &str) {
 fn a_follower_with_several_workers_applies_long_pipelines_on_several_threads() {
     let cluster = mirror(3, &["--durability", "interval"]);
     let [primary, follower, _] = roles(&cluster);
-    let threads = format!("/proc/{}/task", cluster.nodes[follower].child.id());
-    let is_applier = |thread: std::fs::DirEntry| {
-        std::fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name == "apply-1\n")
-    };
     let (mut client, mut round) = (cluster.resp(primary), 0);
     wait_until("a second thread applies", || {
         round += 1;
         call(&mut client, "FLUSHALL");
         client.set_all((0..5_000).map(|key| format!("key:{key}")), &[&round.to_string()], 1_000);
-        std::fs::read_dir(&threads).unwrap().flatten().any(is_applier)
+        threads(cluster.nodes[follower].child.id()).iter().any(|thread| thread.comm == "apply-1")
     });
     agree(&cluster, "DBSIZE");
     agree(&cluster, "MGET key:0 key:1 key:2 key:2500 key:4998 key:4999");

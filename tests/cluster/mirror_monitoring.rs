@@ -4,7 +4,7 @@ use std::fs::{File, read_to_string};
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use support::harness::{Client, Process, Reply, call, wait_until};
+use support::harness::{Client, Process, Reply, call, inspect, wait_until};
 use support::scratch::Scratch;
 
 use crate::cluster::mirror_operations::{mirror, primary, roles, settle};
@@ -134,13 +134,10 @@ fn a_first_start_warns_of_no_step_of_joining_and_a_loss_of_members_is_a_warning(
 
 /// How often the threads of a process that keep a mirror together have gone to sleep.
 fn sleeps(pid: u32) -> u64 {
-    let of_thread = |status: String| {
-        let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
-        let counts = ["control", "mirror", "heartbeats"].contains(&field("Name:")?);
-        field("voluntary_ctxt_switches:")?.parse::<u64>().ok().filter(|_| counts)
-    };
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
-    threads.filter_map(|thread| of_thread(read_to_string(thread.ok()?.path().join("status")).ok()?)).sum()
+    let threads = inspect(pid).tasks().unwrap().flatten().flat_map(|thread| thread.status());
+    let counted =
+        threads.filter(|thread| ["control", "mirror", "heartbeats"].contains(&thread.name.as_str()));
+    counted.map(|thread| thread.voluntary_ctxt_switches.unwrap()).sum()
 }
 
 #[test]

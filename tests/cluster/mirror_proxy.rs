@@ -11,7 +11,7 @@ use annulus::client::Operations;
 use annulus::tls::authority::Holder;
 use annulus::types::Level;
 use rustix::process::Signal;
-use support::harness::{Client, Reply, call, request, wait_until};
+use support::harness::{Client, Reply, call, inspect, request, wait_until};
 use support::scratch::Scratch;
 
 use crate::cluster::nodes::{Cluster, name};
@@ -166,8 +166,7 @@ fn a_passed_client_counts_toward_the_limit_of_its_follower_and_not_of_the_primar
 #[test]
 fn passed_clients_take_no_file_of_the_primary_and_each_gets_its_own_long_replies() {
     let mirror = Mirror::start(&[]);
-    let folder = format!("/proc/{}/fd", mirror.cluster.nodes[mirror.primary].child.id());
-    let files = || std::fs::read_dir(&folder).map_or(0, Iterator::count);
+    let files = || inspect(mirror.cluster.nodes[mirror.primary].child.id()).fd_count().unwrap();
     let (before, value) = (files(), |number: usize| format!("{number:04}").repeat(100 * number + 1));
     let mut clients: Vec<Client> = (0..200).map(|_| mirror.passed()).collect();
     for (number, client) in clients.iter_mut().enumerate() {
@@ -354,10 +353,8 @@ fn a_failover_closes_passed_connections_and_repeats_no_request() {
         assert_eq!(call(&mut client, "INCR counter"), Reply::Integer(1));
         assert_eq!(call(&mut unbound, "SELECT 0"), Reply::ok());
         mirror.cluster.nodes[mirror.primary].signal(Signal::STOP);
-        let state = format!("/proc/{}/stat", mirror.cluster.nodes[mirror.primary].child.id());
-        wait_until("it stands still", || {
-            std::fs::read_to_string(&state).map_or(true, |stat| stat.contains(") T "))
-        });
+        let process = inspect(mirror.cluster.nodes[mirror.primary].child.id());
+        wait_until("it stands still", || process.stat().unwrap().state == 'T');
         client.send(&line("INCR counter"));
         unbound.send(&line("INCRBY counter 10"));
         mirror.cluster.nodes[mirror.primary].signal(signal);

@@ -8,30 +8,34 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use annulus::config::CoreList;
+use procfs::KernelVersion;
 use rustix::process::Pid;
-use rustix::thread::{CapabilitySet, CpuSet, remove_capability_from_bounding_set, sched_setaffinity};
+use rustix::thread::{
+    CapabilitySet, CpuSet, remove_capability_from_bounding_set, sched_getaffinity, sched_setaffinity,
+};
 use support::harness::{
-    Client, Process, Reply, StopOnDrop, assert_serves, call, program, request, wait_until,
+    Client, Process, Reply, StopOnDrop, assert_serves, call, program, request, threads, wait_until,
 };
 use support::needs::note_unchecked;
 use support::programs::{annulus_command, outcome};
 use support::scratch::Scratch;
 
-/// A field of the file `status` in a folder of `/proc`, unless its thread has ended.
-fn status(folder: &str, field: &str) -> Option<String> {
-    let text = fs::read_to_string(format!("{folder}/status")).ok()?;
-    text.lines().find_map(|line| Some(line.strip_prefix(field)?.strip_prefix(':')?.trim().to_owned()))
+/// The cores of a thread, unless it has ended.
+fn cores_of(thread: Option<Pid>) -> Option<CoreList> {
+    let cores = sched_getaffinity(thread).ok()?;
+    Some((0..CpuSet::MAX_CPU).filter(|core| cores.is_set(*core)).collect())
 }
 
 fn allowed_cores() -> CoreList {
-    status("/proc/thread-self", "Cpus_allowed_list").unwrap().parse().unwrap()
+    cores_of(None).unwrap()
 }
 
 /// The cores of each thread of a node, by its name.
 fn cores_of_threads(node: &Process) -> BTreeMap<String, String> {
-    let of_thread = |folder: &str| Some((status(folder, "Name")?, status(folder, "Cpus_allowed_list")?));
-    let threads = fs::read_dir(format!("/proc/{}/task", node.child.id())).unwrap();
-    threads.filter_map(|thread| of_thread(thread.ok()?.path().to_str()?)).collect()
+    threads(node.child.id())
+        .into_iter()
+        .filter_map(|it| Some((it.comm, cores_of(Pid::from_raw(it.pid))?.to_string())))
+        .collect()
 }
 
 /// Runs `run` on a thread that has only this core, as have the processes that it starts.
@@ -50,7 +54,7 @@ fn by_default_no_thread_is_pinned_and_no_memory_is_locked() {
     let node = Process::start(&[]);
     let mut client = Client::connect(node.address);
     assert!(cores_of_threads(&node).values().all(|cores| *cores == allowed_cores().to_string()));
-    assert_eq!(status(&format!("/proc/{}", node.child.id()), "VmLck").unwrap(), "0 kB");
+    assert_eq!(node.status().vmlck, Some(0));
     assert_eq!(client.info_text("worker_cores").unwrap(), "any");
     for field in ["low_latency", "spin_us", "memory_locked", "memory_touched_ahead"] {
         assert_eq!(client.info(field), 0, "{field}");
@@ -146,10 +150,9 @@ fn info_names_the_cores_that_the_threads_have_after_another_program_has_moved_th
     assert_eq!(client.info("worker_cores"), second as u64);
     let mut cores = CpuSet::new();
     [first, second].into_iter().for_each(|core| cores.set(core));
-    for thread in fs::read_dir(format!("/proc/{}/task", node.child.id())).unwrap() {
-        let thread = Pid::from_raw(thread.unwrap().file_name().to_str().unwrap().parse().unwrap());
+    for thread in threads(node.child.id()) {
         // The thread may have ended.
-        let _ = sched_setaffinity(thread, &cores);
+        let _ = sched_setaffinity(Pid::from_raw(thread.pid), &cores);
     }
     let both = CoreList::from_iter([first, second]).to_string();
     assert_eq!(["worker_cores", "other_cores"].map(|field| client.info_text(field).unwrap()), [&*both; 2]);
@@ -217,13 +220,7 @@ fn a_polling_worker_removes_expired_keys_and_fields_and_evicts_in_slices() {
 fn memory_is_touched_before_any_write() {
     let [default, touching] = [&[][..], &["--touch-ahead"]].map(Process::start);
     // The pages of the program come and go.
-    let anonymous_kib = |node: &Process| -> u64 {
-        status(&format!("/proc/{}", node.child.id()), "RssAnon")
-            .unwrap()
-            .trim_end_matches(" kB")
-            .parse()
-            .unwrap()
-    };
+    let anonymous_kib = |node: &Process| node.status().rssanon.unwrap();
     wait_until("some MiB more are resident", || anonymous_kib(&touching) > anonymous_kib(&default) + 3072);
     assert_eq!(Client::connect(touching.address).info("memory_touched_ahead"), 1);
     assert_serves(touching.address);
@@ -249,18 +246,12 @@ fn fill(client: &mut Client, value_bytes: usize) {
 #[test]
 fn locked_memory_is_returned_and_holds_as_much_of_other_sizes() {
     let (_, said) = outcome(&mut annulus_command("config check --listen 127.0.0.1:0 --lock-memory"));
-    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
-    let version: Vec<u32> = release.split(['.', '-']).map_while(|part| part.parse().ok()).collect();
-    if said.contains("LimitMEMLOCK") || version < vec![5, 18] {
+    if said.contains("LimitMEMLOCK") || KernelVersion::current().unwrap() < KernelVersion::new(5, 18, 0) {
         return note_unchecked("needs the right to lock all memory, and Linux 5.18");
     }
     let node = Process::start(&["--lock-memory", "--touch-ahead", "--memory-max", "96MiB"]);
     let mut client = Client::connect(node.address);
-    let locked_bytes = || {
-        let text = fs::read_to_string(format!("/proc/{}/smaps_rollup", node.child.id())).unwrap();
-        let kib = text.lines().find_map(|line| line.strip_prefix("Locked:")).unwrap();
-        kib.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
-    };
+    let locked_bytes = || node.mapped_bytes("Locked");
     // These sizes come from small slabs, large slabs, the general allocator and mappings.
     for value_bytes in [4000, 20_000, 400_000, 3 << 20, 2000] {
         fill(&mut client, value_bytes);

@@ -53,7 +53,7 @@ pub fn kill(pid: u32, signal: rustix::process::Signal) {
 }
 
 /// What the kernel says about a process.
-fn inspect(pid: u32) -> procfs::process::Process {
+pub fn inspect(pid: u32) -> procfs::process::Process {
     procfs::process::Process::new(pid.cast_signed()).expect("it runs")
 }
 
@@ -64,7 +64,7 @@ fn tracer(pid: u32) -> Option<rustix::process::Pid> {
 }
 
 /// The state of each thread of a process.
-pub(crate) fn threads(pid: u32) -> Vec<procfs::process::Stat> {
+pub fn threads(pid: u32) -> Vec<procfs::process::Stat> {
     inspect(pid).tasks().expect("it runs").flatten().flat_map(|task| task.stat()).collect()
 }
 
@@ -509,8 +509,15 @@ impl Process {
         (self.status().vmhwm.expect("it has memory") << 10) as usize
     }
 
-    fn status(&self) -> procfs::process::Status {
+    /// What the kernel says about its state and its memory.
+    pub fn status(&self) -> procfs::process::Status {
         inspect(self.child.id()).status().expect("it runs")
+    }
+
+    /// A field of its file `smaps_rollup`, in bytes.
+    pub fn mapped_bytes(&self, field: &str) -> u64 {
+        let rollup = inspect(self.child.id()).smaps_rollup().expect("it runs").memory_map_rollup;
+        rollup.iter().map(|map| map.extension.map[field]).sum()
     }
 
     /// Waits for the end; returns the exit code and how long it took.

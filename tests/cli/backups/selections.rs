@@ -1,10 +1,9 @@
 //! Some keys of a node's directory are restored without memory for the others.
 
-use std::fs;
 use std::time::UNIX_EPOCH;
 
 use rustix::process::Signal;
-use support::harness::{Client, Process, Reply, wait_until};
+use support::harness::{Client, Process, Reply, inspect, wait_until};
 use support::programs::{annulus_command, spawn_piped};
 
 use crate::cli::targets::{Scratch, assert_says};
@@ -19,9 +18,7 @@ fn restore_in_little_memory(target: &Process, arguments: &[&str]) -> String {
     let mut child = spawn_piped(command.args(arguments));
     let mut peak_kib = 0;
     wait_until("it ends", || {
-        let status = fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap_or_default();
-        let peak = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
-        peak_kib = peak.map_or(peak_kib, |kib| kib.parse::<u64>().expect("it is a number"));
+        peak_kib = inspect(child.id()).status().ok().and_then(|status| status.vmhwm).unwrap_or(peak_kib);
         child.try_wait().expect("it is our child").is_some()
     });
     assert!(peak_kib >> 10 < DATA_MIB * 2 / 3, "{arguments:?} take {peak_kib} KiB");

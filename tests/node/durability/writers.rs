@@ -1,22 +1,18 @@
 //! Which thread writes the log, and that no reply waits for a sync under `interval`.
 
-use std::fs;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use support::harness::{Client, Process, Reply, call, request, wait_until};
+use support::harness::{Client, Process, Reply, call, inspect, request, wait_until};
 use support::shortage::FailingCalls;
 
 use super::{Directory, end};
 
 /// The write calls that the threads with this prefix of their name have made. Sends to sockets are not among them.
 fn writes_of(node: &Process, prefix: &str) -> u64 {
-    let threads = fs::read_dir(format!("/proc/{}/task", node.child.id())).unwrap().flatten();
-    let read = |thread: &fs::DirEntry, name| fs::read_to_string(thread.path().join(name)).unwrap_or_default();
-    let counts = threads.filter(|thread| read(thread, "comm").starts_with(prefix)).filter_map(|thread| {
-        read(&thread, "io").lines().find_map(|line| line.strip_prefix("syscw: ")?.parse::<u64>().ok())
-    });
-    counts.sum()
+    let threads = inspect(node.child.id()).tasks().unwrap().flatten();
+    let named = threads.filter(|thread| thread.stat().is_ok_and(|stat| stat.comm.starts_with(prefix)));
+    named.flat_map(|thread| thread.io()).map(|io| io.syscw).sum()
 }
 
 #[test]
