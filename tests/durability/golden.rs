@@ -46,12 +46,16 @@ const MANIFEST: [&str; 2] = [
      0000000000000000ffffffffffffffff",
 ];
 const PART: [&str; 3] = [
-    "18fce6de2c803f6d1000000000000000020000000000000001000000000000000100000000000000414e4e554c555331\
+    "18a5a49194a694501000000000000000020000000000000001000000000000000100000000000000414e4e554c555339\
      8e5af8403074db33",
     "ebfc4e0b455e26f226000000000000000100000000000000000000000000000002000000000000000204000000050000\
      00020000e568c898010104000000f068c8987100006b65707476616c7565",
     "22754e6c69f2369f00000000000000000100000000000000000000000000000003",
 ];
+
+/// The first sector of that part in the format `ANNULUS1`.
+const EARLIER_HEAD_OF_PART: &str = "18fce6de2c803f6d1000000000000000020000000000000001000000000000000100000000000000414e4e554c555331\
+     8e5af8403074db33";
 
 /// Those of such a snapshot in one file, which is no longer written.
 const SNAPSHOT: [&str; 3] = [
@@ -121,8 +125,10 @@ fn files_of_this_format_are_read() {
     snapshot.put("log-00000002", &bytes(&SEGMENT));
     assert_eq!(content_of(&loaded(&snapshot).0), expected);
     snapshot.put("snapshot-00000002", &bytes(&MANIFEST));
-    snapshot.put("part-00000002-0001", &bytes(&PART));
-    assert_eq!(content_of(&loaded(&snapshot).0), expected);
+    for head in [PART[0], EARLIER_HEAD_OF_PART] {
+        snapshot.put("part-00000002-0001", &bytes(&[head, PART[1], PART[2]]));
+        assert_eq!(content_of(&loaded(&snapshot).0), expected);
+    }
 }
 
 /// The sectors of a segment in which a list is stored and patched. The store does not look into its bytes.

@@ -192,8 +192,8 @@ mod tests {
     #[test]
     fn text_stays_text_in_every_block() {
         let text = filled(Sheet::terminal(), "<b>\x1b").text();
-        assert_eq!(text.matches("<b>\\u{1b}").count(), 7, "{text}");
+        assert_eq!(text.matches("<b>\\u001b").count(), 7, "{text}");
         let page = filled(Sheet::page(), "<b>\x1b").html().into_string();
-        assert_eq!(page.matches("&lt;b&gt;\\u{1b}").count(), 10, "{page}");
+        assert_eq!(page.matches("&lt;b&gt;\\u001b").count(), 10, "{page}");
     }
 }

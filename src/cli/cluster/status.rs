@@ -319,6 +319,7 @@ mod tests {
             "epoch": 7, "open": true, "voters_changing": false, "losses": 0, "replicas": 3,
             "settings": {
                 "replication_factor": 2, "drift_max_ms": 1, "operation_timeout_ms": 1, "value_bytes_max": 1,
+                "durability": "none", "default_level": "Quorum", "redis_mode": "cluster", "notify_keyspace_events": "",
             },
             "rebalance": rebalance, "nodes": nodes,
         });

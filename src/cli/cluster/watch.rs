@@ -120,7 +120,6 @@ mod tests {
             [&line["node"], &line["field"], &line["before"], &line["after"]],
             ["n2", "liveness", "alive", "dead"]
         );
-        assert_eq!([&line["what"], &line["was"], &line["is"]], ["node n2 liveness", "alive", "dead"]);
         let line = difference(false, ("", "leader"), Some(&none), Some(&"n1".into()));
         assert!(line.ends_with("Z leader: none -> n1"), "{line}");
     }

@@ -193,7 +193,7 @@ pub fn decode_handshake(bytes: &[u8; HANDSHAKE_BYTES]) -> Result<Handshake, Prot
         cluster: ClusterId(number(8)),
         node: NodeNumber(u16::from_le_bytes([bytes[6], bytes[7]])),
         process_id: ProcessId(process_id),
-        oldest_protocol: bytes[24],
+        oldest_protocol: if purpose == Purpose::Refused(LinkRefusal::Version) { 0 } else { bytes[24] },
     })
 }
 

@@ -20,6 +20,7 @@ fn survey(count: u16, replicas: u8) -> Survey {
         "epoch": 7, "open": true, "voters_changing": false, "losses": 0, "replicas": replicas,
         "settings": {
             "replication_factor": replicas, "drift_max_ms": 1, "operation_timeout_ms": 1, "value_bytes_max": 1,
+            "durability": "none", "default_level": "Quorum", "redis_mode": "cluster", "notify_keyspace_events": "",
         },
         "nodes": (1..=count).map(node).collect::<Vec<_>>(),
     });

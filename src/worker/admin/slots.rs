@@ -127,6 +127,7 @@ mod tests {
             "leader_known_for_ms": 1, "epoch": 7, "open": true, "voters_changing": false, "losses": 0, "replicas": 3,
             "settings": {
                 "replication_factor": 3, "drift_max_ms": 1, "operation_timeout_ms": 1, "value_bytes_max": 1,
+                "durability": "none", "default_level": "Quorum", "redis_mode": "cluster", "notify_keyspace_events": "",
             },
             "rebalance": null, "nodes": [node("n1", 1, "alive"), node("n2", 2, "dead")],
         });
