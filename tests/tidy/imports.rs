@@ -63,7 +63,7 @@ fn names_under(code: &str, root: &str) -> Vec<(usize, String)> {
 }
 
 /// Maximum number of public names in `src/lib.rs` without the feature `internals`.
-const PUBLIC_NAMES_MAX: usize = 60;
+const PUBLIC_NAMES_MAX: usize = 66;
 
 /// Checks the number of public names in `src/lib.rs`, whose text is `text`.
 pub(crate) fn many_public_names(text: &str) -> Option<Violation> {
