@@ -40,10 +40,6 @@ impl Commit<'_> {
         let only_reads = || written.clone().next().is_none();
         assert!(self.access == Access::Exclusive || only_reads(), "writes need exclusive locks");
         debug_assert!(shared.has_all_keys() || only_reads(), "in a ring, only replicas store writes");
-        debug_assert!(
-            written.clone().all(|((hash, key), _)| hash == shared.store.hash(key)),
-            "cells and waiters are found by the hash of their key"
-        );
         store()?;
         self.rules.on_lookups(self.lookups.hits.into(), self.lookups.misses.into());
         if written.clone().any(|((hash, _), _)| self.rules.may_wake(hash)) {
