@@ -8,7 +8,7 @@ use support::harness::{Reply, kill, wait_until};
 
 use crate::cluster::mirror_operations::{primary, settle};
 use crate::cluster::nodes::Cluster;
-use crate::cluster::operating::get;
+use crate::cluster::operating::{console, get};
 use crate::node::small_replies::assert_errors_are_counted_once;
 
 /// What stands behind `name=` in a line of INFO.
@@ -204,7 +204,7 @@ fn an_operator_sees_every_copy_of_a_key_and_the_recovery_of_other_nodes() {
     cluster.nodes[2].signal(Signal::CONT);
     assert!(rest[1]["answers"] == true && rest[1]["stores"] == all[1]["stores"], "{}", rest[1]);
     assert!(rest[2]["answers"] == false && rest[2]["stores"].is_null(), "{}", rest[2]);
-    let received = |cluster: &Cluster| ask(cluster, 0, "/events")["received_permille"]["n3"].clone();
+    let received = |cluster: &Cluster| console(cluster, 0)["received_permille"]["n3"].clone();
     assert!(received(&cluster).is_null(), "it has lacked nothing");
     cluster.nodes[2].end(Signal::KILL);
     cluster.restart(2);

@@ -52,7 +52,7 @@ pub(crate) fn get(cluster: &Cluster, node: usize, path: &str) -> Page {
 }
 
 /// The first state that a node sends to a console.
-fn console(cluster: &Cluster, node: usize) -> Value {
+pub(crate) fn console(cluster: &Cluster, node: usize) -> Value {
     http::events(http::logged_address(&cluster.log(node)), &[]).next().expect("an event")
 }
 

@@ -54,7 +54,8 @@ const PART: [&str; 3] = [
 ];
 
 /// The first sector of that part in the format `ANNULUS1`.
-const EARLIER_HEAD_OF_PART: &str = "18fce6de2c803f6d1000000000000000020000000000000001000000000000000100000000000000414e4e554c555331\
+const EARLIER_HEAD_OF_PART: &str = "\
+     18fce6de2c803f6d1000000000000000020000000000000001000000000000000100000000000000414e4e554c555331\
      8e5af8403074db33";
 
 /// Those of such a snapshot in one file, which is no longer written.
